@@ -23,6 +23,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "access",
         "condition",
         "activity",
+        "backup",
     ]
     .map(|name| format!("proto/vltava/v1/{name}.proto"));
     for file in &files {

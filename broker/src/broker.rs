@@ -132,6 +132,7 @@ impl Broker {
         spawn(Box::pin(compaction::run(schedules.clone())));
         spawn(Box::pin(groups.clone().run()));
         spawn(Box::pin(OFFSETS.keep_replicated(state.clone())));
+        spawn(Box::pin(crate::backup::remote_catalog::run(groups.clone(), schedules.clone())));
         spawn(Box::pin(lag::run(groups)));
         spawn(Box::pin(queues::host::run_all(queues)));
         spawn(Box::pin(schedules.clone().keep_states()));

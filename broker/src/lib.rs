@@ -21,6 +21,7 @@
 //! | [`grpc`], [`kafka`] | the protocols: gRPC, and Kafka's wire protocol |
 //! | [`listener`] | the gRPC port |
 //! | [`compaction`] | log compaction |
+//! | `backup` | exports for backups, and imports for restores |
 //! | [`peers`] | requests to other brokers |
 //! | [`scrubber`] | the background search for damage in logs |
 //! | [`cluster_time`], [`clock`] | the time that retention uses |
@@ -32,6 +33,7 @@
 //! Knows nothing of controllers' code, config files or command lines.
 
 pub mod admission;
+mod backup;
 pub mod broker;
 pub mod channel;
 pub mod clock;

@@ -11,6 +11,7 @@ use vltava_proto::codec::ADMIN_REQUEST_BYTES;
 use vltava_proto::v1::access_server::AccessServer;
 use vltava_proto::v1::activity_server::ActivityServer;
 use vltava_proto::v1::admin_server::AdminServer;
+use vltava_proto::v1::backup_server::BackupServer;
 use vltava_proto::v1::condition_server::ConditionServer;
 use vltava_proto::v1::consumer_group_server::ConsumerGroupServer;
 use vltava_proto::v1::dead_letters_server::DeadLettersServer;
@@ -35,6 +36,7 @@ use crate::grpc::access::AccessService;
 use crate::grpc::activity::ActivityService;
 use crate::grpc::admin::AdminService;
 use crate::grpc::admission::AdmissionLayer;
+use crate::grpc::backup::BackupService;
 use crate::grpc::condition::ConditionService;
 use crate::grpc::dead_letters::DeadLetterService;
 use crate::grpc::diagnostics::DiagnosticsService;
@@ -125,6 +127,9 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
     let activity = ActivityServer::new(ActivityService::new(services.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let backup = BackupServer::new(BackupService(services.clone()))
+        .max_decoding_message_size(client_limit)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let condition = ConditionServer::new(ConditionService::new(services))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -148,6 +153,7 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .add_service(dead_letters)
         .add_service(scheduled_delivery)
         .add_service(schedule_peer)
+        .add_service(WithResponseGuards(backup))
         .add_service(admin)
         .add_service(access)
         .add_service(activity)

@@ -1,13 +1,14 @@
 //! The store of tiered topics, as all partitions of this broker share it: its caches, and the limits on background work.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use vltava_model::ClusterId;
 use vltava_node::config::TieringConfig;
-use vltava_remote_log::{CacheOptions, RemoteReader, Store, StoreError, layout};
+use vltava_remote_log::{DiskCacheOptions, RemoteReader, Store, StoreError, layout};
 
 use crate::directories::Directories;
 use crate::options::{BrokerOptions, TieringOptions};
@@ -31,6 +32,16 @@ pub struct RemoteStore {
     pub upload_rate: RateLimiter,
     has_room: Arc<dyn Fn() -> bool + Send + Sync>,
     has_conditions: AtomicBool,
+    catalog: Mutex<CatalogStatus>,
+}
+
+/// Empty unless this broker is the one that keeps the cluster's catalog.
+#[derive(Clone, Default)]
+pub struct CatalogStatus {
+    /// When the store last had the cluster's state, or since when this broker has tried.
+    pub current_at: Option<Instant>,
+    /// Why the last attempt has failed.
+    pub error: Option<String>,
 }
 
 /// How many jobs of one kind use the store at once.
@@ -62,23 +73,27 @@ impl RemoteStore {
         let has_room = Arc::new(move || {
             directories.usage().iter().any(|(_, it)| it.path == dir && !it.has_failed && it.free >= needed)
         });
-        let cache = CacheOptions {
-            memory_bytes: config.memory_bytes,
+        let cache = DiskCacheOptions {
             storage: options.files.storage(),
             dir: cache_dir,
-            disk_bytes: config.cache_bytes,
+            bytes_max: config.cache_bytes,
             has_room: has_room.clone(),
         };
         Self {
-            reader: RemoteReader::new(store.clone(), cache),
+            reader: RemoteReader::new(store.clone(), config.memory_bytes, Some(cache)),
             store,
             uploads: JobLimit(Arc::new(Semaphore::new(UPLOADS_AT_ONCE))),
             manifests: JobLimit(Arc::new(Semaphore::new(MANIFESTS_AT_ONCE))),
             upload_rate: RateLimiter::new(config.copy_bytes_per_second),
             has_room,
             has_conditions: AtomicBool::new(false),
+            catalog: Mutex::default(),
             config,
         }
+    }
+
+    pub fn catalog_status(&self) -> MutexGuard<'_, CatalogStatus> {
+        self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Has to pass before anything is uploaded or deleted. It asks the store until it has passed once.

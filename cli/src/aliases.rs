@@ -8,6 +8,7 @@ type Aliases = &'static [(&'static str, &'static [&'static str])];
 /// Help shows the first alias of each.
 const NOUNS: Aliases = &[
     ("acls", &["acl"]),
+    ("backup", &["backups"]),
     ("brokers", &["broker"]),
     ("completions", &["completion"]),
     ("configs", &["config"]),

@@ -18,7 +18,7 @@ use crate::{
     acls, brokers, cluster, completions, configs, connections, consume, dev, files, groups, inspect, perf,
     produce, quorum, quotas, rebalance, security, server, top, topics, transactions, upgrade, users,
 };
-use crate::{aliases, contexts, dead_letters, support_bundle, work};
+use crate::{aliases, backup, contexts, dead_letters, support_bundle, work};
 
 /// The release, and the commit if it is known.
 pub const VERSION: &str = env!("VLTAVA_VERSION");
@@ -129,6 +129,8 @@ pub enum Command {
     DeadLetters(dead_letters::DeadLettersArgs),
     /// Show and abort transactions, find what holds up readers
     Transactions(transactions::TransactionsArgs),
+    /// Save topics or the whole cluster while it runs, and restore them
+    Backup(backup::BackupArgs),
     /// Show brokers, empty them, and let them leave
     Brokers(brokers::BrokersArgs),
     /// Give each broker its share of leaders, replicas and bytes
@@ -168,6 +170,9 @@ pub enum Command {
 impl Command {
     /// Whether the flags for connections apply.
     const fn uses_cluster(&self) -> bool {
+        if let Self::Backup(args) = self {
+            return args.uses_cluster();
+        }
         !matches!(
             self,
             Self::Dev(_)

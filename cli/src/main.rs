@@ -6,6 +6,7 @@ mod acls;
 mod aliases;
 mod allocator;
 mod args;
+mod backup;
 mod brokers;
 mod client;
 mod cluster;
@@ -121,6 +122,8 @@ fn dispatch(cli: Cli, context: &Context, on_wait: impl FnMut(&str)) -> CliResult
             exit_on_signal(dead_letters::run(args, context)),
             on_wait,
         )),
+        // It tries each step again until `--timeout`, and says itself what it waits for.
+        Command::Backup(args) => block_on(exit_on_signal(backup::run(args, context))),
         Command::Transactions(args) => block_on(run_with_timeout(
             context,
             Response,

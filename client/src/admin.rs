@@ -3,6 +3,7 @@
 
 mod access;
 mod activity;
+mod backup;
 mod condition;
 mod dead_letters;
 mod deleted_topics;
@@ -13,6 +14,7 @@ mod schedules;
 mod topic_survey;
 mod transactions;
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tonic::Request;
@@ -38,6 +40,8 @@ pub struct Admin {
     timeout: Duration,
     /// How long a read-only call is retried.
     retry_timeout: Duration,
+    /// With [`Self::sticky`], the server that has responded last.
+    last_server: Option<Arc<Mutex<Option<String>>>>,
 }
 
 /// Upper limit of a call's timeout.
@@ -46,13 +50,24 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 impl Admin {
     /// An admin client with a timeout of one minute per call. Read-only calls are retried for up to 6 s.
     pub fn new(client: Client) -> Self {
-        Self { client, timeout: Duration::from_secs(60), retry_timeout: SHORT_RETRY_TIMEOUT }
+        Self {
+            client,
+            timeout: Duration::from_secs(60),
+            retry_timeout: SHORT_RETRY_TIMEOUT,
+            last_server: None,
+        }
     }
 
     /// An admin client with this timeout per call, at most one day.
     pub fn with_timeout(client: Client, timeout: Duration) -> Self {
         let timeout = timeout.min(MAX_TIMEOUT);
-        Self { client, timeout, retry_timeout: timeout }
+        Self { client, timeout, retry_timeout: timeout, last_server: None }
+    }
+
+    /// An admin client that asks first whichever server has responded to it last: for many calls to one leader.
+    #[must_use]
+    pub fn sticky(&self) -> Self {
+        Self { last_server: Some(Arc::default()), ..self.clone() }
     }
 
     /// Creates topics; check each result for an error.

@@ -59,10 +59,12 @@ const GRAPH: &[(&str, &[&str])] = &[
         ],
     ),
     ("client", &["transport", "proto", "model"]),
+    ("crates/backup", &["client", "remote-log", "commitlog", "proto", "model"]),
     ("console", &["client", "proto", "model"]),
     (
         "cli",
         &[
+            "backup",
             "console",
             "planner",
             "remote-log",

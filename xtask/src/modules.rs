@@ -43,7 +43,7 @@ const LAYERS: &[&[&str]] = &[
     &["coordinators"],
     &["groups"],
     &["queues", "schedules", "tiering", "transactions"],
-    &["compaction"],
+    &["backup", "compaction"],
     &["services"],
     &["grpc", "kafka", "sampler"],
     &["listener"],

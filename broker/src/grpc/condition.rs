@@ -140,6 +140,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
         delivery_problems: schedules::status::problems(&services.schedules),
         tiering_problems: tiering::status::problems(state),
         remote_requests: tiering::status::requests(state),
+        catalog_error: tiering::status::catalog_error(state).unwrap_or_default(),
     }
 }
 

@@ -16,6 +16,7 @@ pub mod access;
 pub mod activity;
 pub mod admin;
 pub mod admission;
+pub mod backup;
 pub mod clients;
 pub mod committed;
 pub mod condition;

@@ -86,8 +86,9 @@ pub async fn acquire(
         if slice.bytes.len() > budget.bytes && !budget.is_unused {
             return Ok(None);
         }
-        let is_compacted = state.topic_config(shared.partition().topic).cleanup.compact;
-        let redriven = RedrivenFilter { group: &queue.group, topic: &shared.topic_name(), is_compacted };
+        let topic = state.topic_config(shared.partition().topic);
+        let lacks_producers = topic.cleanup.compact || topic.restore_source.is_some();
+        let redriven = RedrivenFilter { group: &queue.group, topic: &shared.topic_name(), lacks_producers };
         let config = queue.config.load_full();
         let expiry = Expiry::of(&config, &state.clock);
         let contents =
@@ -144,7 +145,7 @@ impl Contents {
             {
                 continue;
             }
-            let is_compacted = header.record_count <= header.last_offset_delta;
+            let lacks_producers = header.record_count <= header.last_offset_delta;
             let may_skip = redriven.may_skip(&header);
             if may_skip || expiry.is_some() {
                 for record in Batch::parse(slice.bytes.slice(place.clone()))?.records()? {
@@ -155,7 +156,7 @@ impl Contents {
                         is_expired: expiry.is_some_and(|expiry| expiry.is_over(&it)),
                     }));
                 }
-            } else if with_keys || is_compacted {
+            } else if with_keys || lacks_producers {
                 let batch = Batch::parse(slice.bytes.slice(place.clone()))?;
                 batch.visit(|it| {
                     contents.records.push(LogRecord {
@@ -245,7 +246,7 @@ mod tests {
     }
 
     fn contents(slice: &Slice, with_keys: bool) -> Contents {
-        let redriven = RedrivenFilter { group: &"g".into(), topic: "t", is_compacted: false };
+        let redriven = RedrivenFilter { group: &"g".into(), topic: "t", lacks_producers: false };
         Contents::of(slice, Offset::ZERO, (with_keys, None), &redriven).unwrap()
     }
 

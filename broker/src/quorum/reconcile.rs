@@ -254,6 +254,7 @@ impl Reconciler {
             shared.set_topic(self.traffic_of(topic), topic.is_deleted());
         }
         shared.tier().set_enabled(config.tiering.is_enabled());
+        shared.set_restoring(config.is_restoring);
         let recorded = image.directory_of(self.state.node_id);
         let directory = self.state.directories.place(partition, recorded);
         let topic_name = topic.name.clone();

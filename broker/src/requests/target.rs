@@ -101,8 +101,29 @@ fn find<'i>(
     Ok(topic)
 }
 
-/// Finds a partition that has a replica on this broker, and authorises the operation on its topic.
+/// Finds a partition that has a replica on this broker, and authorises the operation on its topic. One that is being
+/// restored can't be read or written.
 pub fn partition(
+    state: &BrokerState,
+    caller: &Caller,
+    operation: Operation,
+    requested: TopicRef<'_>,
+    partition: PartitionIndex,
+) -> Result<PartitionHandle, Refusal> {
+    let handle = any_partition(state, caller, operation, requested, partition)?;
+    if handle.shared().is_restoring() && matches!(operation, Operation::Read | Operation::Write) {
+        let message = format!(
+            "topic '{}' is being restored: wait for `vltava backup restore` to end, or run it again",
+            handle.shared().topic_name()
+        );
+        // The one code on which producers and all kinds of consumers retry without blaming the leader.
+        return Err(Refusal::new(ErrorCode::KafkaStorageError, message));
+    }
+    Ok(handle)
+}
+
+/// Like [`partition`], whether or not it is being restored.
+pub fn any_partition(
     state: &BrokerState,
     caller: &Caller,
     operation: Operation,

@@ -16,7 +16,7 @@ use vltava_schedule::{
     StepBatches,
 };
 use vltava_storage::{is_full, is_out_of_descriptors};
-use vltava_threads::{offload, offload_waiting};
+use vltava_threads::{joined, offload, offload_waiting};
 
 use super::log::{LedLog, LogError};
 use super::{Schedules, Status, state_requests, target};
@@ -78,15 +78,6 @@ impl From<ScheduleError<LogError>> for Interruption {
             }
             ScheduleError::Log(_) | ScheduleError::Batch(_) => Self::Restart(error.to_string()),
         }
-    }
-}
-
-async fn joined<T>(work: JoinHandle<T>) -> T {
-    match work.await {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime is shutting down, and drops this task, too.
-        Err(_) => std::future::pending().await,
     }
 }
 

@@ -42,6 +42,8 @@ pub enum AppendOrigin {
         /// Whether the marker bumps the producer's epoch.
         rule: EpochRule,
     },
+    /// A restore: the batch has to get the offset that it has.
+    Restore,
 }
 
 /// Appends one batch.

@@ -69,6 +69,10 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         takes_dead_letters: _,
         // Read by `schedules/`, by retention, and when a client's batch is checked.
         delivery: _,
+        // Read when a request's partition is looked up: `requests/target.rs`.
+        is_restoring: _,
+        // Read by `queues/`.
+        restore_source: _,
         tiering,
     } = config;
     // The limits of the whole log apply in `tiering/`.

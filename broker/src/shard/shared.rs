@@ -66,6 +66,7 @@ pub struct PartitionShared {
     traffic: Traffic,
     /// Whether its topic is deleted and kept.
     is_deleted: AtomicBool,
+    is_restoring: AtomicBool,
     role: ArcSwap<ReplicaRole>,
     log_start: AtomicU64,
     high_watermark: AtomicU64,
@@ -86,6 +87,7 @@ impl PartitionShared {
             partition,
             traffic: Traffic::of(topic),
             is_deleted: AtomicBool::new(false),
+            is_restoring: AtomicBool::new(false),
             role: ArcSwap::from_pointee(ReplicaRole::Offline),
             log_start: AtomicU64::new(0),
             high_watermark: AtomicU64::new(0),
@@ -118,6 +120,15 @@ impl PartitionShared {
         self.traffic.set_topic(topic);
         self.is_deleted.store(is_deleted, Ordering::Release);
         self.moved.notify_waiters();
+    }
+
+    /// `restore.in.progress`, where each request can afford to ask for it.
+    pub fn is_restoring(&self) -> bool {
+        self.is_restoring.load(Ordering::Acquire)
+    }
+
+    pub fn set_restoring(&self, is_restoring: bool) {
+        self.is_restoring.store(is_restoring, Ordering::Release);
     }
 
     /// `topic-partition`, for log lines.

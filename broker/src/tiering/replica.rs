@@ -9,7 +9,8 @@ use vltava_metadata::ConfigTarget;
 use vltava_model::configs::TopicConfig;
 use vltava_model::{LeaderEpoch, Refusal};
 use vltava_remote_log::layout::LogFolder;
-use vltava_remote_log::{LocalLog, ManifestError, StoreError, TopicInfo, UploadError};
+use vltava_remote_log::{LeaderLogRange, ManifestError, StoreError, TopicInfo, UploadError};
+use vltava_threads::{joined, offload};
 
 use crate::remote_store::RemoteStore;
 use crate::requests::inspect;
@@ -59,7 +60,9 @@ pub struct Backoff {
 impl Backoff {
     pub fn next_attempt(&mut self) -> Instant {
         self.failures = self.failures.saturating_add(1);
-        Instant::now() + (BACKOFF_MIN * (1 << (self.failures - 1).min(8))).min(BACKOFF_MAX)
+        let pause = (BACKOFF_MIN * (1 << (self.failures - 1).min(8))).min(BACKOFF_MAX);
+        // Partitions that fail together are not to return together.
+        Instant::now() + pause.mul_f64(0.8 + 0.4 * rand::random::<f64>())
     }
 
     pub const fn has_failed(&self) -> bool {
@@ -89,12 +92,7 @@ impl TieredReplica {
     ) -> Result<T, TieringError> {
         let reader = self.reader()?;
         let offloaded = reader.clone();
-        let result = match vltava_threads::offload(move || read(&offloaded)).await {
-            Ok(result) => result,
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The runtime is shutting down, and drops this task, too.
-            Err(_) => std::future::pending().await,
-        };
+        let result = joined(offload(move || read(&offloaded))).await;
         // Afterwards, too: a follower may have other records at these offsets.
         self.reader()?;
         result.map_err(|error| {
@@ -105,9 +103,12 @@ impl TieredReplica {
         })
     }
 
-    pub async fn local_log(&self) -> Result<LocalLog, Refusal> {
-        let describe =
-            |log: &Log| LocalLog { start: log.log_start(), end: log.log_end(), epochs: log.epochs().clone() };
+    pub async fn local_log(&self) -> Result<LeaderLogRange, Refusal> {
+        let describe = |log: &Log| LeaderLogRange {
+            start: log.log_start(),
+            end: log.log_end(),
+            epochs: log.epochs().clone(),
+        };
         self.reader()?;
         let local = inspect::log(&self.state, &self.handle, describe).await?;
         self.reader().map(|_| local)

@@ -80,6 +80,17 @@ pub fn problems(state: &BrokerState) -> Vec<TieringProblem> {
     problems.into_values().take(PROBLEMS_MAX).collect()
 }
 
+/// `None` until three attempts in a row have failed: an election of a coordinator costs one.
+pub fn catalog_error(state: &BrokerState) -> Option<String> {
+    let remote = state.remote.as_ref()?;
+    let status = remote.catalog_status().clone();
+    status.error.filter(|_| {
+        status
+            .current_at
+            .is_some_and(|at| at.elapsed() >= REPORTED_HOLD.max(3 * remote.config.catalog_interval))
+    })
+}
+
 pub fn samples(state: &BrokerState) -> Vec<Sample> {
     let mut led = replicas(state);
     led.retain(|shared| shared.tier().is_enabled() && shared.leader_epoch().is_some());
@@ -128,6 +139,17 @@ pub fn samples(state: &BrokerState) -> Vec<Sample> {
             "Bytes that were sent to the remote store, or came from it.",
             |it| it.bytes,
         ),
+        Sample {
+            name: "vltava_remote_catalog_age_seconds",
+            help: "Since the remote store last had the cluster's topics, permissions and positions of groups; 0 on all brokers but the one that writes them.",
+            value: MetricValue::Gauge(
+                state
+                    .remote
+                    .as_ref()
+                    .and_then(|it| it.catalog_status().current_at)
+                    .map_or(0.0, |at| at.elapsed().as_secs_f64()),
+            ),
+        },
         Sample {
             name: "vltava_remote_cache_bytes",
             help: "What was read from the remote store, and is kept on the disk.",

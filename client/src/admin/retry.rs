@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -79,6 +80,10 @@ impl Admin {
             let mut last = None;
             let mut refused = None;
             let mut servers = VecDeque::from(self.client.addresses());
+            if let Some(last) = self.last_server().and_then(|mut last| last.take()) {
+                servers.retain(|server| *server != last);
+                servers.push_front(last);
+            }
             let mut redirected = false;
             while let Some(address) = servers.pop_front() {
                 let until = (started_at + self.timeout).max(Instant::now() + MIN_ATTEMPT_TIMEOUT);
@@ -86,7 +91,12 @@ impl Admin {
                 let pending =
                     attempt(self.client.secured_channel(&address)?, until - Instant::now() + SLOW_RESPONSE);
                 let status = match self.await_response(kind, &wait, &address, until, pending).await {
-                    Ok(Ok(response)) => return Ok(response.into_inner()),
+                    Ok(Ok(response)) => {
+                        if let Some(mut last) = self.last_server() {
+                            *last = Some(address);
+                        }
+                        return Ok(response.into_inner());
+                    }
                     Ok(Err(status)) => status,
                     Err(timed_out) if kind != CallKind::NonIdempotent => {
                         may_have_applied |= kind == CallKind::Idempotent;
@@ -165,6 +175,10 @@ impl Admin {
             }
             tokio::time::sleep(backoff.next().min(retry_timeout.saturating_sub(started_at.elapsed()))).await;
         }
+    }
+
+    fn last_server(&self) -> Option<MutexGuard<'_, Option<String>>> {
+        Some(self.last_server.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Waits for one response. If it is late, finds out why.

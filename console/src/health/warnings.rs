@@ -57,6 +57,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(held_deliveries(&snapshot.conditions));
     warnings.extend(refused_deliveries(&snapshot.conditions));
     warnings.extend(tiering_problems(&snapshot.conditions));
+    warnings.extend(outdated_catalog(&snapshot.conditions));
     warnings.extend(overdue_transactions(&snapshot.conditions));
     warnings.extend(throttled_clients(&snapshot.conditions));
     warnings
@@ -332,6 +333,19 @@ fn tiering_problems(conditions: &[BrokerCondition]) -> impl Iterator<Item = Prob
         let what = format!("broker {broker} can't use the remote store for {topics}, so records stay on the disks ({unsaved} not copied): {cause}");
         Some(Problem::new("remote-store", what, "mend that before the disks are full, or enlarge them: copying goes on by itself"))
     })
+}
+
+fn outdated_catalog(conditions: &[BrokerCondition]) -> Option<Problem> {
+    let broker = conditions.iter().find(|broker| !broker.catalog_error.is_empty())?;
+    let what = format!(
+        "broker {} can't write topics, permissions and the positions of groups to the remote store: {}",
+        broker.broker_id, broker.catalog_error
+    );
+    Some(Problem::new(
+        "remote-catalog",
+        what,
+        "mend that: until then, a restore from the store would bring back older ones",
+    ))
 }
 
 /// The first partition that `has_problem` with its topic, and the names of all topics that have one.

@@ -177,6 +177,7 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     gated(&table::DRAINED, Level::DRAINED_BROKERS),
     gated(&table::DELETE_PROTECTION, Level::DELETE_PROTECTION),
     gated(&table::DELIVER_TO, Level::SCHEDULED_DELIVERY),
+    gated(&table::RESTORE_IN_PROGRESS, Level::BACKUPS),
     GatedConfig {
         key: &table::REMOTE_STORAGE_ENABLE,
         level: Level::TIERED_STORAGE,

@@ -311,7 +311,7 @@ fn to_classic_code(code: ErrorCode) -> ErrorCode {
 }
 
 /// Counts characters as Java does: in UTF-16 code units.
-fn is_longer(text: &str, max: usize) -> bool {
+pub(crate) fn is_longer(text: &str, max: usize) -> bool {
     text.len() > max && text.encode_utf16().count() > max
 }
 

@@ -60,6 +60,7 @@ mod output;
 mod positions;
 mod record;
 mod request;
+mod restore;
 mod settings;
 mod share;
 pub mod share_partition;

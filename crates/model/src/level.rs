@@ -51,6 +51,8 @@ impl Level {
     pub const SCHEDULED_DELIVERY: Self = Self(3);
     /// `remote.storage.enable`: brokers of earlier releases would serve none of the records in the store.
     pub const TIERED_STORAGE: Self = Self(3);
+    /// Backups: brokers of earlier releases would let clients use a topic that is only partly restored.
+    pub const BACKUPS: Self = Self(3);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

@@ -2,16 +2,29 @@
 //!
 //! ```text
 //! CLUSTER/conditional-writes                      see `Store::check_conditions`
+//! CLUSTER/catalogs/NUMBER.catalog                 topics, permissions and groups
 //! CLUSTER/deleted/TOPIC                           the topic's objects are to be deleted
 //! CLUSTER/topics/TOPIC/PARTITION/manifests/NUMBER.json
 //! CLUSTER/topics/TOPIC/PARTITION/data/OFFSET-EPOCH-RANDOM.segment
 //! CLUSTER/topics/TOPIC/PARTITION/data/OFFSET-EPOCH-RANDOM.json     a page of the list of segments
 //! CLUSTER/topics/TOPIC/PARTITION/superseded/NUMBER.json            see `ManifestWriter::take_over`
+//! backups/catalogs/NUMBER.catalog                 one backup
+//! backups/topics/TOPIC/PARTITION/…                manifests and data as above, shared by backups
+//! backups/locks/…                                 who creates or prunes backups now
 //! ```
 
 use std::sync::Arc;
 
 use vltava_model::{ClusterId, LeaderEpoch, Offset, TopicId, TopicPartition};
+
+pub const BACKUP_CONDITIONS_CHECK: &str = "backups/conditional-writes";
+pub const BACKUP_LOCKS: &str = "backups/locks";
+pub(crate) const BACKUP_CATALOGS: &str = "backups/catalogs";
+pub const BACKUP_TOPICS: &str = "backups/topics";
+
+pub(crate) fn catalogs(cluster: ClusterId) -> String {
+    format!("{cluster}/catalogs")
+}
 
 pub fn conditions_check(cluster: ClusterId) -> String {
     format!("{cluster}/conditional-writes")
@@ -25,8 +38,12 @@ pub fn deletion_mark(cluster: ClusterId, topic: TopicId) -> String {
     format!("{}/{topic}", deletion_marks(cluster))
 }
 
+pub fn topics(cluster: ClusterId) -> String {
+    format!("{cluster}/topics")
+}
+
 pub fn topic(cluster: ClusterId, topic: TopicId) -> String {
-    format!("{cluster}/topics/{topic}")
+    format!("{}/{topic}", topics(cluster))
 }
 
 /// The folder with all objects of one log.
@@ -48,7 +65,16 @@ impl LogFolder {
         Self(format!("{}/{}", topic(cluster, partition.topic), partition.partition).into())
     }
 
-    pub(crate) fn manifests(&self) -> String {
+    /// With the copies that backups have of a partition.
+    pub fn of_backups(partition: TopicPartition) -> Self {
+        Self(format!("{BACKUP_TOPICS}/{}/{}", partition.topic, partition.partition).into())
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.0
+    }
+
+    pub fn manifests(&self) -> String {
         format!("{}/manifests", self.0)
     }
 

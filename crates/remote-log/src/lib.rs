@@ -8,12 +8,18 @@
 //! | `segment` | one object with batches and their index, and its upload |
 //! | `manifest` | which segments make up the log |
 //! | `writer` | changes the manifest for one leader, and deletes what it no longer lists |
+//! | `backup_log` | the manifests that backups have of a log, and what they no longer need |
+//! | `catalog` | numbered objects with all that is saved of a cluster besides records |
+//! | `checked_json` | the form of manifests, and of the summaries of catalogs |
 //! | `policy` | what to upload and what has expired |
 //! | `read` | batches by offset or time, through caches |
 //! | `faulty_store` | a store for simulations |
 //!
 //! Knows nothing of replication: the caller says who leads, and uploads only stable records.
 
+pub mod backup_log;
+pub mod catalog;
+mod checked_json;
 #[cfg(any(test, feature = "faulty-store"))]
 pub mod faulty_store;
 pub mod layout;
@@ -26,8 +32,8 @@ mod store;
 mod tests;
 mod writer;
 
-pub use manifest::{LocalLog, Manifest, TopicInfo};
-pub use read::{CacheOptions, RemoteBatches, RemoteReadError, RemoteReader};
+pub use manifest::{LeaderLogRange, Manifest, TopicInfo};
+pub use read::{DiskCacheOptions, RemoteBatches, RemoteReadError, RemoteReader};
 pub use segment::{RemoteSegment, SegmentUpload, UploadError, UploadedSegment};
 pub use store::{ObjectInfo, RequestCounts, RequestKind, Store, StoreError};
 pub use writer::{ManifestError, ManifestWriter};

@@ -11,7 +11,7 @@ use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{LeaderEpoch, Offset};
 
 use crate::layout::{LogFolder, ObjectId};
-use crate::manifest::{self, LocalLog, Manifest, TopicInfo};
+use crate::manifest::{self, LeaderLogRange, Manifest, TopicInfo};
 use crate::segment::UploadedSegment;
 use crate::store::{Store, StoreError};
 
@@ -44,7 +44,7 @@ impl ManifestWriter {
     pub async fn take_over(
         (store, folder): (Store, LogFolder),
         found: Manifest,
-        (leader_epoch, local): (LeaderEpoch, &LocalLog),
+        (leader_epoch, local): (LeaderEpoch, &LeaderLogRange),
         topic: TopicInfo,
     ) -> Result<Self, ManifestError> {
         if found.leader_epoch > leader_epoch && !seeded(SeededBug::IgnoresLaterManifest) {

@@ -83,6 +83,22 @@ impl ScheduleState {
         of_step.into_iter().chain(self.refused.first()).fold(self.waiting_from, Offset::min)
     }
 
+    /// For a restored log that ends at `end`, under its present leader. Nobody can tell whether the records of a step that
+    /// had not ended are in the restored target, so they are tried again, like refused ones.
+    #[must_use]
+    pub fn restored(mut self, end: Offset, leader_epoch: LeaderEpoch) -> Self {
+        if let Some(step) = self.step.take() {
+            self.refused = self.refused.with(step.offsets.ranges().iter().cloned());
+        }
+        self.truncate(end);
+        Self {
+            leader_epoch,
+            waiting: self.waiting.min(end.get()),
+            finished: self.finished.min(end.get()),
+            ..self
+        }
+    }
+
     /// Forgets the offsets from `end` on, which an unclean election has given to other records.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.progress.truncate(end);

@@ -13,6 +13,16 @@ pub fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> 
     }
 }
 
+/// The result of offloaded work, or its panic.
+pub async fn joined<T>(work: JoinHandle<T>) -> T {
+    match work.await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is shutting down, and drops this task, too.
+        Err(_) => std::future::pending().await,
+    }
+}
+
 /// Runs work that waits for other threads or tasks; under simulation on a thread of its own.
 pub fn offload_waiting<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     if simulator().is_none() {

@@ -30,6 +30,8 @@ pub fn broker_options() -> Option<TieringOptions> {
         cache_bytes: 0,
         // So little that readers keep asking the store.
         memory_bytes: 256 << 10,
+        catalog_interval: Duration::from_secs(5),
+        catalog_has_passwords: false,
     };
     Some(TieringOptions { store: STORE.get()?.clone(), config })
 }

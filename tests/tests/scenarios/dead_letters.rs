@@ -15,10 +15,10 @@ use crate::support::{PATIENT, RECOVERY, create};
 use crate::warnings::{wait_cleared, wait_warned};
 
 const FAILED: &str = "failed";
-const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name=failed";
+pub const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name=failed";
 const COPY: &str = "errors.deadletterqueue.copy.record.enable=true";
 
-fn create_dead_letter_topic(cluster: &Cluster) {
+pub fn create_dead_letter_topic(cluster: &Cluster) {
     create(cluster, FAILED, 1, 1, &["errors.deadletterqueue.group.enable=true"]);
 }
 
@@ -40,7 +40,7 @@ fn run(cluster: &Cluster, verb: &str, flags: &[&str]) -> Value {
 }
 
 #[track_caller]
-fn wait_count(cluster: &Cluster, count: u64) {
+pub fn wait_count(cluster: &Cluster, count: u64) {
     let found = wait::until("dead letters", RECOVERY, || {
         let listed = cluster.cli(&["dead-letters", "list", WORKERS, "--output", "json"]);
         let parsed: Value = serde_json::from_str(&listed.out).map_err(|_| listed.err)?;

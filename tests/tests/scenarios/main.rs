@@ -13,6 +13,7 @@
 //! | `move_commands` | reassignments as administrators start, interrupt and cancel them |
 //! | `topics` | topics deleted and recreated, records deleted, retention, leaders moved |
 //! | `deleted_topics` | deleted topics that are restored, expire, or make way on a full disk |
+//! | `backups` | backups and restores under load and kills; a cluster that is rebuilt from its remote store |
 //! | `compaction` | a topic that keeps the last record of each key |
 //! | `clocks` | wall clocks that are wrong by a month; retention by time |
 //! | `configs` | dynamic configs, and the configs that a node reports |
@@ -69,6 +70,7 @@ mod activity;
 mod addresses;
 mod affected_clients;
 mod api;
+mod backups;
 mod clocks;
 mod commands;
 mod compaction;

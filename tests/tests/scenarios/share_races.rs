@@ -443,6 +443,14 @@ fn share_groups_are_refused_until_the_upgrade_is_finalized() {
     cluster.spawn(1);
     cluster.wait_ready();
 
+    let backups = cluster.scratch().join("backups").display().to_string();
+    for command in [
+        &["backup", "create", "--to", &backups][..],
+        &["topics", "create", "t", "--config", "restore.in.progress=true"],
+    ] {
+        let refused = cluster.cli(command);
+        assert!(refused.code == Some(1) && refused.err.contains("upgrade finalize"), "{refused:?}");
+    }
     let to = &mut connect(&cluster, 1);
     let name = || WORKERS.to_owned();
     let join = ShareGroupHeartbeatRequest {

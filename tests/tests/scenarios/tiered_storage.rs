@@ -28,7 +28,8 @@ use crate::warnings::{wait_cleared, wait_warned};
 pub const TOPIC: &str = "history";
 pub const ENABLE: &str = "remote.storage.enable=true";
 /// Records leave the disks as soon as they are in the store.
-const TIERED: &[&str] = &[ENABLE, "segment.bytes=16384", "local.retention.ms=200", "file.delete.delay.ms=0"];
+pub const TIERED: &[&str] =
+    &[ENABLE, "segment.bytes=16384", "local.retention.ms=200", "file.delete.delay.ms=0"];
 const QUICK: &str = "log.retention.check.interval.ms = 200\nremote.log.manager.task.interval.ms = 50\n";
 
 fn directory() -> (TempDir, String) {

@@ -236,6 +236,57 @@ fn group_rows() -> Vec<Row> {
     ]
 }
 
+fn backup_rows() -> Vec<Row> {
+    use Operation::{Alter, Describe, DescribeConfigs, Read, Write};
+    let topic_id = || Bytes::from(TopicId::new(3).to_bytes().to_vec());
+    let whole = |with_passwords| ExportCatalogRequest { topics: Vec::new(), with_passwords };
+    let of_cluster = [cluster(Describe), cluster(DescribeConfigs), orders(DescribeConfigs)];
+    let positions = vec![GroupPosition { topic_id: topic_id(), ..Default::default() }];
+    vec![
+        row(
+            "Backup/ExportCatalog",
+            [orders(DescribeConfigs)],
+            ExportCatalogRequest { topics: vec![ORDERS.into()], with_passwords: true },
+        ),
+        row("Backup/ExportCatalog", of_cluster, whole(false)),
+        row(
+            "Backup/ExportCatalog",
+            [cluster(Alter), cluster(DescribeConfigs), orders(DescribeConfigs)],
+            whole(true),
+        ),
+        row(
+            "Backup/ExportGroups",
+            [
+                cluster(Describe),
+                workers(Describe),
+                (Describe, ResourceType::Group, READERS),
+                orders(Describe),
+            ],
+            ExportGroupsRequest::default(),
+        ),
+        row(
+            "Backup/ExportBatches",
+            [orders(Read)],
+            ExportBatchesRequest { topic_id: topic_id(), ..Default::default() },
+        ),
+        row(
+            "Backup/ImportBatches",
+            [orders(Write)],
+            ImportBatchesRequest { topic_id: topic_id(), ..Default::default() },
+        ),
+        row(
+            "Backup/ImportSchedule",
+            [orders(Write)],
+            ImportScheduleRequest { topic_id: topic_id(), ..Default::default() },
+        ),
+        row(
+            "Backup/ImportGroup",
+            [workers(Read), orders(Read)],
+            CatalogGroup { group_id: WORKERS.into(), is_share_group: false, positions },
+        ),
+    ]
+}
+
 fn share_rows() -> Vec<Row> {
     use Operation::{Describe, Read, Write};
     let group_id = || "jobs".to_owned();
@@ -478,6 +529,7 @@ async fn each_method_needs_its_permissions_and_no_others() {
             log_rows(&broker.payer),
             group_rows(),
             share_rows(),
+            backup_rows(),
             transaction_rows(&broker.payer),
             peer_rows(),
         ];

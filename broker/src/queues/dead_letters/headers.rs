@@ -110,7 +110,8 @@ pub fn set_redriven_for(headers: &mut Vec<RecordHeader>, group: Option<&GroupId>
 pub struct RedrivenFilter<'a> {
     pub group: &'a GroupId,
     pub topic: &'a str,
-    pub is_compacted: bool,
+    /// Compaction takes the producer from old batches, and a restore from all.
+    pub lacks_producers: bool,
 }
 
 impl RedrivenFilter<'_> {
@@ -122,8 +123,7 @@ impl RedrivenFilter<'_> {
                     && stamp.base_sequence == Sequence::ZERO
                     && !batch.is_transactional
             }
-            // Compaction takes the producer from old batches.
-            None => self.is_compacted,
+            None => self.lacks_producers,
         }
     }
 
@@ -195,7 +195,7 @@ mod tests {
         set_redriven_for(&mut headers, Some(&"a@b".into()), "jobs");
         let redriven = record(headers);
         let skips = |group: &str, topic| {
-            RedrivenFilter { group: &group.into(), topic, is_compacted: false }.skips(&redriven)
+            RedrivenFilter { group: &group.into(), topic, lacks_producers: false }.skips(&redriven)
         };
         assert_eq!(
             [skips("a@b", "jobs"), skips("earlier", "jobs"), skips("a", "copies")],

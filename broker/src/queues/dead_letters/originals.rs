@@ -37,8 +37,18 @@ impl<'a> Originals<'a> {
         }
         let Source { topic_id, partition, offset, .. } = letter.source;
         let image = self.state.image();
-        let found =
-            topic_id.and_then(|id| image.topic(id)).filter(|topic| topic.partition(partition).is_some());
+        let restored = |id| {
+            let topic = image.topic_named(&letter.source.topic)?;
+            self.state
+                .topic_config(topic.id)
+                .restore_source
+                .as_ref()?
+                .topic_ids
+                .contains(&id)
+                .then_some(topic)
+        };
+        let found = topic_id.and_then(|id| image.topic(id).or_else(|| restored(id)));
+        let found = found.filter(|topic| topic.partition(partition).is_some());
         let Some(topic) = found else { return Ok(Err(deleted(&letter.source))) };
         // Whoever may write to the dead-letter topic can name any record.
         if let Err(refusal) = authorise(self.caller, Operation::Read, &Resource::Topic(&topic.name)) {
@@ -55,7 +65,15 @@ impl<'a> Originals<'a> {
         }
         let records = &self.reads[&partition].1.records;
         let place = records.binary_search_by_key(&offset, |record| record.offset);
-        Ok(place.map(|place| records[place].clone()).map_err(|_| deleted(&letter.source)))
+        // The restored log may have ended before the offset, which a later record then got.
+        let is_same =
+            |record: &&Record| Some(topic.id) == topic_id || record.timestamp_ms <= letter.timestamp_ms;
+        Ok(place
+            .ok()
+            .map(|place| &records[place])
+            .filter(is_same)
+            .cloned()
+            .ok_or_else(|| deleted(&letter.source)))
     }
 }
 

@@ -7,7 +7,8 @@ use std::collections::VecDeque;
 
 use tokio::sync::oneshot;
 use vltava_commitlog::log::ProducerCheck;
-use vltava_model::ErrorCode;
+use vltava_model::batch::{Batch, BatchHeader};
+use vltava_model::{ErrorCode, Offset};
 use vltava_partition::{AwaitCommitted, Effect, Event};
 
 use super::{Host, Payload, PendingRequest, respond};
@@ -52,6 +53,9 @@ impl Host {
                 producers.check_offsets(pending, request.batch.header(), *joined_at)
             }
             AppendOrigin::Coordinator { marker, rule } => producers.check_marker(pending, marker, *rule),
+            AppendOrigin::Restore => {
+                Some(check_restored(self.log.log_end(), pending, request.batch.header()))
+            }
         }
     }
 
@@ -100,6 +104,18 @@ impl Host {
             payload.batches.push(batch);
         }
         self.pending_requests.insert(token, PendingRequest::Produce { reply, appended_at });
+    }
+}
+
+/// Offsets do for a restore what sequence numbers do for a producer.
+fn check_restored(log_end: Offset, pending: &[Batch], batch: &BatchHeader) -> ProducerCheck {
+    if batch.base_offset == pending.last().map_or(log_end, |last| last.header().end_offset()) {
+        ProducerCheck::Append
+    } else if batch.end_offset() <= log_end {
+        let BatchHeader { base_offset, max_timestamp: timestamp_ms, .. } = *batch;
+        ProducerCheck::Duplicate { base_offset, last_offset: batch.last_offset(), timestamp_ms }
+    } else {
+        ProducerCheck::OutOfOrder { expected: None }
     }
 }
 

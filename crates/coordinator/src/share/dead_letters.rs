@@ -74,6 +74,10 @@ fn single(offset: Offset) -> Range<Offset> {
 }
 
 impl DeadLetterState {
+    pub(super) fn with_done(done: OffsetRanges) -> Result<Self, Refusal> {
+        Ok(Self { done: Self::default().bounded(done)?, ..Self::default() })
+    }
+
     /// `empty` are offsets that have no dead letter of the group.
     fn changed(&self, change: DeadLetterChange, empty: Vec<Range<Offset>>) -> Result<Self, Refusal> {
         let busy =
@@ -117,6 +121,12 @@ impl DeadLetterState {
 }
 
 impl Coordinator {
+    /// For each partition of a dead-letter topic, the offsets that a share group is done with.
+    pub fn done_dead_letters(&self, id: &GroupId) -> impl Iterator<Item = (TopicPartition, &OffsetRanges)> {
+        let states = self.shares.groups.get(id).into_iter().flat_map(|group| &group.dead_letters);
+        states.map(|(partition, state)| (*partition, &state.done))
+    }
+
     /// # Errors
     /// When there is no such share group.
     pub fn dead_letter_state(

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal, TopicPartition};
+use vltava_model::{ErrorCode, LeaderEpoch, Offset, OffsetRanges, Refusal, TopicPartition};
 
-use super::{Owner, Progress, ShareGroup, ShareGroupFact, ShareState, emit, no_share_group};
+use super::{DeadLetterState, Owner, Progress, ShareGroup, ShareGroupFact, ShareState, emit, no_share_group};
 use crate::coordinator::Coordinator;
 use crate::ids::GroupId;
 use crate::offsets::OffsetKey;
@@ -35,6 +35,24 @@ impl ShareGroup {
         let state = Arc::new(state);
         self.states.insert(partition, state.clone());
         emit(output, id, ShareGroupFact::State(partition, Some(state)));
+    }
+
+    /// Refuses every write of the state's owner.
+    fn reset(
+        &mut self,
+        id: &GroupId,
+        partition: TopicPartition,
+        records: StoredState,
+        at_ms: i64,
+        output: &mut Output,
+    ) {
+        let state = ShareState {
+            leader_epoch: self.states.get(&partition).map(|known| known.leader_epoch).unwrap_or_default(),
+            owner: None,
+            sequence: 0,
+            progress: Some(Progress { records, leader_epoch: None, at_ms }),
+        };
+        self.put(id, partition, state, output);
     }
 
     fn delete_state(&mut self, id: &GroupId, partition: TopicPartition, output: &mut Output) {
@@ -122,14 +140,38 @@ impl Coordinator {
             |code| Refusal::new(code, format!("share group '{id}' has members: stop them first"));
         let group = self.shares.empty_group(id).map_err(has_members)?;
         for (partition, offset) in offsets {
-            let records = StoredState::at(*offset);
-            let state = ShareState {
-                leader_epoch: group.states.get(partition).map(|known| known.leader_epoch).unwrap_or_default(),
-                owner: None,
-                sequence: 0,
-                progress: Some(Progress { records, leader_epoch: None, at_ms: context.wall_ms }),
-            };
-            group.put(id, *partition, state, output);
+            group.reset(id, *partition, StoredState::at(*offset), context.wall_ms, output);
+        }
+        Ok(())
+    }
+
+    /// Sets the states of partitions that nobody can read yet, and their dead letters that are done. So the group may
+    /// have members. Creates it if it does not exist.
+    ///
+    /// # Errors
+    /// When it is of another type, or a state is invalid.
+    pub fn restore_share_group(
+        &mut self,
+        context: &mut Context<'_>,
+        id: &GroupId,
+        states: Vec<(TopicPartition, StoredState)>,
+        done: Vec<(TopicPartition, OffsetRanges)>,
+        output: &mut Output,
+    ) -> Result<(), Refusal> {
+        let checked = states.iter().try_for_each(|(_, records)| records.check());
+        checked.map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))?;
+        let dead_letters =
+            done.into_iter().map(|(partition, done)| Ok((partition, DeadLetterState::with_done(done)?)));
+        let dead_letters = dead_letters.collect::<Result<Vec<_>, Refusal>>()?;
+        self.ensure_share_group(id, output)?;
+        let group = &mut self.shares.groups[id];
+        for (partition, records) in states {
+            group.reset(id, partition, records, context.wall_ms, output);
+        }
+        for (partition, state) in dead_letters {
+            let state = Arc::new(state);
+            group.dead_letters.insert(partition, state.clone());
+            emit(output, id, ShareGroupFact::DeadLetters(partition, Some(state)));
         }
         Ok(())
     }

@@ -134,6 +134,19 @@ impl Batch {
         Ok(seal(BatchHeader { author, is_transactional, ..left.header }, left.bytes.into()))
     }
 
+    /// The batch as if a producer without an id had written it, outside of a transaction.
+    #[must_use]
+    pub fn without_producer(self) -> Self {
+        match self.header.author {
+            Author::Anonymous => self,
+            Author::Producer(_) | Author::Coordinator { .. } => {
+                let header =
+                    BatchHeader { author: Author::Anonymous, is_transactional: false, ..self.header };
+                seal(header, self.bytes.into())
+            }
+        }
+    }
+
     /// The batch without records. It preserves its producer's last sequence number.
     #[must_use]
     pub fn without_records(&self) -> Self {

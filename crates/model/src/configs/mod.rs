@@ -13,6 +13,7 @@ mod cluster;
 mod error;
 pub mod kafka;
 mod nearest;
+mod restore_source;
 pub mod share;
 pub mod table;
 mod tiering;
@@ -24,6 +25,7 @@ pub use broker::BrokerConfig;
 pub use cluster::{ClusterConfig, SessionTimeoutTooShort};
 pub use error::{ConfigError, Remedy};
 pub use nearest::{in_millis, nearest};
+pub use restore_source::RestoreSource;
 pub use tiering::{CopyConfig, Tiering};
 pub use topic::{CleanupPolicy, DeliveryConfig, TopicConfig};
 

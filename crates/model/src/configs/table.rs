@@ -341,6 +341,15 @@ keys! {
         ConfigKind::Limit { min: 0 }, "-1", "1GiB",
         "With remote.storage.enable: how many bytes may follow a full segment before it is copied, unless \
          remote.copy.lag.ms is over first; -1 means as many as local.retention.bytes.");
+    RESTORE_IN_PROGRESS = cluster_wide_default("restore.in.progress", "restore.in.progress",
+        ConfigKind::Boolean, "false", "true",
+        "Whether `vltava backup restore` is still filling the topic. Until it is done, producers and \
+         consumers get an error on which they retry, and nothing is deleted, compacted or delivered. Kafka \
+         has no such config.");
+    RESTORE_SOURCE = cluster_wide_default("restore.source", "restore.source", ConfigKind::Text, "",
+        "backup-7:5b1c0e9ad2f34c7e8a6b3d9f01c2e4a7",
+        "Where a restored topic has come from: the backup, and the ids that the topic has had. `vltava backup \
+         restore` sets it, and knows by it what it has done. Kafka has no such config.");
     LEADER_REPLICATION_THROTTLED_REPLICAS = ignored("leader.replication.throttled.replicas", "0:1,1:2",
         "Has no effect: leader.replication.throttled.rate applies to all replicas that a reassignment adds, \
          and to no others. Kafka's tools set and clear it.");

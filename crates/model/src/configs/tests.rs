@@ -68,6 +68,8 @@ fn topics_have_the_configs_that_are_promised() {
         "remote.log.copy.disable",
         "remote.log.delete.on.disable",
         "remote.storage.enable",
+        "restore.in.progress",
+        "restore.source",
         "retention.bytes",
         "retention.ms",
         "retention.until.consumed",

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{ConfigError, ConfigValue, Layer, Resolver, Tiering, groups, table};
+use super::{ConfigError, ConfigValue, Layer, Resolver, RestoreSource, Tiering, groups, table};
 use crate::batch::{Compression, NO_TIMESTAMP, TimestampType};
 
 /// `cleanup.policy`: what happens to old segments. At least one of the two is set.
@@ -91,6 +91,10 @@ pub struct TopicConfig {
     pub delivery: Option<DeliveryConfig>,
     /// `remote.storage.enable`, and the configs that go with it.
     pub tiering: Tiering,
+    /// `restore.in.progress`. The other fields then keep all records, and deliver none.
+    pub is_restoring: bool,
+    /// `restore.source`; `None` if the topic was not restored.
+    pub restore_source: Option<RestoreSource>,
 }
 
 impl TopicConfig {
@@ -100,7 +104,18 @@ impl TopicConfig {
     /// # Errors
     /// When a value is invalid: only values that [`super::validate`] accepted should be recorded.
     pub fn resolve<'l, 'v>(topic: Layer<'l, 'v>, brokers: &'l [Layer<'l, 'v>]) -> Result<Self, ConfigError> {
-        Self::from_layers(&Resolver { topic: Some(topic), brokers })
+        let config = Self::from_layers(&Resolver { topic: Some(topic), brokers })?;
+        if !config.is_restoring {
+            return Ok(config);
+        }
+        // The limits of tiered storage still apply: the topic may be larger than the disks.
+        Ok(Self {
+            retention_ms: None,
+            retention_bytes: None,
+            cleanup: CleanupPolicy::DELETE,
+            delivery: None,
+            ..config
+        })
     }
 
     fn from_layers(layers: &Resolver<'_, '_>) -> Result<Self, ConfigError> {
@@ -171,6 +186,8 @@ impl TopicConfig {
             takes_dead_letters: layers.boolean(&table::DEAD_LETTER_GROUP_ENABLE)?,
             delivery,
             tiering,
+            is_restoring: layers.boolean(&table::RESTORE_IN_PROGRESS)?,
+            restore_source: RestoreSource::parse(layers.text(&table::RESTORE_SOURCE)),
         })
     }
 

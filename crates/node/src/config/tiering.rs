@@ -24,6 +24,10 @@ pub struct TieringConfig {
     /// `remote.log.cache.bytes`.
     pub cache_bytes: u64,
     pub memory_bytes: u64,
+    /// `remote.log.catalog.interval.ms`.
+    pub catalog_interval: Duration,
+    /// `remote.log.catalog.passwords.enable`.
+    pub catalog_has_passwords: bool,
 }
 
 impl ConfigBuilder {
@@ -34,6 +38,8 @@ impl ConfigBuilder {
             NonZeroU64::new(self.unsigned("remote.log.manager.copy.max.bytes.per.second"));
         let (fetch_wait, cache_bytes) =
             (self.millis("remote.fetch.max.wait.ms"), self.unsigned("remote.log.cache.bytes"));
+        let catalog_interval = self.millis("remote.log.catalog.interval.ms");
+        let catalog_has_passwords = self.boolean("remote.log.catalog.passwords.enable") == Some(true);
         let (is_enabled, text) = (self.boolean(ENABLE), self.text(URL).filter(|text| !text.is_empty()));
         if is_enabled == Some(true) && text.is_none() {
             self.reject(
@@ -54,6 +60,8 @@ impl ConfigBuilder {
             fetch_wait,
             cache_bytes,
             memory_bytes,
+            catalog_interval,
+            catalog_has_passwords,
         })
     }
 }

@@ -1,31 +1,17 @@
-//! Manifests and pages as they are stored: a line of JSON, and a line with its CRC-32C.
+//! Manifests and pages as they are stored.
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{LeaderEpoch, Offset};
 
 use super::{Manifest, Page, TopicInfo};
+use crate::checked_json::{FORMAT, FormatError, MALFORMED, open, seal};
 use crate::layout::ObjectId;
 use crate::segment::RemoteSegment;
 
-const FORMAT: u32 = 1;
 /// No segment has more: a local one is below 2 GiB.
 const SEGMENT_BYTES_MAX: u64 = 1 << 32;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum FormatError {
-    Damaged(&'static str),
-    Newer,
-}
-
-const MALFORMED: FormatError = FormatError::Damaged("its content is malformed");
-
-#[derive(Deserialize)]
-struct Versioned {
-    format: u32,
-}
 
 #[derive(Serialize, Deserialize)]
 struct StoredManifest {
@@ -56,28 +42,6 @@ struct StoredSegment {
     index_crc32c: u32,
     max_timestamp: i64,
     last_append_ms: i64,
-}
-
-fn checksum_line(json: &[u8]) -> String {
-    format!("\n{{\"crc32c\":{}}}\n", crc32c::crc32c(json))
-}
-
-fn seal(content: &impl Serialize) -> Bytes {
-    let mut bytes = serde_json::to_vec(content).expect("all keys are text");
-    bytes.extend(checksum_line(&bytes).bytes());
-    bytes.into()
-}
-
-fn open<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
-    let (json, rest) = bytes.split_at(bytes.iter().position(|byte| *byte == b'\n').unwrap_or(0));
-    if rest != checksum_line(json).as_bytes() {
-        return Err(FormatError::Damaged("its checksum does not match"));
-    }
-    match serde_json::from_slice(json) {
-        Ok(Versioned { format: FORMAT }) => serde_json::from_slice(json).map_err(|_| MALFORMED),
-        Ok(_) => Err(FormatError::Newer),
-        Err(_) => Err(MALFORMED),
-    }
 }
 
 fn stored_segments(segments: &[RemoteSegment]) -> Vec<StoredSegment> {

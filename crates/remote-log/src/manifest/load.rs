@@ -1,10 +1,11 @@
-//! Reads the manifest that counts: the one with the highest number.
+//! Reads manifests. Of a tiered partition, the one with the highest number counts.
 
 use futures_util::{StreamExt, TryStreamExt};
 use vltava_model::Offset;
 
 use super::Manifest;
-use super::format::{self, FormatError};
+use super::format;
+use crate::checked_json::FormatError;
 use crate::layout::{self, LogFolder, ObjectId};
 use crate::store::{Store, StoreError};
 
@@ -25,16 +26,21 @@ async fn read<T>(
     name: String,
     decode: impl FnOnce(&[u8]) -> Result<T, FormatError>,
 ) -> Result<T, StoreError> {
-    decode(&store.get(&name, OBJECT_BYTES_MAX).await?).map_err(|error| match error {
-        FormatError::Damaged(reason) => store.damaged(&name, reason),
-        FormatError::Newer => StoreError::NewerFormat(store.address(&name)),
-    })
+    decode(&store.get(&name, OBJECT_BYTES_MAX).await?).map_err(|error| error.of_object(store, &name))
 }
 
 /// A damaged one is an error: an earlier one may list segments that are deleted, and lack some that only the store has.
 async fn read_highest(store: &Store, folder: &LogFolder) -> Result<(Manifest, Vec<ObjectId>), StoreError> {
     store.check_exists().await?;
     let Some(number) = numbers(store, folder).await?.pop() else { return Ok(Default::default()) };
+    read_numbered(store, folder, number).await
+}
+
+async fn read_numbered(
+    store: &Store,
+    folder: &LogFolder,
+    number: u64,
+) -> Result<(Manifest, Vec<ObjectId>), StoreError> {
     let (manifest, pages) = read(store, folder.manifest(number), format::decode).await?;
     if manifest.number != number || number == u64::MAX {
         return Err(store.damaged(&folder.manifest(number), "it has another number than its name"));
@@ -45,7 +51,22 @@ async fn read_highest(store: &Store, folder: &LogFolder) -> Result<(Manifest, Ve
 impl Manifest {
     /// An empty one if none was written yet.
     pub async fn load(store: &Store, folder: &LogFolder) -> Result<Self, StoreError> {
-        let (mut manifest, pages) = read_highest(store, folder).await?;
+        Self::with_pages(store, folder, read_highest(store, folder).await?).await
+    }
+
+    /// The one that a backup names; an empty one for 0.
+    pub async fn load_numbered(store: &Store, folder: &LogFolder, number: u64) -> Result<Self, StoreError> {
+        match number {
+            0 => Ok(Self::default()),
+            _ => Self::with_pages(store, folder, read_numbered(store, folder, number).await?).await,
+        }
+    }
+
+    async fn with_pages(
+        store: &Store,
+        folder: &LogFolder,
+        (mut manifest, pages): (Self, Vec<ObjectId>),
+    ) -> Result<Self, StoreError> {
         let pages = pages
             .into_iter()
             .map(|id| read(store, folder.page(id), move |bytes| format::decode_page(id, bytes)));

@@ -57,7 +57,7 @@ pub struct TopicInfo {
 
 /// The log on the leader's disk.
 #[derive(Clone, Debug)]
-pub struct LocalLog {
+pub struct LeaderLogRange {
     pub start: Offset,
     pub end: Offset,
     pub epochs: LeaderEpochs,
@@ -70,6 +70,10 @@ impl Page {
 }
 
 impl Manifest {
+    pub const fn number(&self) -> u64 {
+        self.number
+    }
+
     pub const fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
@@ -160,7 +164,7 @@ impl Manifest {
 
     /// The first offset at which the store has a record that a leader's log lacks. There is none, unless committed
     /// records were given up.
-    fn divergence(&self, local: &LocalLog) -> Option<Offset> {
+    fn divergence(&self, local: &LeaderLogRange) -> Option<Offset> {
         let shared = self.log_start.max(local.start)..self.end.min(local.end);
         let starts = self.epochs.entries().iter().chain(local.epochs.entries()).map(|(_, start)| *start);
         let differs = |offset: &Offset| self.epochs.epoch_of(*offset) != local.epochs.epoch_of(*offset);
@@ -170,7 +174,7 @@ impl Manifest {
     }
 
     /// Makes it continue in a leader's log. Returns from which offset on it has dropped records for that.
-    pub fn fit(&mut self, local: &LocalLog) -> Option<Offset> {
+    pub fn fit(&mut self, local: &LeaderLogRange) -> Option<Offset> {
         let divergence = self.divergence(local);
         if let Some(offset) = divergence {
             // The page that has to change is listed in the manifest again.

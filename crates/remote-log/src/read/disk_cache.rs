@@ -11,18 +11,35 @@ use vltava_storage::Storage;
 
 use super::lru::Lru;
 
+pub struct DiskCacheOptions {
+    pub storage: Arc<dyn Storage>,
+    /// Belongs to the cache alone.
+    pub dir: PathBuf,
+    pub bytes_max: u64,
+    /// Whether the disk can spare space now. It may wait for the disk.
+    pub has_room: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
 pub(super) struct DiskCache<K> {
     storage: Arc<dyn Storage>,
     dir: PathBuf,
     bytes_max: u64,
+    has_room: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The numbers of the files.
     files: Mutex<Lru<K, u64>>,
     next_file: AtomicU64,
 }
 
 impl<K: Ord + Clone> DiskCache<K> {
-    pub fn new(storage: Arc<dyn Storage>, dir: PathBuf, bytes_max: u64) -> Self {
-        Self { storage, dir, bytes_max, files: Mutex::new(Lru::new()), next_file: AtomicU64::new(0) }
+    pub fn new(DiskCacheOptions { storage, dir, bytes_max, has_room }: DiskCacheOptions) -> Self {
+        Self {
+            storage,
+            dir,
+            bytes_max,
+            has_room,
+            files: Mutex::new(Lru::new()),
+            next_file: AtomicU64::new(0),
+        }
     }
 
     fn files(&self) -> MutexGuard<'_, Lru<K, u64>> {
@@ -53,7 +70,10 @@ impl<K: Ord + Clone> DiskCache<K> {
     }
 
     pub fn write(&self, key: K, content: &[u8]) {
-        let Some(left) = self.bytes_max.checked_sub(content.len() as u64) else { return };
+        let Some(left) = self.bytes_max.checked_sub(content.len() as u64).filter(|_| (self.has_room)())
+        else {
+            return;
+        };
         let file = self.next_file.fetch_add(1, Ordering::Relaxed);
         // Listed before it is written, so that concurrent writes together stay within the limit.
         let dropped = {

@@ -9,7 +9,6 @@ mod memory_cache;
 mod search;
 
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,9 +18,10 @@ use tokio::sync::Semaphore;
 use vltava_commitlog::log::AbortedTransaction;
 use vltava_model::Offset;
 use vltava_model::batch::BatchHeader;
-use vltava_storage::Storage;
+use vltava_threads::{joined, offload};
 
 use self::disk_cache::DiskCache;
+pub use self::disk_cache::DiskCacheOptions;
 use self::memory_cache::MemoryCache;
 use crate::layout::{LogFolder, ObjectId};
 use crate::manifest::Manifest;
@@ -31,16 +31,6 @@ use crate::store::{Store, StoreError};
 /// Of all readers together.
 const REQUESTS_AT_ONCE: usize = 16;
 const BLOCKS_AHEAD: usize = 4;
-
-pub struct CacheOptions {
-    pub memory_bytes: u64,
-    pub storage: Arc<dyn Storage>,
-    /// Belongs to the cache alone.
-    pub dir: PathBuf,
-    pub disk_bytes: u64,
-    /// Whether the disk can spare space now. It may wait for the disk.
-    pub has_room: Arc<dyn Fn() -> bool + Send + Sync>,
-}
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RemoteReadError {
@@ -78,17 +68,7 @@ pub struct RemoteReader {
 struct Source {
     store: Store,
     requests: Semaphore,
-    disk: DiskCache<BlockKey>,
-    has_room: Arc<dyn Fn() -> bool + Send + Sync>,
-}
-
-async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match vltava_threads::offload(work).await {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime is shutting down, and drops this task, too.
-        Err(_) => std::future::pending().await,
-    }
+    disk: Option<Arc<DiskCache<BlockKey>>>,
 }
 
 impl Source {
@@ -118,32 +98,31 @@ impl Source {
     }
 
     async fn block(self: Arc<Self>, key: BlockKey, block: Block) -> Result<Bytes, StoreError> {
-        if self.disk.contains(&key) {
-            let (source, key) = (self.clone(), key.clone());
+        if let Some(disk) = self.disk.clone().filter(|disk| disk.contains(&key)) {
+            let key = key.clone();
             let read = move || {
-                source.disk.read(&key, block.bytes as usize).filter(|it| crc32c::crc32c(it) == block.checksum)
+                disk.read(&key, block.bytes as usize).filter(|it| crc32c::crc32c(it) == block.checksum)
             };
-            if let Some(bytes) = offload(read).await {
+            if let Some(bytes) = joined(offload(read)).await {
                 return Ok(bytes);
             }
         }
         let _permit = self.requests.acquire().await;
         let ((folder, id), _) = &key;
         let bytes = self.fetch(&folder.segment(*id), block.range(), block.checksum).await?;
-        let (source, cached) = (self.clone(), bytes.clone());
-        offload(move || (source.has_room)().then(|| source.disk.write(key, &cached))).await;
+        if let Some(disk) = self.disk.clone() {
+            let cached = bytes.clone();
+            joined(offload(move || disk.write(key, &cached))).await;
+        }
         Ok(bytes)
     }
 }
 
 impl RemoteReader {
-    pub fn new(
-        store: Store,
-        CacheOptions { memory_bytes, storage, dir, disk_bytes, has_room }: CacheOptions,
-    ) -> Self {
-        let (requests, disk) = (Semaphore::new(REQUESTS_AT_ONCE), DiskCache::new(storage, dir, disk_bytes));
+    pub fn new(store: Store, memory_bytes: u64, disk: Option<DiskCacheOptions>) -> Self {
+        let disk = disk.map(|disk| Arc::new(DiskCache::new(disk)));
         Self {
-            source: Arc::new(Source { store, requests, disk, has_room }),
+            source: Arc::new(Source { store, requests: Semaphore::new(REQUESTS_AT_ONCE), disk }),
             indexes: MemoryCache::new(memory_bytes / 8),
             blocks: MemoryCache::new(memory_bytes - memory_bytes / 8),
         }
@@ -151,13 +130,14 @@ impl RemoteReader {
 
     /// The size of the cache on disk.
     pub fn cached_bytes(&self) -> u64 {
-        self.source.disk.bytes()
+        self.source.disk.as_ref().map_or(0, |disk| disk.bytes())
     }
 
     /// Empties the cache on disk, also of what an earlier process has left.
     pub async fn clear_disk(&self) {
-        let source = self.source.clone();
-        offload(move || source.disk.clear()).await;
+        if let Some(disk) = self.source.disk.clone() {
+            joined(offload(move || disk.clear())).await;
+        }
     }
 
     fn index(
@@ -220,7 +200,8 @@ impl RemoteReader {
         let has_capacity = || self.blocks.loading() < REQUESTS_AT_ONCE / 2;
         let fetch = |id, blocks: &[Block]| {
             for block in blocks.iter().take_while(|_| has_capacity()) {
-                if !self.source.disk.contains(&((folder.clone(), id), block.position)) {
+                let key = ((folder.clone(), id), block.position);
+                if !self.source.disk.as_ref().is_some_and(|disk| disk.contains(&key)) {
                     drop(self.block(folder, id, block));
                 }
             }

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use vltava_commitlog::log::TimestampHit;
 use vltava_model::Offset;
 use vltava_model::batch::{Batch, BatchError};
+use vltava_threads::{joined, offload};
 
-use super::{RemoteReadError, RemoteReader, offload};
+use super::{RemoteReadError, RemoteReader};
 use crate::layout::LogFolder;
 use crate::manifest::Manifest;
 use crate::segment::RemoteSegment;
@@ -31,7 +32,7 @@ impl RemoteReader {
                 for block in &index.blocks[index.block_of(from)..] {
                     if block.max_timestamp >= timestamp_ms {
                         let (bytes, wanted) = (self.block(folder, segment.id, block).await?, wanted.clone());
-                        let hit = offload(move || first_in_block(bytes, &wanted, timestamp_ms)).await;
+                        let hit = joined(offload(move || first_in_block(bytes, &wanted, timestamp_ms))).await;
                         if let Some(hit) = hit.map_err(|_| self.malformed(folder, segment))? {
                             return Ok(Some(hit));
                         }
@@ -72,7 +73,7 @@ impl RemoteReader {
             for block in [&blocks[0], &blocks[blocks.len() - 1]] {
                 if Some(block.max_timestamp) > latest_ms {
                     let (bytes, wanted) = (self.block(folder, segment.id, block).await?, wanted.clone());
-                    let latest = offload(move || latest_in_block(bytes, &wanted)).await;
+                    let latest = joined(offload(move || latest_in_block(bytes, &wanted))).await;
                     latest_ms = latest_ms.max(latest.map_err(|_| self.malformed(folder, segment))?);
                 }
             }

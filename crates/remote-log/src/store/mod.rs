@@ -45,6 +45,7 @@ pub struct ObjectInfo {
     pub name: String,
     /// By the store's clock, in milliseconds since 1970.
     pub written_ms: i64,
+    pub bytes: u64,
 }
 
 impl Store {
@@ -69,6 +70,12 @@ impl Store {
         })))
     }
 
+    /// For tests.
+    #[cfg(any(test, feature = "faulty-store"))]
+    pub fn in_memory(objects: Arc<object_store::memory::InMemory>) -> Self {
+        Self::with_client(objects, "memory:")
+    }
+
     /// `url` names it in errors.
     #[cfg(any(test, feature = "faulty-store"))]
     pub(crate) fn with_client(client: Arc<dyn ObjectStore>, url: &str) -> Self {
@@ -88,7 +95,7 @@ impl Store {
         format!("{}/{name}", self.0.url)
     }
 
-    pub(crate) fn damaged(&self, name: &str, reason: &'static str) -> StoreError {
+    pub fn damaged(&self, name: &str, reason: &'static str) -> StoreError {
         StoreError::Damaged { object: self.address(name), reason }
     }
 
@@ -147,10 +154,21 @@ impl Store {
         Ok(bytes)
     }
 
-    /// Fewer bytes if the object ends within the range.
+    /// Fewer bytes if the object ends within the range. One that ends before it counts as damaged.
     pub(crate) async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        let bytes =
-            self.request(RequestKind::Get, name, self.0.client.get_range(&self.path(name), range)).await?;
+        let (client, path) = (&self.0.client, self.path(name));
+        let read = async {
+            match client.get_range(&path, range.clone()).await {
+                // The library has no error of its own for that.
+                Err(error @ object_store::Error::Generic { .. }) => match client.head(&path).await {
+                    Ok(object) if object.size <= range.start => Ok(None),
+                    _ => Err(error),
+                },
+                read => read.map(Some),
+            }
+        };
+        let bytes = self.request(RequestKind::Get, name, read).await?;
+        let bytes = bytes.ok_or_else(|| self.damaged(name, "it is too short"))?;
         self.count_bytes(RequestKind::Get, bytes.len());
         Ok(bytes)
     }
@@ -183,10 +201,19 @@ impl Store {
             objects.push(ObjectInfo {
                 name: name.to_string(),
                 written_ms: object.last_modified.timestamp_millis(),
+                bytes: object.size,
             });
             next = self.with_deadline(RequestKind::List, folder, listing.try_next()).await?;
         }
         Ok(objects)
+    }
+
+    /// The names of the folders in a folder, in no order.
+    pub async fn folders(&self, folder: &str) -> Result<Vec<String>, StoreError> {
+        let path = self.path(folder);
+        let listed =
+            self.request(RequestKind::List, folder, self.0.client.list_with_delimiter(Some(&path))).await?;
+        Ok(listed.common_prefixes.iter().filter_map(|it| it.filename().map(str::to_owned)).collect())
     }
 
     /// Objects that are missing count as deleted.

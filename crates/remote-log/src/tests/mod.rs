@@ -33,7 +33,7 @@ fn folder() -> LogFolder {
 }
 
 fn memory_store() -> Store {
-    Store::with_client(Arc::new(InMemory::new()), "memory:")
+    Store::in_memory(Arc::new(InMemory::new()))
 }
 
 /// Timestamps rise with the offsets, but for the last record of each batch.
@@ -53,9 +53,9 @@ fn batches(offsets: Range<u64>) -> Bytes {
     (offsets.start / BATCH..offsets.end.div_ceil(BATCH)).map(batch).collect::<Vec<_>>().concat().into()
 }
 
-fn local_log(offsets: Range<u64>, epochs: &[(u32, u64)]) -> LocalLog {
+fn local_log(offsets: Range<u64>, epochs: &[(u32, u64)]) -> LeaderLogRange {
     let epochs = epochs.iter().map(|(epoch, start)| (LeaderEpoch::new(*epoch), at(*start))).collect();
-    LocalLog {
+    LeaderLogRange {
         start: at(offsets.start),
         end: at(offsets.end),
         epochs: LeaderEpochs::from_entries(epochs).unwrap(),
@@ -65,7 +65,7 @@ fn local_log(offsets: Range<u64>, epochs: &[(u32, u64)]) -> LocalLog {
 async fn take_over_with(
     store: &Store,
     epoch: u32,
-    local: &LocalLog,
+    local: &LeaderLogRange,
 ) -> Result<ManifestWriter, ManifestError> {
     let found = Manifest::load(store, &folder()).await?;
     ManifestWriter::take_over(
@@ -108,10 +108,8 @@ fn reader_with(
     (memory_bytes, disk_bytes): (u64, u64),
 ) -> RemoteReader {
     let (storage, has_room) = (Arc::new(storage.clone()), Arc::new(|| true));
-    RemoteReader::new(
-        store.clone(),
-        CacheOptions { memory_bytes, storage, dir: "/cache".into(), disk_bytes, has_room },
-    )
+    let disk = DiskCacheOptions { storage, dir: "/cache".into(), bytes_max: disk_bytes, has_room };
+    RemoteReader::new(store.clone(), memory_bytes, Some(disk))
 }
 
 fn reader(store: &Store) -> RemoteReader {

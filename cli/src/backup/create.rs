@@ -1,0 +1,87 @@
+//! `vltava backup create`.
+
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use indicatif::DecimalBytes;
+use vltava_backup::create::{CreateOptions, CreateReport, create};
+use vltava_model::store_url::StoreUrl;
+
+use super::job::{self, RateArgs, counted, notes_text, with_progress};
+use crate::args::Context;
+use crate::exit::{CliError, CliResult};
+use crate::{client, output};
+
+/// Copy what earlier backups lack, while clients work
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  vltava backup create --to s3://backups/vltava --with-passwords
+  vltava backup create --to ./backups --topic orders,payments --rate 20MiB
+
+A backup has the topics with their configs and committed records, and the positions of groups; one of the whole cluster also \
+has its configs, permissions and quotas. Each can be restored by itself, though it shares records with those before it. \
+If the command is stopped or fails, run it again: it keeps what it has copied.")]
+pub struct CreateArgs {
+    /// The store: s3://BUCKET/PREFIX, gs://…, az://…, or a directory
+    #[arg(long, value_name = "STORE")]
+    to: String,
+
+    /// Only these topics, comma-separated [default: the whole cluster]
+    #[arg(long = "topic", value_name = "NAME", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
+    topics: Vec<String>,
+
+    /// Also save the hashes of users' passwords
+    #[arg(long, conflicts_with = "topics")]
+    with_passwords: bool,
+
+    /// Copy all records again, and rely on no earlier backup
+    #[arg(long)]
+    full: bool,
+
+    #[command(flatten)]
+    rate: RateArgs,
+}
+
+/// Not its parents: they may be a disk that is not mounted.
+fn create_directory(path: &Path) -> CliResult {
+    match std::fs::DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if !path.is_dir() => {
+            Err(CliError::failed(format!("the directory {} can't be created: {error}", path.display())))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub async fn run(args: CreateArgs, context: &Context) -> CliResult {
+    let url = job::parse_url("--to", &args.to)?;
+    if let StoreUrl::Directory(path) = &url {
+        create_directory(path)?;
+    }
+    let (job, admin) = (job::open(&url, args.rate.rate, context)?, client::admin(context)?);
+    let options =
+        CreateOptions { topics: args.topics, with_passwords: args.with_passwords, is_full: args.full };
+    let report = with_progress(&job, "copying", create(&job, &admin, &options)).await?;
+    output::print(context.format, &report, |report| text(report, &url))
+}
+
+fn text(report: &CreateReport, url: &StoreUrl) -> String {
+    let mut text = format!(
+        "Created backup {} in {url}: {} with {}, {}, {} of records ({} copied now).\n",
+        report.backup,
+        counted(report.topics, "topic"),
+        counted(report.partitions, "partition"),
+        counted(report.groups, "group"),
+        DecimalBytes(report.bytes),
+        DecimalBytes(report.copied_bytes)
+    );
+    if report.users_without_password > 0 {
+        text += &format!(
+            "It has no passwords: --with-passwords saves those of {}.\n",
+            counted(report.users_without_password, "user")
+        );
+    }
+    text + &notes_text(&report.notes)
+}

@@ -1,0 +1,138 @@
+//! What all backup commands share: the store's address, progress, and exit codes.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::DecimalBytes;
+use tokio::time::Instant;
+use vltava_backup::{BackupError, Job, Progress};
+use vltava_model::store_url::StoreUrl;
+use vltava_node::config::parse_size;
+use vltava_remote_log::{Store, StoreError};
+
+use crate::args::Context;
+use crate::exit::{CliError, CliResult, Failure};
+use crate::output::grouped;
+use crate::progress_line::ProgressLine;
+use crate::text::one_line;
+
+/// Longer than the restart of a broker, and any election.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+/// With less, one read would take minutes.
+const RATE_MIN: u64 = 64 << 10;
+
+#[derive(Args, Debug)]
+pub struct FromArgs {
+    /// The store: s3://BUCKET/PREFIX, gs://…, az://…, or a directory
+    #[arg(long, value_name = "STORE")]
+    pub from: String,
+}
+
+#[derive(Args, Debug)]
+pub struct RateArgs {
+    /// At most so many bytes of records a second, as in 50MiB
+    #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
+    pub rate: Option<NonZeroU64>,
+}
+
+fn parse_rate(text: &str) -> Result<NonZeroU64, String> {
+    let rate = parse_size(text.strip_suffix("/s").unwrap_or(text))?;
+    NonZeroU64::new(rate)
+        .filter(|_| rate >= RATE_MIN)
+        .ok_or_else(|| "write at least 64KiB, with its unit".to_owned())
+}
+
+/// Not by clap, whose error would repeat an address with a secret in it.
+pub fn parse_url(flag: &str, text: &str) -> CliResult<StoreUrl> {
+    let here = std::env::current_dir()
+        .map_err(|error| CliError::failed(format!("the current directory is not known: {error}")))?;
+    StoreUrl::parse(text, &here)
+        .map_err(|error| CliError::usage(format!("{flag} {error}: {}", error.advice())))
+}
+
+pub fn open(url: &StoreUrl, rate: Option<NonZeroU64>, context: &Context) -> CliResult<Job> {
+    if let StoreUrl::Directory(path) = url
+        && !path.is_dir()
+    {
+        return Err(CliError::new(Failure::NotFound, format!("there is no directory {url}")));
+    }
+    Ok(Job::new(Store::open(url).map_err(CliError::usage)?, context.timeout.unwrap_or(RETRY_TIMEOUT), rate))
+}
+
+impl FromArgs {
+    pub fn open(&self, rate: Option<NonZeroU64>, context: &Context) -> CliResult<Job> {
+        open(&parse_url("--from", &self.from)?, rate, context)
+    }
+}
+
+/// `doing` begins the line of progress.
+pub async fn with_progress<T>(
+    job: &Job,
+    doing: &str,
+    work: impl Future<Output = Result<T, BackupError>>,
+) -> CliResult<T> {
+    let (mut work, mut line, began_at) = (std::pin::pin!(work), ProgressLine::new(), Instant::now());
+    loop {
+        if let Ok(result) = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
+            return Ok(result?);
+        }
+        let progress = job.progress().clone();
+        line.show(began_at.elapsed(), &progress_text(doing, &progress, began_at.elapsed()));
+    }
+}
+
+fn progress_text(doing: &str, progress: &Progress, elapsed: Duration) -> String {
+    let mut text = doing.to_owned();
+    if progress.partitions > 0 {
+        text += &format!(
+            ": {} of {} partitions",
+            grouped(progress.partitions_done),
+            grouped(progress.partitions)
+        );
+    }
+    if progress.bytes_done > 0 {
+        let total = progress.bytes.map_or_else(String::new, |bytes| format!(" of {}", DecimalBytes(bytes)));
+        let rate = DecimalBytes((progress.bytes_done as f64 / elapsed.as_secs_f64()) as u64);
+        text += &format!(", {}{total}, {rate}/s", DecimalBytes(progress.bytes_done));
+    }
+    progress
+        .waiting_for
+        .as_ref()
+        .map_or_else(|| text.clone(), |why| format!("{text}; waiting: {}", one_line(why)))
+}
+
+/// `1 topic`, `2 topics`.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" })
+}
+
+pub fn notes_text(notes: &[String]) -> String {
+    /// `--output json` has all.
+    const NOTES_MAX: usize = 20;
+    let text: String =
+        notes.iter().take(NOTES_MAX).map(|note| format!("Note: {}.\n", one_line(note))).collect();
+    match notes.len().saturating_sub(NOTES_MAX) {
+        0 => text,
+        more => format!("{text}And {more} more: see --output json.\n"),
+    }
+}
+
+impl From<BackupError> for CliError {
+    fn from(error: BackupError) -> Self {
+        let failure = match error.root() {
+            // With its advice on addresses and logins.
+            BackupError::Cluster(cause) if matches!(error, BackupError::Cluster(_)) => {
+                return cause.clone().into();
+            }
+            BackupError::Cluster(cause) if cause.is_retriable() => Failure::Unavailable,
+            BackupError::Store(StoreError::Failed { .. }) => Failure::Unavailable,
+            BackupError::NotFound(_) => Failure::NotFound,
+            BackupError::Exists(_) => Failure::Exists,
+            BackupError::Usage(_) => Failure::Usage,
+            _ => Failure::Failed,
+        };
+        Self::new(failure, one_line(&error.to_string()))
+    }
+}

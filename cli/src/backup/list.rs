@@ -1,0 +1,90 @@
+//! `vltava backup list`.
+
+use clap::Args;
+use indicatif::DecimalBytes;
+use serde::Serialize;
+use vltava_backup::backup::{self, BackupId, ListedBackup};
+
+use super::job::{FromArgs, with_progress};
+use crate::args::Context;
+use crate::exit::{CliError, CliResult};
+use crate::output::{self, Rows, grouped, or_dash};
+use crate::text::one_line;
+use crate::times;
+
+/// Show the backups in a store
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  vltava backup list --from s3://backups/vltava
+
+It needs no cluster. A cluster whose remote.log.storage.url is this store is listed under its id: it can be restored like a \
+backup, with all that it has uploaded.")]
+pub struct ListArgs {
+    #[command(flatten)]
+    store: FromArgs,
+}
+
+#[derive(Serialize)]
+struct BackupView {
+    backup: BackupId,
+    cluster_id: Option<String>,
+    created_ms: Option<i64>,
+    /// Empty for the whole cluster.
+    selection: Vec<String>,
+    topics: Option<u64>,
+    groups: Option<u64>,
+    bytes: Option<u64>,
+    error: Option<String>,
+}
+
+fn view(ListedBackup { id, summary }: ListedBackup) -> BackupView {
+    let (error, summary) = (summary.as_ref().err().map(ToString::to_string), summary.as_ref().ok());
+    BackupView {
+        backup: id,
+        cluster_id: summary.map(|it| it.cluster_id.to_string()),
+        created_ms: summary.map(|it| it.created_ms),
+        selection: summary.map(|it| it.selection.clone()).unwrap_or_default(),
+        topics: summary.map(|it| it.topics),
+        groups: summary.map(|it| it.groups),
+        bytes: summary.and_then(|it| it.bytes),
+        error,
+    }
+}
+
+pub async fn run(args: ListArgs, context: &Context) -> CliResult {
+    let job = args.store.open(None, context)?;
+    let backups: Vec<_> =
+        with_progress(&job, "listing", backup::list(&job)).await?.into_iter().map(view).collect();
+    output::print(context.format, &backups, |backups| text(backups))?;
+    backups
+        .iter()
+        .find_map(|it| it.error.as_deref())
+        .map_or(Ok(()), |error| Err(CliError::failed(one_line(error))))
+}
+
+fn text(backups: &[BackupView]) -> String {
+    if backups.is_empty() {
+        return "No backups.\n".to_owned();
+    }
+    let mut rows = Rows::new(&["BACKUP", "CREATED", "OF", "TOPICS", "GROUPS", "SIZE", "CLUSTER"]);
+    for backup in backups {
+        let of = match (backup.backup, &backup.selection[..]) {
+            _ if backup.error.is_some() => "unreadable".to_owned(),
+            (BackupId::Cluster(_), _) => "tiered storage".to_owned(),
+            (_, []) => "whole cluster".to_owned(),
+            (_, [a, b, c, more @ ..]) if !more.is_empty() => format!("{a},{b},{c},…"),
+            (_, names) => names.join(","),
+        };
+        rows.add([
+            backup.backup.to_string(),
+            or_dash(backup.created_ms.map(|ms| times::time_text(ms / 1000 * 1000))),
+            one_line(&of),
+            or_dash(backup.topics.map(grouped)),
+            or_dash(backup.groups.map(grouped)),
+            or_dash(backup.bytes.map(DecimalBytes)),
+            or_dash(backup.cluster_id.as_ref()),
+        ]);
+    }
+    rows.render()
+}

@@ -1,0 +1,67 @@
+//! `vltava backup`. The work is done by the crate `backup`.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `create`, `restore` | the commands that use a cluster |
+//! | `list`, `verify`, `prune` | those that use only the store |
+//! | `job` | the store's address, progress, and exit codes |
+
+mod create;
+mod job;
+mod list;
+mod prune;
+mod restore;
+mod verify;
+
+use clap::{Args, Subcommand};
+
+use crate::args::Context;
+use crate::exit::CliResult;
+
+/// Save topics or the whole cluster while it runs, and restore them
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  vltava backup create --to s3://backups/vltava
+  vltava backup list --from s3://backups/vltava
+  vltava backup verify --from s3://backups/vltava
+  vltava backup prune --from s3://backups/vltava --keep 14
+  vltava backup restore --from s3://backups/vltava --topic orders --as orders-old
+
+A store is s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or a directory of this machine. Credentials come \
+from this command's environment, as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. A step that fails is tried again for two \
+minutes, or for --timeout.")]
+pub struct BackupArgs {
+    #[command(subcommand)]
+    command: BackupCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum BackupCommand {
+    /// Copy what earlier backups lack, while clients work
+    Create(create::CreateArgs),
+    /// Show the backups in a store
+    List(list::ListArgs),
+    /// Read backups whole, and check every checksum
+    Verify(verify::VerifyArgs),
+    /// Delete old backups
+    Prune(prune::PruneArgs),
+    /// Bring back topics, or a whole cluster
+    Restore(restore::RestoreArgs),
+}
+
+impl BackupArgs {
+    pub const fn uses_cluster(&self) -> bool {
+        matches!(self.command, BackupCommand::Create(_) | BackupCommand::Restore(_))
+    }
+}
+
+pub async fn run(args: BackupArgs, context: &Context) -> CliResult {
+    match args.command {
+        BackupCommand::Create(args) => create::run(args, context).await,
+        BackupCommand::List(args) => list::run(args, context).await,
+        BackupCommand::Verify(args) => verify::run(args, context).await,
+        BackupCommand::Prune(args) => prune::run(args, context).await,
+        BackupCommand::Restore(args) => restore::run(args, context).await,
+    }
+}

@@ -1,0 +1,64 @@
+//! `vltava backup prune`.
+
+use std::num::NonZeroUsize;
+
+use clap::{ArgGroup, Args};
+use indicatif::DecimalBytes;
+use vltava_backup::backup::BackupId;
+use vltava_backup::prune::{PruneReport, PruneRule, prune};
+
+use super::job::{FromArgs, counted, with_progress};
+use crate::args::Context;
+use crate::exit::CliResult;
+use crate::output;
+
+/// Delete old backups
+#[derive(Args, Debug)]
+#[command(
+    group = ArgGroup::new("rule").required(true).args(["keep", "backups"]),
+    after_help = "\
+Examples:
+  vltava backup prune --from s3://backups/vltava --keep 14
+  vltava backup prune --from ./backups --backup 3,4 --dry-run
+
+It needs no cluster, and leaves tiered storage alone. Records that other backups need stay. It refuses to run while a backup \
+is being created."
+)]
+pub struct PruneArgs {
+    #[command(flatten)]
+    store: FromArgs,
+
+    /// Keep the newest N of each cluster and of each choice of topics
+    #[arg(long, value_name = "N")]
+    keep: Option<NonZeroUsize>,
+
+    /// Delete these, by their numbers, comma-separated
+    #[arg(long = "backup", value_name = "BACKUP", value_delimiter = ',')]
+    backups: Vec<u64>,
+
+    /// Say what would be deleted, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub async fn run(args: PruneArgs, context: &Context) -> CliResult {
+    let job = args.store.open(None, context)?;
+    let rule = args
+        .keep
+        .map_or_else(|| PruneRule::Delete(args.backups.into_iter().collect()), PruneRule::KeepNewest);
+    let report = with_progress(&job, "pruning", prune(&job, &rule, args.dry_run)).await?;
+    output::print(context.format, &report, text)
+}
+
+fn text(report: &PruneReport) -> String {
+    let (deleted, freed, stay) =
+        if report.dry_run { ("Would delete", "free", "keep") } else { ("Deleted", "freed", "kept") };
+    let numbers = Vec::from_iter(report.deleted.iter().map(BackupId::to_string));
+    let numbers = if numbers.is_empty() { String::new() } else { format!(" ({})", numbers.join(", ")) };
+    format!(
+        "{deleted} {}{numbers}, {freed} {}, and {stay} {}.\n",
+        counted(report.deleted.len() as u64, "backup"),
+        DecimalBytes(report.freed_bytes),
+        report.kept.len()
+    )
+}

@@ -1,0 +1,187 @@
+//! `vltava backup restore`.
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum};
+use indicatif::DecimalBytes;
+use vltava_backup::backup::BackupId;
+use vltava_backup::restore::{
+    MovedPosition, Outcome, Part, RestoreOptions, RestoreReport, RestoredTopic, restore,
+};
+
+use super::job::{FromArgs, RateArgs, counted, notes_text, with_progress};
+use crate::args::Context;
+use crate::exit::{CliError, CliResult};
+use crate::output::{self, Rows, grouped};
+use crate::text::{self, one_line};
+use crate::{client, times};
+
+/// Positions and users; `--output json` has all.
+const LISTED_MAX: usize = 20;
+
+const EXAMPLES: &str = "\
+Examples:
+  vltava backup restore --from s3://backups/vltava --dry-run
+  vltava backup restore --from s3://backups/vltava
+  vltava backup restore --from ./backups --backup 17 --topic orders --as orders-old --until '2026-12-01 10:00'
+
+Records keep their offsets and timestamps, and groups their positions. Nothing that the cluster has is replaced. Clients wait \
+for a topic until the command has ended; if it is stopped or fails, run it again. The remote.log.storage.url of a lost cluster \
+can be restored like a backup.";
+
+/// Bring back topics, or a whole cluster
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{}", times::FORMS))]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    store: FromArgs,
+
+    /// As `vltava backup list` shows it [default: the newest]
+    #[arg(long)]
+    backup: Option<BackupId>,
+
+    /// Only these topics, comma-separated, without the cluster's configs and permissions
+    #[arg(long = "topic", value_name = "NAME", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
+    topics: Vec<String>,
+
+    /// Give the one topic this name
+    #[arg(long = "as", value_name = "NAME", requires = "topics", value_parser = NonEmptyStringValueParser::new())]
+    new_name: Option<String>,
+
+    /// End each partition before its first record with a later timestamp
+    #[arg(long, value_name = "TIME", value_parser = times::time, allow_hyphen_values = true)]
+    until: Option<i64>,
+
+    /// For all topics [default: what each had]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    replication_factor: Option<u32>,
+
+    /// Give all topics this config; may be repeated
+    #[arg(long = "config", value_name = "NAME=VALUE", value_parser = text::config)]
+    configs: Vec<(String, String)>,
+
+    /// Leave these out, comma-separated
+    #[arg(long, value_name = "WHAT", value_enum, value_delimiter = ',')]
+    skip: Vec<Skipped>,
+
+    #[command(flatten)]
+    rate: RateArgs,
+
+    /// Say what would be restored, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Skipped {
+    /// Topics whose names are taken
+    Existing,
+    /// The positions of groups
+    Groups,
+    /// Configs of the cluster and of groups
+    Configs,
+    Users,
+    Acls,
+    Quotas,
+}
+
+impl From<Skipped> for Part {
+    fn from(skipped: Skipped) -> Self {
+        match skipped {
+            Skipped::Existing => Self::Existing,
+            Skipped::Groups => Self::Groups,
+            Skipped::Configs => Self::Configs,
+            Skipped::Users => Self::Users,
+            Skipped::Acls => Self::Acls,
+            Skipped::Quotas => Self::Quotas,
+        }
+    }
+}
+
+pub async fn run(args: RestoreArgs, context: &Context) -> CliResult {
+    let (job, admin) = (args.store.open(args.rate.rate, context)?, client::admin(context)?);
+    let options = RestoreOptions {
+        backup: args.backup,
+        topics: args.topics,
+        new_name: args.new_name,
+        until_ms: args.until,
+        replication_factor: args.replication_factor,
+        configs: args.configs,
+        skipped: args.skip.into_iter().map(Part::from).collect(),
+        is_dry_run: args.dry_run,
+    };
+    let report = with_progress(&job, "restoring", restore(&job, &admin, &options)).await?;
+    output::print(context.format, &report, |report| report_text(report, args.until))?;
+    match report.topics.iter().filter(|topic| topic.outcome == Outcome::Failed).count() as u64 {
+        0 => Ok(()),
+        count => Err(CliError::failed(format!(
+            "{} could not be restored: mend the cause and run this again, or see docs/backups.md, Damage",
+            counted(count, "topic")
+        ))),
+    }
+}
+
+fn row(topic: &RestoredTopic, is_dry_run: bool) -> [String; 5] {
+    let result = match topic.outcome {
+        Outcome::Restored if is_dry_run => "to be restored",
+        Outcome::Restored => "restored",
+        Outcome::Empty => "empty: it was not tiered",
+        Outcome::AlreadyRestored => "restored before",
+        Outcome::Skipped => "skipped: it exists",
+        Outcome::Failed => "FAILED",
+    };
+    let known = |text: String| if topic.offsets.is_empty() { "-".to_owned() } else { text };
+    let offsets = topic.offsets.iter().fold(0_u64, |sum, (start, end)| sum.saturating_add(end - start));
+    [
+        one_line(&topic.name),
+        known(topic.offsets.len().to_string()),
+        known(grouped(offsets)),
+        known(DecimalBytes(topic.bytes).to_string()),
+        result.to_owned(),
+    ]
+}
+
+fn report_text(report: &RestoreReport, until_ms: Option<i64>) -> String {
+    let source = match report.backup {
+        BackupId::Number(number) => format!("backup {number} of {}", times::time_text(report.created_ms)),
+        BackupId::Cluster(cluster) => format!("the tiered storage of cluster {cluster}"),
+    };
+    let until = until_ms.map_or_else(String::new, |ms| format!(", until {}", times::time_text(ms)));
+    let mut text = format!("From {source}{until}{}:\n", if report.dry_run { " (dry run)" } else { "" });
+    let mut rows = Rows::new(&["TOPIC", "PARTITIONS", "OFFSETS", "SIZE", "RESULT"]);
+    report.topics.iter().for_each(|topic| rows.add(row(topic, report.dry_run)));
+    text += &rows.render();
+    let settings = &report.settings;
+    let added = [
+        (report.groups, "group"),
+        (settings.configs, "config"),
+        (settings.users, "user"),
+        (settings.acls, "ACL"),
+        (settings.quotas, "quota"),
+    ];
+    let added: Vec<_> =
+        added.into_iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count, noun)).collect();
+    if !added.is_empty() {
+        text += &format!("With {}.\n", added.join(", "));
+    }
+    if !report.moved_positions.is_empty() {
+        let count = counted(report.moved_positions.len() as u64, "position");
+        text += &format!("{count} of groups lay beyond the restored records, and went to their end:\n");
+        for MovedPosition { group, topic, partition, from, to } in
+            report.moved_positions.iter().take(LISTED_MAX)
+        {
+            text += &format!("  {}\n", one_line(&format!("{group} in {topic}-{partition}: {from} -> {to}")));
+        }
+    }
+    let users = &settings.users_without_password;
+    if !users.is_empty() {
+        let (count, names) =
+            (counted(users.len() as u64, "user"), one_line(&users[..users.len().min(LISTED_MAX)].join(", ")));
+        text +=
+            &format!("The backup has no password of {count}, which `vltava users create` sets: {names}\n");
+    }
+    text += &notes_text(&report.notes);
+    for (name, error) in report.topics.iter().filter_map(|topic| Some((&topic.name, topic.error.as_ref()?))) {
+        text += &format!("{}\n", one_line(&format!("Topic {name} has failed: {error}")));
+    }
+    text
+}

@@ -1,0 +1,236 @@
+//! Finds and opens what can be restored: backups, and the remote stores of clusters with tiered storage.
+
+mod tiered;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use prost::Message;
+use vltava_model::{ClusterId, PartitionIndex, TopicId, TopicPartition};
+use vltava_proto::v1::{Catalog, CatalogTopic};
+use vltava_remote_log::catalog::{CatalogSummary, Catalogs};
+use vltava_remote_log::layout::LogFolder;
+use vltava_remote_log::{Manifest, StoreError};
+
+use crate::job::{REQUESTS_AT_ONCE, try_each};
+use crate::{BackupError, Job};
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum BackupId {
+    /// What `create` has made.
+    Number(u64),
+    /// What a cluster with tiered storage has uploaded.
+    Cluster(ClusterId),
+}
+
+/// A catalog that can't be read is listed, too.
+#[derive(Debug)]
+pub struct ListedBackup {
+    pub id: BackupId,
+    pub summary: Result<CatalogSummary, StoreError>,
+}
+
+pub(crate) struct Backup {
+    pub id: BackupId,
+    pub summary: CatalogSummary,
+    /// Its topics have valid ids.
+    pub catalog: Catalog,
+    /// Of a cluster's store: the topics that have records there.
+    tiered: BTreeSet<TopicId>,
+    /// Topics in a cluster's store that had gone from the cluster, as it seems. They are restored only if they are named.
+    pub leftovers: Vec<CatalogTopic>,
+}
+
+impl fmt::Display for BackupId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Number(number) => number.fmt(out),
+            Self::Cluster(cluster) => cluster.fmt(out),
+        }
+    }
+}
+
+impl serde::Serialize for BackupId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl FromStr for BackupId {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.len() {
+            32 => text.parse().ok().map(Self::Cluster),
+            _ => text.parse().ok().map(Self::Number),
+        }
+        .ok_or("write a backup's number or a cluster's id, as `vltava backup list` shows them")
+    }
+}
+
+pub(crate) fn id_of(topic: &CatalogTopic) -> TopicId {
+    TopicId::from_slice(&topic.topic_id).unwrap_or_default()
+}
+
+pub(crate) fn partition_of(topic: &CatalogTopic, index: usize) -> TopicPartition {
+    TopicPartition::new(id_of(topic), PartitionIndex::new(index as u32))
+}
+
+async fn listed(
+    job: &Job,
+    id: BackupId,
+    catalogs: &Catalogs,
+    number: u64,
+) -> Result<Option<ListedBackup>, BackupError> {
+    match job.retry(async || catalogs.summary(number).await).await {
+        Ok(summary) => Ok(Some(ListedBackup { id, summary: Ok(summary) })),
+        // It was pruned meanwhile.
+        Err(BackupError::Store(StoreError::Missing(_))) => Ok(None),
+        Err(BackupError::Store(error @ (StoreError::Damaged { .. } | StoreError::NewerFormat(_)))) => {
+            Ok(Some(ListedBackup { id, summary: Err(error) }))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// The oldest first.
+pub(crate) async fn list_numbered(job: &Job) -> Result<Vec<ListedBackup>, BackupError> {
+    let catalogs = Catalogs::of_backups(job.store.clone());
+    let numbers = job.retry(async || catalogs.numbers().await).await?;
+    let all = try_each(numbers, REQUESTS_AT_ONCE, async |it| {
+        listed(job, BackupId::Number(it), &catalogs, it).await
+    });
+    Ok(all.await?.into_iter().flatten().collect())
+}
+
+/// Backups, the oldest first; then clusters.
+pub async fn list(job: &Job) -> Result<Vec<ListedBackup>, BackupError> {
+    // Not tried again: a wrong address is to fail at once.
+    job.store.check_exists().await?;
+    let mut clusters: Vec<ClusterId> =
+        job.store.folders("").await?.iter().filter_map(|name| name.parse().ok()).collect();
+    clusters.sort_unstable();
+    let mut all = list_numbered(job).await?;
+    for cluster in clusters {
+        let catalogs = Catalogs::of_cluster(job.store.clone(), cluster);
+        if let Some(number) = job.retry(async || catalogs.numbers().await).await?.pop() {
+            all.extend(listed(job, BackupId::Cluster(cluster), &catalogs, number).await?);
+        }
+    }
+    Ok(all)
+}
+
+/// The newest backup that was made of these topics or of the whole cluster, if there is no doubt whose it has to be.
+/// `own` is the cluster that is to be filled: it may have begun to write to the same store.
+pub(crate) fn choose(
+    listed: &[ListedBackup],
+    topics: &[String],
+    own: ClusterId,
+    url: &str,
+) -> Result<BackupId, BackupError> {
+    let mut all: Vec<_> = listed.iter().filter(|it| it.id != BackupId::Cluster(own)).collect();
+    if all.is_empty() {
+        all.extend(listed);
+    }
+    let ambiguous = |why: &str| {
+        BackupError::Usage(format!("{url} has {why}: choose one of `vltava backup list` with --backup"))
+    };
+    // A damaged one may be the newest.
+    let is_wanted = |it: &&ListedBackup| {
+        it.summary.as_ref().map_or(true, |summary| {
+            summary.selection.is_empty()
+                || (!topics.is_empty() && topics.iter().all(|name| summary.selection.contains(name)))
+        })
+    };
+    let wanted: Vec<_> = all.iter().copied().filter(is_wanted).collect();
+    let origin = |it: &&ListedBackup| {
+        Some((matches!(it.id, BackupId::Number(_)), it.summary.as_ref().ok()?.cluster_id))
+    };
+    let selection = |it: &&ListedBackup| Some(it.summary.as_ref().ok()?.selection.clone());
+    let candidates = match wanted.is_empty() {
+        false => wanted,
+        true if all.is_empty() => return Err(BackupError::NotFound(format!("{url} has no backup"))),
+        true if !topics.is_empty() => {
+            return Err(BackupError::NotFound(format!(
+                "no backup in {url} has {}: see `vltava backup list`",
+                topics.join(" and ")
+            )));
+        }
+        true if all.iter().filter_map(selection).collect::<BTreeSet<_>>().len() > 1 => {
+            return Err(ambiguous("backups of different topics, and none of the whole cluster"));
+        }
+        true => all,
+    };
+    let origins: BTreeSet<_> = candidates.iter().filter_map(origin).collect();
+    match candidates.last() {
+        Some(newest) if origins.len() <= 1 => Ok(newest.id),
+        _ => Err(ambiguous("backups or tiered storage of several clusters, or both of one")),
+    }
+}
+
+async fn load_catalog(
+    job: &Job,
+    catalogs: &Catalogs,
+    number: u64,
+) -> Result<(CatalogSummary, Catalog), BackupError> {
+    let (summary, content) = job.retry(async || catalogs.load(number).await).await?;
+    let is_valid = |catalog: &Catalog| {
+        catalog
+            .topics
+            .iter()
+            .all(|it| TopicId::from_slice(&it.topic_id).is_some() && !it.partitions.is_empty())
+    };
+    let catalog = Catalog::decode(content).ok().filter(is_valid);
+    Ok((
+        summary,
+        catalog.ok_or_else(|| job.store.damaged(&catalogs.name(number), "its content is malformed"))?,
+    ))
+}
+
+impl Backup {
+    pub async fn open(job: &Job, id: BackupId) -> Result<Self, BackupError> {
+        job.store.check_exists().await?;
+        let number = match id {
+            BackupId::Number(number) => number,
+            BackupId::Cluster(cluster) => return tiered::open(job, cluster).await,
+        };
+        match load_catalog(job, &Catalogs::of_backups(job.store.clone()), number).await {
+            Ok((summary, catalog)) => {
+                Ok(Self { id, summary, catalog, tiered: BTreeSet::new(), leftovers: Vec::new() })
+            }
+            Err(BackupError::Store(StoreError::Missing(_))) => Err(not_found(job, id)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether the records of a topic are missing, since it was not tiered.
+    pub fn lacks_records(&self, topic: &CatalogTopic) -> bool {
+        matches!(self.id, BackupId::Cluster(_)) && !self.tiered.contains(&id_of(topic))
+    }
+
+    pub async fn log(
+        &self,
+        job: &Job,
+        topic: &CatalogTopic,
+        index: usize,
+    ) -> Result<(LogFolder, Manifest), BackupError> {
+        let (store, partition) = (&job.store, partition_of(topic, index));
+        let (folder, number) = match self.id {
+            BackupId::Number(_) => (LogFolder::of_backups(partition), Some(topic.partitions[index].manifest)),
+            BackupId::Cluster(cluster) => {
+                (LogFolder::of(cluster, partition), self.lacks_records(topic).then_some(0))
+            }
+        };
+        let load = async || match number {
+            Some(number) => Manifest::load_numbered(store, &folder, number).await,
+            None => Manifest::load(store, &folder).await,
+        };
+        let manifest = job.retry(load).await?;
+        Ok((folder, manifest))
+    }
+}
+
+pub(crate) fn not_found(job: &Job, id: BackupId) -> BackupError {
+    BackupError::NotFound(format!("{} has no backup {id}: see `vltava backup list`", job.store.url()))
+}

@@ -1,0 +1,119 @@
+//! What all parts of one command share: the store, retries, the rate limit, and progress.
+
+use std::num::NonZeroU64;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt};
+use tokio::time::Instant;
+use vltava_remote_log::Store;
+
+use crate::BackupError;
+
+/// Each has up to 24 MiB in memory.
+pub(crate) const PARTITIONS_AT_ONCE: usize = 8;
+pub(crate) const REQUESTS_AT_ONCE: usize = 32;
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+
+pub struct Job {
+    pub(crate) store: Store,
+    /// For so long a step is tried again.
+    retry_timeout: Duration,
+    bytes_per_second: Option<NonZeroU64>,
+    /// When the bytes so far are paid for at that rate.
+    busy_until: Mutex<Instant>,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Clone, Default, Debug)]
+pub struct Progress {
+    pub partitions_done: u64,
+    pub partitions: u64,
+    /// Of records.
+    pub bytes_done: u64,
+    /// If it is known.
+    pub bytes: Option<u64>,
+    /// Why the last step that had to wait did so, until a step succeeds.
+    pub waiting_for: Option<String>,
+}
+
+impl Job {
+    pub fn new(store: Store, retry_timeout: Duration, bytes_per_second: Option<NonZeroU64>) -> Self {
+        Self {
+            store,
+            retry_timeout,
+            bytes_per_second,
+            busy_until: Mutex::new(Instant::now()),
+            progress: Mutex::default(),
+        }
+    }
+
+    pub fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts bytes of records, and waits as long as the rate limit says.
+    pub(crate) async fn transferred(&self, bytes: usize) {
+        self.progress().bytes_done += bytes as u64;
+        let Some(rate) = self.bytes_per_second else { return };
+        let resume_at = {
+            let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
+            *busy_until =
+                (*busy_until).max(Instant::now()) + Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
+            *busy_until
+        };
+        tokio::time::sleep_until(resume_at).await;
+    }
+
+    /// Repeats a step while its error may pass.
+    pub(crate) async fn retry<T, E: Into<BackupError>>(
+        &self,
+        mut step: impl AsyncFnMut() -> Result<T, E>,
+    ) -> Result<T, BackupError> {
+        let (mut first_failure, mut pause) = (None, BACKOFF_MIN);
+        loop {
+            let error = match step().await.map_err(Into::into) {
+                Err(error) if error.may_pass() => error,
+                result => {
+                    if first_failure.is_some() {
+                        self.progress().waiting_for = None;
+                    }
+                    return result;
+                }
+            };
+            let waited = first_failure.get_or_insert_with(Instant::now).elapsed();
+            if waited >= self.retry_timeout {
+                return Err(BackupError::GaveUp { seconds: waited.as_secs(), last: error.into() });
+            }
+            self.progress().waiting_for = Some(error.to_string());
+            tokio::time::sleep(
+                pause.mul_f64(0.8 + 0.4 * rand::random::<f64>()).min(self.retry_timeout - waited),
+            )
+            .await;
+            pause = (2 * pause).min(BACKOFF_MAX);
+        }
+    }
+}
+
+/// Works on some items at once, and stops at the first error. The results are in the order of the items.
+pub(crate) async fn try_each<I, T>(
+    items: impl IntoIterator<Item = I>,
+    at_once: usize,
+    work: impl AsyncFn(I) -> Result<T, BackupError>,
+) -> Result<Vec<T>, BackupError> {
+    let work = &work;
+    let numbered = items
+        .into_iter()
+        .enumerate()
+        .map(async |(place, item)| Ok::<_, BackupError>((place, work(item).await?)));
+    // Unordered, so that one large partition holds up no others.
+    let mut results: Vec<_> =
+        futures_util::stream::iter(numbered).buffer_unordered(at_once).try_collect().await?;
+    results.sort_unstable_by_key(|(place, _)| *place);
+    Ok(results.into_iter().map(|(_, result)| result).collect())
+}
+
+pub(crate) fn now_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
+}

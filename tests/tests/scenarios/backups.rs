@@ -1,0 +1,595 @@
+//! `vltava backup`: restored clusters are compared with the lost ones, and with what their clients were told.
+//!
+//! The store is a directory. Where the objects do not matter, `VLTAVA_STORE_URL` can name a bucket: `tests/tiers/run` does.
+
+use std::path::{Path, PathBuf};
+use std::process::Child;
+use std::time::Duration;
+
+use rand::RngExt;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+use vltava_client::AcknowledgeType::{Accept, Reject, Release};
+use vltava_client::{Admin, Client, ErrorCode, Record, TransactionalOptions, TransactionalProducer};
+use vltava_model::batch::Batch;
+use vltava_model::{LeaderEpoch, Offset, TopicId};
+use vltava_proto::v1::ImportBatchesRequest;
+use vltava_tests::cli::{self, CommandOutput};
+use vltava_tests::load::{Load, LoadOptions};
+use vltava_tests::{Cluster, ClusterOptions, Role};
+
+use crate::dead_letters::{TOPIC_NAME, create_dead_letter_topic, wait_count};
+use crate::scheduled_delivery::{LATER, ORDERS, TO_ORDERS, eventually, single, wait_waiting};
+use crate::share_consumers::Worker;
+use crate::share_groups::{self, JOBS, WORKERS, configure, wait_position};
+use crate::support::{assert_replicas_agree, create, number, progress, rng, three, wait_in_sync};
+use crate::tiered_storage::TIERED;
+use crate::warnings::{wait_cleared, wait_warned};
+
+const FEW_GROUP_PARTITIONS: &str = "offsets.topic.num.partitions = 3\n";
+
+fn directory() -> (TempDir, String) {
+    let dir = tempfile::tempdir().expect("there is a place for temporary files");
+    let url = dir.path().display().to_string();
+    (dir, url)
+}
+
+/// One that no other test has.
+fn any_store() -> (TempDir, String) {
+    let (dir, url) = directory();
+    (
+        dir,
+        std::env::var("VLTAVA_STORE_URL")
+            .map_or(url, |bucket| format!("{bucket}/{:x}", rand::random::<u64>())),
+    )
+}
+
+fn arguments<'a>(verb: &'a str, url: &'a str, flags: &[&'a str]) -> Vec<&'a str> {
+    [&["backup", verb, if verb == "create" { "--to" } else { "--from" }, url], flags].concat()
+}
+
+fn backup(cluster: &Cluster, verb: &str, url: &str, flags: &[&str]) -> CommandOutput {
+    cluster.cli(&arguments(verb, url, flags))
+}
+
+#[track_caller]
+fn report(cluster: &Cluster, verb: &str, url: &str, flags: &[&str]) -> Value {
+    backup(cluster, verb, url, &[flags, &["--output", "json"]].concat()).json()
+}
+
+/// At about 65 kB a second.
+fn spawn_slow(cluster: &Cluster, verb: &str, url: &str) -> Child {
+    cli::command(&cluster.servers(), &arguments(verb, url, &["--rate", "64KiB"]))
+        .spawn()
+        .expect("the binary runs")
+}
+
+/// All that a reader of committed records gets, by partition and offset.
+#[track_caller]
+fn records(cluster: &Cluster, topic: &str) -> Vec<Value> {
+    let flags = ["--from-beginning", "--to-end", "--isolation", "read_committed", "--output", "json"];
+    let read = cluster.cli(&[&["consume", topic][..], &flags].concat()).ok();
+    let mut records: Vec<Value> = read.lines().map(|line| line.parse().expect("it is JSON")).collect();
+    records.iter_mut().for_each(|record| drop(record["topic"].take()));
+    records.sort_by_key(|record| record["partition"].as_u64());
+    records
+}
+
+/// Its log starts, ends and configs.
+#[track_caller]
+fn shape(cluster: &Cluster, topic: &str) -> Value {
+    eventually(cluster, "the offsets of all partitions", || {
+        let mut topic = cluster.describe(topic)?;
+        topic["configs"].as_object_mut().map(|configs| configs.remove("restore.source"));
+        let partitions = topic["partitions"].as_array().ok_or("it has no partitions")?;
+        let offsets =
+            partitions.iter().map(|it| it["log_start_offset"].as_u64().zip(it["high_watermark"].as_u64()));
+        Ok(json!([offsets.collect::<Option<Vec<_>>>().ok_or("a leader is missing")?, topic["configs"]]))
+    })
+}
+
+#[track_caller]
+fn positions(cluster: &Cluster, group: &str) -> Vec<(String, u64, u64)> {
+    let described = cluster.cli(&["groups", "describe", group, "--output", "json"]).json();
+    let position = |it: &Value| {
+        Some((it["topic"].as_str()?.to_owned(), it["partition"].as_u64()?, it["committed_offset"].as_u64()?))
+    };
+    described["groups"][0]["partitions"]
+        .as_array()
+        .expect("it has partitions")
+        .iter()
+        .filter_map(position)
+        .collect()
+}
+
+fn produce(cluster: &Cluster, topic: &str, lines: impl IntoIterator<Item = String>) {
+    let lines: String = lines.into_iter().map(|line| line + "\n").collect();
+    cluster
+        .cli_with(&["produce", topic, "--key-separator", ":", "--header", "trace=7"], lines.as_bytes())
+        .ok();
+}
+
+fn numbered(numbers: std::ops::Range<u32>) -> impl Iterator<Item = String> {
+    numbers.map(|number| format!("k{}:{number:0500}", number % 7))
+}
+
+fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut found: Vec<_> = entries
+        .flat_map(|path| {
+            if path.extension().is_some_and(|it| it == extension) {
+                vec![path]
+            } else {
+                files(&path, extension)
+            }
+        })
+        .collect();
+    found.sort();
+    found
+}
+
+#[test]
+fn backups_and_restores_outlast_kills_and_lose_no_acknowledged_record() {
+    const PARTITIONS: u32 = 4;
+    let ((_dir, url), mut rng) = (any_store(), rng("backups"));
+    let mut old = three(FEW_GROUP_PARTITIONS);
+    create(&old, ORDERS, PARTITIONS, 3, &["min.insync.replicas=2", "segment.bytes=65536"]);
+    wait_in_sync(&old, ORDERS, PARTITIONS, 3);
+    let options =
+        LoadOptions { size: 300, pace: Duration::from_millis(2), ..LoadOptions::new(ORDERS, PARTITIONS) };
+    let load = Load::start(&old.servers(), &options);
+    let mut acknowledged = Vec::new();
+    for _ in 0..number("VLTAVA_ROUNDS", 2) {
+        progress(&old, &load, rng.random_range(300..1_000));
+        let (acked, leader) = (load.acked(), old.leader(ORDERS, rng.random_range(0..PARTITIONS as usize)));
+        let flags = ["--rate", "400KiB", "--output", "json"];
+        let running = cli::command(&old.servers(), &arguments("create", &url, &flags))
+            .spawn()
+            .expect("the binary runs");
+        progress(&old, &load, rng.random_range(1..200));
+        old.kill(leader);
+        let created = CommandOutput::from(running.wait_with_output().expect("it ends")).json();
+        acknowledged.push((created["backup"].as_str().expect("it has a number").to_owned(), acked));
+        old.spawn(leader);
+        old.wait_ready();
+        wait_in_sync(&old, ORDERS, PARTITIONS, 3);
+    }
+    let history = load.finish();
+    old.cli(&["consume", ORDERS, "--group", "billing", "--from-beginning", "--max-messages", "500"]).ok();
+    let last = report(&old, "create", &url, &[]);
+    assert!(last["copied_bytes"].as_u64() < last["bytes"].as_u64(), "{last}");
+    let expected = (records(&old, ORDERS), shape(&old, ORDERS), positions(&old, "billing"));
+    old.assert_healthy();
+    drop(old);
+
+    let mut new = three(FEW_GROUP_PARTITIONS);
+    let mut killed = spawn_slow(&new, "restore", &url);
+    new.wait_partition(ORDERS, 0, "the first records", |it| {
+        (it["high_watermark"].as_u64()? > 0).then_some(())
+    });
+    killed.kill().and_then(|()| killed.wait()).expect("it is ours");
+    for refused in [
+        new.cli_with(&["--timeout", "1s", "produce", ORDERS], b"too early\n"),
+        new.cli(&["--timeout", "1s", "consume", ORDERS, "--from-beginning", "--to-end"]),
+    ] {
+        assert!(
+            refused.code != Some(0) && refused.out.is_empty() && refused.err.contains("is being restored"),
+            "{refused:?}"
+        );
+    }
+    let other = backup(&new, "restore", &url, &["--backup", "1"]);
+    assert!(other.code == Some(4) && other.err.contains("is partly restored from backup-"), "{other:?}");
+    let leader = new.leader(ORDERS, 0);
+    let running =
+        cli::command(&new.servers(), &arguments("restore", &url, &[])).spawn().expect("the binary runs");
+    new.kill(leader);
+    CommandOutput::from(running.wait_with_output().expect("it ends")).ok();
+    new.spawn(leader);
+    new.wait_ready();
+    assert_eq!((records(&new, ORDERS), shape(&new, ORDERS), positions(&new, "billing")), expected);
+    let counts = history.verify(&new, ORDERS, PARTITIONS, 0);
+    assert!(counts.acked > 0 && counts.verified == counts.acked);
+    assert_eq!(report(&new, "restore", &url, &[])["topics"][0]["outcome"], "already_restored");
+
+    // A backup from the middle of the load has all that was acknowledged when it began.
+    let (first, acked) = &acknowledged[0];
+    backup(
+        &new,
+        "restore",
+        &url,
+        &["--backup", first, "--topic", ORDERS, "--as", "earlier", "--replication-factor", "2"],
+    )
+    .ok();
+    let earlier = records(&new, "earlier");
+    assert!(earlier.len() as u64 >= *acked && earlier.len() < expected.0.len());
+    let all: std::collections::HashSet<_> = expected.0.iter().collect();
+    assert!(earlier.iter().all(|record| all.contains(record)));
+    wait_in_sync(&new, ORDERS, PARTITIONS, 3);
+    new.assert_healthy();
+    assert_replicas_agree(&mut new, "backups", ORDERS, PARTITIONS);
+}
+
+#[test]
+fn a_lost_cluster_is_rebuilt_from_its_remote_store() {
+    const PARTITIONS: u32 = 3;
+    let (_dir, url) = any_store();
+    let config = format!(
+        "{FEW_GROUP_PARTITIONS}log.retention.check.interval.ms = 200\nremote.log.manager.task.interval.ms = 50\n\
+         remote.log.catalog.interval.ms = 200\nremote.log.storage.url = {url:?}"
+    );
+    let mut old = three(&config);
+    create(
+        &old,
+        ORDERS,
+        PARTITIONS,
+        3,
+        &[TIERED, &["min.insync.replicas=2", "segment.bytes=65536"]].concat(),
+    );
+    for topic in ["local", "deleted"] {
+        create(&old, topic, 1, 3, if topic == "local" { &["retention.ms=1234567"] } else { TIERED });
+        produce(&old, topic, numbered(0..10));
+    }
+    wait_in_sync(&old, ORDERS, PARTITIONS, 3);
+    let options =
+        LoadOptions { size: 300, pace: Duration::from_millis(2), ..LoadOptions::new(ORDERS, PARTITIONS) };
+    let load = Load::start(&old.servers(), &options);
+    progress(&old, &load, 700);
+    // The keeper of the catalog.
+    old.kill(1);
+    progress(&old, &load, 700);
+    let history = load.finish();
+    old.cli(&["topics", "delete", "deleted", "--yes"]).ok();
+    old.cli(&["configs", "alter", "--cluster", "--add-config", "num.partitions=7"]).ok();
+    old.cli(&["quotas", "set", "--client-id", "greedy", "consumer_byte_rate=1MiB"]).ok();
+    old.cli(&["consume", ORDERS, "--group", "billing", "--from-beginning", "--max-messages", "500"]).ok();
+    old.cli(&["groups", "reset-offsets", "audit", "--topic", "local", "--to-latest"]).ok();
+    for partition in 0..PARTITIONS as usize {
+        old.wait_partition(ORDERS, partition, "all uploads", |it| {
+            (it["remote"]["end_offset"] == it["high_watermark"]).then_some(())
+        });
+    }
+    eventually(&old, "a catalog with both groups", || {
+        let listed = report(&old, "list", &url, &[]);
+        if listed[0]["groups"] == 2 { Ok(()) } else { Err(listed.to_string()) }
+    });
+    let expected = (records(&old, ORDERS), shape(&old, ORDERS), positions(&old, "billing"));
+    let quotas = old.cli(&["quotas", "list"]).ok();
+    drop(old);
+
+    let mut new = three(&config);
+    eventually(&new, "the new cluster's own catalog", || {
+        let listed = backup(&new, "list", &url, &[]).ok();
+        if listed.matches("tiered storage").count() == 2 { Ok(()) } else { Err(listed) }
+    });
+    let restored = report(&new, "restore", &url, &[]);
+    let outcomes = restored["topics"].as_array().unwrap().iter().map(|it| json!([it["name"], it["outcome"]]));
+    assert_eq!(Value::from_iter(outcomes), json!([["local", "empty"], [ORDERS, "restored"]]));
+    assert_eq!(
+        restored["moved_positions"],
+        json!([{"group": "audit", "topic": "local", "partition": 0, "from": 10, "to": 0}])
+    );
+    // Its records go to the store again, and leave the disks.
+    new.wait_partition(ORDERS, 0, "local deletion", |it| {
+        (it["remote"]["local_log_start_offset"] == it["high_watermark"]).then_some(())
+    });
+    assert_eq!((records(&new, ORDERS), shape(&new, ORDERS), positions(&new, "billing")), expected);
+    let counts = history.verify(&new, ORDERS, PARTITIONS, 0);
+    assert!(counts.acked > 0 && counts.verified == counts.acked);
+    assert_eq!(shape(&new, "local"), json!([[[0, 0]], {"retention.ms": "1234567"}]));
+    assert_eq!(new.cli(&["quotas", "list"]).ok(), quotas);
+    assert!(new.cli(&["configs", "describe", "--cluster"]).ok().contains("num.partitions"));
+    assert_eq!(backup(&new, "verify", &url, &[]).ok().matches("is whole").count(), 2);
+    new.assert_healthy();
+}
+
+#[test]
+fn transactions_compaction_and_deleted_records_keep_their_offsets() {
+    let (_dir, url) = any_store();
+    let mut old = single(
+        "log.cleaner.backoff.ms = 100\nlog.cleanup.policy = \"compact\"\nlog.retention.ms = -1\ntransaction.state.log.num.partitions = 1",
+    );
+    create(
+        &old,
+        "table",
+        1,
+        1,
+        &["segment.bytes=16384", "min.cleanable.dirty.ratio=0", "delete.protection=true"],
+    );
+    create(
+        &old,
+        ORDERS,
+        2,
+        1,
+        &["cleanup.policy=delete", "message.timestamp.type=LogAppendTime", "compression.type=zstd"],
+    );
+    for round in 0..4 {
+        produce(&old, "table", numbered(40 * round..40 * round + 40));
+    }
+    eventually(&old, "compaction", || match records(&old, "table").len() {
+        ..=47 => Ok(()),
+        count => Err(format!("{count} records are left")),
+    });
+    produce(&old, ORDERS, numbered(0..40));
+    old.cli(&["topics", "delete-records", ORDERS, "--partition", "0", "--before-offset", "3"]).ok();
+    let runtime = Runtime::new().expect("threads can be started");
+    let _entered = runtime.enter();
+    let client = Client::connect(&old.servers()).expect("the addresses are sound");
+    let mut producer = runtime
+        .block_on(TransactionalProducer::new(client, TransactionalOptions::new("writer")))
+        .expect("the node runs");
+    let mut written = |value: &'static str, count| {
+        let mut transaction = runtime.block_on(producer.begin()).expect("the last one has ended");
+        runtime
+            .block_on(transaction.send(Record::new(ORDERS).partition(1).value(value)))
+            .expect("there is room");
+        old.wait_partition(ORDERS, 1, "the record", |it| (it["high_watermark"] == count).then_some(()));
+        let ended = if value == "aborted" {
+            runtime.block_on(transaction.abort())
+        } else {
+            runtime.block_on(transaction.commit())
+        };
+        ended.expect("it ends");
+        old.wait_partition(ORDERS, 1, "the marker", |it| (it["high_watermark"] == count + 1).then_some(()));
+    };
+    let end = shape(&old, ORDERS)[0][1][1].as_u64().expect("it has an end");
+    written("committed", end + 1);
+    written("aborted", end + 3);
+    let expected = ["table", ORDERS].map(|topic| (records(&old, topic), shape(&old, topic)[0].take()));
+    let mut open = runtime.block_on(producer.begin()).expect("the last one has ended");
+    runtime.block_on(open.send(Record::new(ORDERS).partition(1).value("open"))).expect("there is room");
+    old.wait_partition(ORDERS, 1, "the record", |it| (it["high_watermark"] == end + 5).then_some(()));
+    backup(&old, "create", &url, &[]).ok();
+    old.assert_healthy();
+
+    let mut new = single("");
+    let restored = backup(&new, "restore", &url, &[]).ok();
+    assert!(
+        restored
+            .contains("table keeps the defaults of its old cluster: cleanup.policy=compact retention.ms=-1."),
+        "{restored}"
+    );
+    new.restart(1);
+    new.wait_ready();
+    assert_eq!(["table", ORDERS].map(|topic| (records(&new, topic), shape(&new, topic)[0].take())), expected);
+    let uncommitted =
+        new.cli(&["consume", ORDERS, "--partition", "1", "--offset", &end.to_string(), "--to-end"]);
+    assert_eq!(uncommitted.ok(), "committed\n");
+    assert_ne!(new.cli(&["topics", "delete", "table", "--yes"]).code, Some(0), "it is protected");
+    new.cli_with(&["produce", ORDERS, "--partition", "1"], b"new\n").ok();
+    assert!(records(&new, ORDERS).last().is_some_and(|last| last["offset"] == end + 4));
+    new.assert_healthy();
+}
+
+#[test]
+fn queues_dead_letters_and_schedules_go_on_where_they_were() {
+    let (_dir, url) = any_store();
+    let old = share_groups::single("");
+    create_dead_letter_topic(&old);
+    share_groups::produce(&old, "bad\nworse\nflaky\ngood\n");
+    configure(&old, WORKERS, &[TOPIC_NAME]);
+    configure(&old, "auditors", &[]);
+    let mut worker = Worker::join(&old, WORKERS, JOBS);
+    worker.work(4, |value| match value {
+        "bad" | "worse" => Reject,
+        "flaky" => Release,
+        _ => Accept,
+    });
+    worker.close();
+    wait_count(&old, 2);
+    old.cli(&["dead-letters", "redrive", WORKERS, "--id", "0:0"]).ok();
+    wait_position(&old, WORKERS, (2, 2));
+    create(&old, ORDERS, 1, 1, &[]);
+    create(&old, LATER, 1, 1, &[TO_ORDERS]);
+    for (value, after) in [("waits", "1h"), ("delivered", "1ms")] {
+        old.cli_with(&["produce", LATER, "--header", &format!("deliver-after={after}")], value.as_bytes())
+            .ok();
+    }
+    wait_waiting(&old, LATER, 1);
+    // The end of a step is saved a moment later. Before, its record would be delivered again.
+    let runtime = Runtime::new().expect("threads can be started");
+    let admin = runtime
+        .block_on(async { Admin::new(Client::connect(&old.servers()).expect("the addresses are sound")) });
+    eventually(&old, "the saved schedule", || {
+        let request =
+            vltava_proto::v1::ExportCatalogRequest { topics: vec![LATER.to_owned()], with_passwords: false };
+        let catalog = runtime
+            .block_on(admin.export_catalog(request))
+            .map_err(|error| error.to_string())?
+            .catalog
+            .unwrap_or_default();
+        let saved = catalog.topics[0].partitions[0].schedule.clone().unwrap_or_default();
+        if saved.finished == 1 && saved.step.is_none() { Ok(()) } else { Err(format!("{saved:?}")) }
+    });
+    backup(&old, "create", &url, &[]).ok();
+    let delivered = records(&old, ORDERS);
+    drop(old);
+
+    let mut new = single(&share_groups::CONFIG.replace("offsets.topic.num.partitions = 2\n", ""));
+    backup(&new, "restore", &url, &[]).ok();
+    wait_position(&new, WORKERS, (2, 2));
+    wait_count(&new, 1);
+    new.cli(&["dead-letters", "redrive", WORKERS]).ok();
+    let mut worker = Worker::join(&new, WORKERS, JOBS);
+    let mut worked = worker.work(3, |_| Accept);
+    worked.sort();
+    assert!(
+        worked.iter().map(|(value, count)| (value.as_str(), *count > 1)).eq([
+            ("bad", false),
+            ("flaky", true),
+            ("worse", false)
+        ]),
+        "{worked:?}"
+    );
+    share_groups::produce(&new, "new\n");
+    let audited = new.cli(&["consume", JOBS, "--share-group", "auditors", "--max-messages", "5"]).ok();
+    assert_eq!(audited, "bad\nworse\nflaky\ngood\nnew\n", "other groups skip what was redriven");
+    wait_waiting(&new, LATER, 1);
+    assert_eq!((delivered.len(), records(&new, ORDERS)), (1, delivered));
+
+    let copy = backup(&new, "restore", &url, &["--topic", LATER, "--as", "copy"]).ok();
+    assert!(copy.contains("copy has no deliver.to"), "{copy}");
+    new.assert_healthy();
+}
+
+#[test]
+fn permissions_come_back_and_passwords_only_when_asked_for() {
+    let (dir, url) = directory();
+    let closed = || {
+        let extra = FEW_GROUP_PARTITIONS.to_owned();
+        Cluster::with(ClusterOptions {
+            nodes: vec![Role::Both],
+            closed: true,
+            extra,
+            ..ClusterOptions::default()
+        })
+    };
+    let old = closed();
+    create(&old, ORDERS, 1, 1, &[]);
+    produce(&old, ORDERS, numbered(0..3));
+    for user in ["alice", "bob"] {
+        old.cli_with(&["users", "create", user], b"old password").ok();
+    }
+    old.cli(&["acls", "add", "--allow", "alice", "--operation", "read", "--topic", ORDERS]).ok();
+    let alice = old.login("alice", "old password");
+    let refused = old.cli_as(Some(&alice), &arguments("create", &url, &[]), b"");
+    assert!(refused.code == Some(1) && refused.err.contains("AUTHORIZATION_FAILED"), "{refused:?}");
+    assert_eq!(files(dir.path(), "catalog"), [] as [PathBuf; 0]);
+    assert!(backup(&old, "create", &url, &[]).ok().contains("--with-passwords saves those of 2 users"));
+    backup(&old, "create", &url, &["--with-passwords"]).ok();
+    let acls = old.cli(&["acls", "list"]).ok();
+
+    let open = single("");
+    let refused = backup(&open, "restore", &url, &[]);
+    assert!(
+        refused.code == Some(1) && refused.err.contains("--skip acls") && open.describe(ORDERS).is_err(),
+        "{refused:?}"
+    );
+
+    let mut new = closed();
+    new.cli_with(&["users", "create", "bob"], b"new password").ok();
+    assert_eq!(
+        report(&new, "restore", &url, &["--backup", "1", "--dry-run"])["users_without_password"],
+        json!(["alice"])
+    );
+    assert!(new.describe(ORDERS).is_err(), "a dry run has created it");
+    assert!(backup(&new, "restore", &url, &[]).ok().contains("With 1 user, 1 ACL.\n"));
+    assert_eq!(new.cli(&["acls", "list"]).ok(), acls);
+    let read = |user, password| {
+        new.cli_as(
+            Some(&new.login(user, password)),
+            &["consume", ORDERS, "--from-beginning", "--to-end"],
+            b"",
+        )
+    };
+    assert_eq!(read("alice", "old password").ok().lines().count(), 3);
+    assert!(
+        read("bob", "new password").err.contains("TOPIC_AUTHORIZATION_FAILED"),
+        "he has kept his password"
+    );
+    new.assert_healthy();
+}
+
+#[test]
+fn mistakes_and_damage_are_named_and_cost_no_other_topic() {
+    let (dir, url) = directory();
+    let mut cluster = single("");
+    let failure = |verb, url: &str, flags: &[&str], code, said: &str| {
+        let ran = backup(&cluster, verb, url, flags);
+        assert!(
+            ran.code == Some(code)
+                && (ran.err.contains(said) || ran.out.contains(said))
+                && !ran.err.contains("Moldau"),
+            "{verb} {flags:?}: {ran:?}"
+        );
+    };
+    failure("restore", &url, &[], 3, "has no backup");
+    failure("list", &format!("{url}/typo"), &[], 3, "there is no directory");
+    failure("create", &format!("{url}/not/mounted"), &[], 1, "can't be created");
+    failure("create", "s3://key:Moldau@backups", &[], 2, "AWS_ACCESS_KEY_ID");
+    failure("create", &url, &["--topic", "nothing"], 3, "no topic is named 'nothing'");
+    for topic in [ORDERS, "payments"] {
+        create(&cluster, topic, 1, 1, &[]);
+        cluster
+            .cli_with(
+                &["produce", topic, "--input", "json"],
+                (1..=9)
+                    .map(|at| format!("{}\n", json!({"value": at.to_string(), "timestamp_ms": at})))
+                    .collect::<String>()
+                    .as_bytes(),
+            )
+            .ok();
+        cluster.cli(&["groups", "reset-offsets", "billing", "--topic", topic, "--to-offset", "7"]).ok();
+        backup(&cluster, "create", &url, &[]).ok();
+    }
+    failure("restore", &url, &[], 4, "since the cluster has orders, payments");
+    failure("restore", &url, &["--backup", "3"], 3, "has no backup 3");
+    failure("restore", &url, &["--topic", "order"], 3, "but: orders, payments");
+    failure(
+        "restore",
+        &url,
+        &["--topic", ORDERS, "--as", "copy", "--replication-factor", "3"],
+        1,
+        "see --replication-factor",
+    );
+    failure("prune", &url, &["--keep", "0"], 2, "--keep");
+    let early = backup(&cluster, "restore", &url, &["--topic", ORDERS, "--as", "early", "--until", "4"]).ok();
+    assert!(early.contains("billing in early-0: 7 -> 4"), "{early}");
+    assert_eq!(records(&cluster, "early"), records(&cluster, ORDERS)[..4]);
+
+    // No import touches a topic that is in use.
+    let id: TopicId = cluster.describe(ORDERS).unwrap()["topic_id"].as_str().unwrap().parse().unwrap();
+    let batches = Batch::gap_filler(Offset::new(9), Offset::new(10), LeaderEpoch::ZERO).into_bytes();
+    let request = ImportBatchesRequest {
+        topic_id: id.to_bytes().to_vec().into(),
+        partition: 0,
+        batches,
+        log_start_offset: 10,
+    };
+    let imported = Runtime::new()
+        .unwrap()
+        .block_on(async { Admin::new(Client::connect(&cluster.servers())?).import_batches(request).await });
+    assert_eq!(imported.map_err(|error| error.code()), Err(ErrorCode::PolicyViolation));
+
+    let segment = files(&dir.path().join(format!("backups/topics/{id}")), "segment").remove(0);
+    let whole = std::fs::read(&segment).expect("it is there");
+    std::fs::write(&segment, [b"?", &whole[1..]].concat()).expect("it is ours");
+    let damaged = format!("{} is damaged", segment.display());
+    failure("verify", &url, &[], 1, &damaged);
+    cluster.cli(&["topics", "delete", ORDERS, "payments", "--yes"]).ok();
+    failure("restore", &url, &[], 1, &damaged);
+    assert_eq!(records(&cluster, "payments").len(), 9);
+    std::fs::write(&segment, whole).expect("it is ours");
+    backup(&cluster, "restore", &url, &[]).ok();
+    assert_eq!(records(&cluster, ORDERS).len(), 9);
+    assert!(backup(&cluster, "prune", &url, &["--keep", "1"]).ok().starts_with("Deleted 1 backup (1)"));
+    assert_eq!(backup(&cluster, "verify", &url, &[]).ok().matches("is whole").count(), 1);
+    cluster.assert_healthy();
+}
+
+#[test]
+fn a_catalog_that_can_not_be_written_is_named_and_old_ones_go() {
+    let (dir, url) = directory();
+    let cluster = single(&format!("remote.log.catalog.interval.ms = 100\nremote.log.storage.url = {url:?}"));
+    let wait_topics = |count| {
+        eventually(&cluster, "the catalog", || {
+            let listed = report(&cluster, "list", &url, &[]);
+            if listed[0]["topics"] == count { Ok(()) } else { Err(listed.to_string()) }
+        })
+    };
+    for count in 1..=12 {
+        create(&cluster, &format!("topic-{count}"), 1, 1, &[]);
+        wait_topics(count);
+    }
+    eventually(&cluster, "ten catalogs", || match files(dir.path(), "catalog") {
+        kept if kept.len() == 10 => Ok(()),
+        kept => Err(format!("{kept:?}")),
+    });
+    let aside = cluster.scratch().join("aside");
+    std::fs::rename(dir.path(), &aside).expect("it is there");
+    create(&cluster, ORDERS, 1, 1, &[]);
+    wait_warned(&cluster, "remote-catalog", &url);
+    std::fs::rename(&aside, dir.path()).expect("its place is free");
+    wait_cleared(&cluster, "remote-catalog");
+    wait_topics(13);
+}
