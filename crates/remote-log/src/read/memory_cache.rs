@@ -42,6 +42,12 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + Sync + 'static> MemoryCa
         lock(&self.state).loading.len()
     }
 
+    /// Also if it is being loaded.
+    pub fn contains(&self, key: &K) -> bool {
+        let state = lock(&self.state);
+        state.loaded.contains(key) || state.loading.contains_key(key)
+    }
+
     /// Begins to load the value at once if it is missing. The result may be dropped.
     pub fn get(
         &self,

@@ -3,6 +3,7 @@
 //! A read that is dropped loses nothing: its requests go on, and the next one finds their results. One that has all it
 //! needs in memory completes when it is first polled.
 
+mod ahead;
 mod disk_cache;
 mod lru;
 mod memory_cache;
@@ -12,7 +13,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 use vltava_commitlog::log::AbortedTransaction;
@@ -30,7 +30,6 @@ use crate::store::{Store, StoreError};
 
 /// Of all readers together.
 const REQUESTS_AT_ONCE: usize = 16;
-const BLOCKS_AHEAD: usize = 4;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RemoteReadError {
@@ -62,6 +61,8 @@ pub struct RemoteReader {
     source: Arc<Source>,
     indexes: MemoryCache<SegmentKey, Arc<SegmentIndex>>,
     blocks: MemoryCache<BlockKey, Bytes>,
+    /// How many blocks one request reads ahead.
+    run_blocks: usize,
 }
 
 /// Where to get what is not in memory.
@@ -73,10 +74,19 @@ struct Source {
 
 impl Source {
     async fn fetch(&self, name: &str, range: Range<u64>, checksum: u32) -> Result<Bytes, StoreError> {
-        let bytes = self.store.get_range(name, range).await?;
+        self.verify(name, self.store.get_range(name, range).await?, checksum)
+    }
+
+    fn verify(&self, name: &str, bytes: Bytes, checksum: u32) -> Result<Bytes, StoreError> {
         match crc32c::crc32c(&bytes) == checksum {
             true => Ok(bytes),
             false => Err(self.store.damaged(name, "a checksum does not match")),
+        }
+    }
+
+    async fn write_to_disk(&self, key: BlockKey, bytes: Bytes) {
+        if let Some(disk) = self.disk.clone() {
+            joined(offload(move || disk.write(key, &bytes))).await;
         }
     }
 
@@ -110,10 +120,7 @@ impl Source {
         let _permit = self.requests.acquire().await;
         let ((folder, id), _) = &key;
         let bytes = self.fetch(&folder.segment(*id), block.range(), block.checksum).await?;
-        if let Some(disk) = self.disk.clone() {
-            let cached = bytes.clone();
-            joined(offload(move || disk.write(key, &cached))).await;
-        }
+        self.write_to_disk(key, bytes.clone()).await;
         Ok(bytes)
     }
 }
@@ -125,6 +132,7 @@ impl RemoteReader {
             source: Arc::new(Source { store, requests: Semaphore::new(REQUESTS_AT_ONCE), disk }),
             indexes: MemoryCache::new(memory_bytes / 8),
             blocks: MemoryCache::new(memory_bytes - memory_bytes / 8),
+            run_blocks: ahead::run_blocks(memory_bytes),
         }
     }
 
@@ -188,37 +196,6 @@ impl RemoteReader {
 
     fn malformed(&self, folder: &LogFolder, segment: &RemoteSegment) -> StoreError {
         self.source.store.damaged(&folder.segment(segment.id), "its batches do not fit its index")
-    }
-
-    fn read_ahead(
-        &self,
-        (folder, manifest): (&LogFolder, &Manifest),
-        (segment, blocks): (&RemoteSegment, &[Block]),
-        end: Offset,
-    ) {
-        // Half of the requests are left to those who wait.
-        let has_capacity = || self.blocks.loading() < REQUESTS_AT_ONCE / 2;
-        let fetch = |id, blocks: &[Block]| {
-            for block in blocks.iter().take_while(|_| has_capacity()) {
-                let key = ((folder.clone(), id), block.position);
-                if !self.source.disk.as_ref().is_some_and(|disk| disk.contains(&key)) {
-                    drop(self.block(folder, id, block));
-                }
-            }
-        };
-        let first = &blocks[..blocks.len().min(BLOCKS_AHEAD)];
-        fetch(segment.id, first);
-        let mut left = BLOCKS_AHEAD - first.len();
-        for next in manifest.segments_from(segment.end).take_while(|next| next.base() < end) {
-            if left == 0 || !has_capacity() {
-                break;
-            }
-            let index = self.index(folder, next).now_or_never().and_then(Result::ok);
-            let blocks =
-                index.as_ref().map_or(&[][..], |index| &index.blocks[..index.blocks.len().min(left)]);
-            fetch(next.id, blocks);
-            left -= blocks.len().max(1);
-        }
     }
 }
 

@@ -11,6 +11,7 @@ use std::ops::Range;
 use vltava_model::Offset;
 
 pub(crate) use self::index::{Block, SegmentIndex};
+pub(crate) use self::upload::BLOCK_BYTES;
 pub use self::upload::{SegmentUpload, UploadError, UploadedSegment};
 use crate::layout::ObjectId;
 

@@ -12,7 +12,7 @@ use crate::layout::{LogFolder, ObjectId};
 use crate::store::{ObjectWriter, Store, StoreError};
 
 /// Larger blocks take fewer requests, which stores charge for; smaller ones bring the first record sooner.
-const BLOCK_BYTES: u32 = if cfg!(test) { 2 << 10 } else { 2 << 20 };
+pub(crate) const BLOCK_BYTES: u32 = if cfg!(test) { 2 << 10 } else { 2 << 20 };
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum UploadError {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use object_store::{MultipartUpload, ObjectStoreExt, PutMode, PutPayload};
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinSet;
 
 use super::{RequestKind, Store, StoreError};
@@ -19,6 +20,16 @@ pub(crate) struct ObjectWriter {
     /// `None` while the object is small enough for one request.
     upload: Option<Box<dyn MultipartUpload>>,
     parts: JoinSet<Result<(), StoreError>>,
+}
+
+/// The library hashes a request's content while it is polled, to sign it. That takes milliseconds, in which the worker's
+/// other tasks would wait: so they move to another thread.
+async fn signed_aside<F: Future>(request: F) -> F::Output {
+    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
+        return request.await;
+    }
+    let mut request = std::pin::pin!(request);
+    std::future::poll_fn(|context| tokio::task::block_in_place(|| request.as_mut().poll(context))).await
 }
 
 impl ObjectWriter {
@@ -57,7 +68,7 @@ impl ObjectWriter {
         let bytes = content.content_length();
         let part = upload.put_part(content);
         self.parts.spawn(async move {
-            store.request(RequestKind::Put, &name, part).await?;
+            store.request(RequestKind::Put, &name, signed_aside(part)).await?;
             store.count_bytes(RequestKind::Put, bytes);
             Ok(())
         });
@@ -86,7 +97,7 @@ impl ObjectWriter {
             Some(upload) => {
                 self.store.request(RequestKind::Put, &self.name, upload.complete()).await.map(drop)
             }
-            None => self.store.put_as(&self.name, content, PutMode::Overwrite).await,
+            None => signed_aside(self.store.put_as(&self.name, content, PutMode::Overwrite)).await,
         }
     }
 
