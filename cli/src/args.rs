@@ -12,13 +12,13 @@ use vltava_node::config::parse_duration;
 use crate::contexts::Invocation;
 use crate::exit::{CliError, CliResult, EXIT_CODES};
 use crate::home::Home;
-use crate::output::Format;
+use crate::output::{Format, OutputFlag};
 use crate::text::shell_word;
 use crate::{
     acls, brokers, cluster, completions, configs, connections, consume, dev, files, groups, inspect, perf,
     produce, quorum, quotas, rebalance, security, server, top, topics, transactions, upgrade, users,
 };
-use crate::{aliases, backup, contexts, dead_letters, support_bundle, work};
+use crate::{aliases, backup, contexts, dead_letters, find, query, support_bundle, work};
 
 /// The release, and the commit if it is known.
 pub const VERSION: &str = env!("VLTAVA_VERSION");
@@ -36,7 +36,7 @@ Environment:
   VLTAVA_SERVER          as --server
   VLTAVA_COMMAND_CONFIG  as --command-config
   VLTAVA_CONTEXT         as --context, unless VLTAVA_SERVER is set
-  VLTAVA_HOME            another directory for contexts and for offsets from before a reset
+  VLTAVA_HOME            another directory for contexts, offsets from before a reset, and past queries
   VLTAVA_LOG             what servers log, as in info,vltava_broker=debug";
 
 const COMMAND_CONFIG: &str = "\
@@ -97,7 +97,7 @@ pub struct Cli {
 
     /// Print tables for people, or JSON for scripts
     #[arg(long, global = true, value_enum, default_value_t, help_heading = "Global options")]
-    pub output: Format,
+    pub output: OutputFlag,
 
     /// Give up when the cluster keeps the command waiting for so long: seconds, or with a unit as in 500ms or
     /// 2m
@@ -121,6 +121,10 @@ pub enum Command {
     Produce(produce::ProduceArgs),
     /// Read records: each value is a line of standard output
     Consume(consume::ConsumeArgs),
+    /// Find records by key, text, header or JSON field; the brokers search
+    Find(find::FindArgs),
+    /// Ask in SQL: each topic is a table
+    Query(query::QueryArgs),
     /// Run a program for each record of a queue
     Work(work::WorkArgs),
     /// Show and delete consumer groups, reset their offsets
@@ -252,7 +256,7 @@ impl Cli {
         Context {
             home: self.invocation.home.clone(),
             servers: self.server.clone(),
-            format: self.output,
+            format: self.output.format(),
             timeout: self.timeout,
             ..Context::default()
         }
@@ -264,6 +268,11 @@ impl Cli {
     /// # Errors
     /// When a file can't be read, a setting is invalid, or the context does not exist.
     pub fn secured_context(&self) -> CliResult<Context> {
+        if self.output == OutputFlag::Csv && !matches!(self.command, Command::Query(_)) {
+            return Err(CliError::usage(
+                "only `vltava query` has --output csv; this command has table and json",
+            ));
+        }
         let mut context = self.context();
         if self.command.uses_cluster() {
             let selection = contexts::select(self)?;

@@ -55,6 +55,8 @@ pub struct CliError {
     message: String,
 }
 
+impl std::error::Error for CliError {}
+
 pub type CliResult<T = ()> = Result<T, CliError>;
 
 impl CliError {

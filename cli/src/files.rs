@@ -19,8 +19,12 @@ pub fn read(path: &Path) -> CliResult<String> {
 }
 
 pub fn read_up_to(path: &Path, max_bytes: u64) -> CliResult<String> {
-    let failed = |why: &dyn std::fmt::Display| CliError::usage(format!("{}: {why}", path.display()));
-    let file = File::open(path).map_err(|error| failed(&error))?;
+    let file = File::open(path).map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
+    read_from(file, path.display(), max_bytes)
+}
+
+pub fn read_from(file: impl Read, name: impl std::fmt::Display, max_bytes: u64) -> CliResult<String> {
+    let failed = |why: &dyn std::fmt::Display| CliError::usage(format!("{name}: {why}"));
     // The file may have a password.
     let mut bytes = Zeroizing::new(Vec::new());
     // The size in the metadata is not used, since a pipe has none.

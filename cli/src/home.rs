@@ -1,4 +1,4 @@
-//! Where the command line keeps a user's files: contexts, and the offsets from before a reset.
+//! Where the command line keeps a user's files: contexts, the offsets from before a reset, and past queries.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -31,6 +31,10 @@ impl Home {
 
     pub fn contexts_file(&self) -> Option<PathBuf> {
         Some(self.config.as_ref()?.join("contexts.json"))
+    }
+
+    pub fn query_history_file(&self) -> Option<PathBuf> {
+        Some(self.state.as_ref()?.join("query-history"))
     }
 
     pub fn offsets_directory(&self) -> Option<PathBuf> {

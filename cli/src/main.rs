@@ -22,6 +22,7 @@ mod dev;
 mod disk_usage;
 mod exit;
 mod files;
+mod find;
 mod groups;
 mod health;
 mod home;
@@ -32,9 +33,12 @@ mod perf;
 mod produce;
 mod producers;
 mod progress_line;
+mod query;
 mod quorum;
 mod quotas;
 mod rebalance;
+mod schema_registry;
+mod searching;
 mod security;
 mod server;
 mod signals;
@@ -108,6 +112,13 @@ fn dispatch(cli: Cli, context: &Context, on_wait: impl FnMut(&str)) -> CliResult
         Command::Consume(args) => {
             block_on(run_with_timeout(context, Stream, consume::run(args, context), on_wait))
         }
+        Command::Find(args) => block_on(run_with_timeout(context, Stream, find::run(args, context), on_wait)),
+        Command::Query(args) => block_on(run_with_timeout(
+            context,
+            Stream,
+            exit_on_signal(query::run(args, cli.output, context)),
+            on_wait,
+        )),
         Command::Work(args) => {
             // Here `--timeout` is that of a job.
             let context = &Context { timeout: None, ..context.clone() };

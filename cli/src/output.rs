@@ -10,13 +10,33 @@ use crate::exit::{CliError, CliResult};
 pub use crate::table::Rows;
 use crate::text::one_line;
 
+/// The values of `--output`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
-pub enum Format {
+pub enum OutputFlag {
     /// For people.
     #[default]
     Table,
     /// For scripts: one JSON value.
     Json,
+    /// For spreadsheets; only with `vltava query`.
+    Csv,
+}
+
+/// What every command can print.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Format {
+    #[default]
+    Table,
+    Json,
+}
+
+impl OutputFlag {
+    pub const fn format(self) -> Format {
+        match self {
+            Self::Json => Format::Json,
+            Self::Table | Self::Csv => Format::Table,
+        }
+    }
 }
 
 tokio::task_local! {

@@ -40,6 +40,14 @@ impl ProgressLine {
             None => {}
         }
     }
+
+    /// Takes the line off the terminal while `print` writes to it.
+    pub fn aside<T>(&self, print: impl FnOnce() -> T) -> T {
+        match &self.bar {
+            Some(bar) => bar.suspend(print),
+            None => print(),
+        }
+    }
 }
 
 impl Drop for ProgressLine {

@@ -64,8 +64,31 @@ impl Separator {
 /// Escapes control characters in names from other users, so that they break no line of a table and do not
 /// control the terminal.
 pub fn one_line(text: &str) -> String {
-    let shown = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
-    text.chars().map(shown).collect()
+    printable(text.as_bytes())
+}
+
+/// Also what turns the direction of the rest of a line.
+pub fn controls_terminal(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// As [`one_line`], and bytes that are not UTF-8 as `\xff`.
+pub fn printable(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            if controls_terminal(c) { text.extend(c.escape_default()) } else { text.push(c) }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text
+}
+
+/// The same JSON, which is of one line, without characters that JSON allows and a terminal obeys.
+pub fn printable_json(json: String) -> String {
+    let escaped =
+        |c: char| if controls_terminal(c) { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
+    if json.contains(controls_terminal) { json.chars().map(escaped).collect() } else { json }
 }
 
 /// `alice` for the principal `User:alice`.

@@ -11,6 +11,7 @@ mod diagnostics;
 mod groups;
 mod retry;
 mod schedules;
+mod search;
 mod topic_survey;
 mod transactions;
 

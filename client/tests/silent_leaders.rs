@@ -146,6 +146,10 @@ impl Log for FakeBroker {
         Err(Status::unimplemented("not used by this test"))
     }
 
+    async fn search(&self, _: Request<SearchRequest>) -> Result<Response<SearchResponse>, Status> {
+        Err(Status::unimplemented("search"))
+    }
+
     async fn consume(
         &self,
         _: Request<Streaming<ConsumeRequest>>,

@@ -279,6 +279,8 @@ interface TransactionPartitionRow { topic: string; partition: number; marker: st
 /** A key or a value. */
 type Content = { bytes: number; cut?: boolean } & ({ text: string; base64?: undefined } | { base64: string });
 interface RecordRow {
+  /** Of a hit. */
+  topic?: string;
   partition: number;
   offset: number;
   timestamp_ms: number | null;
@@ -293,4 +295,11 @@ interface RecordsData {
   key_partition: number | null;
   unread: { partition: number; why: string }[];
   end: number;
+}
+interface SearchData {
+  records: RecordRow[];
+  more: string | null;
+  searched_offsets: number;
+  offsets_left: number;
+  remarks: string[];
 }

@@ -34,6 +34,7 @@ const FILES: &[(&str, &str)] = files![
     "head.js",
     "list.js",
     "parts.js",
+    "record-table.js",
     "route.js",
     "pages/brokers.js",
     "pages/configs.js",
@@ -44,6 +45,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/moves.js",
     "pages/overview.js",
     "pages/records.js",
+    "pages/search.js",
     "pages/topics.js",
     "pages/transactions.js",
 ];

@@ -127,7 +127,7 @@ pub async fn show(ApiRequest { session, query }: ApiRequest) -> Result<Json<Dead
         vltava_client::ClientError::new(ErrorCode::ResourceNotFound, message)
     })?;
     let row = DeadLetterRow::new(partition.partition, &letter);
-    let record = letter.record.map(|record| ConsumedRecord {
+    let mut record = letter.record.map(|record| ConsumedRecord {
         topic: row.topic.as_str().into(),
         partition: PartitionIndex::new(row.partition),
         offset: Offset::new(row.offset),
@@ -140,6 +140,9 @@ pub async fn show(ApiRequest { session, query }: ApiRequest) -> Result<Json<Dead
             .map(|header| RecordHeader::new(header.key, header.value))
             .collect(),
     });
+    if let Some(record) = &mut record {
+        session.decode(record).await;
+    }
     let record = record.map(|record| RecordView::new(record, 1));
     Ok(Json(DeadLetterDetails { row, record, record_error: letter.record_error.map(|error| error.message) }))
 }

@@ -12,6 +12,7 @@
 //! | `activity` | the overview's data, and rates for the rows of lists |
 //! | `changes`, `shell` | changes with their previews; the command lines that do the same |
 //! | `records` | the records of a topic, read from either end |
+//! | `search` | the records that meet conditions, found by the brokers |
 //! | `cache` | responses of the cluster that several requests share |
 //! | [`health`] | whether a cluster does its work, also for the command line |
 //! | [`overview`] | what is busy, falls behind or runs out, also for the command line |
@@ -41,6 +42,7 @@ mod permissions;
 mod query;
 mod records;
 mod response;
+mod search;
 mod sessions;
 mod shell;
 mod topics;
@@ -76,12 +78,20 @@ pub struct Settings {
     pub changes: ChangePolicy,
     /// Converts the value of a named config as the command line does, such as `7d` to milliseconds.
     pub config_value: fn(&str, &str) -> String,
+    /// For keys and values that name a schema of a registry.
+    pub decoder: Option<Arc<vltava_schemas::Decoder>>,
 }
 
 impl Default for Settings {
     fn default() -> Self {
         let config_value = |_: &str, value: &str| value.to_owned();
-        Self { node_id: 0, cluster_name: None, changes: ChangePolicy::AfterLogin, config_value }
+        Self {
+            node_id: 0,
+            cluster_name: None,
+            changes: ChangePolicy::AfterLogin,
+            config_value,
+            decoder: None,
+        }
     }
 }
 
@@ -100,6 +110,7 @@ pub fn router(options: Options) -> Router {
         .route("/api/deleted-topics", get(deleted_topics::list))
         .route("/api/configs", get(configs::list))
         .route("/api/records", get(records::read))
+        .route("/api/search", get(search::search))
         .route("/api/groups", get(groups::list))
         .route("/api/group", get(groups::partitions))
         .route("/api/members", get(groups::members))

@@ -11,7 +11,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use vltava_client::{Admin, Client, ClientError, TopicSurvey};
+use vltava_client::{Admin, Client, ClientError, ConsumedRecord, TopicSurvey};
 use vltava_model::ErrorCode;
 use vltava_model::access::AclOperation;
 use vltava_proto::v1::{
@@ -161,6 +161,13 @@ impl BrowserSessions {
 }
 
 impl BrowserSession {
+    /// If the node knows a schema registry. What can't be decoded says why in the place of its value.
+    pub async fn decode(&self, record: &mut ConsumedRecord) {
+        if let Some(decoder) = &self.settings.decoder {
+            decoder.decode(&mut record.key, &mut record.value, &record.headers).await;
+        }
+    }
+
     fn new(client: Client, login: Option<Login>, settings: Arc<Settings>) -> Self {
         Self {
             login,

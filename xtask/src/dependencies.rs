@@ -19,6 +19,8 @@ const ALLOWED: &[&str] = &[
     "Zlib",
     "Unicode-3.0",
     "Unlicense",
+    // Boost's, which asks less than MIT: the clipboard of the prompt, which only builds for Windows have.
+    "BSL-1.0",
     // For data, without conditions on what uses them: a list of root certificates that only builds for WebAssembly have.
     "CDLA-Permissive-2.0",
     // Its copyleft covers only the library's own files.

@@ -13,12 +13,14 @@ use vltava_proto::v1::replica_server::Replica;
 use vltava_proto::v1::{
     ConsumeRequest, DescribeCompactionRequest, DescribeCompactionResponse, FetchRequest, FetchResponse,
     FollowerMessage, InitProducerRequest, InitProducerResponse, LeaderMessage, ListOffsetsRequest,
-    ListOffsetsResponse, MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse,
+    ListOffsetsResponse, MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse, SearchRequest,
+    SearchResponse,
 };
 use vltava_transport::ResponseGuards;
 
 use super::{await_metadata, caller_of, consume, fetch, metadata, offsets, produce};
 use crate::requests::append::authorise_producer;
+use crate::requests::search::Searches;
 use crate::requests::{Operation, Resource, authorise};
 use crate::services::Services;
 use crate::state::BrokerState;
@@ -32,11 +34,16 @@ pub type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub struct LogService {
     state: Arc<BrokerState>,
     transactions: Arc<TransactionCoordinators>,
+    searches: Searches,
 }
 
 impl LogService {
     pub fn new(services: &Services) -> Self {
-        Self { state: services.state.clone(), transactions: services.transactions.clone() }
+        Self {
+            state: services.state.clone(),
+            transactions: services.transactions.clone(),
+            searches: Searches::default(),
+        }
     }
 }
 
@@ -105,6 +112,15 @@ impl Log for LogService {
             Ok(response)
         });
         Ok(with_guards(guards, Box::pin(responses) as Self::ConsumeStream))
+    }
+
+    async fn search(&self, request: Request<SearchRequest>) -> Result<Response<SearchResponse>, Status> {
+        let caller = caller_of(&request);
+        let searched = super::search::search((&self.state, &self.searches), &caller, request.into_inner());
+        let (found, permit) = searched.await.map_err(status::from_refusal)?;
+        let guards = ResponseGuards::default();
+        guards.attach(permit);
+        Ok(with_guards(guards, found))
     }
 
     async fn list_offsets(

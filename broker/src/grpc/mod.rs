@@ -37,6 +37,7 @@ pub mod produce;
 pub mod queue;
 pub mod quotas;
 pub mod schedule;
+pub mod search;
 pub mod share;
 pub mod subscribe;
 #[cfg(test)]

@@ -30,6 +30,7 @@ pub mod membership;
 pub mod offsets;
 pub mod read;
 pub mod remote;
+pub mod search;
 pub mod target;
 mod unread;
 pub mod validation;

@@ -24,6 +24,7 @@ use crate::args::Context;
 use crate::client;
 use crate::exit::{CliError, CliResult};
 use crate::output::Format;
+use crate::schema_registry::RegistryArgs;
 use crate::signals::Signals;
 use crate::text::{self, Separator};
 use crate::times::{self, time};
@@ -37,6 +38,7 @@ Examples:
   vltava consume orders --timestamp -10m
   vltava consume orders --timestamp 2026-12-01 --until 2026-12-02T12:00 --output json | jq -r .value
   vltava consume orders --from-beginning --format '%T %p:%o %k=%s\\n'
+  vltava consume orders --from-beginning --schema-registry http://registry:8081
 
   as a member of a group, which reads each record once; start it several times to share the work:
   vltava consume orders --group billing --from-beginning
@@ -155,11 +157,14 @@ pub struct ConsumeArgs {
     /// What stands for null
     #[arg(long, value_name = "TEXT", default_value = "null")]
     null_marker: String,
+
+    #[command(flatten)]
+    registry: RegistryArgs,
 }
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 #[value(rename_all = "snake_case")]
-enum IsolationArg {
+pub enum IsolationArg {
     ReadUncommitted,
     ReadCommitted,
 }
@@ -214,6 +219,7 @@ impl ConsumeArgs {
             null: self.null_marker.clone().into_bytes(),
             template: self.format.clone(),
             json: format == Format::Json,
+            decoder: self.registry.decoder(),
         }
     }
 

@@ -1,11 +1,14 @@
 //! Formats a record: as its value with selected fields before it, as JSON, or by a template.
 
 use std::io::{self, Write};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde::Serialize;
+use vltava_client::ConsumedRecord;
 use vltava_model::batch::RecordHeader;
+use vltava_schemas::Decoder;
 
 use super::template::Template;
 use crate::text::Separator;
@@ -30,6 +33,8 @@ pub struct RecordFormat {
     pub template: Option<Template>,
     /// One object per line, with all fields.
     pub json: bool,
+    /// Applied by the printer.
+    pub decoder: Option<Arc<Decoder>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +46,20 @@ pub struct RecordView<'a> {
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
     pub headers: &'a [RecordHeader],
+}
+
+impl<'a> From<&'a ConsumedRecord> for RecordView<'a> {
+    fn from(record: &'a ConsumedRecord) -> Self {
+        Self {
+            topic: &record.topic,
+            partition: record.partition.get(),
+            offset: record.offset.get(),
+            timestamp_ms: record.timestamp_ms,
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+            headers: &record.headers,
+        }
+    }
 }
 
 impl RecordFormat {
@@ -171,6 +190,7 @@ mod tests {
             null: b"null".to_vec(),
             template: None,
             json: false,
+            decoder: None,
         }
     }
 

@@ -116,7 +116,7 @@ pub fn run(args: &ContextArgs, cli: &Cli) -> CliResult {
         in_force,
         contexts: contexts.contexts.into_iter().map(view).collect(),
     };
-    output::print(cli.output, &list, |list| done.unwrap_or_else(|| table(list)))?;
+    output::print(cli.output.format(), &list, |list| done.unwrap_or_else(|| table(list)))?;
     if let Some(current) = &list.current
         && let Some(variable) = overriding_variable(&cli.invocation, current)
     {

@@ -11,8 +11,20 @@ use crate::exit::CliResult;
 use crate::home::Home;
 
 /// Commands that change nothing. All others name their context before they begin.
-const READ_ONLY: [&str; 10] =
-    ["list", "describe", "show", "health", "check", "can-i", "consume", "top", "watch", "support-bundle"];
+const READ_ONLY: [&str; 12] = [
+    "list",
+    "describe",
+    "show",
+    "health",
+    "check",
+    "can-i",
+    "consume",
+    "find",
+    "query",
+    "top",
+    "watch",
+    "support-bundle",
+];
 
 /// What a process knows beside the values of its flags. By the default no context is ever used.
 #[derive(Clone, Default, Debug)]

@@ -10,6 +10,7 @@ use vltava_console::{ChangePolicy, Login, Options, Settings};
 use vltava_metadata::{BrokerState, Image};
 use vltava_model::ErrorCode;
 use vltava_node::config::{Address, Config, ListenerName, ListenerSecurity, SecurityConfig, in_own_unit};
+use vltava_schemas::Decoder;
 use vltava_security::sasl::Mechanism;
 use vltava_transport::ClientAuth;
 
@@ -79,6 +80,9 @@ impl ConsoleAccess {
                 Some(false) => ChangePolicy::Never,
             },
             config_value: in_own_unit,
+            decoder: config.schema_registry.as_ref().map(|it| {
+                Arc::new(Decoder::new(it.url.clone(), it.user_info.as_deref().map(String::as_str)))
+            }),
         };
         Options { hosts, connect: Box::new(connect), settings }
     }

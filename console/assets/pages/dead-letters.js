@@ -6,8 +6,8 @@ import { h } from "../dom.js";
 import { NONE, inBothZones, local, number, sentence } from "../format.js";
 import { listPage } from "../list.js";
 import { facts, to, toTopic, warned } from "../parts.js";
+import { recordParts } from "../record-table.js";
 import { nameIn, withQuery } from "../route.js";
-import { recordParts } from "./records.js";
 
 /** @type {Omit<Frame, "title">} */
 const FRAME = {

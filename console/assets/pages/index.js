@@ -7,12 +7,13 @@ import { group, groups, members, readers } from "./groups.js";
 import { moves } from "./moves.js";
 import { overview } from "./overview.js";
 import { records } from "./records.js";
+import { search } from "./search.js";
 import { deleted, topic, topicConfigs, topics } from "./topics.js";
 import { transaction, transactions } from "./transactions.js";
 
 /** @type {Record<string, Page>} */
 export const PAGES = {
-  overview, topics, deleted, topic, records, readers, configs: topicConfigs, groups, group, members,
+  overview, topics, deleted, topic, records, search, readers, configs: topicConfigs, groups, group, members,
   "dead-letters": deadLetters, "dead-letter": deadLetter,
   brokers, broker, "broker-configs": brokerConfigs, moves, controllers, transactions, transaction,
 };

@@ -1,17 +1,16 @@
 // The records of a topic: from the newest, the oldest, an offset or a time on, of all partitions or one, with a key or any.
 
 import { ask, refusal } from "../api.js";
-import { content, preview } from "../content.js";
 import { h } from "../dom.js";
-import { NONE, ZONE, count, inBothZones, inUtc, local, number } from "../format.js";
+import { ZONE, count, local, number } from "../format.js";
 import { advice } from "../parts.js";
+import { recordTable } from "../record-table.js";
 import { nameIn, withQuery } from "../route.js";
 import { TOPIC } from "./topics.js";
 
 /**
  * @typedef {object} Reading
  * @property {RecordRow[]} found
- * @property {Set<string>} open The rows that show their whole record.
  * @property {string | null} more Where to read on.
  * @property {number} looked How many records were looked at.
  * @property {number | null} end The sum of the high watermarks at the first answer.
@@ -20,8 +19,6 @@ import { TOPIC } from "./topics.js";
  * @property {import("../api.js").Refusal | null} error
  * @property {RecordsData | null} last
  */
-
-/** @typedef {(record: RecordRow) => void} OnRecord */
 
 const ROWS = 50;
 /** How often it is looked whether there are newer records. */
@@ -36,7 +33,7 @@ function open({ params, signal, redraw, change }) {
   const topic = nameIn(params);
   const start = Object.keys(STARTS).find((name) => name === params.get("start")) ?? "newest";
   /** @type {Reading} */
-  const page = { found: [], open: new Set(), more: null, looked: 0, end: null, newer: 0, busy: false, error: null, last: null };
+  const page = { found: [], more: null, looked: 0, end: null, newer: 0, busy: false, error: null, last: null };
   /** @type {(more: Params) => Promise<RecordsData>} */
   const query = (more) => ask(withQuery("api/records", { ...Object.fromEntries(params), name: null, topic, start, ...more }), signal);
 
@@ -81,41 +78,24 @@ function open({ params, signal, redraw, change }) {
     change({ start: from, offset, time: from === "time" && at ? new Date(at).getTime() : null, partition, key, everywhere: null });
   }
 
-  /** Puts a record there whole that was cut. @param {RecordRow} record */
-  async function complete(record) {
-    const { partition, offset } = record;
-    try {
-      const answer = await ask(withQuery("api/records", { topic, partition, start: "offset", offset, limit: 1 }), signal);
-      page.found = page.found.map((one) => (one === record ? answer.records[0] ?? one : one));
-    } catch (error) {
-      if (signal.aborted) return;
-      page.error = refusal(error);
-    }
-    redraw();
-  }
-
   queueMicrotask(read);
   const timer = start === "newest" ? setInterval(look, LOOK_MS) : undefined;
   signal.addEventListener("abort", () => clearInterval(timer));
-  /** @type {OnRecord} */
-  const toggle = (record) => {
-    if (!page.open.delete(keyOf(record))) page.open.add(keyOf(record));
-    redraw();
-  };
-  return () => page.error?.command ? h("div", { class: "empty", role: "alert" }, advice(page.error)) : [form(params, start, submit, change), status(page, params, read, change), table(page, toggle, complete), foot(page, read)];
+  const table = recordTable(page, topic, signal, redraw);
+  return () => page.error?.command ? h("div", { class: "empty", role: "alert" }, advice(page.error)) : [form(params, start, submit, change), status(page, params, read, change), table(), foot(page, read)];
 }
 
-/** @param {RecordRow} record */
-const keyOf = ({ partition, offset }) => `${partition}/${offset}`;
+/** For an input of a date and a time. @type {(params: URLSearchParams, name: string) => string} */
+export const timeIn = (params, name) => (params.has(name) ? local(Number(params.get(name))).slice(0, 19).replace(" ", "T") : "");
 
 /** @param {HTMLFormElement} element */
-const valuesOf = (element) => /** @type {Values} */ (Object.fromEntries(new FormData(element)));
+export const valuesOf = (element) => /** @type {Values} */ (Object.fromEntries(new FormData(element)));
 
 /** @type {(params: URLSearchParams, start: string, submit: unknown, change: Context["change"]) => Child} */
 function form(params, start, submit, change) {
   const at = {
     offset: () => h("input", { key: "offset", name: "at", type: "number", min: "0", value: params.get("offset") ?? "", "aria-label": "Offset", placeholder: "0" }),
-    time: () => h("input", { key: "time", name: "at", type: "datetime-local", step: "1", value: params.has("time") ? local(Number(params.get("time"))).slice(0, 19).replace(" ", "T") : "", "aria-label": `Time (${ZONE})`, required: true }),
+    time: () => h("input", { key: "time", name: "at", type: "datetime-local", step: "1", value: timeIn(params, "time"), "aria-label": `Time (${ZONE})`, required: true }),
   }[start];
   /** @param {{target: {form: HTMLFormElement}}} event */
   const choose = ({ target }) => {
@@ -149,56 +129,6 @@ function status(page, params, read, change) {
   if (last.unread.length) parts.push(" ", h("span", { class: "bad" }, `Not read: ${last.unread.map(({ partition, why }) => `partition ${partition} (${why})`).join(", ")}`));
   if (busy) parts.push(" ", h("button", { onclick: () => { page.busy = false; } }, "Stop"));
   return say(parts);
-}
-
-/** @type {(page: Reading, toggle: OnRecord, complete: OnRecord) => Child} */
-function table(page, toggle, complete) {
-  return h("table", { class: "records" },
-    h("caption", { class: "unseen" }, "Records"),
-    h("thead", {}, h("tr", {},
-      h("th", { scope: "col", class: "time" }, `Time (${ZONE})`),
-      h("th", { scope: "col", class: "number wide1" }, "Partition"),
-      h("th", { scope: "col", class: "number wide1" }, "Offset"),
-      h("th", { scope: "col", class: "middle" }, "Key"),
-      h("th", { scope: "col", class: "long" }, "Value"))),
-    h("tbody", {}, page.found.map((record) => row(record, page, toggle, complete))));
-}
-
-/** @type {(record: RecordRow, page: Reading, toggle: OnRecord, complete: OnRecord) => Child} */
-function row(record, page, toggle, complete) {
-  const key = keyOf(record);
-  const isOpen = page.open.has(key);
-  const at = record.timestamp_ms;
-  const [day, clock] = (at === null ? NONE : local(at)).split(" ");
-  return [
-    h("tr", { key, onclick: (/** @type {{target: Element}} */ { target }) => { if (!target.closest("button") && !getSelection()?.toString()) toggle(record); } },
-      h("td", { class: "time", title: at !== null && inBothZones(at) }, h("button", { class: "opens", "aria-expanded": String(isOpen), "aria-label": `Record ${record.offset} of partition ${record.partition}`, onclick: () => toggle(record) }, isOpen ? "▾" : "▸"),
-        clock ? [h("span", { class: "day" }, `${day} `), clock] : day),
-      h("td", { class: "number wide1" }, number(record.partition)),
-      h("td", { class: "number wide1" }, number(record.offset)),
-      h("td", { class: "text" }, preview(record.key)),
-      h("td", { class: "text" }, preview(record.value))),
-    isOpen && h("tr", { key: `${key}/open`, class: "opened" }, h("td", { colspan: "5" }, details(record, complete))),
-  ];
-}
-
-/** @type {(record: RecordRow, complete: OnRecord) => Child} */
-function details(record, complete) {
-  const isCut = [record.key, record.value, ...record.headers.map(({ value }) => value)].some((part) => part?.cut && part.base64 === undefined);
-  return [
-    h("p", { class: "quiet" }, `Partition ${record.partition}, offset ${number(record.offset)}`, record.timestamp_ms !== null && `, ${inUtc(record.timestamp_ms)} UTC`, isCut && [" ", h("button", { onclick: () => complete(record) }, "Show all of it")]),
-    recordParts(record),
-  ];
-}
-
-/** Key, headers and value. @type {(record: RecordRow) => Child} */
-export function recordParts(record) {
-  const cut = (/** @type {Content | null} */ part) => part?.cut && h("p", { class: "warning" }, `Only the beginning of ${count(part.bytes, "byte")} is shown.`);
-  return [
-    h("h3", {}, "Key"), content(record.key), cut(record.key),
-    record.headers.length > 0 && [h("h3", {}, "Headers"), h("dl", { class: "headers" }, record.headers.map(({ key, value }) => h("div", {}, h("dt", {}, key), h("dd", {}, content(value), cut(value)))))],
-    h("h3", {}, "Value"), content(record.value), cut(record.value),
-  ];
 }
 
 /** @type {(page: Reading, read: () => void) => Child} */

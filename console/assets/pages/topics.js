@@ -16,7 +16,7 @@ export const TOPIC = {
   subject: nameIn,
   tabs(params) {
     const named = { name: nameIn(params) };
-    return [["topic", "Partitions", named], ["records", "Records", named], ["readers", "Groups", named], ["configs", "Configs", named]];
+    return [["topic", "Partitions", named], ["records", "Records", named], ["search", "Search", named], ["readers", "Groups", named], ["configs", "Configs", named]];
   },
   actions: (params) => [
     changeButton("Send a record", () => sendRecord(nameIn(params))),

@@ -38,7 +38,7 @@ use crate::sessions::{ApiRequest, BrowserSession};
 use crate::topics;
 
 /// Limits concurrent requests, since each may hold some MB of read-ahead data.
-static READERS: Semaphore = Semaphore::const_new(4);
+pub static READERS: Semaphore = Semaphore::const_new(4);
 
 /// Partitions of one request.
 const PARTITIONS_MAX: usize = 100;
@@ -46,7 +46,7 @@ const PARTITIONS_MAX: usize = 100;
 /// After this time a request begins no other window.
 const READ_TIME: Duration = Duration::from_secs(1);
 /// The limit for a whole request, with its wait for [`READERS`].
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The next window is larger if the last one took less than this.
 const QUICK_WINDOW: Duration = Duration::from_millis(250);
 /// Offsets of a partition in the first window of the search for a key.
@@ -207,7 +207,7 @@ async fn read_windows(
         let round_at = Instant::now();
         let is_wanted =
             |key: Option<&[u8]>| request.key.as_deref().is_none_or(|wanted| key == Some(wanted.as_bytes()));
-        let failed = range_reader::read(&session.client, &request.topic, windows, |record| {
+        let failed = range_reader::read(session, &request.topic, windows, |record| {
             looked_at += 1;
             let is_wanted = is_wanted(record.key.as_deref());
             merger.offer(record, is_wanted);

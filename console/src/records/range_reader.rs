@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
-use vltava_client::{Client, ClientError, ConsumedRecord, Consumer, ConsumerOptions, OffsetReset};
+use vltava_client::{ClientError, ConsumedRecord, Consumer, ConsumerOptions, OffsetReset};
 use vltava_model::{ErrorCode, Offset};
 
 use super::OffsetRange;
+use crate::sessions::BrowserSession;
 
 /// Read-ahead of all partitions together, and the least for one.
 const READ_AHEAD_BYTES: u64 = 16 << 20;
@@ -33,7 +34,7 @@ pub struct UnreadPartition {
 /// # Errors
 /// When the topic can't be read at all.
 pub async fn read(
-    client: &Client,
+    session: &BrowserSession,
     topic: &str,
     mut windows: BTreeMap<u32, OffsetRange>,
     mut take: impl FnMut(ConsumedRecord),
@@ -47,7 +48,7 @@ pub async fn read(
         give_up_after: GIVE_UP,
         ..ConsumerOptions::default()
     };
-    let mut consumer = Consumer::new(client.clone(), options);
+    let mut consumer = Consumer::new(session.client.clone(), options);
     for (partition, window) in &windows {
         consumer.seek(topic, *partition, Offset::new(window.start));
     }
@@ -55,9 +56,10 @@ pub async fn read(
     while !windows.is_empty() {
         match consumer.poll(POLL_TIMEOUT).await {
             Ok(records) => {
-                for record in records {
+                for mut record in records {
                     let window = windows.get(&record.partition.get());
                     if window.is_some_and(|window| record.offset.get() < window.end) {
+                        session.decode(&mut record).await;
                         take(record);
                     }
                 }

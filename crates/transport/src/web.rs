@@ -73,6 +73,16 @@ impl WebAddress {
 
     /// Gets a JSON document of at most `bytes_max` bytes.
     pub async fn get_json(&self, dialer: &Dialer, bytes_max: usize) -> Result<Vec<u8>, WebError> {
+        self.get_json_as(dialer, None, bytes_max).await
+    }
+
+    /// The same, with the header `authorization`.
+    pub async fn get_json_as(
+        &self,
+        dialer: &Dialer,
+        authorization: Option<&str>,
+        bytes_max: usize,
+    ) -> Result<Vec<u8>, WebError> {
         let read = async |response: Response<Incoming>| {
             if response.status() != StatusCode::OK {
                 return Err(WebError::Status(response.status()));
@@ -80,7 +90,7 @@ impl WebAddress {
             let body = Limited::new(response.into_body(), bytes_max).collect().await;
             Ok(body.map_err(|error| WebError::Body(bytes_max, error))?.to_bytes().into())
         };
-        self.send(dialer, None, read).await
+        self.send((dialer, authorization), None, read).await
     }
 
     /// Posts a JSON document. Any status from 200 to 299 is a success.
@@ -89,12 +99,12 @@ impl WebAddress {
             status if status.is_success() => Ok(()),
             status => Err(WebError::Status(status)),
         };
-        self.send(dialer, Some(document), check).await
+        self.send((dialer, None), Some(document), check).await
     }
 
     async fn send<T, F: Future<Output = Result<T, WebError>>>(
         &self,
-        dialer: &Dialer,
+        (dialer, authorization): (&Dialer, Option<&str>),
         document: Option<Bytes>,
         read: impl FnOnce(Response<Incoming>) -> F,
     ) -> Result<T, WebError> {
@@ -109,7 +119,9 @@ impl WebAddress {
             .url
             .query()
             .map_or_else(|| self.url.path().to_owned(), |query| format!("{}?{query}", self.url.path()));
-        let request = Request::builder()
+        let request = authorization
+            .into_iter()
+            .fold(Request::builder(), |request, value| request.header(header::AUTHORIZATION, value))
             .method(method)
             .uri(path)
             .header(header::HOST, self.server.as_str())

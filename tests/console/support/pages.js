@@ -8,6 +8,7 @@ const allPages = ({ topic, group, transaction }) => [
   ["deleted", {}, /^\d+ topics?$/],
   ["topic", { name: topic }, /^\d+ partitions?$/],
   ["records", { name: topic }, /^\d+ records?$/],
+  ["search", { name: topic, since: 1 }, /^\d+ hits? in /],
   ["readers", { name: topic }, /^\d+ groups?$/],
   ["configs", { name: topic }, "retention.ms"],
   ["groups", {}, /^\d+ groups?$/],

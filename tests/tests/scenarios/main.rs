@@ -44,6 +44,7 @@
 //! | `share_races` | share groups while sessions, leaders, logs and feature levels change; their memory |
 //! | `workers` | `vltava work` and the service `Queue`; records that expire |
 //! | `scheduled_delivery` | topics with `deliver.to`, while targets, permissions and nodes come and go |
+//! | `search`, `search_figures` | `find` and `query` against a plain loop; their speed |
 //! | `schedule_figures` | ten million scheduled records; their speed |
 //! | `lag` | the lag of groups in topics with transactions |
 //! | `transactions` | open, committed and aborted transactions at both isolation levels |
@@ -110,6 +111,8 @@ mod requests;
 mod restarts;
 mod schedule_figures;
 mod scheduled_delivery;
+mod search;
+mod search_figures;
 mod security;
 mod serving;
 mod share_consumers;

@@ -17,9 +17,9 @@ use crate::tiered_storage::{ENABLE, TOPIC, alter, any_store, metric, wait_remote
 const BATCH_RECORDS: u64 = 500;
 const RECORD_BYTES: usize = 1_000;
 const RECORDS: u64 = 1_000_000;
-const PROBED: &str = "probed";
+pub const PROBED: &str = "probed";
 
-fn connect(cluster: &Cluster) -> Connection {
+pub fn connect(cluster: &Cluster) -> Connection {
     Connection::open(cluster.node(1).kafka[0]).expect("it listens")
 }
 
@@ -32,7 +32,7 @@ fn append(connection: &mut Connection, topic: &str, records: u64) {
 }
 
 /// The 99th percentile of the time that single records take, one every 2 ms, for as long as `goes_on`.
-fn produce_p99(cluster: &Cluster, mut goes_on: impl FnMut() -> bool) -> Duration {
+pub fn produce_p99(cluster: &Cluster, mut goes_on: impl FnMut() -> bool) -> Duration {
     let (mut connection, mut times) = (connect(cluster), Vec::new());
     while times.len() % 100 != 0 || goes_on() {
         let began_at = Instant::now();

@@ -201,6 +201,11 @@ fn log_rows(producer: &ProducerIdentity) -> Vec<Row> {
         row("Log/Append", [orders(Write), payer(Write)], in_transaction),
         row("Log/Fetch", [orders(Read)], fetch),
         row("Log/Consume", [orders(Read)], consume),
+        row(
+            "Log/Search",
+            [orders(Read)],
+            SearchRequest { topic: ORDERS.to_owned(), ..SearchRequest::default() },
+        ),
         row("Log/ListOffsets", [orders(Describe)], offsets),
         row("Log/Metadata", [orders(Describe)], metadata.clone()),
         row("Log/Metadata", [orders(Describe)], MetadataRequest::default()).shows(ORDERS),

@@ -95,7 +95,7 @@ struct Expected {
 async fn simulate(seed: u64) {
     let (memory, mut rng) = (Arc::new(InMemory::new()), StdRng::seed_from_u64(seed));
     let (sound, faulty) = (Store::in_memory(memory.clone()), job(faulty_store(memory, seed)));
-    let log = filled(seed, seed % 2 == 0, [0, 17, 5 << 31][seed as usize % 3]);
+    let log = filled(seed, seed.is_multiple_of(2), [0, 17, 5 << 31][seed as usize % 3]);
     log.borrow_mut().is_busy = true;
     let mut backups = BTreeMap::new();
     for _ in 0..12 {

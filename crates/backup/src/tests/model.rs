@@ -211,7 +211,7 @@ impl LogSink for RefCell<Restored> {
         }
         assert!(log_start.get() <= log.end);
         (log.start, log.requests) = (log.start.max(log_start.get()), log.requests + 1);
-        if log.requests % 3 == 0 {
+        if log.requests.is_multiple_of(3) {
             Err(ClientError::new(ErrorCode::RequestTimedOut, "it is lost"))
         } else {
             Ok(Offset::new(log.end))

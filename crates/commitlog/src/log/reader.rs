@@ -5,6 +5,7 @@
 //! verified before it is returned. The caller limits reads to committed offsets and the right epoch.
 
 use std::io;
+use std::ops::{Range, RangeInclusive};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use arc_swap::ArcSwap;
@@ -352,6 +353,21 @@ impl LogReader {
 }
 
 impl LogReader {
+    /// Passes over the batches at the start of `offsets` whose largest timestamps are not among `timestamps`, without
+    /// reading records. Returns where it has stopped, which is at the end of one segment at the latest.
+    pub fn skip_to(
+        &self,
+        timestamps: &RangeInclusive<i64>,
+        offsets: Range<Offset>,
+    ) -> Result<Offset, ReadError> {
+        let _gate = self.shared.enter();
+        let view = self.shared.view.load();
+        let Some(segment) = view.position_of(offsets.start).map(|at| &view.segments[at]) else {
+            return Ok(offsets.start);
+        };
+        Ok(segment.skip_to(timestamps, offsets.clone())?.min(offsets.end).max(offsets.start))
+    }
+
     /// The size of all segments. Opens those that were not used since the log was opened.
     pub fn size_bytes(&self) -> Result<u64, ReadError> {
         let _gate = self.shared.enter();

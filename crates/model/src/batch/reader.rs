@@ -156,6 +156,23 @@ impl Records {
         self.bytes.len()
     }
 
+    /// Calls `visit` for the remaining records, each with its timestamp, until it returns `false`. Allocates nothing.
+    ///
+    /// # Errors
+    /// When a record is malformed.
+    pub fn visit_while(
+        &mut self,
+        mut visit: impl FnMut(RecordView<'_>, i64) -> bool,
+    ) -> Result<(), BatchError> {
+        while let Some(raw) = self.next_raw() {
+            let raw = raw?;
+            if !visit(self.view(&raw), self.timestamp(&raw)?) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn next_raw(&mut self) -> Option<Result<RawRecord, BatchError>> {
         if self.has_ended {
             return None;
@@ -189,7 +206,7 @@ impl Records {
     }
 
     /// The bytes of all records, decompressed.
-    pub(super) const fn bytes(&self) -> &Bytes {
+    pub const fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 

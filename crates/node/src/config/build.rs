@@ -239,6 +239,7 @@ impl ConfigBuilder {
             security,
             console,
             console_changes: self.boolean("console.changes.enable"),
+            schema_registry: self.schema_registry(),
             console_cluster_name: self.text("console.cluster.name").filter(|name| !name.is_empty()),
             storage,
             controller,

@@ -26,6 +26,7 @@ mod names;
 mod network;
 mod property;
 mod reference;
+mod schema_registry;
 mod security;
 mod shared;
 mod source;
@@ -50,6 +51,7 @@ pub use groups::{DurationRange, GroupsConfig, OverridableDuration};
 pub use kafka::kafka_property_advice;
 pub use property::{Fallback, Property, PropertyGroup, PropertyKind};
 pub use reference::reference_markdown;
+pub use schema_registry::SchemaRegistryConfig;
 pub use security::{FirstUser, ListenerSecurity, SecurityConfig, TokensConfig};
 pub use source::Setting;
 pub use table::properties;
@@ -124,6 +126,7 @@ pub struct Config {
     /// `None` allows changes in the console to users who have logged in.
     pub console_changes: Option<bool>,
     pub console_cluster_name: Option<String>,
+    pub schema_registry: Option<SchemaRegistryConfig>,
     pub storage: StorageConfig,
     pub controller: ControllerConfig,
     pub broker: BrokerConfig,

@@ -95,6 +95,10 @@ const PROPERTIES: &[Property] = &[
         "Whether HTTP serves [the console](console.md), which shows the cluster in a browser. Where there are users, it asks for a login."),
     property("console.changes.enable", Network, PropertyKind::Boolean, Words("true for users who have logged in"), "true",
         "Whether [the console](console.md#changes) can change topics, configs and offsets, and send records. Where there are no logins, `true` lets everybody who reaches it do so."),
+    property("schema.registry.url", Network, PropertyKind::Text, Words("none"), "\"https://registry.example.com:8081\"",
+        "A schema registry with Confluent's HTTP interface, by which the console [decodes](search.md#schemas) keys and values in Avro, Protobuf and JSON Schema."),
+    property("schema.registry.basic.auth.user.info", Network, PropertyKind::Secret, Words("none"), "\"console:change-me\"",
+        "The user and the password for that registry, with a colon between them."),
     property("console.cluster.name", Network, PropertyKind::Text, Words("the cluster's id"), "\"production\"",
         "What the console calls the cluster, in the head and the title of its pages."),
 

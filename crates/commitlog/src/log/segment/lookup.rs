@@ -2,7 +2,7 @@
 //!
 //! Every result comes from one extent; nothing beyond it is read.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use vltava_model::Offset;
@@ -305,6 +305,36 @@ impl Segment {
             expected = self.end_of(entry);
         }
         Ok(())
+    }
+
+    /// The first of `offsets` that is in a batch whose largest timestamp is among `timestamps`; else their end or that of
+    /// the segment, or a little more.
+    pub(crate) fn skip_to(
+        &self,
+        timestamps: &RangeInclusive<i64>,
+        offsets: Range<Offset>,
+    ) -> Result<Offset, SegmentError> {
+        // First, since the segment may grow.
+        let end = self.extent()?.end;
+        if self.max_timestamp()? < *timestamps.start() {
+            return Ok(end);
+        }
+        let from = self.ordinal_of(offsets.start)?;
+        let (floor, extent) =
+            self.with_index(|index, extent| (index.floor_timestamp(*timestamps.start()), extent))?;
+        let (from, files) = (from.max(floor), self.files()?);
+        let mut next = match from.checked_sub(1) {
+            Some(before) => self.end_of(&self.read_entry(&files, before)?),
+            None => self.base,
+        };
+        self.for_each_entry(&files, from, extent.batches, |_, entry| {
+            let is_skipped = next < offsets.end && !timestamps.contains(&entry.max_timestamp);
+            if is_skipped {
+                next = self.end_of(&entry);
+            }
+            is_skipped
+        })?;
+        Ok(next)
     }
 
     /// The offset of the first batch from `from` on that holds a timestamp of at least `timestamp`.

@@ -1,0 +1,123 @@
+//! Searches a range of one partition. Each search has a thread of its own at a low priority, so it gets little of the time that
+//! producers and consumers want.
+
+mod hits;
+mod scan;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, oneshot};
+use vltava_filter::Filter;
+use vltava_model::{ErrorCode, Offset, Refusal};
+use vltava_proto::v1::SearchResponse;
+
+use self::scan::Scan;
+use super::offsets::{self, OffsetSpec};
+use super::read::{self, Isolation, Position};
+use super::{remote, target};
+use crate::shard::handle::PartitionHandle;
+use crate::state::BrokerState;
+
+const SEARCHES_AT_ONCE: usize = 2;
+/// Well below the timeouts of clients.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
+const NICENESS: i32 = 19;
+pub const READ_BYTES_MAX: usize = 64 << 20;
+
+/// The turns of a broker's searches, in the order of their arrival.
+#[derive(Clone)]
+pub struct Searches(Arc<Semaphore>);
+
+pub struct Search {
+    pub handle: PartitionHandle,
+    pub isolation: Isolation,
+    pub filter: Filter,
+    pub start: Offset,
+    /// `None` for the end of what can be read now.
+    pub end: Option<Offset>,
+    pub is_newest_first: bool,
+    pub hits_max: usize,
+    pub read_bytes_max: usize,
+}
+
+impl Default for Searches {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(SEARCHES_AT_ONCE)))
+    }
+}
+
+impl Searches {
+    /// `grant` is called when it is the search's turn, and says how many bytes its records may have.
+    pub async fn run(
+        &self,
+        state: &Arc<BrokerState>,
+        search: Search,
+        grant: impl FnOnce() -> usize,
+    ) -> Result<SearchResponse, Refusal> {
+        let (offsets, deleted_offsets) = resolve(state, &search).await?;
+        if search.hits_max == 0 || offsets.is_empty() {
+            return Ok(Scan::new(state.clone(), search, (offsets, deleted_offsets), 0).into_response());
+        }
+        let busy = || {
+            Refusal::new(
+                ErrorCode::ThrottlingQuotaExceeded,
+                format!("node {} is busy with other searches", state.node_id),
+            )
+        };
+        let turn =
+            tokio::time::timeout(QUEUE_TIMEOUT, self.0.clone().acquire_owned()).await.map_err(|_| busy())?;
+        let scan = Scan::new(state.clone(), search, (offsets, deleted_offsets), grant());
+        let ((reply, replied), runtime) = (oneshot::channel(), Handle::current());
+        let work = move || {
+            // Only of this thread. It can't be raised again, which is why no pool lends the thread.
+            if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS)
+            {
+                tracing::debug!(%error, "a search keeps its priority");
+            }
+            let result = scan.run(&runtime, &|| reply.is_closed());
+            drop(turn);
+            // The client may be gone.
+            let _ = reply.send(result);
+        };
+        vltava_threads::spawn("search", work).map_err(|_| busy())?;
+        replied.await.map_err(|_| busy())?
+    }
+}
+
+/// The offsets that can be searched, and how many of the requested ones are deleted.
+async fn resolve(state: &Arc<BrokerState>, search: &Search) -> Result<(Range<Offset>, u64), Refusal> {
+    let Search { handle, isolation, .. } = search;
+    let find = async |at| Ok::<_, Refusal>(offsets::find(state, handle, None, at, *isolation).await?.offset);
+    let (log_start, readable) = (find(OffsetSpec::Earliest).await?, find(OffsetSpec::Latest).await?);
+    let (log_start, readable) = (log_start.unwrap_or_default(), readable.unwrap_or_default());
+    let mut end = search.end.unwrap_or(readable);
+    if end > handle.shared().log_end() {
+        // The rest was given up, unless another leader has it.
+        let position = Position {
+            handle: handle.clone(),
+            offset: end,
+            max_bytes: 0,
+            epoch: None,
+            isolation: *isolation,
+        };
+        read::confirm_leadership(state, &position).await?;
+        end = readable;
+    }
+    if end > readable.max(log_start) {
+        return Err(target::explain(state, handle.partition(), ErrorCode::OffsetNotAvailable));
+    }
+    let deleted = log_start.min(end).since(search.start);
+    let mut start = search.start.max(log_start).min(end);
+    // The store's segments are passed over by this, and those of the disk batch by batch.
+    if let Some(timestamps) =
+        search.filter.batch_timestamps().filter(|_| remote::is_remote(handle.shared(), start))
+    {
+        start = find(OffsetSpec::Timestamp(*timestamps.start()))
+            .await?
+            .map_or(end, |first| first.clamp(start, end));
+    }
+    Ok((start..end, deleted))
+}

@@ -1,0 +1,179 @@
+//! The flags of `vltava find`, as a filter and as the command that goes on.
+
+use std::time::Duration;
+
+use chrono::{DateTime, SecondsFormat};
+use clap::Args;
+use vltava_filter::{FilterError, parse_field, parse_header};
+use vltava_node::config::parse_duration;
+use vltava_proto::v1::{SearchFilter, SearchText};
+use vltava_search::Ranges;
+
+use crate::exit::{CliError, CliResult};
+use crate::searching::ReadArgs;
+use crate::text::shell_word;
+use crate::times;
+
+const EXAMPLES: &str = "\
+Examples:
+  vltava find orders --contains '\"id\":4711'
+  vltava find orders --key o-4711 --newest --max-hits 1
+  vltava find orders payments --json customer.id=17 --since 2h
+  vltava find orders --header trace=5f3a --since 2026-12-01 --until 2026-12-02 --output json
+  vltava find orders --json state=failed --schema-registry http://registry:8081";
+
+/// Find records by key, text, header or JSON field; the brokers search
+#[derive(Args, Debug)]
+#[command(
+    long_about = "\
+Prints the records that meet all conditions, the oldest first. The leaders of the partitions search their own logs, so only \
+hits cross the network. Records that are written after its start are not searched. It ends with what was searched and, if \
+anything is left (--max-hits, Ctrl-C, an error), with the command that goes on.",
+    after_help = format!("{EXAMPLES}\n\n{}", times::FORMS)
+)]
+pub struct FindArgs {
+    /// Which topics
+    #[arg(required = true, value_name = "TOPIC")]
+    pub topics: Vec<String>,
+
+    /// Its key or its value has this text; may be given several times
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    contains: Vec<String>,
+
+    /// With --contains, the letters A to Z equal a to z
+    #[arg(long, short, requires = "contains")]
+    ignore_case: bool,
+
+    /// Its key is this; given several times, one of them
+    #[arg(long = "key", value_name = "KEY", allow_hyphen_values = true)]
+    keys: Vec<String>,
+
+    /// It has this header; without `=`, with any value
+    #[arg(long = "header", value_name = "NAME=VALUE")]
+    headers: Vec<String>,
+
+    /// Its value is JSON with this field, as in customer.id=17 or items[0].name=tea
+    #[arg(long = "json", value_name = "FIELD=VALUE")]
+    fields: Vec<String>,
+
+    /// It is of this time or later, as in 2h or 2026-12-01T10:00
+    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
+    since: Option<i64>,
+
+    /// It is from before this time
+    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
+    until: Option<i64>,
+
+    /// With --until, skip batches whose newest record is later by more than this, as in 1m. Records that share a batch with
+    /// such a one are missed; without it, all later batches are read
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "until")]
+    batch_span: Option<Duration>,
+
+    /// Begin at the end, and print the newest first
+    #[arg(long)]
+    pub newest: bool,
+
+    /// Search only this partition; may be given several times
+    #[arg(long = "partition", value_name = "P", value_delimiter = ',')]
+    pub partitions: Vec<u32>,
+
+    /// End after so many hits
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub max_hits: Option<u64>,
+
+    /// Search only these offsets, which an earlier search has left
+    #[arg(long, value_name = "OFFSETS", conflicts_with = "partitions")]
+    pub resume: Option<Ranges>,
+
+    #[command(flatten)]
+    pub read: ReadArgs,
+}
+
+/// A duration needs no minus here: nobody searches the future.
+fn time(text: &str) -> Result<i64, String> {
+    times::time(text).or_else(|error| times::time(&format!("-{text}")).map_err(|_| error))
+}
+
+pub fn time_text(ms: i64) -> String {
+    DateTime::from_timestamp_millis(ms)
+        .map_or_else(|| ms.to_string(), |time| time.to_rfc3339_opts(SecondsFormat::Millis, true))
+}
+
+impl FindArgs {
+    pub fn filter(&self) -> CliResult<SearchFilter> {
+        if let Some((since, until)) = self.since.zip(self.until).filter(|(since, until)| since >= until) {
+            return Err(CliError::usage(format!(
+                "--since {} is not before --until {}",
+                time_text(since),
+                time_text(until)
+            )));
+        }
+        if let Some(other) = self
+            .resume
+            .iter()
+            .flat_map(|ranges| &ranges.0)
+            .find(|range| !self.topics.iter().any(|it| **it == *range.topic))
+        {
+            return Err(CliError::usage(format!("--resume is of a search in {}", other.topic)));
+        }
+        let field = |text: &String| {
+            parse_field(text).map_err(|error: FilterError| CliError::usage(format!("--json {text}: {error}")))
+        };
+        Ok(SearchFilter {
+            keys: self.keys.iter().map(|key| key.clone().into()).collect(),
+            texts: self
+                .contains
+                .iter()
+                .map(|text| SearchText { text: text.clone().into(), ignores_case: self.ignore_case })
+                .collect(),
+            headers: self.headers.iter().map(|text| parse_header(text)).collect(),
+            fields: self.fields.iter().map(field).collect::<CliResult<_>>()?,
+            since_ms: self.since,
+            until_ms: self.until,
+            batch_span_ms: self.batch_span.map(|span| span.as_millis().try_into().unwrap_or(u64::MAX)),
+            passes_encoded: false,
+        })
+    }
+
+    /// The arguments of a search of what is `left`. Times are written out, since `2h` moves.
+    pub fn to_go_on(&self, left: &Ranges) -> String {
+        let lists = [
+            ("contains", &self.contains),
+            ("key", &self.keys),
+            ("header", &self.headers),
+            ("json", &self.fields),
+        ];
+        let mut flags: Vec<_> = lists
+            .iter()
+            .flat_map(|(name, values)| values.iter().map(|value| (*name, value.clone())))
+            .collect();
+        let single = [
+            ("since", self.since.map(time_text)),
+            ("until", self.until.map(time_text)),
+            ("batch-span", self.batch_span.map(|span| format!("{}ms", span.as_millis()))),
+            ("max-hits", self.max_hits.map(|hits| hits.to_string())),
+        ];
+        flags.extend(
+            single.into_iter().filter_map(|(name, value)| Some((name, value?))).chain(self.read.flags()),
+        );
+        flags.push(("resume", left.to_string()));
+        let switches = [(self.ignore_case, "--ignore-case"), (self.newest, "--newest")];
+        let words = self
+            .topics
+            .iter()
+            .map(|topic| shell_word(topic))
+            .chain(switches.iter().filter(|it| it.0).map(|it| it.1.to_owned()));
+        words
+            .chain(flags.iter().map(|(name, value)| format!("--{name}={}", exact_word(value))))
+            .collect::<Vec<_>>()
+            .join(" ")
+    }
+}
+
+/// [`shell_word`] would turn a tab into two other characters, and so change the search.
+fn exact_word(text: &str) -> String {
+    match text.contains(crate::text::controls_terminal) {
+        true => format!("$'{}'", text.as_bytes().escape_ascii()),
+        false => shell_word(text),
+    }
+}

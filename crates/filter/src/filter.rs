@@ -1,0 +1,189 @@
+//! The conditions of a search, and one record against them.
+
+use std::collections::BTreeSet;
+use std::ops::{AddAssign, RangeInclusive, Sub};
+
+use bytes::Bytes;
+use memchr::memmem::Finder;
+use vltava_model::batch::NO_TIMESTAMP;
+use vltava_proto::v1::{Header, SearchFilter};
+
+use crate::fields::Field;
+use crate::json::{self, Lookup};
+
+/// Of keys, and of one field.
+pub const OPERANDS_MAX: usize = 10_000;
+pub const TEXT_BYTES_MAX: usize = 64 << 10;
+const CONDITIONS_MAX: usize = 64;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum FilterError {
+    #[error("a search has at most {1} {0}")]
+    TooMany(&'static str, usize),
+    #[error("a field has an unknown comparison, or an operand without a value")]
+    UnknownComparison,
+    #[error("write a field and its value, as in customer.id=17; `vltava query` has other comparisons")]
+    NoField,
+}
+
+pub struct Filter {
+    keys: BTreeSet<Bytes>,
+    texts: Vec<Text>,
+    headers: Vec<Header>,
+    fields: Vec<Field>,
+    /// `None` admits records without a timestamp, too.
+    timestamps: Option<RangeInclusive<i64>>,
+    batch_span_ms: Option<u64>,
+    passes_encoded: bool,
+    /// What every record that matches has somewhere in its bytes.
+    needle: Option<Text>,
+}
+
+struct Text {
+    /// In lower case, if the case is ignored.
+    finder: Finder<'static>,
+    ignores_case: bool,
+}
+
+pub struct RecordParts<'a, H> {
+    pub timestamp_ms: i64,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: H,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Counts {
+    /// That were looked at.
+    pub records: u64,
+    /// Of those that have met all conditions but the fields.
+    pub values_not_json: u64,
+    pub values_without_field: u64,
+}
+
+impl AddAssign for Counts {
+    fn add_assign(&mut self, more: Self) {
+        self.records += more.records;
+        self.values_not_json += more.values_not_json;
+        self.values_without_field += more.values_without_field;
+    }
+}
+
+impl Sub for Counts {
+    type Output = Self;
+
+    fn sub(self, earlier: Self) -> Self {
+        Self {
+            records: self.records - earlier.records,
+            values_not_json: self.values_not_json - earlier.values_not_json,
+            values_without_field: self.values_without_field - earlier.values_without_field,
+        }
+    }
+}
+
+impl Text {
+    fn new(text: &[u8], ignores_case: bool) -> Self {
+        let ignores_case = ignores_case && text.iter().any(u8::is_ascii_alphabetic);
+        let text = if ignores_case { text.to_ascii_lowercase() } else { text.to_vec() };
+        Self { finder: Finder::new(&text).into_owned(), ignores_case }
+    }
+
+    fn is_in(&self, bytes: &[u8]) -> bool {
+        match self.ignores_case {
+            true => self.finder.find(&bytes.to_ascii_lowercase()).is_some(),
+            false => self.finder.find(bytes).is_some(),
+        }
+    }
+}
+
+impl<'a, H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone> RecordParts<'a, H> {
+    /// Whether its key or value may be in the wire format of a schema registry.
+    pub fn may_have_schema(&self) -> bool {
+        [self.key, self.value].into_iter().any(|part| matches!(part, Some([0, _, _, _, _, ..])))
+            || self.headers.clone().any(|(name, _)| matches!(name, b"__key_schema_id" | b"__value_schema_id"))
+    }
+}
+
+impl Filter {
+    pub fn new(filter: &SearchFilter) -> Result<Self, FilterError> {
+        let SearchFilter { keys, texts, headers, fields, since_ms, until_ms, batch_span_ms, passes_encoded } =
+            filter;
+        if keys.len() > OPERANDS_MAX {
+            return Err(FilterError::TooMany("keys", OPERANDS_MAX));
+        }
+        if texts.len() + headers.len() + fields.len() > CONDITIONS_MAX {
+            return Err(FilterError::TooMany("texts, headers and fields", CONDITIONS_MAX));
+        }
+        if texts.iter().any(|it| it.text.len() > TEXT_BYTES_MAX) {
+            return Err(FilterError::TooMany("bytes in a text", TEXT_BYTES_MAX));
+        }
+        let of_content = keys.iter().filter(|_| keys.len() == 1).map(|key| (&key[..], false));
+        let of_content = of_content
+            .chain(texts.iter().map(|it| (&it.text[..], it.ignores_case)))
+            .filter(|_| !passes_encoded);
+        let of_headers = headers.iter().map(|it| (it.value.as_deref().unwrap_or(it.key.as_bytes()), false));
+        let needle = of_content.chain(of_headers).max_by_key(|(text, _)| text.len());
+        Ok(Self {
+            keys: keys.iter().cloned().collect(),
+            texts: texts.iter().map(|it| Text::new(&it.text, it.ignores_case)).collect(),
+            headers: headers.clone(),
+            fields: fields.iter().map(Field::new).collect::<Result<_, _>>()?,
+            timestamps: since_ms.or(*until_ms).map(|_| {
+                since_ms.unwrap_or(i64::MIN + 1)..=until_ms.map_or(i64::MAX, |ms| ms.saturating_sub(1))
+            }),
+            batch_span_ms: *batch_span_ms,
+            passes_encoded: *passes_encoded,
+            needle: needle.map(|(text, ignores_case)| Text::new(text, ignores_case)),
+        })
+    }
+
+    /// The largest timestamps that a batch with a matching record can have; `None` for any.
+    pub fn batch_timestamps(&self) -> Option<RangeInclusive<i64>> {
+        let timestamps = self.timestamps.as_ref()?;
+        Some(
+            *timestamps.start()
+                ..=self.batch_span_ms.map_or(i64::MAX, |span| timestamps.end().saturating_add_unsigned(span)),
+        )
+    }
+
+    /// Whether a matching record can be among these, by their bytes as a batch has them.
+    pub(crate) fn may_match_in(&self, records: &[u8]) -> bool {
+        self.needle.as_ref().is_none_or(|needle| needle.is_in(records))
+    }
+
+    #[inline]
+    pub fn matches<'a, H>(&self, record: &RecordParts<'a, H>, counts: &mut Counts) -> bool
+    where
+        H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone,
+    {
+        counts.records += 1;
+        let is_in_time = |timestamps: &RangeInclusive<i64>| {
+            record.timestamp_ms != NO_TIMESTAMP && timestamps.contains(&record.timestamp_ms)
+        };
+        let has_header = |wanted: &Header| {
+            let mut headers = record.headers.clone();
+            headers.any(|(name, value)| {
+                name == wanted.key.as_bytes() && (wanted.value.is_none() || wanted.value.as_deref() == value)
+            })
+        };
+        if !(self.timestamps.as_ref().is_none_or(is_in_time) && self.headers.iter().all(has_header)) {
+            return false;
+        }
+        (self.passes_encoded && record.may_have_schema())
+            || self.matches_content(record.key, record.value, counts)
+    }
+
+    fn matches_content(&self, key: Option<&[u8]>, value: Option<&[u8]>, counts: &mut Counts) -> bool {
+        let has_key = self.keys.is_empty() || key.is_some_and(|key| self.keys.contains(key));
+        has_key
+            && self.texts.iter().all(|text| [value, key].into_iter().flatten().any(|part| text.is_in(part)))
+            && self.fields.iter().all(|field| match value.map(|value| json::lookup(value, &field.path)) {
+                Some(Lookup::Found(json)) => field.is_met_by(json),
+                found => {
+                    counts.values_not_json += u64::from(found == Some(Lookup::NotJson));
+                    counts.values_without_field += u64::from(found == Some(Lookup::Missing));
+                    false
+                }
+            })
+    }
+}

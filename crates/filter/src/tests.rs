@@ -1,0 +1,216 @@
+//! The filter against a plain loop, and fields of all shapes.
+
+use bytes::Bytes;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use serde_json::{Value, json};
+use vltava_model::Offset;
+use vltava_model::batch::{BatchBuilder, Compression, Record, RecordHeader};
+use vltava_proto::v1::operand::Value as Operand;
+use vltava_proto::v1::{self, Comparison, FieldCondition, SearchFilter, SearchText};
+
+use crate::json::{Lookup, Scalar, lookup};
+use crate::*;
+
+fn matches(filter: &SearchFilter, value: &str) -> (bool, Counts) {
+    let record = RecordParts {
+        timestamp_ms: 1,
+        key: None,
+        value: Some(value.as_bytes()),
+        headers: std::iter::empty(),
+    };
+    let mut counts = Counts::default();
+    (Filter::new(filter).unwrap().matches(&record, &mut counts), counts)
+}
+
+fn field(text: &str) -> SearchFilter {
+    SearchFilter { fields: vec![parse_field(text).unwrap()], ..SearchFilter::default() }
+}
+
+#[test]
+fn fields_are_found_however_they_are_written() {
+    for (condition, value, is_met) in [
+        ("customer.id=17", r#"{"id": 1, "customer": {"name": "id", "id" : 17}}"#, true),
+        ("customer.id=17", r#"{"customer":{"id":"17"}}"#, true),
+        ("customer.id=17", r#"{"customer":{"id":1.7e1}}"#, true),
+        ("customer.id=17", r#"{"customer":{"id":170},"id":17}"#, false),
+        (r#"id="17""#, r#"{"id":17}"#, false),
+        ("items[1].name=b=c", r#"{"items":[{"name":"a"},{"name":"b=c"}]}"#, true),
+        ("$.name=Novák", r#"{"n\u0061me":"Nov\u00e1k"}"#, true),
+        ("ok=true", r#"{"ok":true}"#, true),
+        ("ok=true", r#"{"ok":1}"#, false),
+        ("note=null", r#"{"note":null}"#, true),
+        ("id=73314510714175488", r#"{"id":73314510714175488}"#, true),
+        ("id=73314510714175488", r#"{"id":73314510714175489}"#, false),
+        ("id=18446744073709551615", r#"{"id":18446744073709551615}"#, true),
+        ("id=18446744073709551615", r#"{"id":18446744073709551614}"#, false),
+    ] {
+        assert_eq!(matches(&field(condition), value).0, is_met, "{condition} in {value}");
+    }
+    for wrong in ["id", "=1", "a..b=1", "amount>=5", "a!=b", "a==b"] {
+        assert_eq!(parse_field(wrong), Err(FilterError::NoField), "{wrong}");
+    }
+}
+
+#[test]
+fn values_of_other_shapes_are_counted() {
+    let deep = "[".repeat(100_000);
+    for (value, not_json) in [
+        ("text", 1),
+        ("", 1),
+        (r#"{"a":{"b":1}"#, 1),
+        (r#"{"a":{"b":1}} x"#, 1),
+        (&deep, 1),
+        ("7", 0),
+        ("[]", 0),
+        (r#"{"a":3}"#, 0),
+    ] {
+        let expected = Counts { records: 1, values_not_json: not_json, values_without_field: 1 - not_json };
+        assert_eq!(matches(&field("a.b=1"), value), (false, expected), "{value:.20}");
+    }
+    assert_eq!(lookup(b"{\"a\":\"\xff\"}", &["b".to_owned()]), Lookup::NotJson);
+}
+
+#[test]
+fn integers_and_reals_are_compared_exactly() {
+    use std::cmp::Ordering::{Equal, Greater, Less};
+    let large = 1 << 60;
+    let compared = [large - 1, large, large + 1, i64::MAX]
+        .map(|it| Scalar::Integer(it).compare(&Scalar::Real(large as f64)));
+    assert_eq!(compared, [Less, Equal, Greater, Greater].map(Some));
+    assert_eq!(Scalar::Real(i64::MAX as f64).compare(&Scalar::Integer(i64::MAX)), Some(Greater));
+}
+
+#[test]
+fn filters_beyond_the_limits_are_refused() {
+    let text = |bytes| SearchText { text: vec![0; bytes].into(), ignores_case: false };
+    let fields = |condition| SearchFilter { fields: vec![condition], ..SearchFilter::default() };
+    for filter in [
+        SearchFilter { keys: vec![Bytes::new(); OPERANDS_MAX + 1], ..SearchFilter::default() },
+        SearchFilter { texts: vec![text(1); 65], ..SearchFilter::default() },
+        SearchFilter { texts: vec![text(TEXT_BYTES_MAX + 1)], ..SearchFilter::default() },
+        fields(FieldCondition { path: vec![String::new(); 33], ..FieldCondition::default() }),
+        fields(FieldCondition { comparison: 9, ..FieldCondition::default() }),
+        fields(FieldCondition {
+            operands: vec![v1::Operand { value: Some(Operand::Real(f64::NAN)) }],
+            ..FieldCondition::default()
+        }),
+    ] {
+        assert!(Filter::new(&filter).is_err());
+    }
+}
+
+const WORDS: [&str; 5] = ["ab", "AB", "abc", "b", ""];
+
+fn word(rng: &mut StdRng) -> Bytes {
+    Bytes::from_static(WORDS.choose(rng).unwrap().as_bytes())
+}
+
+fn some<T>(rng: &mut StdRng, make: impl Fn(&mut StdRng) -> T) -> Vec<T> {
+    (0..*[0, 0, 0, 1, 1, 2].choose(rng).unwrap()).map(|_| make(rng)).collect()
+}
+
+fn any_filter(rng: &mut StdRng) -> SearchFilter {
+    let operand = |rng: &mut StdRng| v1::Operand { value: Some(Operand::Integer(rng.random_range(0..4))) };
+    SearchFilter {
+        keys: some(rng, word),
+        texts: some(rng, |rng| SearchText { text: word(rng), ignores_case: rng.random() }),
+        headers: some(rng, |rng| v1::Header {
+            key: "h".to_owned(),
+            value: rng.random::<bool>().then(|| word(rng)),
+        }),
+        fields: some(rng, |rng| FieldCondition {
+            path: vec!["n".to_owned()],
+            comparison: rng.random_range(0..5),
+            operands: vec![operand(rng), operand(rng)],
+        }),
+        since_ms: some(rng, |rng| rng.random_range(-2..9)).pop(),
+        until_ms: some(rng, |rng| rng.random_range(-2..9)).pop(),
+        ..SearchFilter::default()
+    }
+}
+
+fn plain_loop(filter: &SearchFilter, record: &Record) -> bool {
+    let contains = |part: &Option<Bytes>, wanted: &SearchText| {
+        let text = |bytes: &[u8]| {
+            String::from_utf8(if wanted.ignores_case { bytes.to_ascii_uppercase() } else { bytes.to_vec() })
+                .unwrap()
+        };
+        part.as_ref().is_some_and(|part| text(part).contains(&text(&wanted.text)))
+    };
+    let number =
+        record.value.as_ref().and_then(|value| serde_json::from_slice::<Value>(value).ok()?["n"].as_i64());
+    let meets = |field: &FieldCondition| {
+        field.operands.iter().any(|operand| {
+            let (Some(number), Some(Operand::Integer(operand))) = (number, &operand.value) else {
+                return false;
+            };
+            match field.comparison() {
+                Comparison::Equal => number == *operand,
+                Comparison::Less => number < *operand,
+                Comparison::AtMost => number <= *operand,
+                Comparison::Greater => number > *operand,
+                Comparison::AtLeast => number >= *operand,
+            }
+        })
+    };
+    let time = Some(record.timestamp_ms).filter(|ms| *ms != -1);
+    (filter.keys.is_empty() || filter.keys.iter().any(|key| Some(key) == record.key.as_ref()))
+        && filter.texts.iter().all(|text| contains(&record.key, text) || contains(&record.value, text))
+        && filter
+            .headers
+            .iter()
+            .all(|wanted| record.headers.iter().any(|it| wanted.value.is_none() || it.value == wanted.value))
+        && filter.fields.iter().all(meets)
+        && filter.since_ms.is_none_or(|since| time.is_some_and(|time| time >= since))
+        && filter.until_ms.is_none_or(|until| time.is_some_and(|time| time < until))
+}
+
+#[test]
+fn batches_give_what_a_plain_loop_gives() {
+    let mut found_any = 0;
+    for seed in 0..5_000 {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let mut batch = BatchBuilder::new(*Compression::ALL.choose(rng).unwrap());
+        for _ in 0..rng.random_range(1..6) {
+            let object = json!({"n": rng.random_range(0..4), "w": WORDS.choose(rng)}).to_string().into();
+            let value = [None, Some(word(rng)), Some(object)].choose(rng).unwrap().clone();
+            let headers = some(rng, |rng| RecordHeader::new("h", some(rng, word).pop()));
+            batch
+                .append(rng.random_range(-1..8), some(rng, word).pop().as_deref(), value.as_deref(), &headers)
+                .unwrap();
+        }
+        let (batch, filter) = (batch.build_batch(), any_filter(rng));
+        let offsets = Offset::new(rng.random_range(0..2))..Offset::new(rng.random_range(2..9));
+        let records: Vec<_> =
+            batch.records().unwrap().map(Result::unwrap).filter(|it| offsets.contains(&it.offset)).collect();
+        let expected: Vec<_> =
+            records.iter().filter(|it| plain_loop(&filter, it)).map(|it| it.offset).collect();
+
+        // One hit at a time, as when responses are full.
+        let (compiled, mut counts, mut found) =
+            (Filter::new(&filter).unwrap(), Counts::default(), Vec::new());
+        let mut from = Some(offsets.start);
+        while let Some(start) = from {
+            let (search, before) = (
+                BatchSearch {
+                    header: batch.header(),
+                    bytes: batch.bytes(),
+                    at: 0,
+                    offsets: start..offsets.end,
+                },
+                found.len(),
+            );
+            let take = |record: vltava_model::batch::RecordView<'_>, _, _| {
+                (found.len() == before).then(|| found.push(record.offset)).is_some()
+            };
+            from = compiled.search_batch(search, &mut counts, take).unwrap();
+        }
+        assert_eq!(found, expected, "seed {seed}");
+        let is_passed_over = filter.since_ms.is_some_and(|since| batch.header().max_timestamp < since);
+        assert_eq!(counts.records, if is_passed_over { 0 } else { records.len() as u64 }, "seed {seed}");
+        found_any += u32::from(!found.is_empty());
+    }
+    assert!(found_any > 300, "{found_any}");
+}

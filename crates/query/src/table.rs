@@ -1,0 +1,328 @@
+//! A topic as a virtual table. SQLite offers conditions, the table makes a plan of them, and a cursor runs one plan.
+
+use std::borrow::Cow;
+use std::ffi::{CStr, CString, c_int};
+use std::ops::Range;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use fallible_streaming_iterator::FallibleStreamingIterator;
+use rusqlite::types::{Value, ValueRef};
+use rusqlite::vtab::{
+    Context, Filters, IndexConstraintOp, IndexInfo, Module, VTab, VTabConnection, VTabCursor,
+};
+use rusqlite::{Connection, Result, ffi};
+use vltava_proto::v1::Comparison;
+
+use crate::columns::{self, Column};
+use crate::conditions::{self, CONDITIONS_MAX, Condition, Operator, join_key};
+use crate::kept::{self, JoinKey, Kept};
+use crate::source::{Batches, Row};
+use crate::statement::{QueryError, Run};
+use crate::times;
+
+/// Every scan is said to have so many rows. Then only the size of a join's inner side counts, and the smaller one is kept.
+const ESTIMATED_ROWS: i64 = 1_000_000;
+const OFFSET_BITS: u32 = 44;
+
+#[derive(Clone)]
+pub struct Topic {
+    pub name: String,
+    pub offsets: Vec<Range<u64>>,
+    pub fields: Vec<String>,
+}
+
+#[repr(C)]
+struct Table {
+    base: ffi::sqlite3_vtab,
+    topic: Topic,
+    columns: Vec<Column>,
+    run: Arc<Run>,
+    plans: Mutex<Vec<Plan>>,
+}
+
+struct Plan {
+    conditions: Arc<[Condition]>,
+    /// Those of its first run, while they are the same in every run; these go to the brokers. Never those of a join.
+    constants: Option<Vec<Option<Vec<Value>>>>,
+    kept: Option<Kept>,
+}
+
+#[repr(C)]
+struct Cursor<'a> {
+    base: ffi::sqlite3_vtab_cursor,
+    table: &'a Table,
+    rows: Arc<Vec<Row>>,
+    at: usize,
+    /// The rest, unless `rows` are kept ones; with what each row has to join.
+    stream: Option<(Batches, Arc<[Condition]>, JoinKey)>,
+    is_on_row: bool,
+}
+
+pub fn register(connection: &Connection, topic: &Topic, run: &Arc<Run>) -> Result<()> {
+    const MODULE: Module<Table> = Module::eponymous_only_module();
+    connection.create_module(
+        topic.name.as_str(),
+        &MODULE,
+        Some(AssertUnwindSafe((topic.clone(), run.clone()))),
+    )
+}
+
+fn operator(offered: &IndexConstraintOp) -> Option<Operator> {
+    Some(match offered {
+        IndexConstraintOp::SQLITE_INDEX_CONSTRAINT_EQ => Operator::Compare(Comparison::Equal),
+        IndexConstraintOp::SQLITE_INDEX_CONSTRAINT_LT => Operator::Compare(Comparison::Less),
+        IndexConstraintOp::SQLITE_INDEX_CONSTRAINT_LE => Operator::Compare(Comparison::AtMost),
+        IndexConstraintOp::SQLITE_INDEX_CONSTRAINT_GT => Operator::Compare(Comparison::Greater),
+        IndexConstraintOp::SQLITE_INDEX_CONSTRAINT_GE => Operator::Compare(Comparison::AtLeast),
+        IndexConstraintOp::SQLITE_INDEX_CONSTRAINT_LIKE => Operator::Like,
+        IndexConstraintOp::SQLITE_INDEX_CONSTRAINT_GLOB => Operator::Glob,
+        _ => return None,
+    })
+}
+
+fn owned(value: ValueRef<'_>) -> Value {
+    match value {
+        ValueRef::Null => Value::Null,
+        ValueRef::Integer(number) => number.into(),
+        ValueRef::Real(number) => number.into(),
+        ValueRef::Text(text) => {
+            String::from_utf8(text.to_vec()).map_or_else(|error| error.into_bytes().into(), Value::Text)
+        }
+        ValueRef::Blob(bytes) => bytes.to_vec().into(),
+    }
+}
+
+impl Table {
+    fn plans(&self) -> MutexGuard<'_, Vec<Plan>> {
+        self.plans.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn search<'a>(
+        &self,
+        conditions: impl Iterator<Item = (&'a Condition, &'a Vec<Value>)>,
+    ) -> Result<Batches, QueryError> {
+        let selection = conditions::selection(&self.topic.offsets, conditions, &self.run.times)
+            .map_err(QueryError::Invalid)?;
+        self.run.engine.topics.search(&self.topic.name, selection).map_err(QueryError::Other)
+    }
+
+    /// The rows that join `key`; `None` if the plan's rows are not kept, and have to be searched for.
+    fn kept_rows(
+        &self,
+        plan: &mut Plan,
+        operands: &[Vec<Value>],
+        key: Option<&JoinKey>,
+    ) -> Result<Option<Arc<Vec<Row>>>, QueryError> {
+        let Plan { conditions, constants, kept } = plan;
+        let is_first = constants.is_none();
+        let constants = constants.get_or_insert_with(|| {
+            conditions
+                .iter()
+                .zip(operands)
+                .map(|(it, values)| (!it.is_join).then(|| values.clone()))
+                .collect()
+        });
+        for (constant, values) in constants.iter_mut().zip(operands) {
+            if constant.take_if(|constant| constant != values).is_some() {
+                self.run.release(kept.take().map_or(0, |kept| kept.bytes));
+            }
+        }
+        // While another table is on a row, this one is the inner side of a loop.
+        if kept.is_none() && (!is_first || self.run.is_reading()) {
+            let batches = self.search(
+                conditions.iter().zip(&*constants).filter_map(|(it, values)| Some((it, values.as_ref()?))),
+            )?;
+            *kept = Kept::read(batches, conditions, &self.run, self.run.room()).map_err(QueryError::Other)?;
+            match kept {
+                Some(kept) => self.run.hold(kept.bytes),
+                // It may be a subquery that runs only once.
+                None if is_first => {}
+                None => {
+                    return Err(QueryError::JoinTooLarge {
+                        topic: self.topic.name.clone(),
+                        bytes_max: self.run.engine.kept_bytes_max,
+                    });
+                }
+            }
+        }
+        Ok(kept.as_ref().map(|kept| key.and_then(|key| kept.rows(key)).unwrap_or_default()))
+    }
+}
+
+// SAFETY: only `base` has pointers, which are SQLite's, and a connection is used by one thread at a time.
+unsafe impl Send for Table {}
+
+// SAFETY: the struct is `repr(C)`, and begins with SQLite's part.
+unsafe impl VTab for Table {
+    type Aux = AssertUnwindSafe<(Topic, Arc<Run>)>;
+    type Cursor<'a> = Cursor<'a>;
+
+    fn connect(
+        _: &mut VTabConnection,
+        aux: Option<&Self::Aux>,
+        _: &str,
+        _: &str,
+        _: &str,
+        _: &[&str],
+    ) -> Result<(Cow<'static, CStr>, Self)> {
+        let (topic, run) = aux.expect("registered with its topic").0.clone();
+        let (declaration, columns) =
+            (CString::new(columns::declaration(&topic.fields))?, columns::all(&topic.fields));
+        Ok((
+            declaration.into(),
+            Self { base: ffi::sqlite3_vtab::default(), topic, columns, run, plans: Mutex::default() },
+        ))
+    }
+
+    fn best_index(&self, info: &mut IndexInfo) -> Result<bool> {
+        let usable = |it: rusqlite::vtab::IndexConstraint<'_>| {
+            let column = self.columns.get(usize::try_from(it.column()).ok()?).filter(|_| it.is_usable())?;
+            Some((column.clone(), operator(&it.operator())?))
+        };
+        let offered: Vec<_> = info.constraints().take(CONDITIONS_MAX).map(usable).collect();
+        let (mut conditions, mut share) = (Vec::new(), 1.0);
+        for (place, (column, mut operator)) in
+            offered.into_iter().enumerate().filter_map(|(place, it)| Some((place, it?)))
+        {
+            let collation = if column == Column::Timestamp { times::COLLATION } else { "binary" };
+            if matches!(operator, Operator::Compare(_))
+                && !info.collation(place)?.eq_ignore_ascii_case(collation)
+            {
+                continue;
+            }
+            let is_equality = operator == Operator::Compare(Comparison::Equal);
+            if is_equality && info.is_in_constraint(place)? {
+                info.set_in_constraint(place, true)?;
+                operator = Operator::In;
+            }
+            let is_join = is_equality && operator != Operator::In && info.rhs_value(place)?.is_none();
+            share *= if is_join {
+                1.0
+            } else if is_equality {
+                0.01
+            } else {
+                0.3
+            };
+            conditions.push(Condition { column, operator, is_join });
+            let mut usage = info.constraint_usage(place);
+            usage.set_argv_index(conditions.len() as c_int);
+            usage.set_omit(is_join);
+        }
+        let size =
+            self.topic.offsets.iter().map(|it| it.end.saturating_sub(it.start) as f64).sum::<f64>() + 1000.0;
+        let is_join = conditions.iter().any(|it| it.is_join);
+        // Two scans always cost more than one, or SQLite would read the topic once for each side of an `or`.
+        info.set_estimated_cost(if is_join { size * share + 1.0 } else { size * (8.0 + 2.0 * share) });
+        info.set_estimated_rows(if is_join { 1 } else { ESTIMATED_ROWS });
+        let mut plans = self.plans();
+        info.set_idx_num(plans.len() as c_int);
+        plans.push(Plan { conditions: conditions.into(), constants: None, kept: None });
+        Ok(true)
+    }
+
+    fn open(&self) -> Result<Cursor<'_>> {
+        Ok(Cursor {
+            base: ffi::sqlite3_vtab_cursor::default(),
+            table: self,
+            rows: Arc::default(),
+            at: 0,
+            stream: None,
+            is_on_row: false,
+        })
+    }
+}
+
+impl Cursor<'_> {
+    fn start(&mut self, plan: usize, arguments: &Filters<'_>) -> Result<(), QueryError> {
+        let (table, mut plans) = (self.table, self.table.plans());
+        let (plan, mut operands, mut key) = (&mut plans[plan], Vec::new(), Some(JoinKey::new()));
+        for (place, (condition, argument)) in plan.conditions.iter().zip(arguments.iter()).enumerate() {
+            operands.push(match condition.operator {
+                Operator::In => {
+                    let (mut list, mut values) = (arguments.in_values(place)?, Vec::new());
+                    while let Some(value) = list.next()? {
+                        values.push(owned(value.get_raw()));
+                    }
+                    values
+                }
+                _ => vec![owned(argument)],
+            });
+            if condition.is_join {
+                let part = match condition.column {
+                    Column::Timestamp => conditions::time_ms(&owned(argument), &table.run.times)
+                        .map_err(QueryError::Invalid)?
+                        .map(|ms| times::text(ms).into()),
+                    _ => join_key(argument),
+                };
+                key = key.zip(part).map(|(mut key, part)| {
+                    key.push(part);
+                    key
+                });
+            }
+        }
+        let rows = table.kept_rows(plan, &operands, key.as_ref())?;
+        if let Some(key) = key.filter(|_| rows.is_none()) {
+            self.stream =
+                Some((table.search(plan.conditions.iter().zip(&operands))?, plan.conditions.clone(), key));
+        }
+        (self.rows, self.at) = (rows.unwrap_or_default(), 0);
+        self.settle()
+    }
+
+    /// Goes on until it is on a row, or at the end.
+    fn settle(&mut self) -> Result<(), QueryError> {
+        let run = &self.table.run;
+        while self.at >= self.rows.len()
+            && let Some((batches, conditions, key)) = &mut self.stream
+            && let Some(batch) = batches.next()
+        {
+            let mut rows = batch.map_err(QueryError::Other)?;
+            rows.retain(|row| key.is_empty() || kept::key_of(row, conditions, run).as_ref() == Some(key));
+            (self.rows, self.at) = (Arc::new(rows), 0);
+        }
+        self.set_on_row(self.at < self.rows.len());
+        self.table.run.note_row();
+        Ok(())
+    }
+
+    fn set_on_row(&mut self, is_on_row: bool) {
+        if std::mem::replace(&mut self.is_on_row, is_on_row) != is_on_row {
+            self.table.run.note_cursor(is_on_row);
+        }
+    }
+}
+
+impl Drop for Cursor<'_> {
+    fn drop(&mut self) {
+        self.set_on_row(false);
+    }
+}
+
+// SAFETY: the struct is `repr(C)`, and begins with SQLite's part.
+unsafe impl VTabCursor for Cursor<'_> {
+    fn filter(&mut self, plan: c_int, _: Option<&CStr>, arguments: &Filters<'_>) -> Result<()> {
+        self.set_on_row(false);
+        self.stream = None;
+        self.start(plan as usize, arguments).map_err(|error| self.table.run.fail(error))
+    }
+
+    fn next(&mut self) -> Result<()> {
+        self.at += 1;
+        self.settle().map_err(|error| self.table.run.fail(error))
+    }
+
+    fn eof(&self) -> bool {
+        !self.is_on_row
+    }
+
+    fn column(&self, result: &mut Context, column: c_int) -> Result<()> {
+        let cell = self.table.columns[column as usize].of(&self.rows[self.at], &self.table.run);
+        result.set_result(cell.get())
+    }
+
+    fn rowid(&self) -> Result<i64> {
+        let row = &self.rows[self.at];
+        Ok(((u64::from(row.partition) << OFFSET_BITS) ^ row.offset).cast_signed())
+    }
+}

@@ -1,0 +1,167 @@
+//! Records as serializers write them, against a registry on a port of this machine.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+use vltava_model::batch::RecordHeader;
+
+use crate::Decoder;
+
+const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","fields":[
+    {"name":"id","type":"long"},{"name":"note","type":["null","string"]},{"name":"buyer","type":"people.Customer"},
+    {"name":"tags","type":{"type":"map","values":"bytes"}},{"name":"weight","type":"float"},
+    {"name":"price","type":{"type":"bytes","logicalType":"decimal","precision":6,"scale":2}}]}"#;
+const CUSTOMER: &str = r#"{"type":"record","name":"Customer","namespace":"people","fields":[{"name":"kind","type":{"type":"enum","name":"Kind","symbols":["NEW","OLD"]}}]}"#;
+const PARCEL: &str = r#"syntax = "proto3"; import "a/size.proto"; import "google/type/date.proto"; import "confluent/meta.proto";
+    message Label { string text = 1; }
+    message Parcel {
+      message Part { sint32 count = 1; }
+      uint64 parcel_id = 1 [(confluent.field_meta) = { tags: "id" }]; Size size = 2; google.type.Date sent = 3; bool is_lost = 4;
+    }"#;
+
+fn answer(path: &str) -> Option<Value> {
+    let reference = |name, subject| json!([{"name": name, "subject": subject, "version": 2}]);
+    Some(match path {
+        "/r/schemas/ids/1" => {
+            json!({"schema": ORDER, "references": reference("people.Customer", "customer")})
+        }
+        "/r/subjects/customer/versions/2?deleted=true" => json!({"schema": CUSTOMER, "references": null}),
+        "/r/schemas/ids/2" | "/r/schemas/guids/01010101-0101-0101-0101-010101010101" => {
+            json!({"schemaType": "PROTOBUF", "schema": PARCEL, "references": reference("a/size.proto", "a/size")})
+        }
+        "/r/subjects/a%2Fsize/versions/2?deleted=true" => {
+            json!({"schema": "syntax = \"proto3\"; enum Size { SMALL = 0; LARGE = 1; }"})
+        }
+        "/r/schemas/ids/3" => json!({"schemaType": "JSON", "schema": "{}"}),
+        "/r/schemas/ids/4" => json!({"schema": "\"string\""}),
+        "/r/schemas/ids/5" => {
+            json!({"schema": r#"{"type":"array","items":{"type":"record","name":"Empty","fields":[{"name":"a","type":"null"}]}}"#})
+        }
+        "/r/schemas/ids/6" => json!({"schemaType": "PROTOBUF", "schema": "import \"/etc/passwd\";"}),
+        "/r/schemas/ids/7" => json!({"schemaType": "PROTOBUF", "schema": "message A {".repeat(100_000)}),
+        "/r/schemas/ids/8" => {
+            let fields = json!([{"name": "a-b", "type": ["null", "Link"], "default": 5}, {"name": "kind", "type": ["null", "people.Kind"]}]);
+            json!({"schema": json!({"type": "record", "name": "Link", "namespace": "old-shop", "fields": fields}).to_string(), "references": reference("people.Customer", "customer")})
+        }
+        _ => return None,
+    })
+}
+
+/// With the number of its requests.
+async fn decoder(user_info: &str) -> (Decoder, Arc<AtomicUsize>) {
+    let (listener, requests) =
+        (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(AtomicUsize::new(0)));
+    let (url, counted) = (format!("http://{}/r/", listener.local_addr().unwrap()), requests.clone());
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let (mut lines, mut head) = (BufReader::new(&mut stream).lines(), Vec::new());
+            while let Some(line) = lines.next_line().await.unwrap().filter(|line| !line.is_empty()) {
+                head.push(line);
+            }
+            counted.fetch_add(1, Ordering::Relaxed);
+            let (status, body) = match answer(head[0].split(' ').nth(1).unwrap()) {
+                _ if !head.contains(&"authorization: Basic YTpi".to_owned()) => (401, String::new()),
+                Some(schema) => (200, schema.to_string()),
+                None => (404, String::new()),
+            };
+            stream
+                .write_all(
+                    format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len()).as_bytes(),
+                )
+                .await
+                .unwrap();
+        }
+    });
+    (Decoder::new(url.parse().unwrap(), Some(user_info)), requests)
+}
+
+fn prefixed(id: u32, payload: &[u8]) -> Vec<u8> {
+    [&[0][..], &id.to_be_bytes(), payload].concat()
+}
+
+async fn decoded(decoder: &Decoder, value: Vec<u8>, headers: &[RecordHeader]) -> (String, Option<String>) {
+    let mut value = Some(value.into());
+    let failure = decoder.decode(&mut None, &mut value, headers).await;
+    (String::from_utf8_lossy(&value.unwrap()).into_owned(), failure)
+}
+
+const AVRO_ORDER: &[u8] = b"\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01\x02\x04hi\x02\x02\x02k\x02\xff\x00\xcd\xcc\x8c\x3f\x04\x04\xd2";
+const PROTOBUF_PARCEL: &[u8] = b"\x08\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x10\x01\x1a\x03\x08\xea\x0f";
+
+#[tokio::test]
+async fn all_formats_become_json_with_all_their_digits() {
+    let (decoder, requests) = decoder("a:b").await;
+    let order = r#"{"id":9223372036854775807,"note":"hi","buyer":{"kind":"OLD"},"tags":{"k":"/w=="},"weight":1.1,"price":"12.34"}"#;
+    let parcel = r#"{"parcel_id":18446744073709551615,"size":"LARGE","sent":{"year":2026,"month":0,"day":0},"is_lost":false}"#;
+    let cases = [
+        (prefixed(1, AVRO_ORDER), order),
+        (prefixed(2, b"\x00\x0a\x01x"), r#"{"text":"x"}"#),
+        (prefixed(2, &[b"\x02\x02", PROTOBUF_PARCEL].concat()), parcel),
+        (prefixed(2, &[b"\x01\x01", PROTOBUF_PARCEL].concat()), parcel),
+        (prefixed(2, b"\x04\x02\x00\x08\x03"), r#"{"count":-2}"#),
+        (prefixed(3, b"{\"a\": 1}"), r#"{"a": 1}"#),
+        (prefixed(4, b"\x06a\"b"), "a\"b"),
+        (prefixed(8, b"\x02\x00\x02\x02\x00"), r#"{"a-b":{"a-b":null,"kind":"OLD"},"kind":null}"#),
+        (b"plain".to_vec(), "plain"),
+        (7_u64.to_be_bytes().to_vec(), "\0\0\0\0\0\0\0\x07"),
+    ];
+    for (value, json) in cases.iter().chain(&cases) {
+        assert_eq!(decoded(&decoder, value.clone(), &[]).await, ((*json).to_owned(), None));
+    }
+    assert_eq!(requests.load(Ordering::Relaxed), 8, "schemas are kept");
+    let header = RecordHeader::new("__value_schema_id", Some([&[1; 17][..], &[2, 2]].concat().into()));
+    assert_eq!(decoded(&decoder, PROTOBUF_PARCEL.to_vec(), &[header]).await, (parcel.to_owned(), None));
+    let (mut key, mut value) = (Some(Bytes::from(prefixed(4, b"\x02k"))), None);
+    assert_eq!((decoder.decode(&mut key, &mut value, &[]).await, key, value), (None, Some("k".into()), None));
+}
+
+#[tokio::test]
+async fn what_can_not_be_decoded_is_marked_and_keeps_its_bytes() {
+    let (decoder, requests) = decoder("a:b").await;
+    let missing = r#"{"not_decoded":"schema 9: the registry does not have it","base64":"AAAAAAl4"}"#;
+    assert_eq!(decoded(&decoder, prefixed(9, b"x"), &[]).await.0, missing);
+    for (value, why) in [
+        (prefixed(1, &AVRO_ORDER[..12]), "do not fit"),
+        (prefixed(4, b"\x02ab"), "some are left"),
+        (prefixed(2, b"\x02\x7e"), "lacks the message"),
+        (prefixed(5, b"\xfe\xff\xff\x7f"), "67108864"),
+        (prefixed(8, &[2; 100_000]), "recursion"),
+        (prefixed(8, b"\x00"), "do not fit"),
+        (prefixed(4, b"\x06a"), "do not fit"),
+        (prefixed(6, b"\x00"), "can't be read"),
+        (prefixed(7, b"\x00"), "nested"),
+    ] {
+        let (mark, failure) = decoded(&decoder, value, &[]).await;
+        assert!(
+            failure.as_ref().is_some_and(|it| it.contains(why)) && mark.starts_with(r#"{"not_decoded":"#),
+            "{why}: {failure:?}"
+        );
+    }
+    for (id, whole) in [(1, AVRO_ORDER), (2, &[b"\x02\x02", PROTOBUF_PARCEL].concat())] {
+        for (at, bit) in (0..whole.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+            let mut damaged = whole.to_vec();
+            damaged[at] ^= 1 << bit;
+            let (json, _) = decoded(&decoder, prefixed(id, &damaged), &[]).await;
+            assert!(serde_json::from_str::<Value>(&json).is_ok(), "{json}");
+        }
+    }
+    let before = requests.load(Ordering::Relaxed);
+    for id in 1_000..2_000 {
+        assert!(decoded(&decoder, prefixed(id, b""), &[]).await.1.is_some());
+    }
+    assert!(requests.load(Ordering::Relaxed) - before < 500);
+}
+
+#[tokio::test]
+async fn a_registry_that_refuses_is_named_and_not_asked_for_each_record() {
+    let (decoder, requests) = decoder("a:Moldau").await;
+    for id in 1..5 {
+        let why = decoded(&decoder, prefixed(id, b""), &[]).await.1.unwrap();
+        assert!(why.contains("401") && why.contains("127.0.0.1") && !why.contains("Moldau"), "{why}");
+    }
+    assert_eq!(requests.load(Ordering::Relaxed), 1);
+}

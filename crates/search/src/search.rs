@@ -1,0 +1,302 @@
+//! A search over many partitions, a few requests at a time.
+
+use std::collections::BTreeMap;
+use std::ops::AddAssign;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use vltava_client::{Admin, Client, ClientError, ConsumedRecord, Isolation};
+use vltava_filter::{Filter, FilterError};
+use vltava_model::ErrorCode;
+use vltava_model::key_hash::partition_of_key;
+use vltava_proto::v1::{IsolationLevel, SearchFilter, SearchRequest, TopicMetadata};
+use vltava_schemas::Decoder;
+
+use crate::merge::{Found, Merge, Order};
+use crate::ranges::{PartitionRange, Ranges};
+use crate::request;
+
+const REQUESTS_AT_ONCE: usize = 4;
+const LOOKUPS_AT_ONCE: usize = 32;
+/// Of the hits of all partitions that wait for their turn.
+const HELD_BYTES_MAX: usize = 64 << 20;
+/// Responses begin small, since many searches are stopped after a few hits.
+const FIRST_RESPONSE_BYTES: usize = 32 << 10;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Debug, thiserror::Error)]
+pub enum SearchError {
+    #[error(transparent)]
+    Filter(#[from] FilterError),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+}
+
+/// Where and how topics are read.
+#[derive(Clone)]
+pub struct Cluster {
+    pub client: Client,
+    pub isolation: Isolation,
+    pub decoder: Option<Arc<Decoder>>,
+    /// How long a partition without a leader is waited for.
+    pub retry_timeout: Duration,
+}
+
+pub struct SearchOptions {
+    pub filter: SearchFilter,
+    pub order: Order,
+    pub hits_max: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Totals {
+    pub searched_records: u64,
+    pub read_bytes: u64,
+    /// Deleted before the search got to them.
+    pub deleted_offsets: u64,
+    pub values_not_json: u64,
+    pub values_without_field: u64,
+    pub not_decoded: u64,
+    /// Of the first.
+    pub why_not_decoded: Option<String>,
+}
+
+pub struct Search {
+    shared: Arc<Shared>,
+    options: SearchOptions,
+    partitions: Vec<Partition>,
+    merge: Merge,
+    requests: JoinSet<Result<(usize, Found, Totals), SearchError>>,
+    offset_count: u64,
+    hits: u64,
+    totals: Totals,
+}
+
+struct Shared {
+    cluster: Cluster,
+    filter: Filter,
+}
+
+struct Partition {
+    topic: Arc<str>,
+    metadata: Arc<TopicMetadata>,
+    index: u32,
+    leader: Admin,
+    response_bytes: usize,
+}
+
+impl AddAssign for Totals {
+    fn add_assign(&mut self, more: Self) {
+        self.searched_records += more.searched_records;
+        self.read_bytes += more.read_bytes;
+        self.deleted_offsets += more.deleted_offsets;
+        self.values_not_json += more.values_not_json;
+        self.values_without_field += more.values_without_field;
+        self.not_decoded += more.not_decoded;
+        self.why_not_decoded = self.why_not_decoded.take().or(more.why_not_decoded);
+    }
+}
+
+fn joined<T>(result: Result<T, tokio::task::JoinError>) -> T {
+    // No task is aborted while its set is in use.
+    result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
+
+impl Cluster {
+    fn request(&self, topic: &TopicMetadata, partition: u32) -> SearchRequest {
+        let isolation = match self.isolation {
+            Isolation::ReadUncommitted => IsolationLevel::ReadUncommitted,
+            Isolation::ReadCommitted => IsolationLevel::ReadCommitted,
+        };
+        let (topic_id, topic) = (topic.topic_id.clone(), topic.name.clone());
+        SearchRequest {
+            topic_id,
+            topic,
+            partition,
+            isolation_level: isolation.into(),
+            ..SearchRequest::default()
+        }
+    }
+
+    /// The offsets that can be read now, of all partitions if none is named.
+    pub async fn ranges(&self, topics: &[String], partitions: &[u32]) -> Result<Ranges, SearchError> {
+        let mut requests = Vec::new();
+        for name in topics {
+            let (topic, name) = (self.client.refresh_topic(name).await?, Arc::<str>::from(name.as_str()));
+            partitions.iter().try_for_each(|index| check_partition(&topic, *index))?;
+            let wanted = (0..topic.partitions.len() as u32)
+                .filter(|index| partitions.is_empty() || partitions.contains(index));
+            requests.extend(wanted.map(|index| {
+                (name.clone(), SearchRequest { max_hits: Some(0), ..self.request(&topic, index) })
+            }));
+        }
+        let (mut requests, mut lookups, mut ranges) =
+            (requests.into_iter().enumerate(), JoinSet::new(), BTreeMap::new());
+        loop {
+            for (place, (topic, request)) in requests.by_ref().take(LOOKUPS_AT_ONCE - lookups.len()) {
+                let (cluster, partition) = (self.clone(), request.partition);
+                lookups.spawn(async move {
+                    let bounds =
+                        request::send(&cluster, &Admin::new(cluster.client.clone()), request).await?;
+                    Ok::<_, SearchError>((
+                        place,
+                        PartitionRange { topic, partition, offsets: bounds.start_offset..bounds.end_offset },
+                    ))
+                });
+            }
+            let Some(range) = lookups.join_next().await else {
+                return Ok(Ranges(ranges.into_values().collect()));
+            };
+            ranges.extend([joined(range)?]);
+        }
+    }
+
+    /// Sends no request but for the metadata of topics.
+    pub async fn search(&self, ranges: Ranges, mut options: SearchOptions) -> Result<Search, SearchError> {
+        let shared = Arc::new(Shared { cluster: self.clone(), filter: Filter::new(&options.filter)? });
+        options.filter.passes_encoded = self.decoder.is_some();
+        let (admin, mut partitions) = (Admin::new(self.client.clone()), Vec::new());
+        for PartitionRange { topic, partition, .. } in &ranges.0 {
+            let metadata = self.client.topic(topic).await?;
+            check_partition(&metadata, *partition)?;
+            let (topic, leader) = (topic.clone(), admin.sticky());
+            partitions.push(Partition {
+                topic,
+                metadata,
+                index: *partition,
+                leader,
+                response_bytes: FIRST_RESPONSE_BYTES,
+            });
+        }
+        // First where Kafka's clients put the key. Other partitioners exist, so the rest follows.
+        let stage = |partition: &Partition| match (&options.filter.keys[..], options.order) {
+            ([key], Order::OldestFirst) => u32::from(
+                partition_of_key(key, partition.metadata.partitions.len() as u32).get() != partition.index,
+            ),
+            _ => 0,
+        };
+        let offset_count = ranges.offset_count();
+        let merge = Merge::new(
+            options.order,
+            partitions.iter().map(stage).zip(ranges.0.into_iter().map(|range| range.offsets)),
+        );
+        Ok(Search {
+            shared,
+            options,
+            partitions,
+            merge,
+            requests: JoinSet::new(),
+            offset_count,
+            hits: 0,
+            totals: Totals::default(),
+        })
+    }
+}
+
+fn check_partition(topic: &TopicMetadata, index: u32) -> Result<(), ClientError> {
+    let count = topic.partitions.len();
+    let missing =
+        || format!("topic {} has {count} partitions, from 0 on: there is no partition {index}", topic.name);
+    ((index as usize) < count)
+        .then_some(())
+        .ok_or_else(|| ClientError::new(ErrorCode::UnknownTopicOrPartition, missing()))
+}
+
+impl Search {
+    /// `None` when [`Self::advance`] has to be called first.
+    pub fn next_hit(&mut self) -> Option<ConsumedRecord> {
+        (self.hits < self.options.hits_max).then(|| self.merge.next_hit())?.inspect(|_| self.hits += 1)
+    }
+
+    /// Whether all is searched and given out, or it has `hits_max`.
+    pub fn is_done(&self) -> bool {
+        self.hits >= self.options.hits_max || self.merge.is_done()
+    }
+
+    /// Waits for one response. It may be cancelled, and nothing is lost. After an error only [`Self::left`] is of use.
+    pub async fn advance(&mut self) -> Result<(), SearchError> {
+        self.send_requests();
+        if let Some(response) = self.requests.join_next().await {
+            let (place, found, totals) = joined(response)?;
+            self.merge.add(place, found);
+            self.totals += totals;
+        }
+        Ok(())
+    }
+
+    fn send_requests(&mut self) {
+        let bytes_max = (HELD_BYTES_MAX / self.partitions.len().max(1)).clamp(1, RESPONSE_BYTES_MAX);
+        while self.requests.len() < REQUESTS_AT_ONCE
+            && let Some((place, offsets)) = self.merge.next_request()
+        {
+            let (shared, partition) = (self.shared.clone(), &mut self.partitions[place]);
+            let request = SearchRequest {
+                start_offset: offsets.start,
+                end_offset: Some(offsets.end),
+                filter: Some(self.options.filter.clone()),
+                newest_first: self.options.order == Order::NewestFirst,
+                // Decoding rules out more.
+                max_hits: u32::try_from(self.options.hits_max - self.hits)
+                    .ok()
+                    .filter(|_| shared.cluster.decoder.is_none()),
+                max_bytes: partition.response_bytes.min(bytes_max) as u32,
+                ..shared.cluster.request(&partition.metadata, partition.index)
+            };
+            partition.response_bytes = (partition.response_bytes * 8).min(RESPONSE_BYTES_MAX);
+            let (topic, index, leader) = (partition.topic.clone(), partition.index, partition.leader.clone());
+            self.requests.spawn(async move {
+                let response = request::send(&shared.cluster, &leader, request).await?;
+                let mut totals = Totals {
+                    searched_records: response.searched_records,
+                    read_bytes: response.read_bytes,
+                    deleted_offsets: response.deleted_offsets,
+                    values_not_json: response.values_not_json,
+                    values_without_field: response.values_without_field,
+                    ..Totals::default()
+                };
+                let reached_ms = response
+                    .reached_timestamp_ms
+                    .or(response.records.last().and_then(|record| record.timestamp_ms));
+                let mut hits = response
+                    .records
+                    .into_iter()
+                    .map(|record| request::consumed(&topic, index, record))
+                    .collect();
+                if let Some(decoder) = &shared.cluster.decoder {
+                    hits = request::decode(decoder, &shared.filter, hits, &mut totals).await;
+                }
+                Ok((
+                    place,
+                    Found { hits, unsearched: response.start_offset..response.end_offset, reached_ms },
+                    totals,
+                ))
+            });
+        }
+    }
+
+    pub const fn hits(&self) -> u64 {
+        self.hits
+    }
+
+    pub const fn totals(&self) -> &Totals {
+        &self.totals
+    }
+
+    /// How much of the offsets is behind it, from 0 to 1.
+    pub fn share_done(&self) -> f64 {
+        1.0 - self.merge.unsearched_count() as f64 / self.offset_count.max(1) as f64
+    }
+
+    /// For the search that goes on after the last hit that was given out.
+    pub fn left(&self) -> Ranges {
+        let left = |(place, it): (usize, &Partition)| PartitionRange {
+            topic: it.topic.clone(),
+            partition: it.index,
+            offsets: self.merge.left(place),
+        };
+        Ranges(
+            self.partitions.iter().enumerate().map(left).filter(|range| !range.offsets.is_empty()).collect(),
+        )
+    }
+}
