@@ -116,6 +116,11 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
+/// As in `1 hit` and `2,000 hits`.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" })
+}
+
 /// `1,2,3` as in Kafka's tools, and `-` for an empty list.
 pub fn numbers(items: &[u32]) -> String {
     match items {

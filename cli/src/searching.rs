@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use clap::Args;
-use vltava_search::{Cluster, SearchError, Totals};
+use vltava_search::{SearchError, Searcher, Totals};
 
 use crate::args::Context;
 use crate::client;
 use crate::consume::IsolationArg;
 use crate::disk_usage::size_text;
 use crate::exit::{CliError, CliResult};
-use crate::output::grouped;
+use crate::output::{counted, grouped};
 use crate::schema_registry::RegistryArgs;
 use crate::text::one_line;
 
@@ -28,9 +28,9 @@ pub struct ReadArgs {
 }
 
 impl ReadArgs {
-    pub fn cluster(&self, context: &Context) -> CliResult<Cluster> {
+    pub fn searcher(&self, context: &Context) -> CliResult<Searcher> {
         let (isolation, decoder) = (self.isolation.into(), self.registry.decoder());
-        Ok(Cluster {
+        Ok(Searcher {
             client: client::connect(context)?,
             isolation,
             decoder,
@@ -53,11 +53,6 @@ impl From<SearchError> for CliError {
             SearchError::Client(error) => error.into(),
         }
     }
-}
-
-/// As in `1 hit` and `2,000 hits`.
-pub fn counted(count: u64, noun: &str) -> String {
-    format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" })
 }
 
 pub fn searched(totals: &Totals) -> String {

@@ -10,7 +10,7 @@ use vltava_filter::{parse_field, parse_header};
 use vltava_model::ErrorCode;
 use vltava_model::access::AclOperation;
 use vltava_proto::v1::{SearchFilter, SearchText};
-use vltava_search::{Cluster, Order, Ranges, SearchError, SearchOptions};
+use vltava_search::{Order, Ranges, SearchError, SearchOptions, Searcher};
 
 use crate::permissions::Resource;
 use crate::query::Query;
@@ -91,7 +91,7 @@ fn filter(query: &Query) -> Result<SearchFilter, ApiError> {
     })
 }
 
-async fn ranges(session: &BrowserSession, cluster: &Cluster, query: &Query) -> Result<Ranges, ApiError> {
+async fn ranges(session: &BrowserSession, searcher: &Searcher, query: &Query) -> Result<Ranges, ApiError> {
     let mut topics: Vec<String> = query
         .required("topics")?
         .split([',', ' '])
@@ -113,23 +113,23 @@ async fn ranges(session: &BrowserSession, cluster: &Cluster, query: &Query) -> R
     }
     match left {
         Some(left) => Ok(left),
-        None => Ok(cluster.ranges(&topics, &[]).await?),
+        None => Ok(searcher.ranges(&topics, &[]).await?),
     }
 }
 
 async fn respond(session: &BrowserSession, query: &Query) -> Result<SearchResponse, ApiError> {
     let (filter, limit) = (filter(query)?, query.parsed("limit")?.unwrap_or(HITS_MAX).clamp(1, HITS_MAX));
     let isolation = query.get("committed").map_or(Isolation::ReadUncommitted, |_| Isolation::ReadCommitted);
-    let cluster = Cluster {
+    let searcher = Searcher {
         client: session.client.clone(),
         isolation,
         decoder: session.settings.decoder.clone(),
         retry_timeout: RETRY_TIMEOUT,
     };
-    let ranges = ranges(session, &cluster, query).await?;
+    let ranges = ranges(session, &searcher, query).await?;
     let (before, order) =
         (ranges.offset_count(), query.get("oldest").map_or(Order::NewestFirst, |_| Order::OldestFirst));
-    let mut search = cluster.search(ranges, SearchOptions { filter, order, hits_max: limit as u64 }).await?;
+    let mut search = searcher.search(ranges, SearchOptions { filter, order, hits_max: limit as u64 }).await?;
     let (mut records, mut deadline) = (Vec::new(), Instant::now() + SEARCH_TIME);
     while !search.is_done() {
         match timeout_at(deadline, search.advance()).await {

@@ -9,9 +9,10 @@ use indicatif::DecimalBytes;
 use vltava_backup::create::{CreateOptions, CreateReport, create};
 use vltava_model::store_url::StoreUrl;
 
-use super::job::{self, RateArgs, counted, notes_text, with_progress};
+use super::job::{self, RateArgs, notes_text, with_progress};
 use crate::args::Context;
 use crate::exit::{CliError, CliResult};
+use crate::output::counted;
 use crate::{client, output};
 
 /// Copy what earlier backups lack, while clients work

@@ -103,11 +103,6 @@ fn progress_text(doing: &str, progress: &Progress, elapsed: Duration) -> String 
         .map_or_else(|| text.clone(), |why| format!("{text}; waiting: {}", one_line(why)))
 }
 
-/// `1 topic`, `2 topics`.
-pub fn counted(count: u64, noun: &str) -> String {
-    format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" })
-}
-
 pub fn notes_text(notes: &[String]) -> String {
     /// `--output json` has all.
     const NOTES_MAX: usize = 20;

@@ -7,10 +7,11 @@ use indicatif::DecimalBytes;
 use vltava_backup::backup::BackupId;
 use vltava_backup::prune::{PruneReport, PruneRule, prune};
 
-use super::job::{FromArgs, counted, with_progress};
+use super::job::{FromArgs, with_progress};
 use crate::args::Context;
 use crate::exit::CliResult;
 use crate::output;
+use crate::output::counted;
 
 /// Delete old backups
 #[derive(Args, Debug)]

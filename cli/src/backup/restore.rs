@@ -8,10 +8,10 @@ use vltava_backup::restore::{
     MovedPosition, Outcome, Part, RestoreOptions, RestoreReport, RestoredTopic, restore,
 };
 
-use super::job::{FromArgs, RateArgs, counted, notes_text, with_progress};
+use super::job::{FromArgs, RateArgs, notes_text, with_progress};
 use crate::args::Context;
 use crate::exit::{CliError, CliResult};
-use crate::output::{self, Rows, grouped};
+use crate::output::{self, Rows, counted, grouped};
 use crate::text::{self, one_line};
 use crate::{client, times};
 

@@ -5,10 +5,11 @@ use indicatif::DecimalBytes;
 use vltava_backup::backup::BackupId;
 use vltava_backup::verify::{VerifiedBackup, verify};
 
-use super::job::{FromArgs, RateArgs, counted, with_progress};
+use super::job::{FromArgs, RateArgs, with_progress};
 use crate::args::Context;
 use crate::exit::{CliError, CliResult};
 use crate::output;
+use crate::output::counted;
 use crate::text::one_line;
 
 /// Of one backup; `--output json` has all.

@@ -13,9 +13,9 @@ use self::args::time_text;
 use crate::args::Context;
 use crate::consume::record_format::{Json, RecordView};
 use crate::exit::{CliError, CliResult};
-use crate::output::{Format, write_out};
+use crate::output::{Format, counted, write_out};
 use crate::progress_line::ProgressLine;
-use crate::searching::{counted, remarks, searched};
+use crate::searching::{remarks, searched};
 use crate::signals::Signals;
 use crate::text::{printable, printable_json};
 
@@ -37,13 +37,13 @@ pub async fn run(mut args: FindArgs, context: &Context) -> CliResult {
         SearchOptions { filter: args.filter()?, order, hits_max: args.max_hits.unwrap_or(u64::MAX) };
     let topic_width = args.topics.iter().map(String::len).fold("TOPIC".len(), usize::max);
     let printer = Printer { format: context.format, topic_width, began: Instant::now() };
-    let (cluster, signals) = (args.read.cluster(context)?, Signals::handle()?);
+    let (searcher, signals) = (args.read.searcher(context)?, Signals::handle()?);
     let begin = async {
         let ranges = match args.resume.clone() {
             Some(ranges) => ranges,
-            None => cluster.ranges(&args.topics, &args.partitions).await?,
+            None => searcher.ranges(&args.topics, &args.partitions).await?,
         };
-        cluster.search(ranges, options).await
+        searcher.search(ranges, options).await
     };
     let mut search = tokio::select! {
         search = begin => search?,

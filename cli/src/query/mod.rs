@@ -18,8 +18,8 @@ use self::printer::Printer;
 use self::topics::ClusterTopics;
 use crate::args::Context;
 use crate::exit::{CliError, CliResult};
-use crate::output::OutputFlag;
-use crate::searching::{ReadArgs, counted, remarks, searched};
+use crate::output::{OutputFlag, counted};
+use crate::searching::{ReadArgs, remarks, searched};
 use crate::signals::EndSignal;
 use crate::text::one_line;
 use crate::{files, times};
@@ -65,7 +65,7 @@ struct Runner {
 }
 
 pub async fn run(args: QueryArgs, output: OutputFlag, context: &Context) -> CliResult {
-    let topics = Arc::new(ClusterTopics::new(args.read.cluster(context)?));
+    let topics = Arc::new(ClusterTopics::new(args.read.searcher(context)?));
     let (kept_bytes_max, is_interrupted) =
         (args.join_memory.try_into().unwrap_or(usize::MAX), topics.is_interrupted.clone());
     let engine = Engine {

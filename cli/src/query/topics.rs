@@ -1,4 +1,4 @@
-//! A cluster's topics for the thread that runs SQLite. A search runs ahead of it by a batch or two.
+//! A cluster's topics for the thread that runs SQLite. A search runs ahead of it by a few chunks of rows.
 
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use vltava_client::{Admin, ConsumedRecord};
-use vltava_query::{Batches, BoxError, QueryError, Row, Selection, Topics};
-use vltava_search::{Cluster, Order, PartitionRange, Ranges, Search, SearchOptions, Totals};
+use vltava_query::{BoxError, Chunks, QueryError, Row, Selection, Topics};
+use vltava_search::{Order, PartitionRange, Ranges, Search, SearchOptions, Searcher, Totals};
 
 use crate::exit::{CliError, CliResult};
 use crate::output::write_out;
@@ -19,11 +19,11 @@ use crate::searching::searched;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const PROGRESS_AFTER: Duration = Duration::from_millis(300);
-const BATCH_ROWS: usize = 4096;
+const CHUNK_ROWS: usize = 4096;
 
 #[derive(Clone)]
 pub struct ClusterTopics {
-    cluster: Cluster,
+    searcher: Searcher,
     runtime: Handle,
     pub is_interrupted: Arc<AtomicBool>,
     statement: Arc<Mutex<Statement>>,
@@ -37,7 +37,7 @@ struct Statement {
 }
 
 /// With what the search has done so far, and its share of the offsets.
-type Batch = CliResult<(Vec<Row>, Totals, f64)>;
+type Chunk = CliResult<(Vec<Row>, Totals, f64)>;
 
 impl Statement {
     fn totals(&self) -> Totals {
@@ -51,33 +51,35 @@ fn row(ConsumedRecord { partition, offset, timestamp_ms, key, value, headers, ..
     Row { partition: partition.get(), offset: offset.get(), timestamp_ms, key, value, headers }
 }
 
-/// Ends when nobody takes the batches.
-async fn feed(mut search: Search, batches: mpsc::Sender<Batch>) {
+/// Ends when nobody takes the chunks.
+async fn feed(mut search: Search, chunks: mpsc::Sender<Chunk>) {
     loop {
-        let rows: Vec<Row> = std::iter::from_fn(|| search.next_hit()).take(BATCH_ROWS).map(row).collect();
-        let has_more_hits = rows.len() == BATCH_ROWS;
-        if batches.send(Ok((rows, search.totals().clone(), search.share_done()))).await.is_err()
+        let rows: Vec<Row> = std::iter::from_fn(|| search.next_hit()).take(CHUNK_ROWS).map(row).collect();
+        let has_more_hits = rows.len() == CHUNK_ROWS;
+        if chunks.send(Ok((rows, search.totals().clone(), search.share_done()))).await.is_err()
             || search.is_done()
         {
             return;
         }
+        if has_more_hits {
+            continue;
+        }
         let advanced = tokio::select! {
-            () = batches.closed() => return,
-            () = std::future::ready(()), if has_more_hits => Ok(()),
-            advanced = search.advance(), if !has_more_hits => advanced,
+            () = chunks.closed() => return,
+            advanced = search.advance() => advanced,
         };
         if let Err(error) = advanced {
             // The statement may have ended.
-            let _ = batches.send(Err(error.into())).await;
+            let _ = chunks.send(Err(error.into())).await;
             return;
         }
     }
 }
 
 impl ClusterTopics {
-    pub fn new(cluster: Cluster) -> Self {
+    pub fn new(searcher: Searcher) -> Self {
         Self {
-            cluster,
+            searcher,
             runtime: Handle::current(),
             is_interrupted: Arc::default(),
             statement: Arc::default(),
@@ -131,7 +133,7 @@ impl ClusterTopics {
 impl Topics for ClusterTopics {
     fn names(&self) -> Result<Vec<String>, BoxError> {
         Ok(self
-            .wait(Admin::new(self.cluster.client.clone()).list_topics())?
+            .wait(Admin::new(self.searcher.client.clone()).list_topics())?
             .into_iter()
             .map(|topic| topic.name)
             .collect())
@@ -139,7 +141,7 @@ impl Topics for ClusterTopics {
 
     fn offsets(&self, topic: &str) -> Result<Vec<Range<u64>>, BoxError> {
         Ok(self
-            .wait(self.cluster.ranges(&[topic.to_owned()], &[]))?
+            .wait(self.searcher.ranges(&[topic.to_owned()], &[]))?
             .0
             .into_iter()
             .map(|range| range.offsets)
@@ -150,7 +152,7 @@ impl Topics for ClusterTopics {
         &self,
         topic: &str,
         Selection { offsets, filter, sample }: Selection,
-    ) -> Result<Batches, BoxError> {
+    ) -> Result<Chunks, BoxError> {
         let topic = Arc::<str>::from(topic);
         let ranges = (0..).zip(offsets).map(|(partition, offsets)| PartitionRange {
             topic: topic.clone(),
@@ -159,8 +161,8 @@ impl Topics for ClusterTopics {
         });
         let order = if sample.is_some() { Order::NewestFirst } else { Order::ByPartition };
         let options = SearchOptions { filter, order, hits_max: sample.unwrap_or(u64::MAX) };
-        let search = self.wait(self.cluster.search(Ranges(ranges.collect()), options))?;
-        let ((sender, mut batches), topics) = (mpsc::channel(8), self.clone());
+        let search = self.wait(self.searcher.search(Ranges(ranges.collect()), options))?;
+        let ((sender, mut chunks), topics) = (mpsc::channel(8), self.clone());
         let mut feeder = Some(self.runtime.spawn(feed(search, sender)));
         let place = sample.is_none().then(|| {
             let mut statement = self.statement();
@@ -169,12 +171,12 @@ impl Topics for ClusterTopics {
         });
         Ok(Box::new(std::iter::from_fn(move || {
             let next = async {
-                let batch = batches.recv().await;
+                let chunk = chunks.recv().await;
                 // A search that has panicked must not look like one that has ended.
-                if let Some(feeder) = feeder.take_if(|_| batch.is_none()) {
+                if let Some(feeder) = feeder.take_if(|_| chunk.is_none()) {
                     feeder.await.map_err(CliError::failed)?;
                 }
-                batch.transpose()
+                chunk.transpose()
             };
             Some(topics.wait(next).transpose()?.map(|(rows, totals, share)| {
                 place.inspect(|place| topics.note(&topic, *place, totals, share));

@@ -1,11 +1,11 @@
-//! The inner side of a join. SQLite asks for it once for each row of the outer side, so it is read once and kept, with an
+//! The inner side of a hash join. SQLite asks for it once for each row of the outer side, so it is read once and kept, with an
 //! index.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::conditions::{Condition, join_key};
-use crate::source::{Batches, BoxError, Row};
+use crate::source::{BoxError, Chunks, Row};
 use crate::statement::Run;
 
 /// Of a row with its place in the index, besides its bytes.
@@ -28,14 +28,14 @@ pub fn key_of(row: &Row, conditions: &[Condition], run: &Run) -> Option<JoinKey>
 impl Kept {
     /// `None` if it takes more than `bytes_max`.
     pub fn read(
-        batches: Batches,
+        chunks: Chunks,
         conditions: &[Condition],
         run: &Run,
         bytes_max: usize,
     ) -> Result<Option<Self>, BoxError> {
         let mut kept = Self { rows: HashMap::new(), bytes: 0 };
-        for batch in batches {
-            for row in batch? {
+        for chunk in chunks {
+            for row in chunk? {
                 let length = |part: &Option<bytes::Bytes>| part.as_ref().map_or(0, bytes::Bytes::len);
                 let headers: usize =
                     row.headers.iter().map(|it| HEADER_BYTES + it.key.len() + length(&it.value)).sum();

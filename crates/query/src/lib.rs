@@ -30,6 +30,6 @@ mod times;
 pub use columns::OWN_COLUMNS;
 pub use functions::Nulls;
 pub use rusqlite::types::ValueRef as Value;
-pub use source::{Batches, BoxError, Row, Selection, Topics};
+pub use source::{BoxError, Chunks, Row, Selection, Topics};
 pub use statement::{Engine, Output, QueryError};
 pub use text::statement_end;

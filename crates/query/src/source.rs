@@ -9,7 +9,7 @@ use vltava_proto::v1::SearchFilter;
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Dropping it ends the search.
-pub type Batches = Box<dyn Iterator<Item = Result<Vec<Row>, BoxError>> + Send>;
+pub type Chunks = Box<dyn Iterator<Item = Result<Vec<Row>, BoxError>> + Send>;
 
 #[derive(Clone, Debug)]
 pub struct Row {
@@ -37,5 +37,5 @@ pub trait Topics: Send + Sync {
     /// What each partition has now. A statement asks once for each topic.
     fn offsets(&self, topic: &str) -> Result<Vec<Range<u64>>, BoxError>;
 
-    fn search(&self, topic: &str, selection: Selection) -> Result<Batches, BoxError>;
+    fn search(&self, topic: &str, selection: Selection) -> Result<Chunks, BoxError>;
 }

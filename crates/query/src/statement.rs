@@ -236,9 +236,9 @@ impl Engine {
             filter: SearchFilter::default(),
             sample: Some(SAMPLE_RECORDS),
         };
-        let batches =
+        let chunks =
             self.topics.search(&topic.name, selection).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        Ok(columns::fields(&batches.map_err(QueryError::Other)?.concat()))
+        Ok(columns::fields(&chunks.map_err(QueryError::Other)?.concat()))
     }
 }
 

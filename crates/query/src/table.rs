@@ -17,7 +17,7 @@ use vltava_proto::v1::Comparison;
 use crate::columns::{self, Column};
 use crate::conditions::{self, CONDITIONS_MAX, Condition, Operator, join_key};
 use crate::kept::{self, JoinKey, Kept};
-use crate::source::{Batches, Row};
+use crate::source::{Chunks, Row};
 use crate::statement::{QueryError, Run};
 use crate::times;
 
@@ -55,7 +55,7 @@ struct Cursor<'a> {
     rows: Arc<Vec<Row>>,
     at: usize,
     /// The rest, unless `rows` are kept ones; with what each row has to join.
-    stream: Option<(Batches, Arc<[Condition]>, JoinKey)>,
+    stream: Option<(Chunks, Arc<[Condition]>, JoinKey)>,
     is_on_row: bool,
 }
 
@@ -101,7 +101,7 @@ impl Table {
     fn search<'a>(
         &self,
         conditions: impl Iterator<Item = (&'a Condition, &'a Vec<Value>)>,
-    ) -> Result<Batches, QueryError> {
+    ) -> Result<Chunks, QueryError> {
         let selection = conditions::selection(&self.topic.offsets, conditions, &self.run.times)
             .map_err(QueryError::Invalid)?;
         self.run.engine.topics.search(&self.topic.name, selection).map_err(QueryError::Other)
@@ -130,10 +130,10 @@ impl Table {
         }
         // While another table is on a row, this one is the inner side of a loop.
         if kept.is_none() && (!is_first || self.run.is_reading()) {
-            let batches = self.search(
+            let chunks = self.search(
                 conditions.iter().zip(&*constants).filter_map(|(it, values)| Some((it, values.as_ref()?))),
             )?;
-            *kept = Kept::read(batches, conditions, &self.run, self.run.room()).map_err(QueryError::Other)?;
+            *kept = Kept::read(chunks, conditions, &self.run, self.run.room()).map_err(QueryError::Other)?;
             match kept {
                 Some(kept) => self.run.hold(kept.bytes),
                 // It may be a subquery that runs only once.
@@ -274,10 +274,10 @@ impl Cursor<'_> {
     fn settle(&mut self) -> Result<(), QueryError> {
         let run = &self.table.run;
         while self.at >= self.rows.len()
-            && let Some((batches, conditions, key)) = &mut self.stream
-            && let Some(batch) = batches.next()
+            && let Some((chunks, conditions, key)) = &mut self.stream
+            && let Some(chunk) = chunks.next()
         {
-            let mut rows = batch.map_err(QueryError::Other)?;
+            let mut rows = chunk.map_err(QueryError::Other)?;
             rows.retain(|row| key.is_empty() || kept::key_of(row, conditions, run).as_ref() == Some(key));
             (self.rows, self.at) = (Arc::new(rows), 0);
         }

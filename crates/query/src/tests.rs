@@ -35,7 +35,7 @@ impl Topics for Memory {
             .collect())
     }
 
-    fn search(&self, topic: &str, selection: Selection) -> Result<Batches, BoxError> {
+    fn search(&self, topic: &str, selection: Selection) -> Result<Chunks, BoxError> {
         let filter = Filter::new(&selection.filter)?;
         let is_hit = |row: &&Row| {
             let (key, value, headers) = (row.key.as_deref(), row.value.as_deref(), std::iter::empty());

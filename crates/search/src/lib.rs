@@ -15,4 +15,4 @@ mod search;
 
 pub use merge::Order;
 pub use ranges::{InvalidRanges, PartitionRange, Ranges};
-pub use search::{Cluster, Search, SearchError, SearchOptions, Totals};
+pub use search::{Search, SearchError, SearchOptions, Searcher, Totals};

@@ -11,12 +11,12 @@ use vltava_model::{ErrorCode, Offset, PartitionIndex};
 use vltava_proto::v1::{Record, SearchRequest, SearchResponse};
 use vltava_schemas::Decoder;
 
-use crate::search::{Cluster, SearchError, Totals};
+use crate::search::{SearchError, Searcher, Totals};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 pub async fn send(
-    cluster: &Cluster,
+    searcher: &Searcher,
     leader: &Admin,
     request: SearchRequest,
 ) -> Result<SearchResponse, SearchError> {
@@ -29,7 +29,7 @@ pub async fn send(
         let place = format!("partition {} of {}", request.partition, request.topic);
         let is_deleted =
             matches!(error.code(), ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);
-        if is_deleted || !error.is_retriable() || began.elapsed() >= cluster.retry_timeout {
+        if is_deleted || !error.is_retriable() || began.elapsed() >= searcher.retry_timeout {
             let message = match error.code() {
                 ErrorCode::UnsupportedVersion => {
                     format!("{place}: its leader can't search before release 0.3.0")
@@ -38,7 +38,7 @@ pub async fn send(
             };
             return Err(ClientError::new(error.code(), message).into());
         }
-        wait.get_or_insert_with(|| cluster.client.wait_for(format!("searching {place}"))).because(&error);
+        wait.get_or_insert_with(|| searcher.client.wait_for(format!("searching {place}"))).because(&error);
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }

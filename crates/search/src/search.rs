@@ -35,7 +35,7 @@ pub enum SearchError {
 
 /// Where and how topics are read.
 #[derive(Clone)]
-pub struct Cluster {
+pub struct Searcher {
     pub client: Client,
     pub isolation: Isolation,
     pub decoder: Option<Arc<Decoder>>,
@@ -74,7 +74,7 @@ pub struct Search {
 }
 
 struct Shared {
-    cluster: Cluster,
+    searcher: Searcher,
     filter: Filter,
 }
 
@@ -103,7 +103,7 @@ fn joined<T>(result: Result<T, tokio::task::JoinError>) -> T {
     result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
-impl Cluster {
+impl Searcher {
     fn request(&self, topic: &TopicMetadata, partition: u32) -> SearchRequest {
         let isolation = match self.isolation {
             Isolation::ReadUncommitted => IsolationLevel::ReadUncommitted,
@@ -135,10 +135,10 @@ impl Cluster {
             (requests.into_iter().enumerate(), JoinSet::new(), BTreeMap::new());
         loop {
             for (place, (topic, request)) in requests.by_ref().take(LOOKUPS_AT_ONCE - lookups.len()) {
-                let (cluster, partition) = (self.clone(), request.partition);
+                let (searcher, partition) = (self.clone(), request.partition);
                 lookups.spawn(async move {
                     let bounds =
-                        request::send(&cluster, &Admin::new(cluster.client.clone()), request).await?;
+                        request::send(&searcher, &Admin::new(searcher.client.clone()), request).await?;
                     Ok::<_, SearchError>((
                         place,
                         PartitionRange { topic, partition, offsets: bounds.start_offset..bounds.end_offset },
@@ -154,7 +154,7 @@ impl Cluster {
 
     /// Sends no request but for the metadata of topics.
     pub async fn search(&self, ranges: Ranges, mut options: SearchOptions) -> Result<Search, SearchError> {
-        let shared = Arc::new(Shared { cluster: self.clone(), filter: Filter::new(&options.filter)? });
+        let shared = Arc::new(Shared { searcher: self.clone(), filter: Filter::new(&options.filter)? });
         options.filter.passes_encoded = self.decoder.is_some();
         let (admin, mut partitions) = (Admin::new(self.client.clone()), Vec::new());
         for PartitionRange { topic, partition, .. } in &ranges.0 {
@@ -239,14 +239,14 @@ impl Search {
                 // Decoding rules out more.
                 max_hits: u32::try_from(self.options.hits_max - self.hits)
                     .ok()
-                    .filter(|_| shared.cluster.decoder.is_none()),
+                    .filter(|_| shared.searcher.decoder.is_none()),
                 max_bytes: partition.response_bytes.min(bytes_max) as u32,
-                ..shared.cluster.request(&partition.metadata, partition.index)
+                ..shared.searcher.request(&partition.metadata, partition.index)
             };
             partition.response_bytes = (partition.response_bytes * 8).min(RESPONSE_BYTES_MAX);
             let (topic, index, leader) = (partition.topic.clone(), partition.index, partition.leader.clone());
             self.requests.spawn(async move {
-                let response = request::send(&shared.cluster, &leader, request).await?;
+                let response = request::send(&shared.searcher, &leader, request).await?;
                 let mut totals = Totals {
                     searched_records: response.searched_records,
                     read_bytes: response.read_bytes,
@@ -263,7 +263,7 @@ impl Search {
                     .into_iter()
                     .map(|record| request::consumed(&topic, index, record))
                     .collect();
-                if let Some(decoder) = &shared.cluster.decoder {
+                if let Some(decoder) = &shared.searcher.decoder {
                     hits = request::decode(decoder, &shared.filter, hits, &mut totals).await;
                 }
                 Ok((

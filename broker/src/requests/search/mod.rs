@@ -24,7 +24,6 @@ use crate::state::BrokerState;
 const SEARCHES_AT_ONCE: usize = 2;
 /// Well below the timeouts of clients.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
-const NICENESS: i32 = 19;
 pub const READ_BYTES_MAX: usize = 64 << 20;
 
 /// The turns of a broker's searches, in the order of their arrival.
@@ -72,11 +71,7 @@ impl Searches {
         let scan = Scan::new(state.clone(), search, (offsets, deleted_offsets), grant());
         let ((reply, replied), runtime) = (oneshot::channel(), Handle::current());
         let work = move || {
-            // Only of this thread. It can't be raised again, which is why no pool lends the thread.
-            if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS)
-            {
-                tracing::debug!(%error, "a search keeps its priority");
-            }
+            yield_to_other_threads();
             let result = scan.run(&runtime, &|| reply.is_closed());
             drop(turn);
             // The client may be gone.
@@ -84,6 +79,15 @@ impl Searches {
         };
         vltava_threads::spawn("search", work).map_err(|_| busy())?;
         replied.await.map_err(|_| busy())?
+    }
+}
+
+/// Puts the calling thread into the scheduler's idle class, which any other thread preempts at once; a thread that is only nice
+/// first uses up its slice. A process may lack the right to undo it, so no pool lends the thread.
+fn yield_to_other_threads() {
+    // SAFETY: all zeros are a valid `sched_param`, which outlives the call.
+    if unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) } != 0 {
+        tracing::debug!(error = %std::io::Error::last_os_error(), "a search keeps its priority");
     }
 }
 
