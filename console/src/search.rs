@@ -52,7 +52,7 @@ impl From<SearchError> for ApiError {
     }
 }
 
-/// `/api/search?topics=`, with `contains`, `any_case`, `key`, `header`, `json`, `since`, `until`, `oldest`, `committed`, `limit`
+/// `/api/search?topics=`, with `text`, `any_case`, `key`, `header`, `json`, `since`, `until`, `oldest`, `committed`, `limit`
 /// and `at`.
 pub async fn search(ApiRequest { session, query }: ApiRequest) -> Result<Json<SearchResponse>, ApiError> {
     let searching = async {
@@ -79,7 +79,7 @@ fn filter(query: &Query) -> Result<SearchFilter, ApiError> {
     Ok(SearchFilter {
         keys: query.get("key").map(|key| key.to_owned().into()).into_iter().collect(),
         texts: query
-            .get("contains")
+            .get("text")
             .map(|text| SearchText { text: text.to_owned().into(), ignores_case })
             .into_iter()
             .collect(),

@@ -20,10 +20,11 @@ import { TOPIC } from "./topics.js";
  */
 
 const ROWS = 50;
-const TEXTS = [["contains", "Text", "in key or value"], ["key", "Key", "any"], ["header", "Header", "name=value"], ["json", "JSON field", "customer.id=17"], ["also", "Also in", "other topics"]];
+/** An input hides the member of its form that has its name, such as `contains`. */
+const TEXTS = [["text", "Text", "in key or value"], ["key", "Key", "any"], ["header", "Header", "name=value"], ["json", "JSON field", "customer.id=17"], ["also", "Also in", "other topics"]];
 const TIMES = [["since", "Since"], ["until", "Until"]];
 const SWITCHES = [["any_case", "Any case"], ["oldest", "Oldest first"], ["committed", "Only committed"]];
-const CONDITIONS = ["contains", "key", "header", "json", "since", "until"];
+const CONDITIONS = ["text", "key", "header", "json", "since", "until"];
 
 /** @type {OwnPage} */
 export const search = { ...TOPIC, title: "Search", open };
