@@ -137,7 +137,9 @@ mod tests {
             let (server, command) = (server.clone(), command.clone());
             std::thread::spawn(move || {
                 let flags = ["vltava", "--server", &server, "--timeout", "4s"];
-                let cli = Cli::try_parse_from(flags.into_iter().chain(command.split(' ')));
+                let (plain, quoted) = command.split_once('"').unwrap_or((&command, ""));
+                let words = plain.split_whitespace().chain(quoted.strip_suffix('"'));
+                let cli = Cli::try_parse_from(flags.into_iter().chain(words));
                 let cli = cli.unwrap_or_else(|error| panic!("{command}: {error}"));
                 let begun_at = Instant::now();
                 let mut said = vec![begun_at];

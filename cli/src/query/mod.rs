@@ -26,6 +26,7 @@ use crate::{files, times};
 
 const EXAMPLES: &str = "\
 Examples:
+  vltava query \"select count(*) from orders\"
   vltava query \"select value->>'state' as state, count(*) from orders where timestamp > '2026-12-01' group by 1\"
   vltava query \"select key, amount from orders where amount > 990 and timestamp > '-2h'\" --output csv
   vltava query \"select c.name, sum(o.amount) from orders o join customers c on c.key = o.customer group by 1\"

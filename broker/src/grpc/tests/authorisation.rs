@@ -513,7 +513,7 @@ async fn assert_refused(broker: &Broker, row: &Row) {
         let others = row.allowed().enumerate().filter(|(index, _)| *index != at);
         let others: Vec<_> = others.map(|(_, entry)| entry).collect();
         let (operation, resource, name) = *grant;
-        if operation != Operation::Describe {
+        if !grants.contains(&(Operation::Describe, resource, name)) {
             let describes = entry(Permission::Allow, (Operation::Describe, resource, name));
             let others = others.iter().cloned().chain([describes]).collect();
             refused(others, &format!("who may only describe instead of {grant:?}")).await;

@@ -366,6 +366,9 @@ fn another(key: &ConfigKey) -> Option<String> {
         ConfigKind::Ratio => return Some("0.123".to_owned()),
         ConfigKind::RecordFormat => return Some("1.0".to_owned()),
         ConfigKind::OffsetReset => return Some("earliest".to_owned()),
+        ConfigKind::Text if key.name() == table::RESTORE_SOURCE.name() => {
+            return Some(format!("backup-1:{}", crate::TopicId::new(7)));
+        }
         ConfigKind::TopicName | ConfigKind::Text => return Some("dlq.billing".to_owned()),
     };
     candidates.into_iter().map(|value| value.to_string()).find(|value| value != key.default)
