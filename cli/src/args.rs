@@ -211,6 +211,11 @@ impl Context {
         self.clients.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// For commands that apply `--timeout` themselves. It has the same clients, and so knows why they wait.
+    pub fn without_timeout(&self) -> Self {
+        Self { timeout: None, ..self.clone() }
+    }
+
     /// Adds the name of the context to an error: the user may have forgotten which one is in use.
     pub fn named(&self, error: CliError) -> CliError {
         match &self.name {

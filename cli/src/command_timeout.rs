@@ -133,6 +133,14 @@ mod tests {
         }
         // These outlast a cluster that does not answer, and report that. The `--timeout` of `work` is that of a job.
         commands.retain(|command| !command.starts_with("cluster watch") && !command.starts_with("work "));
+        let store_only = ["backup list", "backup verify", "backup prune"];
+        commands.retain(|command| !store_only.iter().any(|it| command.starts_with(it)));
+        // A test must not reach for somebody's bucket.
+        let store = tempfile::tempdir().unwrap();
+        for command in &mut commands {
+            *command = command.replace("s3://backups/vltava", store.path().to_str().unwrap());
+            assert!(!command.starts_with("backup") || !command.contains("://"), "{command}");
+        }
         let run = |command: &String| {
             let (server, command) = (server.clone(), command.clone());
             std::thread::spawn(move || {

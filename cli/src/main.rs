@@ -113,15 +113,16 @@ fn dispatch(cli: Cli, context: &Context, on_wait: impl FnMut(&str)) -> CliResult
             block_on(run_with_timeout(context, Stream, consume::run(args, context), on_wait))
         }
         Command::Find(args) => block_on(run_with_timeout(context, Stream, find::run(args, context), on_wait)),
+        // `--timeout` ends a statement: the thread that runs it needs the runtime until then.
         Command::Query(args) => block_on(run_with_timeout(
-            context,
+            &context.without_timeout(),
             Stream,
             exit_on_signal(query::run(args, cli.output, context)),
             on_wait,
         )),
         Command::Work(args) => {
             // Here `--timeout` is that of a job.
-            let context = &Context { timeout: None, ..context.clone() };
+            let context = &context.without_timeout();
             block_on(run_with_timeout(context, Stream, work::run(args, context), on_wait))
         }
         Command::Groups(args) => {
@@ -133,8 +134,13 @@ fn dispatch(cli: Cli, context: &Context, on_wait: impl FnMut(&str)) -> CliResult
             exit_on_signal(dead_letters::run(args, context)),
             on_wait,
         )),
-        // It tries each step again until `--timeout`, and says itself what it waits for.
-        Command::Backup(args) => block_on(exit_on_signal(backup::run(args, context))),
+        // It tries each step again until `--timeout`.
+        Command::Backup(args) => block_on(run_with_timeout(
+            &context.without_timeout(),
+            Stream,
+            exit_on_signal(Box::pin(backup::run(args, context))),
+            on_wait,
+        )),
         Command::Transactions(args) => block_on(run_with_timeout(
             context,
             Response,

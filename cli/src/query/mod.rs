@@ -66,7 +66,7 @@ struct Runner {
 }
 
 pub async fn run(args: QueryArgs, output: OutputFlag, context: &Context) -> CliResult {
-    let topics = Arc::new(ClusterTopics::new(args.read.searcher(context)?));
+    let topics = Arc::new(ClusterTopics::new(args.read.searcher(context)?, context.clone()));
     let (kept_bytes_max, is_interrupted) =
         (args.join_memory.try_into().unwrap_or(usize::MAX), topics.is_interrupted.clone());
     let engine = Engine {

@@ -12,6 +12,8 @@ use vltava_client::{Admin, ConsumedRecord};
 use vltava_query::{BoxError, Chunks, QueryError, Row, Selection, Topics};
 use vltava_search::{Order, PartitionRange, Ranges, Search, SearchOptions, Searcher, Totals};
 
+use crate::args::Context;
+use crate::command_timeout::{WaitMode, run_with_timeout};
 use crate::exit::{CliError, CliResult};
 use crate::output::write_out;
 use crate::progress_line::ProgressLine;
@@ -24,6 +26,7 @@ const CHUNK_ROWS: usize = 4096;
 #[derive(Clone)]
 pub struct ClusterTopics {
     searcher: Searcher,
+    context: Context,
     runtime: Handle,
     pub is_interrupted: Arc<AtomicBool>,
     statement: Arc<Mutex<Statement>>,
@@ -77,9 +80,10 @@ async fn feed(mut search: Search, chunks: mpsc::Sender<Chunk>) {
 }
 
 impl ClusterTopics {
-    pub fn new(searcher: Searcher) -> Self {
+    pub fn new(searcher: Searcher, context: Context) -> Self {
         Self {
             searcher,
+            context,
             runtime: Handle::current(),
             is_interrupted: Arc::default(),
             statement: Arc::default(),
@@ -107,12 +111,14 @@ impl ClusterTopics {
     }
 
     fn wait<T, E: Into<CliError>>(&self, work: impl Future<Output = Result<T, E>>) -> Result<T, BoxError> {
-        let mut work = std::pin::pin!(work);
+        let work = async { work.await.map_err(Into::into) };
+        // The main thread says why it waits.
+        let mut work = std::pin::pin!(run_with_timeout(&self.context, WaitMode::Stream, work, |_| {}));
         while !self.is_interrupted.load(Relaxed) {
             if let Ok(result) =
                 self.runtime.block_on(async { tokio::time::timeout(CHECK_INTERVAL, &mut work).await })
             {
-                return result.map_err(|error| error.into().into());
+                return Ok(result?);
             }
         }
         Err(QueryError::Interrupted.into())
