@@ -372,12 +372,15 @@ fn bytes_that_are_read_count_for_the_quota_and_ctrl_c_says_how_to_go_on() {
         .expect("it runs");
     let mut out = BufReader::new(running.stdout.take().expect("it is piped"));
     out.fill_buf().expect("it prints");
+    // Without the quota, the first line would be the summary.
+    let (mut said, mut err) = (BufReader::new(running.stderr.take().expect("it is piped")), String::new());
+    said.read_line(&mut err).expect("it prints");
+    assert!(err.starts_with("vltava: "), "the search was not held up: {err}");
     kill_process(Pid::from_child(&running), Signal::INT).expect("it runs");
     let mut text = String::new();
-    out.read_to_string(&mut text).expect("it prints");
-    let ended = running.wait_with_output().expect("it ends");
-    let err = String::from_utf8_lossy(&ended.stderr);
-    assert_eq!(ended.status.code(), Some(130), "{err}");
+    out.read_to_string(&mut text).and_then(|_| said.read_to_string(&mut err)).expect("it prints");
+    let ended = running.wait().expect("it ends");
+    assert_eq!(ended.code(), Some(130), "{err}");
     assert!(searched(&err) < 15_000, "{err}");
     cluster.cli(&["quotas", "remove", "--user-defaults"]).ok();
     text += &run_shell(&cluster, command_that_goes_on(&err).expect("it says so")).0;

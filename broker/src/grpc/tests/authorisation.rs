@@ -512,7 +512,7 @@ async fn assert_refused(broker: &Broker, row: &Row) {
         refused(denied, &format!("who is denied {grant:?}")).await;
         let others = row.allowed().enumerate().filter(|(index, _)| *index != at);
         let others: Vec<_> = others.map(|(_, entry)| entry).collect();
-        let (operation, resource, name) = *grant;
+        let (_, resource, name) = *grant;
         if !grants.contains(&(Operation::Describe, resource, name)) {
             let describes = entry(Permission::Allow, (Operation::Describe, resource, name));
             let others = others.iter().cloned().chain([describes]).collect();
