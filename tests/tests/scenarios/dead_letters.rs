@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use vltava_client::AcknowledgeType::{Accept, Reject, Release};
 use vltava_client::{Admin, Client, ClientError, ErrorCode};
+use vltava_model::key_hash::partition_of_key;
 use vltava_proto::v1::RedriveDeadLettersRequest;
 use vltava_proto::v1::dead_letters_client::DeadLettersClient;
-use vltava_tests::{Cluster, Role, wait};
+use vltava_tests::{Cluster, Role, cli, wait};
 
 use crate::share_consumers::Worker;
 use crate::share_groups::{JOBS, WORKERS, configure, single, wait_position};
-use crate::support::{PATIENT, RECOVERY, create};
+use crate::support::{PATIENT, RECOVERY, create, three, wait_in_sync};
 use crate::warnings::{wait_cleared, wait_warned};
 
 const FAILED: &str = "failed";
@@ -219,4 +220,54 @@ fn a_dead_letter_that_was_written_twice_counts_once() {
     cluster.cli(&["groups", "reset-offsets", WORKERS, "--topic", JOBS, "--to-earliest"]).ok();
     reject(&cluster, WORKERS, 1);
     wait_count(&cluster, 1);
+}
+
+/// The number of each record's key with its partition, by those numbers.
+fn partitions_of_keys(cluster: &Cluster, topic: &str) -> Vec<(u32, u32)> {
+    let read = cluster.cli(&["consume", topic, "--from-beginning", "--to-end", "--format", "%k %p\\n"]).ok();
+    let parse = |line: &str| {
+        let (key, partition) = line.split_once(' ')?;
+        key.parse().ok().zip(partition.parse().ok())
+    };
+    let mut found: Vec<_> = read.lines().map(|line| parse(line).expect("it has two numbers")).collect();
+    found.sort_unstable();
+    found
+}
+
+#[test]
+fn a_redrive_reaches_the_partitions_of_other_brokers_once_while_one_is_killed() {
+    const RECORDS: u32 = 120;
+    let mut cluster = three("offsets.topic.num.partitions = 3");
+    create(&cluster, JOBS, 3, 3, &[]);
+    create(&cluster, FAILED, 3, 3, &["errors.deadletterqueue.group.enable=true"]);
+    create(&cluster, "wider", 5, 3, &[]);
+    produce(&cluster, &(0..RECORDS).map(|at| format!("{at}:job\n")).collect::<String>());
+    configure(&cluster, WORKERS, &[TOPIC_NAME]);
+    reject(&cluster, WORKERS, RECORDS as usize);
+    wait_count(&cluster, RECORDS.into());
+    let originals = partitions_of_keys(&cluster, JOBS);
+
+    let (elsewhere, back) = originals.split_at(12);
+    for (key, _) in elsewhere {
+        assert_eq!(run(&cluster, "redrive", &["--key", &key.to_string(), "--to", "wider"])["done"], 1);
+    }
+    let by_key = |(key, _): &(u32, u32)| (*key, partition_of_key(key.to_string().as_bytes(), 5).get());
+    assert_eq!(partitions_of_keys(&cluster, "wider"), Vec::from_iter(elsewhere.iter().map(by_key)));
+
+    let mut running = cli::command(&cluster.servers(), &["dead-letters", "redrive", WORKERS, "--rate", "30"])
+        .spawn()
+        .expect("the binary runs");
+    let has_begun = || (read(&cluster, JOBS).len() > originals.len()).then_some(()).ok_or("none".to_owned());
+    wait::until("the first records", RECOVERY, has_begun).unwrap();
+    let killed = cluster.leader(JOBS, 2);
+    cluster.kill(killed);
+    let ended = running.wait().expect("it ends");
+    cluster.restart(killed);
+    wait_in_sync(&cluster, JOBS, 3, 3);
+    assert!(ended.success(), "{ended}\n{}", cluster.logs());
+    wait_count(&cluster, 0);
+    let mut expected = [&originals[..], back].concat();
+    expected.sort_unstable();
+    assert_eq!(partitions_of_keys(&cluster, JOBS), expected);
+    cluster.assert_healthy();
 }
