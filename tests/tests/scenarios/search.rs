@@ -389,6 +389,22 @@ fn bytes_that_are_read_count_for_the_quota_and_ctrl_c_says_how_to_go_on() {
 }
 
 #[test]
+fn a_partition_without_a_leader_is_an_error_and_not_an_empty_result() {
+    let mut cluster = three("");
+    create(&cluster, ORDERS, 3, 1, &[]);
+    produce(&cluster, ORDERS, (0..90).map(|n| json!({"key": n.to_string(), "value": "x"})), &[]);
+    let lost = cluster.leader(ORDERS, 1);
+    cluster.kill(lost);
+    for command in [&["find", ORDERS, "--contains", "x"][..], &["query", "select count(*) from orders"]] {
+        let failed = cluster.cli(&[&["--timeout", "2s"], command].concat());
+        assert!(failed.code == Some(5) && failed.out.is_empty(), "{failed:?}");
+        assert!(!failed.err.contains("panicked"), "{failed:?}");
+    }
+    cluster.restart(lost);
+    assert_eq!(lines(&find(&cluster, ORDERS, &["--contains", "x"]).ok()).len(), 90);
+}
+
+#[test]
 fn the_manual_runs_as_printed() {
     let (cluster, page) = (single(""), include_str!("../../../docs/search.md"));
     let (mut printed, mut compared) = (String::new(), 0);
