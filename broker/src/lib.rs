@@ -62,7 +62,7 @@ pub mod replication_window;
 pub mod request_memory;
 pub mod requests;
 mod sampler;
-mod schedules;
+pub mod schedules;
 pub mod scrubber;
 pub mod services;
 pub mod shard;

@@ -102,6 +102,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "history",
             "broker",
             "coordinator",
+            "schedule",
             "security",
             "controller",
             "node",

@@ -80,6 +80,7 @@ replays!(
     messages,
     metadata,
     raft,
+    schedules,
     transactions,
     wal
 );

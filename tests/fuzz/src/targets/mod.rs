@@ -18,6 +18,8 @@ mod metadata;
 #[cfg(feature = "cluster")]
 mod raft;
 #[cfg(feature = "cluster")]
+mod schedules;
+#[cfg(feature = "cluster")]
 mod transactions;
 #[cfg(feature = "cluster")]
 mod wal;
@@ -108,6 +110,14 @@ pub const TARGETS: &[Target] = &[
     },
     #[cfg(feature = "cluster")]
     Target { name: "raft", run: raft::run, seeds: raft::seeds, fixture_bytes: 0, growth: PROTOBUF_GROWTH },
+    #[cfg(feature = "cluster")]
+    Target {
+        name: "schedules",
+        run: schedules::run,
+        seeds: schedules::seeds,
+        fixture_bytes: 0,
+        growth: PROTOBUF_GROWTH,
+    },
     #[cfg(feature = "cluster")]
     Target {
         name: "transactions",
