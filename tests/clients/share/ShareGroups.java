@@ -1,3 +1,4 @@
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
@@ -48,6 +49,7 @@ public final class ShareGroups extends Suite {
         all.run("explicit acknowledgement: accept, release, reject, renew", all::explicit);
         all.run("console share consumer, share-groups", all::tools);
         all.run("leader killed: nothing is lost, and nothing accepted comes again", all::leaderKilled);
+        all.run("scheduled delivery: of a transaction only what it commits, and nothing early", all::scheduled);
         all.end();
     }
 
@@ -200,6 +202,37 @@ public final class ShareGroups extends Suite {
                 cluster("restart", folder, killed);
             }
         }
+    }
+
+    private void scheduled() throws Exception {
+        prepare("reminders", 1, 0);
+        try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap))) {
+            NewTopic later = new NewTopic("reminders.later", 1, (short) 3).configs(Map.of("deliver.to", "reminders"));
+            admin.createTopics(List.of(later)).all().get();
+        }
+        Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "transactional.id", "reminders", "compression.type", "zstd");
+        Instant due = Instant.now().plusSeconds(3);
+        try (KafkaProducer<String, String> producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
+            producer.initTransactions();
+            for (String value : List.of("aborted", "committed")) {
+                ProducerRecord<String, String> record = new ProducerRecord<>("reminders.later", "key", value);
+                record.headers().add("deliver-at", due.toString().getBytes(StandardCharsets.UTF_8));
+                producer.beginTransaction();
+                producer.send(record).get();
+                if (value.equals("committed")) {
+                    producer.commitTransaction();
+                } else {
+                    producer.abortTransaction();
+                }
+            }
+        }
+        List<ConsumerRecord<String, String>> delivered = new ArrayList<>();
+        try (KafkaShareConsumer<String, String> member = member("reminders", "implicit")) {
+            pollUntil(member, () -> !delivered.isEmpty(), polled -> polled.forEach(delivered::add));
+        }
+        ConsumerRecord<String, String> first = delivered.get(0);
+        check(first.key().equals("key") && first.value().equals("committed"), "the first is " + first);
+        check(first.timestamp() >= due.toEpochMilli(), "it came before " + due + ": " + first);
     }
 
     private String cluster(String... arguments) throws Exception {
