@@ -52,8 +52,11 @@ test("the copied lines grant what was missing, and no more", async () => {
   await cluster.shell(await bob.copy());
   await bob.link("orders");
   await lookAround(bob);
-  await bob.visit("records", { name: "orders" });
-  await bob.sees("bob lacks the permission Read on topic orders.");
+  for (const [name, params] of [["search", { since: 1 }], ["records", {}]]) {
+    await bob.visit(name, { name: "orders", ...params });
+    await bob.sees("bob lacks the permission Read on topic orders.");
+    assert.equal(await bob.page.getByText("a secret").count(), 0);
+  }
   await cluster.shell(await bob.copy());
   await bob.page.reload();
   await bob.sees("a secret");
