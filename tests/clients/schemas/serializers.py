@@ -108,4 +108,5 @@ def json_schema() -> None:
 threading.Thread(target=ThreadingHTTPServer(("127.0.0.1", PORT), Registry).serve_forever, daemon=True).start()
 CLIENT = SchemaRegistryClient({"url": URL})
 formats = {"Avro": avro, "Protobuf": protobuf, "JSON Schema": json_schema}
-suite("schemas", f"confluent-kafka {version()}", {f"{name} is decoded by consume, find and query": it for name, it in formats.items()})
+scenarios = {f"{name} is decoded by consume, find and query": it for name, it in formats.items()}
+suite("schemas", f"confluent-kafka {version()}", scenarios)
