@@ -8,7 +8,7 @@
 
 use std::io::{self, ErrorKind};
 
-use lz4_flex::block::{DecompressError, decompress_into_with_dict};
+use lz4_flex::block::{DecompressError, decompress_into, decompress_into_with_dict};
 use twox_hash::XxHash32;
 
 use super::compression::DecompressedData;
@@ -17,6 +17,8 @@ use super::compression::DecompressedData;
 const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
 /// How far back a block may refer.
 const WINDOW_BYTES: usize = 64 << 10;
+/// A block that grows more is decompressed again, into more room. JSON often grows five to ten times.
+const EXPECTED_RATIO_MAX: usize = 12;
 
 const VERSION_MASK: u8 = 0b1100_0000;
 const VERSION: u8 = 0b0100_0000;
@@ -125,12 +127,17 @@ impl FrameHeader {
     fn append_block(&self, block: &[u8], out: &mut Vec<u8>, limit: usize) -> io::Result<bool> {
         let start = out.len();
         let max_bytes = self.max_block_bytes.min(limit.saturating_sub(start));
-        let mut room = block.len().saturating_mul(4).min(max_bytes);
+        let mut room = block.len().saturating_mul(EXPECTED_RATIO_MAX).min(max_bytes);
         loop {
             out.resize(start + room, 0);
             let (before, after) = out.split_at_mut(start);
-            let window = if self.is_linked { &before[start.saturating_sub(WINDOW_BYTES)..] } else { &[] };
-            match decompress_into_with_dict(block, after, window) {
+            let decompressed = match self.is_linked {
+                true => {
+                    decompress_into_with_dict(block, after, &before[start.saturating_sub(WINDOW_BYTES)..])
+                }
+                false => decompress_into(block, after),
+            };
+            match decompressed {
                 Ok(written) => {
                     out.truncate(start + written);
                     return Ok(true);
