@@ -31,7 +31,7 @@ pub struct TieredReplica {
     pub folder: LogFolder,
 }
 
-/// Why the store can't be used now. All of these may pass.
+/// Why the store can't be used now.
 #[derive(Debug, thiserror::Error)]
 pub enum TieringError {
     #[error(transparent)]
@@ -49,6 +49,8 @@ pub enum TieringError {
          directory has to be shared"
     )]
     NotShared(String),
+    #[error("the log has other batches than those that were uploaded")]
+    OtherBatches,
 }
 
 /// The pauses between the attempts of one task.

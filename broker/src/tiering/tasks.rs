@@ -11,7 +11,7 @@ use vltava_model::{LeaderEpoch, TopicId, TopicPartition};
 use vltava_remote_log::layout::LogFolder;
 
 use super::replica::TieredReplica;
-use super::{follower, leader};
+use super::{follower, leader, repair};
 use crate::shard::handle::PartitionHandle;
 use crate::state::{BrokerState, Configs};
 
@@ -125,7 +125,9 @@ fn task(state: &Arc<BrokerState>, duty: &Duty) -> BoxFuture<'static, ()> {
         folder,
     };
     match duty.role {
-        TierRole::Leader => Box::pin(leader::run(replica)),
+        TierRole::Leader => Box::pin(async move {
+            tokio::join!(leader::run(replica.clone()), repair::run(replica));
+        }),
         TierRole::Follower => Box::pin(follower::run(replica)),
         TierRole::Clearing => Box::pin(async move {
             leader::clear(replica).await;

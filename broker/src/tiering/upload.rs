@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use vltava_commitlog::log::LogReader;
 use vltava_model::Offset;
 use vltava_remote_log::layout::ObjectId;
-use vltava_remote_log::{SegmentUpload, UploadError, UploadedSegment};
+use vltava_remote_log::{RemoteSegment, SegmentUpload, UploadError, UploadedSegment};
 
 use super::replica::{TieredReplica, TieringError};
 
@@ -25,7 +25,10 @@ pub fn spawn(
     tokio::spawn(async move {
         let id = ObjectId { base: offsets.start, epoch: replica.epoch, random: rand::random() };
         let mut upload = SegmentUpload::new(replica.remote.store.clone(), &replica.folder, id);
-        let copied = replica.remote.uploads.run(copy(&replica, &mut upload, offsets.end, last_append_ms));
+        let copied = replica.remote.uploads.run(async {
+            copy(&replica, &mut upload, offsets.end).await?;
+            Ok(upload.finish(last_append_ms).await?)
+        });
         let result = tokio::select! {
             biased;
             () = sender.closed() => None,
@@ -42,12 +45,21 @@ pub fn spawn(
     receiver
 }
 
-async fn copy(
-    replica: &TieredReplica,
-    upload: &mut SegmentUpload,
-    end: Offset,
-    last_append_ms: i64,
-) -> UploadResult {
+/// Uploads the records of a segment that the manifest lists, under its name.
+pub async fn repeat(replica: &TieredReplica, segment: &RemoteSegment) -> Result<(), TieringError> {
+    let mut upload = SegmentUpload::new(replica.remote.store.clone(), &replica.folder, segment.id);
+    let copied = replica.remote.uploads.run(async {
+        copy(replica, &mut upload, segment.end).await?;
+        upload.finish_as(segment).await?.then_some(()).ok_or(TieringError::OtherBatches)
+    });
+    let result = copied.await;
+    if result.is_err() {
+        upload.abort().await;
+    }
+    result
+}
+
+async fn copy(replica: &TieredReplica, upload: &mut SegmentUpload, end: Offset) -> Result<(), TieringError> {
     while upload.end() < end {
         let from = upload.end();
         let read = move |reader: &LogReader| loop {
@@ -65,5 +77,5 @@ async fn copy(
         upload.push(batches, &aborted).await?;
         tokio::time::sleep_until(resume_at).await;
     }
-    Ok(upload.finish(last_append_ms).await?)
+    Ok(())
 }

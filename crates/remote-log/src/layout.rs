@@ -50,7 +50,7 @@ pub fn topic(cluster: ClusterId, topic: TopicId) -> String {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LogFolder(Arc<str>);
 
-/// Names a segment or a page. No name is written twice.
+/// Names a segment or a page. No name is given to two contents.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ObjectId {
     /// The first offset that it is about.
@@ -90,7 +90,7 @@ impl LogFolder {
         format!("{}/data", self.0)
     }
 
-    pub(crate) fn segment(&self, id: ObjectId) -> String {
+    pub fn segment(&self, id: ObjectId) -> String {
         format!("{}/{id}.segment", self.data())
     }
 
@@ -102,6 +102,11 @@ impl LogFolder {
 /// Of a name within [`LogFolder::manifests`].
 pub(crate) fn manifest_number(name: &str) -> Option<u64> {
     name.strip_suffix(".json").filter(|digits| digits.len() == 20)?.parse().ok()
+}
+
+/// Within [`LogFolder::data`], it sorts just before the objects that begin at this offset.
+pub(crate) fn name_before(base: Offset) -> String {
+    format!("{:020}", base.get())
 }
 
 impl ObjectId {

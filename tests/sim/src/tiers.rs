@@ -25,6 +25,7 @@ pub fn broker_options() -> Option<TieringOptions> {
     let config = TieringConfig {
         url: StoreUrl::Directory("/simulated".into()),
         task_interval: Duration::from_millis(500),
+        check_interval: Duration::from_secs(5),
         copy_bytes_per_second: NonZeroU64::MAX,
         fetch_wait: Duration::from_millis(500),
         cache_bytes: 0,

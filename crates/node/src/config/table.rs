@@ -181,6 +181,8 @@ const PROPERTIES: &[Property] = &[
         "Whether the node uses that store. While it does not, the tiered partitions that it leads can't serve their old records, and keep all new ones."),
     property("remote.log.manager.task.interval.ms", Storage, millis(50, 4_000), Value("3000"), "\"1s\"",
         "How often the leader of a tiered partition looks for records to copy to the store, and for those that have expired there. It takes no request to the store."),
+    property("remote.log.check.interval.ms", Storage, millis(100, 86_400_000), Value("3600000"), "\"10m\"",
+        "How often the leader of a tiered partition checks that the store still has the segments whose records are also on its disk. It takes one request for each partition. A segment that is missing, or has another size, is uploaded again."),
     property("remote.log.manager.copy.max.bytes.per.second", Storage, bytes(1 << 16, i64::MAX), Value("268435456"), "\"100MiB\"",
         "How fast a node copies records to the store at most, for all partitions together. It must be more than producers write to the tiered partitions that it leads."),
     property("remote.fetch.max.wait.ms", Storage, millis(1, 20_000), Value("500"), "\"1s\"",

@@ -17,6 +17,8 @@ pub struct TieringConfig {
     pub url: StoreUrl,
     /// `remote.log.manager.task.interval.ms`.
     pub task_interval: Duration,
+    /// `remote.log.check.interval.ms`.
+    pub check_interval: Duration,
     /// `remote.log.manager.copy.max.bytes.per.second`.
     pub copy_bytes_per_second: NonZeroU64,
     /// `remote.fetch.max.wait.ms`.
@@ -34,6 +36,7 @@ impl ConfigBuilder {
     /// `None` without a store.
     pub(super) fn tiering(&mut self) -> Option<TieringConfig> {
         let task_interval = self.millis("remote.log.manager.task.interval.ms");
+        let check_interval = self.millis("remote.log.check.interval.ms");
         let copy_bytes_per_second =
             NonZeroU64::new(self.unsigned("remote.log.manager.copy.max.bytes.per.second"));
         let (fetch_wait, cache_bytes) =
@@ -56,6 +59,7 @@ impl ConfigBuilder {
         Some(TieringConfig {
             url,
             task_interval,
+            check_interval,
             copy_bytes_per_second,
             fetch_wait,
             cache_bytes,

@@ -87,6 +87,22 @@ impl SegmentUpload {
 
     /// Completes the object. After an error it may exist nevertheless.
     pub async fn finish(&mut self, last_append_ms: i64) -> Result<UploadedSegment, UploadError> {
+        let segment = self.write_index(last_append_ms).await?;
+        self.object.finish().await?;
+        Ok(UploadedSegment { segment, epochs: self.epochs.clone() })
+    }
+
+    /// Completes the object only if it has the checksums of `listed`, whose place it then takes under any manifest. Returns
+    /// whether it has.
+    pub async fn finish_as(&mut self, listed: &RemoteSegment) -> Result<bool, UploadError> {
+        if self.write_index(listed.last_append_ms).await? != *listed {
+            return Ok(false);
+        }
+        self.object.finish().await?;
+        Ok(true)
+    }
+
+    async fn write_index(&mut self, last_append_ms: i64) -> Result<RemoteSegment, UploadError> {
         let last = *self.blocks.last().ok_or(UploadError::NotNext(self.id.base))?;
         let max_timestamp = self.blocks.iter().map(|block| block.max_timestamp).fold(NO_TIMESTAMP, i64::max);
         let aborted = self.aborted.values().copied().collect();
@@ -101,8 +117,7 @@ impl SegmentUpload {
             last_append_ms,
         };
         self.object.write(index.into()).await?;
-        self.object.finish().await?;
-        Ok(UploadedSegment { segment, epochs: self.epochs.clone() })
+        Ok(segment)
     }
 
     /// Frees what was sent of an object that is not finished.

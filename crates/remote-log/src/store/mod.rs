@@ -11,9 +11,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::path::Path as ObjectPath;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use vltava_model::store_url::StoreUrl;
 
 use self::counters::Counters;
@@ -91,7 +92,7 @@ impl Store {
         self.0.counters.of(kind)
     }
 
-    pub(crate) fn address(&self, name: &str) -> String {
+    pub fn address(&self, name: &str) -> String {
         format!("{}/{name}", self.0.url)
     }
 
@@ -192,8 +193,21 @@ impl Store {
 
     /// All objects in and below a folder, in no order.
     pub async fn list(&self, folder: &str) -> Result<Vec<ObjectInfo>, StoreError> {
+        self.read_listing(folder, self.0.client.list(Some(&self.path(folder)))).await
+    }
+
+    /// Those whose names within the folder sort after `name`.
+    pub(crate) async fn list_after(&self, folder: &str, name: &str) -> Result<Vec<ObjectInfo>, StoreError> {
+        let after = self.path(&format!("{folder}/{name}"));
+        self.read_listing(folder, self.0.client.list_with_offset(Some(&self.path(folder)), &after)).await
+    }
+
+    async fn read_listing(
+        &self,
+        folder: &str,
+        mut listing: BoxStream<'static, object_store::Result<ObjectMeta>>,
+    ) -> Result<Vec<ObjectInfo>, StoreError> {
         let path = self.path(folder);
-        let mut listing = self.0.client.list(Some(&path));
         let mut objects = Vec::new();
         let mut next = self.request(RequestKind::List, folder, listing.try_next()).await?;
         while let Some(object) = next {

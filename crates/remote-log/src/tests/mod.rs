@@ -2,6 +2,7 @@
 
 mod malformed;
 mod reading;
+mod repairing;
 mod simulation;
 mod writing;
 

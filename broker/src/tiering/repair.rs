@@ -1,0 +1,46 @@
+//! Uploads a segment again if the store has lost it while the leader's disk still has its records. Nobody reads such a
+//! segment, so without this its loss would show only when the last copy is gone.
+
+use vltava_remote_log::{UploadError, lost_segments};
+
+use super::replica::{TieredReplica, TieringError};
+use super::upload;
+
+pub async fn run(replica: TieredReplica) {
+    let interval = replica.remote.config.check_interval;
+    // Many leaders begin together.
+    tokio::time::sleep(interval.mul_f64(rand::random())).await;
+    loop {
+        if let Err(error) = check(&replica).await {
+            tracing::warn!(partition = replica.handle.shared().name(), %error, "the segments in the remote store can't be checked");
+        }
+        tokio::time::sleep(interval).await;
+    }
+}
+
+async fn check(replica: &TieredReplica) -> Result<(), TieringError> {
+    // Only a leader that has written the manifest may upload.
+    let Some(led) = replica.tier().led(replica.epoch).filter(|led| led.deletions.is_some()) else {
+        return Ok(());
+    };
+    let remote = &replica.remote;
+    let shared = replica.handle.shared();
+    let lost = lost_segments(&remote.store, (&led.folder, &led.manifest), shared.local_log_start());
+    for segment in remote.manifests.run(lost).await? {
+        let object = remote.store.address(&led.folder.segment(segment.id));
+        let partition = shared.name();
+        match upload::repeat(replica, &segment).await {
+            Ok(()) => {
+                tracing::warn!(partition, object, "the remote store had lost a segment: it is uploaded again")
+            }
+            Err(error) => {
+                tracing::error!(partition, object, %error, "the remote store has lost a segment, and it can't be uploaded again");
+                // The others would fail for the same reason.
+                if matches!(error, TieringError::Upload(UploadError::Store(_)) | TieringError::Replica(_)) {
+                    break;
+                }
+            }
+        }
+    }
+    Ok(())
+}
