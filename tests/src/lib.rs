@@ -12,6 +12,7 @@ pub mod load;
 pub mod messages;
 pub mod proxy;
 pub mod replicas;
+pub mod s3_server;
 mod socket_owner;
 pub mod wait;
 pub mod wires;

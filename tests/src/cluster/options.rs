@@ -23,6 +23,8 @@ pub struct ClusterOptions {
     pub nodes: Vec<Role>,
     /// Lines for every node's config file.
     pub extra: String,
+    /// Variables for every node, besides those of the tests.
+    pub environment: Vec<(&'static str, String)>,
     /// How many log directories each node has.
     pub log_dirs: usize,
     /// Each node's limit of open files; `None` inherits that of the tests.
@@ -42,6 +44,7 @@ impl Default for ClusterOptions {
         Self {
             nodes: vec![Role::Both; 3],
             extra: String::new(),
+            environment: Vec::new(),
             log_dirs: 1,
             open_files: None,
             address_space: None,

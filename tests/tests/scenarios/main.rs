@@ -120,6 +120,7 @@ mod share_groups;
 mod share_member;
 mod share_races;
 mod stale_metadata;
+mod store_faults;
 mod streams;
 mod subscribers;
 mod support;

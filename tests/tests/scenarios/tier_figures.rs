@@ -1,18 +1,22 @@
 //! The speed of tiered storage. `tests/tiers/run` runs this with a release binary and a bucket.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
+use serde_json::{Value, json};
 use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use vltava_model::batch::{BatchBuilder, BatchHeader, Compression};
 use vltava_model::store_url::StoreUrl;
 use vltava_remote_log::Store;
 use vltava_tests::Cluster;
 use vltava_tests::kafka::Connection;
+use vltava_tests::s3_server::S3Server;
 
 use crate::requests;
 use crate::scheduled_delivery::{now_ms, single};
+use crate::store_faults::single_with;
 use crate::support::create;
-use crate::tiered_storage::{ENABLE, TOPIC, alter, any_store, metric, wait_remote};
+use crate::tiered_storage::{ENABLE, TOPIC, alter, any_store, directory, metric, segments, wait_remote};
 
 const BATCH_RECORDS: u64 = 500;
 const RECORD_BYTES: usize = 1_000;
@@ -29,6 +33,15 @@ fn append(connection: &mut Connection, topic: &str, records: u64) {
     let response =
         connection.call(9, &requests::produce(topic, [0; 16], 0, batch.build())).expect("it answers");
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+}
+
+/// A new topic with a gigabyte.
+fn fill(cluster: &Cluster, topic: &str) -> Connection {
+    create(cluster, topic, 1, 1, &["segment.bytes=67108864"]);
+    let mut connection = connect(cluster);
+    (0..RECORDS / BATCH_RECORDS).for_each(|_| append(&mut connection, topic, BATCH_RECORDS));
+    rustix::fs::sync();
+    connection
 }
 
 /// The 99th percentile of the time that single records take, one every 2 ms, for as long as `goes_on`.
@@ -82,22 +95,9 @@ fn store_rate(url: &str) -> f64 {
 #[ignore = "needs a release binary as VLTAVA_BIN, and an empty store as VLTAVA_STORE_URL"]
 fn a_gigabyte_goes_to_the_store_and_comes_back() {
     let (url, (_, config)) = (std::env::var("VLTAVA_STORE_URL").expect("it is set"), any_store());
-    let mut cluster = single(&format!("{config}\nremote.log.manager.copy.max.bytes.per.second = 100000000"));
-    create(&cluster, TOPIC, 1, 1, &["segment.bytes=67108864"]);
-    create(&cluster, PROBED, 1, 1, &[]);
-    let mut connection = connect(&cluster);
-    (0..RECORDS / BATCH_RECORDS).for_each(|_| append(&mut connection, TOPIC, BATCH_RECORDS));
-    rustix::fs::sync();
-
-    let began_at = Instant::now();
-    let quiet = produce_p99(&cluster, || began_at.elapsed() < Duration::from_secs(10));
-    alter(&cluster, &[ENABLE]).ok();
-    let (began_at, sealed_bytes) = (Instant::now(), 900_000_000);
-    let busy = produce_p99(&cluster, || metric(&cluster, "vltava_remote_bytes") < sealed_bytes);
-    let upload_rate = sealed_bytes as f64 / 1e6 / began_at.elapsed().as_secs_f64();
-    eprintln!("a producer's p99 is {quiet:.1?}, and {busy:.1?} while {upload_rate:.0} MB/s are uploaded");
-
-    alter(&cluster, &["local.retention.ms=1", "file.delete.delay.ms=0"]).ok();
+    let mut cluster = single(&config);
+    let mut connection = fill(&cluster, TOPIC);
+    alter(&cluster, &[ENABLE, "local.retention.ms=1", "file.delete.delay.ms=0"]).ok();
     wait_remote(&cluster, RECORDS);
     let gets = || metric(&cluster, "vltava_remote_requests_total{kind=\"get\"}");
     let before = gets();
@@ -111,5 +111,96 @@ fn a_gigabyte_goes_to_the_store_and_comes_back() {
     let rate = bytes as f64 / 1e6 / began_at.elapsed().as_secs_f64();
     let own_rate = store_rate(&url);
     eprintln!("one consumer reads {rate:.0} MB/s, {:.2} of the store's {own_rate:.0} MB/s", rate / own_rate);
+    cluster.assert_healthy();
+}
+
+#[test]
+#[ignore = "needs a release binary as VLTAVA_BIN"]
+fn producers_beside_uploads_to_a_server_that_discards_them() {
+    const SEALED_BYTES: u64 = 900_000_000;
+    let server = S3Server::start();
+    let mut cluster = single_with(&server, "remote.log.manager.copy.max.bytes.per.second = 100000000");
+    create(&cluster, PROBED, 1, 1, &[]);
+    for topic in ["first", "second", "third"] {
+        fill(&cluster, topic);
+        let began_at = Instant::now();
+        let quiet = produce_p99(&cluster, || began_at.elapsed() < Duration::from_secs(9));
+        let earlier_bytes = server.discarded_bytes();
+        let began_at = Instant::now();
+        cluster.cli(&["configs", "alter", "--topic", topic, "--add-config", ENABLE]).ok();
+        let busy = produce_p99(&cluster, || {
+            assert!(began_at.elapsed() < Duration::from_secs(120), "the uploads stall\n{}", cluster.logs());
+            server.discarded_bytes() - earlier_bytes < SEALED_BYTES
+        });
+        let rate = (server.discarded_bytes() - earlier_bytes) as f64 / 1e6 / began_at.elapsed().as_secs_f64();
+        let ratio = busy.div_duration_f64(quiet);
+        eprintln!(
+            "a producer's p99 is {quiet:.2?}, and {ratio:.2} times that while {rate:.0} MB/s are uploaded"
+        );
+    }
+    cluster.assert_healthy();
+}
+
+fn write_checked(path: &Path, content: &Value) {
+    let line = content.to_string();
+    let text = format!("{line}\n{}\n", json!({"crc32c": crc32c::crc32c(line.as_bytes())}));
+    std::fs::write(path, text).expect("the store is ours");
+}
+
+/// Adds a manifest that lists the partition's offsets as so many segments, which it would take hours to upload.
+fn list_as_segments(folder: &Path, count: u64) {
+    let manifests = std::fs::read_dir(folder.join("manifests")).expect("it has some").flatten();
+    let newest = manifests.map(|it| it.path()).max().expect("it has some");
+    let text = std::fs::read_to_string(newest).expect("it is there");
+    let mut manifest: Value = text.lines().next().and_then(|line| line.parse().ok()).expect("it is JSON");
+    let offsets = RECORDS / count;
+    let name = |base: u64| format!("{base:020}-0-{count:016x}");
+    let segment = |base: &u64| {
+        let mut segment = manifest["segments"][0].clone();
+        segment["name"] = name(*base).into();
+        segment["end"] = (base + offsets).into();
+        segment
+    };
+    let bases: Vec<u64> = (0..count).map(|number| number * offsets).collect();
+    let pages = bases.chunks_exact(256);
+    let rest: Value = pages.remainder().iter().map(segment).collect();
+    let write_page = |bases: &[u64]| {
+        let page = json!({"format": 1, "segments": bases.iter().map(segment).collect::<Value>()});
+        write_checked(&folder.join(format!("data/{}.json", name(bases[0]))), &page);
+        name(bases[0])
+    };
+    manifest["pages"] = pages.map(write_page).collect();
+    manifest["segments"] = rest;
+    let number = manifest["number"].as_u64().expect("it has one") + 1;
+    manifest["number"] = number.into();
+    write_checked(&folder.join(format!("manifests/{number:020}.json")), &manifest);
+}
+
+#[test]
+#[ignore = "needs a release binary as VLTAVA_BIN"]
+fn the_memory_of_a_hundred_thousand_remote_segments_and_of_a_million() {
+    let (store, config) = directory();
+    let mut cluster = single(&config);
+    create(&cluster, TOPIC, 1, 1, &[]);
+    cluster.cli_with(&["produce", TOPIC], "x\n".repeat(RECORDS as usize).as_bytes()).ok();
+    alter(&cluster, &[ENABLE, "local.retention.ms=1", "file.delete.delay.ms=0"]).ok();
+    wait_remote(&cluster, RECORDS);
+    let object = segments(store.path()).remove(0);
+    let folder = object.ancestors().nth(2).expect("it lies in its partition's data");
+    let [few, usual, tenfold] = [1, 100_000, 1_000_000].map(|count| {
+        assert_eq!(cluster.terminate(1), Some(0));
+        list_as_segments(folder, count);
+        let began_at = Instant::now();
+        cluster.spawn(1);
+        cluster
+            .wait_partition(TOPIC, 0, "the manifest", |it| (it["remote"]["segments"] == count).then_some(()));
+        let megabytes = cluster.peak_memory(1) * 1024 / 1_000_000;
+        eprintln!(
+            "with {count} remote segments a node has {megabytes} MB, and knows them {:.1?} after its start",
+            began_at.elapsed()
+        );
+        megabytes
+    });
+    assert!(usual <= few + 50 && tenfold <= few + 500);
     cluster.assert_healthy();
 }

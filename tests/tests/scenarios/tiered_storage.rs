@@ -30,9 +30,9 @@ pub const ENABLE: &str = "remote.storage.enable=true";
 /// Records leave the disks as soon as they are in the store.
 pub const TIERED: &[&str] =
     &[ENABLE, "segment.bytes=16384", "local.retention.ms=200", "file.delete.delay.ms=0"];
-const QUICK: &str = "log.retention.check.interval.ms = 200\nremote.log.manager.task.interval.ms = 50\n";
+pub const QUICK: &str = "log.retention.check.interval.ms = 200\nremote.log.manager.task.interval.ms = 50\n";
 
-fn directory() -> (TempDir, String) {
+pub fn directory() -> (TempDir, String) {
     let store = tempfile::tempdir().expect("there is a place for temporary files");
     let config = format!("{QUICK}remote.log.storage.url = {:?}", store.path());
     (store, config)
@@ -47,7 +47,7 @@ pub fn any_store() -> (TempDir, String) {
     )
 }
 
-fn segments(folder: &Path) -> Vec<PathBuf> {
+pub fn segments(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for path in std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
         found.extend(if path.extension().is_some_and(|it| it == "segment") {
@@ -65,7 +65,7 @@ fn value(offset: u64) -> String {
 }
 
 /// In batches of ten, each record with its offset as value, and so many milliseconds after `first_ms` as timestamp.
-fn produce(cluster: &Cluster, offsets: std::ops::Range<u64>, first_ms: i64) {
+pub fn produce(cluster: &Cluster, offsets: std::ops::Range<u64>, first_ms: i64) {
     let port = cluster.node(cluster.leader(TOPIC, 0)).kafka[0];
     let mut connection = Connection::open(port).expect("it listens");
     for base in offsets.step_by(10) {
@@ -85,7 +85,7 @@ fn produce(cluster: &Cluster, offsets: std::ops::Range<u64>, first_ms: i64) {
 }
 
 #[track_caller]
-fn assert_records(cluster: &Cluster, offsets: std::ops::Range<u64>) {
+pub fn assert_records(cluster: &Cluster, offsets: std::ops::Range<u64>) {
     let read = cluster.cli(&["consume", TOPIC, "--from-beginning", "--to-end"]).ok();
     let found: Vec<u64> = read.lines().map(|line| line.parse().expect("it is a number")).collect();
     assert!(found.iter().copied().eq(offsets.clone()), "not {offsets:?}: {found:?}\n{}", cluster.logs());
@@ -114,7 +114,7 @@ pub fn alter(cluster: &Cluster, configs: &[&str]) -> vltava_tests::cli::CommandO
     cluster.cli(&["configs", "alter", "--topic", TOPIC].into_iter().chain(configs).collect::<Vec<_>>())
 }
 
-fn local_bytes(cluster: &Cluster, node: u32) -> u64 {
+pub fn local_bytes(cluster: &Cluster, node: u32) -> u64 {
     let id =
         cluster.describe(TOPIC).expect("it is there")["topic_id"].as_str().expect("it has an id").to_owned();
     let files = std::fs::read_dir(cluster.log_dirs(node)[0].join(format!("{id}-0")))

@@ -1,0 +1,75 @@
+//! A remote store that refuses requests, or loses objects.
+
+use std::time::Instant;
+
+use vltava_tests::s3_server::{BUCKET_URL, S3Fault, S3Server};
+use vltava_tests::{Cluster, ClusterOptions, Role};
+
+use crate::scheduled_delivery::{eventually, now_ms};
+use crate::support::{create, three, wait_in_sync};
+use crate::tiered_storage::{
+    ENABLE, QUICK, TIERED, TOPIC, alter, assert_records, directory, local_bytes, produce, segments,
+    wait_remote,
+};
+use crate::warnings::{wait_cleared, wait_warned};
+
+pub fn single_with(server: &S3Server, config: &str) -> Cluster {
+    Cluster::with(ClusterOptions {
+        nodes: vec![Role::Both],
+        extra: format!("{QUICK}remote.log.storage.url = {BUCKET_URL:?}\n{config}"),
+        environment: server.environment(),
+        ..ClusterOptions::default()
+    })
+}
+
+#[test]
+fn a_bucket_that_is_missing_overloaded_or_full_is_named_and_costs_no_record() {
+    let server = S3Server::start();
+    server.set_fault(Some(S3Fault::NoBucket));
+    let mut cluster = single_with(&server, "");
+    create(&cluster, TOPIC, 1, 1, TIERED);
+    for (first, fault, cause) in [
+        (0, S3Fault::NoBucket, "NoSuchBucket"),
+        (50, S3Fault::Overload, "SlowDown"),
+        (100, S3Fault::NoSpace, "StorageFull"),
+    ] {
+        server.set_fault(Some(fault));
+        let began_at = Instant::now();
+        let earlier_requests = server.requests();
+        produce(&cluster, first..first + 50, now_ms() - 1_000);
+        wait_warned(&cluster, "remote-store", cause);
+        assert!(local_bytes(&cluster, 1) > 50_000, "{fault:?}");
+        let requests = server.requests() - earlier_requests;
+        let seconds = began_at.elapsed().as_secs();
+        assert!(requests <= 20 + 5 * seconds, "{fault:?}: {requests} requests in {seconds} s");
+        server.set_fault(None);
+        wait_cleared(&cluster, "remote-store");
+        wait_remote(&cluster, first + 50);
+    }
+    cluster.assert_healthy();
+}
+
+#[test]
+fn lost_segments_are_uploaded_again_by_any_leader_that_has_their_records() {
+    let (store, config) = directory();
+    let mut cluster = three(&format!("{config}\nremote.log.check.interval.ms = 200"));
+    create(&cluster, TOPIC, 1, 3, &[ENABLE, "segment.bytes=16384"]);
+    wait_in_sync(&cluster, TOPIC, 1, 3);
+    produce(&cluster, 0..50, now_ms() - 1_000);
+    cluster.wait_partition(TOPIC, 0, "the uploads", |it| (it["remote"]["end_offset"] == 40).then_some(()));
+    cluster.kill(cluster.leader(TOPIC, 0));
+
+    let objects = segments(store.path());
+    let contents = || objects.iter().map(|object| std::fs::read(object).ok()).collect::<Vec<_>>();
+    let uploaded = contents();
+    std::fs::remove_file(&objects[0]).expect("it is there");
+    std::fs::write(&objects[2], "cut off").expect("it is ours");
+    eventually(&cluster, "the repair", || {
+        if contents() == uploaded { Ok(()) } else { Err("they differ".to_owned()) }
+    });
+    alter(&cluster, TIERED).ok();
+    wait_remote(&cluster, 50);
+    assert_records(&cluster, 0..50);
+    assert!(cluster.log(cluster.leader(TOPIC, 0)).contains(&*objects[0].to_string_lossy()));
+    cluster.assert_healthy();
+}
