@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::ops::{AddAssign, RangeInclusive, Sub};
 
 use bytes::Bytes;
-use memchr::memmem::Finder;
 use vltava_model::batch::NO_TIMESTAMP;
 use vltava_proto::v1::{Header, SearchFilter};
 
 use crate::fields::Field;
 use crate::json::{self, Lookup};
+use crate::text::Text;
 
 /// Of keys, and of one field.
 pub const OPERANDS_MAX: usize = 10_000;
@@ -37,12 +37,6 @@ pub struct Filter {
     passes_encoded: bool,
     /// What every record that matches has somewhere in its bytes.
     needle: Option<Text>,
-}
-
-struct Text {
-    /// In lower case, if the case is ignored.
-    finder: Finder<'static>,
-    ignores_case: bool,
 }
 
 pub struct RecordParts<'a, H> {
@@ -77,21 +71,6 @@ impl Sub for Counts {
             records: self.records - earlier.records,
             values_not_json: self.values_not_json - earlier.values_not_json,
             values_without_field: self.values_without_field - earlier.values_without_field,
-        }
-    }
-}
-
-impl Text {
-    fn new(text: &[u8], ignores_case: bool) -> Self {
-        let ignores_case = ignores_case && text.iter().any(u8::is_ascii_alphabetic);
-        let text = if ignores_case { text.to_ascii_lowercase() } else { text.to_vec() };
-        Self { finder: Finder::new(&text).into_owned(), ignores_case }
-    }
-
-    fn is_in(&self, bytes: &[u8]) -> bool {
-        match self.ignores_case {
-            true => self.finder.find(&bytes.to_ascii_lowercase()).is_some(),
-            false => self.finder.find(bytes).is_some(),
         }
     }
 }
