@@ -30,7 +30,7 @@ pub struct PruneArgs {
     store: FromArgs,
 
     /// Keep the newest N of each cluster and of each choice of topics
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = parse_count)]
     keep: Option<NonZeroUsize>,
 
     /// Delete these, by their numbers, comma-separated
@@ -40,6 +40,10 @@ pub struct PruneArgs {
     /// Say what would be deleted, and change nothing
     #[arg(long)]
     dry_run: bool,
+}
+
+fn parse_count(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse().map_err(|_| "write a number from 1; the last backup is deleted only by --backup")
 }
 
 pub async fn run(args: PruneArgs, context: &Context) -> CliResult {
