@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
 use vltava_commitlog::log::LogReader;
 use vltava_model::Offset;
 use vltava_remote_log::layout::ObjectId;
@@ -60,6 +61,7 @@ pub async fn repeat(replica: &TieredReplica, segment: &RemoteSegment) -> Result<
 }
 
 async fn copy(replica: &TieredReplica, upload: &mut SegmentUpload, end: Offset) -> Result<(), TieringError> {
+    let mut reserved_until = Instant::now();
     while upload.end() < end {
         let from = upload.end();
         let read = move |reader: &LogReader| loop {
@@ -73,9 +75,14 @@ async fn copy(replica: &TieredReplica, upload: &mut SegmentUpload, end: Offset) 
         if batches.is_empty() {
             return Err(UploadError::NotNext(from).into());
         }
-        let resume_at = replica.remote.upload_rate.reserve(batches.len());
+        // Reserved before the last reservation ends, or the time for reading would be added to each pause.
+        sleep_until(std::mem::replace(
+            &mut reserved_until,
+            replica.remote.upload_rate.reserve(batches.len()),
+        ))
+        .await;
         upload.push(batches, &aborted).await?;
-        tokio::time::sleep_until(resume_at).await;
     }
+    sleep_until(reserved_until).await;
     Ok(())
 }
