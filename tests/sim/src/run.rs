@@ -189,8 +189,9 @@ fn run_phases(
         crate::machine::Termination::Kill,
         None,
     );
-    world.run_on("a1", load.final_reader(2 * RECOVERY_TIMEOUT));
-    step_until(world, nemesis, 3 * RECOVERY_TIMEOUT, ended, |_, _| "the final read does not end".to_owned())?;
+    let read_timeout = RECOVERY_TIMEOUT + crate::tiers::read_time();
+    world.run_on("a1", load.final_reader(2 * read_timeout));
+    step_until(world, nemesis, 3 * read_timeout, ended, |_, _| "the final read does not end".to_owned())?;
     step_until(
         world,
         nemesis,

@@ -11,6 +11,7 @@ use vltava_node::config::TieringConfig;
 use vltava_remote_log::faulty_store::faulty_store;
 use vltava_remote_log::{RequestKind, Store};
 
+use crate::clock::Millis;
 use crate::random::{self, Random};
 
 /// Unset in a run without tiered storage.
@@ -46,6 +47,12 @@ pub fn draw_configs(random: &mut Random) -> Vec<(&'static str, String)> {
         [("local.retention.ms", 500), ("local.retention.ms", 3_000), ("local.retention.bytes", 20_000)]
             [random.random_range(0..3)];
     vec![("remote.storage.enable", "true".to_owned()), (name, value.to_string())]
+}
+
+/// About how long it takes to read all that was uploaded. The store never heals, so that most remote reads meet its faults:
+/// reading takes as many requests as writing did, and each some 200 ms with its stalls and retries.
+pub fn read_time() -> Millis {
+    STORE.get().map_or(0, |store| store.counts(RequestKind::Put).requests * 200)
 }
 
 pub fn summary() -> Option<String> {
