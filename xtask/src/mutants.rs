@@ -1,7 +1,7 @@
 //! Enables known bugs one after the other and checks that the tests find them.
 //!
 //! One build contains them all (the model's feature `seeded-bugs`); an environment variable enables one when
-//! a harness starts. A harness finds a bug if it fails with it, after it has been seen to pass without.
+//! a harness starts. A harness finds a bug if it fails with it, and passes without.
 
 #[path = "../../crates/model/src/seeded/bugs.rs"]
 mod bugs;
@@ -105,7 +105,7 @@ impl Builds {
     }
 
     /// Runs a harness with a bug, or without one.
-    fn run(&self, harness: Harness, bug: Option<SeededBug>, seeds: Option<u32>) -> Result<Outcome, String> {
+    fn run(&self, harness: Harness, bug: Option<SeededBug>, seeds: Seeds) -> Result<Outcome, String> {
         let recipe = harness.recipe();
         let program = self.programs.get(&(recipe.folder.to_owned(), recipe.target.to_owned()));
         let program = program.ok_or_else(|| format!("{} was not built", recipe.target))?;
@@ -122,6 +122,13 @@ impl Builds {
         }
         Ok(Outcome { status, took, seed: failing_seed(&printed) })
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Seeds {
+    All,
+    First(u32),
+    Only(u32),
 }
 
 /// The result of one run of a harness.
@@ -172,7 +179,7 @@ fn run_program(
     program: &TestProgram,
     recipe: &Recipe,
     bug: Option<SeededBug>,
-    seeds: Option<u32>,
+    seeds: Seeds,
     log: &Path,
 ) -> io::Result<RunStatus> {
     let log_file = File::create(log)?;
@@ -186,7 +193,13 @@ fn run_program(
         command.env(VARIABLE, bug.name());
     }
     if let Some((name, most)) = recipe.seeds {
-        command.env(name, seeds.map_or(most, |seeds| seeds.min(most)).to_string());
+        match seeds {
+            Seeds::All => command.env(name, most.to_string()),
+            Seeds::First(count) => command.env(name, count.min(most).to_string()),
+            Seeds::Only(seed) => {
+                command.envs([name, "VLTAVA_SIM_FIRST_SEED"].map(|it| (it, seed.to_string())))
+            }
+        };
     }
     let mut child = command.spawn()?;
     let until = Instant::now() + recipe.timeout;
@@ -221,19 +234,21 @@ struct Finding {
 }
 
 fn find(builds: &Builds, chosen: &[SeededBug]) -> Result<Vec<Finding>, String> {
-    let mut verified: Vec<Harness> = Vec::new();
+    let mut verified = Vec::new();
     let mut findings = Vec::new();
     print_row(&["bug", "area", "loses data", "found by", "seeds", "seconds"]);
     print_row(&["---"; 6]);
     for bug in chosen {
         let mut finding = Finding { bug: *bug, found: None };
         for harness in harnesses(*bug) {
-            if !verified.contains(harness) {
-                must_pass(builds, *harness)?;
-                verified.push(*harness);
-            }
-            let outcome = builds.run(*harness, Some(*bug), None)?;
+            let outcome = builds.run(*harness, Some(*bug), Seeds::All)?;
             if outcome.status == RunStatus::Failed {
+                let seeds =
+                    outcome.seed.filter(|_| harness.has_single_seeds()).map_or(Seeds::First(20), Seeds::Only);
+                if !verified.contains(&(harness, seeds)) {
+                    must_pass(builds, *harness, seeds)?;
+                    verified.push((harness, seeds));
+                }
                 finding.found = Some((*harness, outcome));
                 break;
             }
@@ -245,8 +260,8 @@ fn find(builds: &Builds, chosen: &[SeededBug]) -> Result<Vec<Finding>, String> {
 }
 
 /// A harness that fails without a bug proves nothing.
-fn must_pass(builds: &Builds, harness: Harness) -> Result<(), String> {
-    let outcome = builds.run(harness, None, Some(20))?;
+fn must_pass(builds: &Builds, harness: Harness, seeds: Seeds) -> Result<(), String> {
+    let outcome = builds.run(harness, None, seeds)?;
     match outcome.status {
         RunStatus::Passed => Ok(()),
         RunStatus::Failed | RunStatus::TimedOut => {

@@ -1,4 +1,4 @@
-//! Consecutive seeds from 1: one by default, more if `VLTAVA_SIM_SEEDS` says so.
+//! Consecutive seeds, from `VLTAVA_SIM_FIRST_SEED` up to `VLTAVA_SIM_SEEDS`. Both are 1 by default.
 
 use std::process::Command;
 
@@ -20,10 +20,9 @@ fn seeds_with_tiers_pass() {
 
 /// Faults are injected for `seconds` of simulated time.
 fn assert_seeds_pass(seconds: &str, queues: &str, tiers: &str) {
-    let seeds =
-        std::env::var("VLTAVA_SIM_SEEDS").map_or(1, |seeds| seeds.parse().expect("a number of seeds"));
-    for seed in 1..=seeds {
-        let seed: u64 = seed;
+    let [first, last] = ["VLTAVA_SIM_FIRST_SEED", "VLTAVA_SIM_SEEDS"]
+        .map(|name| std::env::var(name).map_or(1_u64, |seed| seed.parse().expect("it is a number")));
+    for seed in first..=last.max(first) {
         let args = ["--seed", &seed.to_string(), "--seconds", seconds, "--queues", queues, "--tiers", tiers];
         let output = Command::new(env!("CARGO_BIN_EXE_vltava-sim")).args(args).output();
         let output = output.expect("the simulator can be started");

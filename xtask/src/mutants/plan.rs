@@ -69,6 +69,11 @@ impl Recipe {
 }
 
 impl Harness {
+    /// Whether it can repeat one seed by itself.
+    pub(super) const fn has_single_seeds(self) -> bool {
+        matches!(self, Self::Cluster | Self::ClusterWithQueues | Self::ClusterWithTiers)
+    }
+
     pub(super) fn recipe(self) -> Recipe {
         match self {
             Self::Partition => Recipe {
