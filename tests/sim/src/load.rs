@@ -254,7 +254,9 @@ impl Load {
         let (queues, schedules) = (self.queues.clone(), self.schedules.clone());
         let timeout = Duration::from_millis(timeout);
         Box::pin(self.counted(async move {
-            grpc::read_to_end(&run, &run.topics(), Duration::from_secs(10), Instant::now() + timeout).await;
+            // A new leader knows its log start only when the store has answered.
+            let lookup_timeout = Duration::from_millis(10_000 + tiers::read_time());
+            grpc::read_to_end(&run, &run.topics(), lookup_timeout, Instant::now() + timeout).await;
             kafka::read_transactions_to_end(&run, &run.topics(), Instant::now() + timeout).await;
             queues::finish(&run, &run.topics(), &queues, Instant::now() + timeout / 2).await;
             schedules::finish(&run, &schedules, Instant::now() + timeout / 2).await;

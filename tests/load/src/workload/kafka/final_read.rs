@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_history::event::{Reading, Role};
+use vltava_model::ErrorCode;
 
 use super::{FETCH_WAIT, PROCESSORS, TRANSACTION_TOPICS, fetch_committed};
 use crate::committed::Isolation;
@@ -71,6 +72,11 @@ async fn read(
         }
         let invoked = run.now();
         for fetched in consumer.poll(FETCH_WAIT).await? {
+            // As Kafka's clients do. To begin anew after each failed request to a remote store might never end.
+            if matches!(fetched.records, Err(RequestError::Refused(ErrorCode::KafkaStorageError))) {
+                tokio::time::sleep(FETCH_WAIT).await;
+                continue;
+            }
             // In the history, a final poll without records means that everything was read.
             if !fetched.records.as_ref().map_err(Clone::clone)?.is_empty() {
                 fetched.record(run, client, Reading::Final, invoked);
