@@ -210,6 +210,7 @@ impl TierLeader {
             .get(&handle.partition())
             .map(|it| it.deletable_below(groups, std::time::Instant::now()));
         let retention = Retention {
+            now_ms: state.clock.now_ms(),
             appended_before_ms: now_ms
                 .zip(config.retention_ms)
                 .map(|(now_ms, ms)| now_ms.saturating_sub_unsigned(ms)),

@@ -1,13 +1,15 @@
 //! What to upload next, and what has expired. Does no I/O.
 
-use vltava_commitlog::log::SegmentSummary;
+use std::time::Duration;
+
+use vltava_commitlog::log::{SegmentSummary, SegmentTimes};
 use vltava_model::Offset;
 
 use crate::manifest::Manifest;
 use crate::segment::RemoteSegment;
 
-/// How far a timestamp may lie ahead of its append before retention stops believing it, as for local segments.
-const TIMESTAMP_AHEAD_MAX_MS: i64 = 3_600_000;
+/// How far a timestamp may lie in the future before retention stops believing it, as for local segments.
+const TIMESTAMP_AHEAD_MAX: Duration = Duration::from_secs(3_600);
 
 /// When records are uploaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,6 +24,7 @@ pub struct UploadPolicy {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retention {
+    pub now_ms: i64,
     /// `None` while the time is in doubt, too.
     pub appended_before_ms: Option<i64>,
     pub bytes: Option<u64>,
@@ -64,8 +67,9 @@ impl Retention {
         let is_expired = |segment: &&RemoteSegment| {
             bytes -= segment.bytes;
             let is_surplus = |limit: Option<u64>| limit.is_some_and(|limit| bytes >= limit);
-            let plausible_ms = segment.last_append_ms.saturating_add(TIMESTAMP_AHEAD_MAX_MS);
-            let newest_ms = segment.max_timestamp.min(plausible_ms).max(segment.last_append_ms);
+            let times =
+                SegmentTimes { last_append_ms: segment.last_append_ms, max_timestamp: segment.max_timestamp };
+            let newest_ms = times.newest_ms(TIMESTAMP_AHEAD_MAX, self.now_ms);
             let is_old = self.appended_before_ms.is_some_and(|before_ms| newest_ms < before_ms);
             (is_old || is_surplus(self.bytes))
                 && (segment.end <= self.unread_from || is_surplus(self.unread_bytes_max))

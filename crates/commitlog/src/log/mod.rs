@@ -71,7 +71,7 @@ pub use producers::{
 };
 pub use reader::{LogReader, ReadBatches, ReadError, TailBatches, TimestampHit};
 pub use recovery::{RecoveryError, RecoveryInput, RecoveryReport, ScanMode};
-pub use retention::{DeletedSegment, DeletionReason, LastAppend, RetentionScope};
+pub use retention::{DeletedSegment, DeletionReason, LastAppend, RetentionScope, SegmentTimes};
 pub use summary::SegmentSummary;
 pub use tail::TailBudget;
 

@@ -1,7 +1,7 @@
 //! Deletes old segments: by age, by size, and below the log's start.
 //!
 //! Deletes whole segments, oldest first, never above the high watermark. A record's timestamp counts only
-//! within limits: never older than its append, never further ahead than the topic allows. So neither old nor
+//! within limits: never older than its append, and not while it lies far in the future. So neither old nor
 //! absurd timestamps empty a log or keep it for ever. Knows nothing of compaction, nor which clocks can be
 //! trusted.
 
@@ -38,6 +38,25 @@ pub struct LastAppend {
     pub epoch: LeaderEpoch,
     /// In milliseconds since 1970.
     pub at_ms: i64,
+}
+
+/// What tells the age of a segment, in milliseconds since 1970.
+#[derive(Debug, Clone, Copy)]
+pub struct SegmentTimes {
+    pub last_append_ms: i64,
+    pub max_timestamp: i64,
+}
+
+impl SegmentTimes {
+    /// From when retention counts. The time of the append may be far too early: the clock may have been wrong, and where a
+    /// power cut has taken the time index, that of the first append stands in. So it overrules only a timestamp that is
+    /// still in the future.
+    pub fn newest_ms(self, ahead_max: Duration, now_ms: i64) -> i64 {
+        match self.max_timestamp <= now_ms.saturating_add(millis(ahead_max)) {
+            true => self.max_timestamp.max(self.last_append_ms),
+            false => self.last_append_ms.saturating_add(millis(ahead_max)),
+        }
+    }
 }
 
 /// Why a segment was deleted.
@@ -221,8 +240,10 @@ fn is_expired(segment: &Arc<Segment>, config: &LogConfig, scope: RetentionScope)
     let (Some(retention), RetentionScope::SizeAndTime { now_ms }) = (config.retention_ms, scope) else {
         return Ok(false);
     };
-    let appended_ms = segment.extent()?.last_append_ms;
-    let plausible_ms = appended_ms.saturating_add(millis(config.timestamp_ahead_max));
-    let newest_ms = segment.max_timestamp()?.min(plausible_ms).max(appended_ms);
+    let times = SegmentTimes {
+        last_append_ms: segment.extent()?.last_append_ms,
+        max_timestamp: segment.max_timestamp()?,
+    };
+    let newest_ms = times.newest_ms(config.timestamp_ahead_max, now_ms);
     Ok(newest_ms < now_ms.saturating_sub(millis(retention)))
 }

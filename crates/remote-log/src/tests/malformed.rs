@@ -58,6 +58,7 @@ async fn try_manifest(store: &Store, variant: &Value) -> bool {
     let _ = reader.offset_of_latest_timestamp((&folder(), &manifest), all, 0).await;
     let appended_before_ms = Some(timestamp(END / 2));
     let retention = Retention {
+        now_ms: FUTURE_MS,
         appended_before_ms,
         bytes: Some(5_000),
         unread_from: Offset::MAX,

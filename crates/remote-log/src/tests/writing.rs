@@ -143,8 +143,13 @@ async fn a_directory_has_to_exist_and_is_cleaned_of_killed_uploads() {
 async fn retention_counts_each_byte_once_and_waits_for_groups() {
     let manifest = filled(&memory_store(), 6, 10).await.manifest().clone();
     let size = manifest.bytes() / 6;
-    let keep_all =
-        Retention { appended_before_ms: None, bytes: None, unread_from: Offset::MAX, unread_bytes_max: None };
+    let keep_all = Retention {
+        now_ms: FUTURE_MS,
+        appended_before_ms: None,
+        bytes: None,
+        unread_from: Offset::MAX,
+        unread_bytes_max: None,
+    };
     let start = |retention: Retention, unsaved| retention.log_start(&manifest, unsaved).get();
     assert_eq!(start(keep_all, 1 << 40), 0);
     let by_size = Retention { bytes: Some(4 * size), ..keep_all };
@@ -166,6 +171,7 @@ async fn timestamps_neither_empty_the_store_nor_fill_it_for_ever() {
     }
     let start = |before_ms| {
         let retention = Retention {
+            now_ms: before_ms,
             appended_before_ms: Some(before_ms),
             bytes: None,
             unread_from: Offset::MAX,
