@@ -123,7 +123,7 @@ fn end_of(frames: &[RecoveredFrame]) -> Option<Offset> {
             }
             RecoveredBody::Truncate { to } => reached.map(|end: Offset| end.min(to)),
             RecoveredBody::StartOffset { .. } => reached,
-            RecoveredBody::Delete | RecoveredBody::Empty => None,
+            RecoveredBody::Delete | RecoveredBody::Empty { .. } => None,
         };
     }
     reached

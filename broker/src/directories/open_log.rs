@@ -111,7 +111,9 @@ impl Directories {
         // This comes first: once the journal no longer shows the deletion, a stale recovery point would look
         // like lost records.
         self.correct_recovery_point(id, partition, &log)?;
-        if let Some(RecoveredBody::Delete | RecoveredBody::Empty) = frames.last().map(|frame| &frame.body) {
+        if let Some(RecoveredBody::Delete | RecoveredBody::Empty { .. }) =
+            frames.last().map(|frame| &frame.body)
+        {
             self.journal_recreation(partition, id, log.log_start())?;
         }
         Ok(log)

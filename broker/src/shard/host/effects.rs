@@ -230,7 +230,7 @@ impl Host {
 
     fn start_at(&mut self, turn: &mut Turn<'_>, offset: Offset, payload: &mut Payload) {
         self.settle(turn);
-        self.journal(turn, self.epoch(), EntryBody::Empty);
+        self.journal(turn, self.epoch(), EntryBody::Empty { to: offset });
         self.settle(turn);
         turn.state.directories.forget_synced(self.partition);
         tracing::info!(partition = self.shared.name(), %offset, "deleting the log and restarting at the leader's log start");

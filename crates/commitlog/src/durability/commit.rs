@@ -137,7 +137,7 @@ impl Committer {
         let mut pieces = Vec::new();
         for entry in &entries {
             match &entry.body {
-                EntryBody::Delete | EntryBody::Empty => self.forget(entry.partition),
+                EntryBody::Delete | EntryBody::Empty { .. } => self.forget(entry.partition),
                 EntryBody::Truncate { .. } => {
                     self.clear_end(entry.partition);
                     self.dirty.add(entry);
@@ -227,7 +227,7 @@ impl Committer {
                     *end = Some(*end_offset);
                     more.iter().for_each(|segment| add_segment(&mut segments, segment));
                 }
-                EntryBody::StartOffset { .. } | EntryBody::Delete | EntryBody::Empty => {}
+                EntryBody::StartOffset { .. } | EntryBody::Delete | EntryBody::Empty { .. } => {}
             }
         }
         for partition in by_segment {

@@ -42,8 +42,10 @@ impl DirtySegments {
                 }
             }
             EntryBody::Truncate { .. } => self.clear_end(entry.partition),
-            EntryBody::StartOffset { .. } | EntryBody::Delete | EntryBody::Empty | EntryBody::Sync { .. } => {
-            }
+            EntryBody::StartOffset { .. }
+            | EntryBody::Delete
+            | EntryBody::Empty { .. }
+            | EntryBody::Sync { .. } => {}
         }
         None
     }

@@ -40,9 +40,9 @@ pub enum EntryBody {
     StartOffset { to: Offset },
     /// The partition's log is about to be deleted: nothing of it has to be synced or replayed any more.
     Delete,
-    /// The log is about to be emptied, and to restart at another offset: as [`Self::Delete`], unless the
-    /// log has noted that it was emptied in this epoch. The next [`Self::StartOffset`] has the new start.
-    Empty,
+    /// The log is about to be emptied, and to restart at `to`: as [`Self::Delete`], unless the
+    /// log has noted that it was emptied in this epoch. A [`Self::StartOffset`] follows when it is done.
+    Empty { to: Offset },
     /// Everything that this partition has submitted, and everything in `segments`, is to be synced in the
     /// segments themselves. For a log that stops syncing every append: the journal will not see its later
     /// appends, and a replay must not truncate them.
@@ -81,7 +81,7 @@ pub enum RecoveredBody {
     Delete,
     /// The log was to be emptied in this epoch. If no frame follows, and the log has not noted that it was,
     /// that has to be finished; later frames came after it.
-    Empty,
+    Empty { to: Offset },
 }
 
 impl fmt::Debug for EntryBody {
@@ -93,7 +93,7 @@ impl fmt::Debug for EntryBody {
             Self::Truncate { to } => write!(f, "Truncate({to})"),
             Self::StartOffset { to } => write!(f, "StartOffset({to})"),
             Self::Delete => f.write_str("Delete"),
-            Self::Empty => f.write_str("Empty"),
+            Self::Empty { .. } => f.write_str("Empty"),
             Self::Sync { end_offset, segments } => write!(f, "Sync({end_offset}, {} files)", segments.len()),
         }
     }
@@ -107,7 +107,7 @@ impl EntryBody {
             Self::Truncate { .. }
             | Self::StartOffset { .. }
             | Self::Delete
-            | Self::Empty
+            | Self::Empty { .. }
             | Self::Sync { .. } => &[],
         }
     }

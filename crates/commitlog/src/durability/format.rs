@@ -223,7 +223,7 @@ fn decode_frame(
         kind if kind == FrameKind::Truncate as u8 => RecoveredBody::Truncate { to: end_offset },
         kind if kind == FrameKind::StartOffset as u8 => RecoveredBody::StartOffset { to: end_offset },
         kind if kind == FrameKind::Delete as u8 => RecoveredBody::Delete,
-        kind if kind == FrameKind::Empty as u8 => RecoveredBody::Empty,
+        kind if kind == FrameKind::Empty as u8 => RecoveredBody::Empty { to: end_offset },
         _ => return Err(FormatError::Damaged("a frame of an unknown kind")),
     };
     let mut topic = [0; 16];

@@ -77,7 +77,7 @@ fn encode(frame: &RecoveredFrame, out: &mut Vec<u8>) {
         RecoveredBody::Truncate { to } => (3, none, *to),
         RecoveredBody::StartOffset { to } => (4, none, *to),
         RecoveredBody::Delete => (5, none, Offset::ZERO),
-        RecoveredBody::Empty => (6, none, Offset::ZERO),
+        RecoveredBody::Empty { to } => (6, none, *to),
     };
     out.put_u8(kind);
     out.put_u32(frame.leader_epoch.get());
@@ -107,7 +107,7 @@ fn decode(rest: &mut Bytes) -> Option<RecoveredFrame> {
         3 => RecoveredBody::Truncate { to },
         4 => RecoveredBody::StartOffset { to },
         5 => RecoveredBody::Delete,
-        6 => RecoveredBody::Empty,
+        6 => RecoveredBody::Empty { to },
         _ => return None,
     };
     Some(RecoveredFrame { leader_epoch, body })
@@ -139,7 +139,7 @@ mod tests {
             RecoveredBody::Truncate { to },
             RecoveredBody::StartOffset { to },
             RecoveredBody::Delete,
-            RecoveredBody::Empty,
+            RecoveredBody::Empty { to },
         ];
         let frame = |body| RecoveredFrame { leader_epoch: LeaderEpoch::new(9), body };
         for frame in bodies.map(frame).into_iter().chain([append(5)]) {

@@ -23,6 +23,8 @@ pub(crate) struct ReplayPlan {
     pub start: Option<Offset>,
     /// The log was deleted, and nothing came after.
     pub is_deleted: bool,
+    /// Where it then begins. A follower that began at 0 again, and were elected, would reuse offsets.
+    pub new_start: Offset,
     /// A truncation that a crash prevented.
     pub truncation: Option<Truncation>,
     /// The epoch of the newest truncation that is known to be done.
@@ -82,9 +84,9 @@ impl ReplayPlan {
             RecoveredBody::Delete => *self = Self { is_deleted: true, done: self.done, ..Self::default() },
             // If the log has noted that it was emptied, it begins where it says, even if the frame with the
             // new start is torn.
-            RecoveredBody::Empty => {
+            RecoveredBody::Empty { to } => {
                 let is_deleted = Some(frame.leader_epoch) > self.done;
-                *self = Self { is_deleted, done: self.done, ..Self::default() };
+                *self = Self { is_deleted, new_start: *to, done: self.done, ..Self::default() };
             }
         }
         Ok(())
@@ -197,7 +199,7 @@ mod tests {
     #[test]
     fn a_log_is_emptied_once() {
         let frame = |epoch, body| RecoveredFrame { leader_epoch: LeaderEpoch::new(epoch), body };
-        let frames = [frame(2, append(10, 5)), frame(3, RecoveredBody::Empty)];
+        let frames = [frame(2, append(10, 5)), frame(3, RecoveredBody::Empty { to: to(90) })];
         for (noted, is_to_be_done) in [(None, true), (Some(2), true), (Some(3), false), (Some(4), false)] {
             let mut truncations = TruncationHistory::default();
             noted.into_iter().for_each(|epoch| truncations.record_epoch(LeaderEpoch::new(epoch)));

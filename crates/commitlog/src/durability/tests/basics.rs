@@ -32,7 +32,7 @@ fn committed_entries_survive_with_every_field() {
         entry(3, EntryBody::StartOffset { to: Offset::new(12) }),
         entry(4, EntryBody::Truncate { to: Offset::new(8) }),
         entry(5, EntryBody::Delete),
-        entry(6, EntryBody::Empty),
+        entry(6, EntryBody::Empty { to: Offset::new(90) }),
     ];
     commit(&journal, entries).unwrap();
     let mut found = recover_after_power_cut(&storage);
@@ -49,7 +49,7 @@ fn committed_entries_survive_with_every_field() {
     assert_eq!(found.take(partition(3)), frame(RecoveredBody::StartOffset { to: Offset::new(12) }));
     assert_eq!(found.take(partition(4)), frame(RecoveredBody::Truncate { to: Offset::new(8) }));
     assert_eq!(found.take(partition(5)), frame(RecoveredBody::Delete));
-    assert_eq!(found.take(partition(6)), frame(RecoveredBody::Empty));
+    assert_eq!(found.take(partition(6)), frame(RecoveredBody::Empty { to: Offset::new(90) }));
 }
 
 #[test]

@@ -162,7 +162,7 @@ pub(crate) fn recover(
             compaction::remove(location)?;
             compaction = CompactionProgress::default();
         }
-        empty(location, &mut inventory, &mut state, plan.is_deleted)?;
+        empty(location, &mut inventory, &mut state, &plan)?;
     }
     if compaction.synced_to > Offset::ZERO {
         // The compacted segments are synced up to there. The journal's frames would bring back what was
@@ -286,15 +286,15 @@ fn empty(
     location: &LogLocation,
     inventory: &mut Inventory,
     state: &mut LogState,
-    is_deleted: bool,
+    plan: &ReplayPlan,
 ) -> Result<(), RecoveryError> {
     inventory.remove_all(location)?;
     // The epochs of removed records must not be compared with those of new ones.
     if leader_epoch_file::read(location)?.is_some_and(|saved| !saved.entries().is_empty()) {
         leader_epoch_file::write(location, &LeaderEpochs::new())?;
     }
-    if is_deleted {
-        *state = LogState::default();
+    if plan.is_deleted {
+        *state = LogState { log_start: plan.new_start, ..LogState::default() };
     }
     state.phase = Phase::Normal;
     Ok(state_file::write(location, state)?)

@@ -361,6 +361,39 @@ fn absurd_timestamps_neither_pin_nor_empty_a_log() {
 }
 
 #[test]
+fn an_append_time_that_is_too_early_expires_no_young_record() {
+    let day_ms = 86_400_000;
+    let config = LogConfig { retention_ms: Some(Duration::from_secs(7 * 86_400)), ..small() };
+    let mut log = open_with(&MemoryStorage::new(), config, RecoveryInput::default());
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.append(100 * day_ms, None, Some(b"young"), &[]).unwrap();
+    log.append(&positioned(builder, 0, 1), day_ms).unwrap();
+    let deleted = [100, 107, 108]
+        .map(|day| log.retention(RetentionScope::SizeAndTime { now_ms: day * day_ms }, at(1)).unwrap().len());
+    assert_eq!(deleted, [0, 0, 1]);
+}
+
+#[test]
+fn a_log_that_was_about_to_be_emptied_begins_at_its_new_start() {
+    for to in [0, 30, 500].map(at) {
+        let storage = MemoryStorage::new();
+        let mut log = open(&storage);
+        fill(&mut log, 20, 1);
+        sync(&mut log);
+        let recovery_point = Some(log.recovery_point());
+        drop(log);
+        let frames =
+            vec![RecoveredFrame { leader_epoch: LeaderEpoch::new(9), body: RecoveredBody::Empty { to } }];
+        let log = open_with(
+            &storage,
+            small(),
+            RecoveryInput { recovery_point, frames, ..RecoveryInput::default() },
+        );
+        assert_eq!((log.log_start(), log.log_end()), (to, to));
+    }
+}
+
+#[test]
 fn a_log_can_be_emptied_and_begin_elsewhere() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage);

@@ -164,12 +164,10 @@ impl Driver<'_> {
         self.settle();
         let issued = self.now();
         // The journal entry takes effect first.
-        self.history(of).begin(Content::empty_at(0), Change::DurableOnReturn, issued);
-        self.journal(of, epoch, EntryBody::Empty);
+        self.history(of).begin(Content::empty_at(offset), Change::DurableOnReturn, issued);
+        self.journal(of, epoch, EntryBody::Empty { to: Offset::new(offset) });
         self.settle();
         self.process.directories.forget_synced(of);
-        let issued = self.now();
-        self.history(of).begin(Content::empty_at(offset), Change::DurableOnReturn, issued);
         let log = self.process.logs.get_mut(&of).expect("the partition is served");
         log.delete_all_and_start_at(Offset::new(offset), epoch).expect("the disk has no faults");
         // Later entries may be journaled in the same epoch: a replay must know that they came after this.
