@@ -233,17 +233,15 @@ impl StreamReader {
             self.report_gone(slot, &accepted.handle).await;
             self.send_to_sender(SenderCommand::Leave(slot)).await?;
         }
-        let reply = match self.subscribe(&follow).await {
+        match self.subscribe(&follow).await {
             Ok(NewSubscription { handle, follower, subscription, watermark }) => {
                 self.slots.insert(slot, AcceptedSubscription { handle, epoch: subscription.epoch, follower });
-                // The sender must know the slot before its reply and its data go out.
-                self.send_to_sender(SenderCommand::Join(slot, *subscription)).await?;
+                self.send_to_sender(SenderCommand::Join(slot, *subscription, watermark)).await?;
                 self.wake.mark(slot);
-                reply_with(follow_reply::Outcome::Accepted(watermark))
+                Ok(())
             }
-            Err(reply) => *reply,
-        };
-        self.send_to_sender(SenderCommand::Reply(FollowReply { slot, ..reply })).await
+            Err(reply) => self.send_to_sender(SenderCommand::Reply(FollowReply { slot, ..*reply })).await,
+        }
     }
 
     async fn subscribe(&self, follow: &Follow) -> Result<NewSubscription, Box<FollowReply>> {

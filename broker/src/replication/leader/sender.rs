@@ -64,11 +64,12 @@ impl Credit {
 
 /// Messages from the stream's receiving task.
 pub(super) enum SenderCommand {
-    /// A subscription was accepted, in this slot.
-    Join(u32, Subscription),
+    /// A subscription was accepted, in this slot. Its reply goes out in the same step: a follower drops batches that
+    /// overtake the reply, and would notice that only at the next append, which may wait for this very follower.
+    Join(u32, Subscription, Watermark),
     /// The follower unsubscribed.
     Leave(u32),
-    /// A response, ordered after all earlier messages.
+    /// Any other response, ordered after all earlier messages.
     Reply(FollowReply),
     /// The log start of a partition that the follower has suspended.
     LogStart(LogStart),
@@ -163,7 +164,9 @@ impl Sender {
 
     fn handle(&mut self, command: SenderCommand, message: &mut LeaderMessage) {
         match command {
-            SenderCommand::Join(slot, subscription) => {
+            SenderCommand::Join(slot, subscription, watermark) => {
+                let outcome = Some(follow_reply::Outcome::Accepted(watermark));
+                message.replies.push(FollowReply { slot, outcome, ..FollowReply::default() });
                 self.slots.insert(slot, subscription);
                 if self.ended.remove(&slot) {
                     self.drop_slot(slot, message);

@@ -66,6 +66,12 @@ fn subscription(log: &Log, shared: &Arc<PartitionShared>) -> Subscription {
     }
 }
 
+#[track_caller]
+fn assert_accepted(message: &LeaderMessage, slot: u32) {
+    let outcome = Some(follow_reply::Outcome::Accepted(Watermark::default()));
+    assert_eq!(message.replies, [FollowReply { slot, outcome, ..FollowReply::default() }]);
+}
+
 async fn start_stream() -> TestStream {
     let (log, shared) = led();
     let (out, mut responses) = mpsc::channel(OUT_QUEUE);
@@ -77,8 +83,12 @@ async fn start_stream() -> TestStream {
     let copier = Copier::new(state, NodeId::new(2), Arc::default());
     let sender = Sender::new(wake.clone(), credit, copier, out);
     let sending = tokio::spawn(sender.run(joined));
-    assert!(joins.send(SenderCommand::Join(3, subscription(&log, &shared))).await.is_ok());
+    assert!(
+        joins.send(SenderCommand::Join(3, subscription(&log, &shared), Watermark::default())).await.is_ok()
+    );
     wake.mark(3);
+    // Before any batch.
+    assert_accepted(&next(&mut responses).await.unwrap(), 3);
     let data = next(&mut responses).await.unwrap();
     assert_eq!((data.data.len(), data.data[0].slot, data.data[0].high_watermark), (1, 3, 0));
     TestStream { log, shared, wake, responses, joins, sending }
@@ -135,7 +145,10 @@ async fn the_follower_is_told_when_the_shard_ends_its_subscription() {
     is_ended(&next(&mut responses).await.unwrap(), 3);
     // The shard may end a subscription before the stream's reader has passed it to the sender.
     wake.end(4);
-    assert!(joins.send(SenderCommand::Join(4, subscription(&log, &shared))).await.is_ok());
+    assert!(
+        joins.send(SenderCommand::Join(4, subscription(&log, &shared), Watermark::default())).await.is_ok()
+    );
+    assert_accepted(&next(&mut responses).await.unwrap(), 4);
     is_ended(&next(&mut responses).await.unwrap(), 4);
     wake.mark(4);
     drop(joins);
