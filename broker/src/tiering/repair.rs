@@ -29,7 +29,7 @@ async fn check(replica: &TieredReplica) -> Result<(), TieringError> {
     for segment in remote.manifests.run(lost).await? {
         let object = remote.store.address(&led.folder.segment(segment.id));
         let partition = shared.name();
-        match upload::repeat(replica, &segment).await {
+        match upload::reupload(replica, &segment).await {
             Ok(()) => {
                 tracing::warn!(partition, object, "the remote store had lost a segment: it is uploaded again")
             }

@@ -47,7 +47,7 @@ pub fn spawn(
 }
 
 /// Uploads the records of a segment that the manifest lists, under its name.
-pub async fn repeat(replica: &TieredReplica, segment: &RemoteSegment) -> Result<(), TieringError> {
+pub async fn reupload(replica: &TieredReplica, segment: &RemoteSegment) -> Result<(), TieringError> {
     let mut upload = SegmentUpload::new(replica.remote.store.clone(), &replica.folder, segment.id);
     let copied = replica.remote.uploads.run(async {
         copy(replica, &mut upload, segment.end).await?;
@@ -76,11 +76,9 @@ async fn copy(replica: &TieredReplica, upload: &mut SegmentUpload, end: Offset) 
             return Err(UploadError::NotNext(from).into());
         }
         // Reserved before the last reservation ends, or the time for reading would be added to each pause.
-        sleep_until(std::mem::replace(
-            &mut reserved_until,
-            replica.remote.upload_rate.reserve(batches.len()),
-        ))
-        .await;
+        let send_at = reserved_until;
+        reserved_until = replica.remote.upload_rate.reserve(batches.len());
+        sleep_until(send_at).await;
         upload.push(batches, &aborted).await?;
     }
     sleep_until(reserved_until).await;

@@ -36,7 +36,7 @@ pub struct FindArgs {
     #[arg(required = true, value_name = "TOPIC")]
     pub topics: Vec<String>,
 
-    /// Its key or its value has this text, also as JSON escapes what is not ASCII; may be given several times
+    /// Its key or its value has this text, also with JSON's escapes for non-ASCII characters; may be given several times
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     contains: Vec<String>,
 

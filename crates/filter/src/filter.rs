@@ -9,7 +9,7 @@ use vltava_proto::v1::{Header, SearchFilter};
 
 use crate::fields::Field;
 use crate::json::{self, Lookup};
-use crate::text::Text;
+use crate::text_finder::TextFinder;
 
 /// Of keys, and of one field.
 pub const OPERANDS_MAX: usize = 10_000;
@@ -28,7 +28,7 @@ pub enum FilterError {
 
 pub struct Filter {
     keys: BTreeSet<Bytes>,
-    texts: Vec<Text>,
+    texts: Vec<TextFinder>,
     headers: Vec<Header>,
     fields: Vec<Field>,
     /// `None` admits records without a timestamp, too.
@@ -36,7 +36,7 @@ pub struct Filter {
     batch_span_ms: Option<u64>,
     passes_encoded: bool,
     /// What every record that matches has somewhere in its bytes.
-    needle: Option<Text>,
+    needle: Option<TextFinder>,
 }
 
 pub struct RecordParts<'a, H> {
@@ -104,7 +104,7 @@ impl Filter {
         let needle = of_content.chain(of_headers).max_by_key(|(text, _)| text.len());
         Ok(Self {
             keys: keys.iter().cloned().collect(),
-            texts: texts.iter().map(|it| Text::new(&it.text, it.ignores_case)).collect(),
+            texts: texts.iter().map(|it| TextFinder::new(&it.text, it.ignores_case)).collect(),
             headers: headers.clone(),
             fields: fields.iter().map(Field::new).collect::<Result<_, _>>()?,
             timestamps: since_ms.or(*until_ms).map(|_| {
@@ -112,7 +112,7 @@ impl Filter {
             }),
             batch_span_ms: *batch_span_ms,
             passes_encoded: *passes_encoded,
-            needle: needle.map(|(text, ignores_case)| Text::new(text, ignores_case)),
+            needle: needle.map(|(text, ignores_case)| TextFinder::new(text, ignores_case)),
         })
     }
 

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `filter` | the conditions, and one record against them |
 //! | `batch` | one batch, searched as a whole before its records are read |
-//! | `text` | a text in each of its spellings |
+//! | `text_finder` | a text in each of its spellings |
 //! | `fields` | conditions on fields of JSON |
 //! | [`json`] | finds a field |
 
@@ -15,7 +15,7 @@ mod filter;
 pub mod json;
 #[cfg(test)]
 mod tests;
-mod text;
+mod text_finder;
 
 pub use batch::BatchSearch;
 pub use fields::{parse_field, parse_header};

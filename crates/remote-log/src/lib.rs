@@ -8,7 +8,7 @@
 //! | `segment` | one object with batches and their index, and its upload |
 //! | `manifest` | which segments make up the log |
 //! | `writer` | changes the manifest for one leader, and deletes what it no longer lists |
-//! | `lost` | which segments of a manifest the store lacks |
+//! | `lost_segments` | which segments of a manifest the store lacks |
 //! | `backup_log` | the manifests that backups have of a log, and what they no longer need |
 //! | `catalog` | numbered objects with all that is saved of a cluster besides records |
 //! | `checked_json` | the form of manifests, and of the summaries of catalogs |
@@ -24,7 +24,7 @@ mod checked_json;
 #[cfg(any(test, feature = "faulty-store"))]
 pub mod faulty_store;
 pub mod layout;
-mod lost;
+mod lost_segments;
 mod manifest;
 pub mod policy;
 mod read;
@@ -34,7 +34,7 @@ mod store;
 mod tests;
 mod writer;
 
-pub use lost::lost_segments;
+pub use lost_segments::lost_segments;
 pub use manifest::{LeaderLogRange, Manifest, TopicInfo};
 pub use read::{DiskCacheOptions, RemoteBatches, RemoteReadError, RemoteReader};
 pub use segment::{RemoteSegment, SegmentUpload, UploadError, UploadedSegment};

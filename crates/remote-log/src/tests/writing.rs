@@ -182,6 +182,27 @@ async fn timestamps_neither_empty_the_store_nor_fill_it_for_ever() {
     assert_eq!([10_000, 10_001, 3_610_001].map(start), [0, 10, 20]);
 }
 
+#[tokio::test]
+async fn an_append_time_that_is_too_early_expires_no_young_segment() {
+    const DAY_MS: i64 = 86_400_000;
+    let store = memory_store();
+    let mut uploaded = upload(&store, (1, 0), 0..10).await.unwrap();
+    uploaded.segment.max_timestamp = 100 * DAY_MS;
+    uploaded.segment.last_append_ms = DAY_MS;
+    let writer = take_over(&store, 1).await.unwrap().append(&uploaded, 0).await.unwrap();
+    let start = |day: i64| {
+        let retention = Retention {
+            now_ms: day * DAY_MS,
+            appended_before_ms: Some((day - 7) * DAY_MS),
+            bytes: None,
+            unread_from: Offset::MAX,
+            unread_bytes_max: None,
+        };
+        retention.log_start(writer.manifest(), 0).get()
+    };
+    assert_eq!([100, 107, 108].map(start), [0, 0, 10]);
+}
+
 #[test]
 fn only_stable_records_are_uploaded_and_those_of_an_idle_topic_too() {
     let segment = |base, end| SegmentSummary {

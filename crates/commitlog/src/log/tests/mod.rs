@@ -7,5 +7,6 @@ mod damage;
 mod full_disk;
 mod model;
 mod resync;
+mod retention;
 mod stress;
 mod transactions;

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 
 use memchr::memmem::Finder;
 
-pub struct Text {
+pub struct TextFinder {
     /// In lower case, if the case is ignored.
     spellings: Vec<Finder<'static>>,
     ignores_case: bool,
 }
 
-impl Text {
+impl TextFinder {
     pub fn new(text: &[u8], ignores_case: bool) -> Self {
         let ignores_case = ignores_case && text.iter().any(u8::is_ascii_alphabetic);
         let mut spellings = vec![text.to_vec()];
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn characters_are_found_as_json_escapes_them() {
         for (text, ignores_case) in [(r#":"Dvořák 🎻"#, false), (r#":"dVOřáK 🎻"#, true)] {
-            let text = Text::new(text.as_bytes(), ignores_case);
+            let text = TextFinder::new(text.as_bytes(), ignores_case);
             for name in ["Dvořák 🎻", r"Dvo\u0159\u00e1k \ud83c\udfbb", r"Dvo\u0159\u00E1k \uD83C\uDFBB"]
             {
                 assert!(text.is_in(format!(r#"{{"name":"{name}"}}"#).as_bytes()), "{name}");
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn ascii_and_binary_data_take_one_pass() {
         for text in [&b"Order 4711"[..], b"\xff\xe1"] {
-            assert_eq!(Text::new(text, false).spellings.len(), 1);
+            assert_eq!(TextFinder::new(text, false).spellings.len(), 1);
         }
     }
 }
