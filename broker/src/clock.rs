@@ -15,7 +15,7 @@ pub struct Clock {
     /// a lock.
     lead: AtomicI64,
     state: Mutex<ClockState>,
-    /// Notified when [`Self::corrected_ms`] changes.
+    /// Notified when [`Self::corrected_ms`] changes, and when the time is confirmed.
     pub corrected: Notify,
 }
 
@@ -95,10 +95,10 @@ impl Clock {
         let brokers = if clocks.is_empty() { 1 } else { registered.saturating_sub(silent) };
         let own = own_lead();
         let mut state = self.state();
-        let before = state.time.corrected_ms();
+        let before = (state.time.corrected_ms(), state.time.is_confirmed());
         state.time.compare(now, own, &leads, brokers);
         self.lead.store(state.time.at(0), Ordering::Relaxed);
-        if state.time.corrected_ms() != before {
+        if (state.time.corrected_ms(), state.time.is_confirmed()) != before {
             self.corrected.notify_one();
         }
     }
@@ -116,6 +116,11 @@ impl Clock {
         let certain = state.time.certain(now, own);
         self.lead.store(state.time.at(0), Ordering::Relaxed);
         certain
+    }
+
+    /// The time, unless all that tells it is the clock with which this machine started: that may be far behind.
+    pub fn confirmed_ms(&self) -> Option<i64> {
+        self.state().time.is_confirmed().then(|| self.now_ms())
     }
 
     /// How far this machine's wall clock is ahead of the cluster's time.

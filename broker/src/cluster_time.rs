@@ -110,6 +110,10 @@ impl ClusterTime {
         self.corrected_ms
     }
 
+    pub fn is_confirmed(&self) -> bool {
+        self.source != TimeSource::Unconfirmed
+    }
+
     /// The time that retention may use, or why retention by time is on hold.
     pub fn certain(&mut self, monotonic_ms: i64, own: i64) -> Result<i64, HoldReason> {
         if self.source == TimeSource::Own {

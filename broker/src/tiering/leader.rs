@@ -2,6 +2,7 @@
 //! since the change may have been made.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ const DELETIONS_QUEUED_MAX: usize = 64;
 /// A search lists all objects of the partition. The first one is not made at once, since many leaders begin together.
 const FIRST_ORPHAN_SEARCH: Duration = Duration::from_secs(3_600);
 const ORPHAN_SEARCH_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+/// How long the status waits for the manifest.
+const SLOW_LOAD: Duration = Duration::from_secs(3);
 
 struct TierLeader {
     replica: TieredReplica,
@@ -50,11 +53,7 @@ pub async fn run(replica: TieredReplica) {
         let Err(error) = leader.serve().await;
         leader.replica.tier().suspend();
         leader.replica.hold(&error);
-        let saved_end =
-            leader.replica.handle.shared().led_tier().map_or(Offset::ZERO, |led| led.manifest.end());
-        if let Err(error) = leader.unsaved(saved_end).await {
-            tracing::debug!(%error, "what is not in the store can't be measured");
-        }
+        leader.measure_unsaved().await;
         tokio::time::sleep_until(leader.manifest_backoff.next_attempt()).await;
     }
 }
@@ -126,7 +125,13 @@ impl TierLeader {
         let load = async {
             take_over(&replica, Manifest::load(&replica.remote.store, &replica.folder).await?).await
         };
-        let mut writer = jobs.run(load).await?;
+        let mut load = pin!(jobs.run(load));
+        let mut writer = loop {
+            match tokio::time::timeout(SLOW_LOAD, &mut load).await {
+                Ok(loaded) => break loaded?,
+                Err(_) => self.measure_unsaved().await,
+            }
+        };
         let (sender, mut deletions) = mpsc::channel::<RemoteDeletion>(DELETIONS_QUEUED_MAX);
         let publish =
             |writer: &ManifestWriter| publish(&replica, writer.manifest().clone(), Some(sender.clone()));
@@ -185,6 +190,15 @@ impl TierLeader {
             status.unsaved_since_ms = unsaved.first().map(|first| self.since_ms(first));
         });
         Ok(unsaved)
+    }
+
+    /// For the status while the store fails or hangs: what no known manifest lists counts as not copied.
+    async fn measure_unsaved(&self) {
+        let saved_end =
+            self.replica.handle.shared().led_tier().map_or(Offset::ZERO, |led| led.manifest.end());
+        if let Err(error) = self.unsaved(saved_end).await {
+            tracing::debug!(%error, "what is not in the store can't be measured");
+        }
     }
 
     /// Since when it has waited for its upload.
@@ -248,6 +262,8 @@ impl TierLeader {
             (self.upload, self.upload_backoff) = (None, Backoff::default());
             return;
         };
+        // A time in a manifest is never corrected.
+        let Some(appended_ms) = first.last_append_ms else { return };
         let (shared, now_ms) = (self.replica.handle.shared(), self.replica.state.clock.now_ms());
         let end =
             upload_policy(&config, copy).next(unsaved, shared.last_stable(), self.since_ms(first), now_ms);
@@ -255,10 +271,6 @@ impl TierLeader {
             if unsaved.len() == 1 {
                 self.caught_up = Some((now_ms, end));
             }
-            // The time of a local segment is corrected later if the clock was behind; that in a manifest is not.
-            let clock = &self.replica.state.clock;
-            let appended_ms =
-                first.last_append_ms.max(clock.certain_ms().map_or_else(|_| clock.latest_ms(), |_| i64::MIN));
             self.upload = Some(upload::spawn(self.replica.clone(), first.base..end, appended_ms));
         }
     }

@@ -52,7 +52,7 @@ impl UploadPolicy {
             // Not piece by piece while a transaction is open.
             _ if first.end > stable_end => false,
             _ => {
-                has_waited(first.last_append_ms, self.lag_ms)
+                first.last_append_ms.is_some_and(|at_ms| has_waited(at_ms, self.lag_ms))
                     || later.iter().map(|it| it.bytes).sum::<u64>() >= self.lag_bytes
             }
         };

@@ -27,6 +27,12 @@ impl Host {
         self.shared.traffic().measure(self.is_leader(), turn.now);
     }
 
+    pub fn confirm_clock(&mut self, turn: &mut Turn<'_>, now_ms: i64) {
+        if let Err(error) = self.log.confirm_clock(now_ms) {
+            turn.handle_error_later(self.partition, self.directory, &error);
+        }
+    }
+
     /// Corrects the append times so far, which were too early.
     pub fn restamp(&mut self, turn: &mut Turn<'_>, at_ms: i64) {
         if let Err(error) = self.log.restamp(at_ms) {

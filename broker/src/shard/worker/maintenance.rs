@@ -52,6 +52,7 @@ impl Worker {
 
     pub(super) fn maintain(&mut self, retention: bool) {
         let now_ms = self.state.clock.certain_ms().ok();
+        let confirmed_ms = self.state.clock.confirmed_ms();
         let corrected_ms = self.state.clock.corrected_ms();
         // Restamp before retention can overestimate the age of a record.
         let restamp_ms = corrected_ms.filter(|_| corrected_ms != self.restamped_ms);
@@ -87,6 +88,9 @@ impl Worker {
         }
         let all: Vec<_> = self.hosts.keys().copied().collect();
         for partition in all {
+            if let Some(now_ms) = confirmed_ms {
+                self.with_host(partition, |host, turn| host.confirm_clock(turn, now_ms));
+            }
             if let Some(at_ms) = restamp_ms {
                 self.with_host(partition, |host, turn| host.restamp(turn, at_ms));
             }

@@ -186,8 +186,12 @@ impl Worker {
         let directories = &self.state.directories;
         let partition = assign.partition;
         let topic = &assign.topic_name;
-        let mut log =
-            directories.open_log(directory, partition, topic, (config, scan), self.state.clock.now_ms())?;
+        let confirmed_ms = self.state.clock.confirmed_ms();
+        let now_ms = confirmed_ms.unwrap_or_else(|| self.state.clock.now_ms());
+        let mut log = directories.open_log(directory, partition, topic, (config, scan), now_ms)?;
+        if confirmed_ms.is_none() {
+            log.distrust_clock(now_ms);
+        }
         let report = log.recovery_report();
         if report.rewritten_bytes > 0 || report.torn_tail.is_some() {
             tracing::info!(partition = assign.shared.name(), rewritten = report.rewritten_bytes, cut = ?report.torn_tail, "recovered the log");

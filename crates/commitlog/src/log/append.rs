@@ -90,10 +90,11 @@ impl Log {
         let segment = self.active();
         let batches = &batches[..self.count_fitting(&segment, batches)];
         let preallocate_bytes = if self.config.preallocate { self.config.segment_bytes } else { 0 };
-        let files = match segment.append(batches, now_ms, &self.truncations, preallocate_bytes) {
-            Ok(files) => files,
-            Err(error) => return Err(self.handle_append_error(&segment, error)),
-        };
+        let files =
+            match segment.append(batches, self.append_time(now_ms), &self.truncations, preallocate_bytes) {
+                Ok(files) => files,
+                Err(error) => return Err(self.handle_append_error(&segment, error)),
+            };
         for batch in batches {
             let header = batch.header();
             if let Some(epoch) = header.leader_epoch

@@ -82,6 +82,8 @@ pub struct Log {
     /// Whether frames of the journal are still kept beside the log, which holds them but is not synced.
     has_kept_frames: bool,
     pub(super) is_failed: bool,
+    /// Whether the times that the owner passes may be stored as those of appends.
+    pub(super) is_clock_confirmed: bool,
     report: RecoveryReport,
 }
 
@@ -118,6 +120,7 @@ impl Log {
             truncation_count: 0,
             has_kept_frames,
             is_failed: false,
+            is_clock_confirmed: true,
             report: recovered.report,
         })
     }

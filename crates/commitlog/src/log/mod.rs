@@ -27,6 +27,7 @@
 
 mod aborted;
 mod append;
+mod append_times;
 mod check;
 mod compaction;
 mod config;
@@ -55,6 +56,7 @@ mod truncation_history;
 
 pub use aborted::{AbortedBatches, AbortedTransaction};
 pub use append::{AppendedBatch, AppendedRun};
+pub use append_times::LastAppend;
 pub use compaction::{
     CompactError, CompactionResult, CompactionSettings, CompactionStats, CompactionStep, Compactor,
     DeliveryRule, DeliveryStatus, DirtyStats,
@@ -71,7 +73,7 @@ pub use producers::{
 };
 pub use reader::{LogReader, ReadBatches, ReadError, TailBatches, TimestampHit};
 pub use recovery::{RecoveryError, RecoveryInput, RecoveryReport, ScanMode};
-pub use retention::{DeletedSegment, DeletionReason, LastAppend, RetentionScope, SegmentTimes};
+pub use retention::{DeletedSegment, DeletionReason, RetentionScope, SegmentTimes};
 pub use summary::SegmentSummary;
 pub use tail::TailBudget;
 

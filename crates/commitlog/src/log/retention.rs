@@ -8,9 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_model::{LeaderEpoch, Offset};
+use vltava_model::Offset;
 
-use super::append::save_indexes;
 use super::config::{LogConfig, millis};
 use super::error::LogError;
 use super::log::Log;
@@ -30,16 +29,6 @@ pub enum RetentionScope {
     },
 }
 
-/// The newest append to a log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LastAppend {
-    /// The log's end after it.
-    pub end: Offset,
-    pub epoch: LeaderEpoch,
-    /// In milliseconds since 1970.
-    pub at_ms: i64,
-}
-
 /// What tells the age of a segment, in milliseconds since 1970.
 #[derive(Debug, Clone, Copy)]
 pub struct SegmentTimes {
@@ -48,9 +37,8 @@ pub struct SegmentTimes {
 }
 
 impl SegmentTimes {
-    /// From when retention counts. The time of the append may be far too early: the clock may have been wrong, and where a
-    /// power cut has taken the time index, that of the first append stands in. So it overrules only a timestamp that is
-    /// still in the future.
+    /// From when retention counts. The time of the append may be far too early if the only broker had a wrong clock. So it
+    /// overrules only a timestamp that is still in the future.
     pub fn newest_ms(self, ahead_max: Duration, now_ms: i64) -> i64 {
         match self.max_timestamp <= now_ms.saturating_add(millis(ahead_max)) {
             true => self.max_timestamp.max(self.last_append_ms),
@@ -95,38 +83,6 @@ impl Log {
         high_watermark: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
         self.change(|log| log.delete_expired(scope, high_watermark))
-    }
-
-    /// The newest append, for [`Self::restore_last_append`]; `None` if its segment was deleted or sealed.
-    pub fn last_append(&self) -> Option<LastAppend> {
-        let extent = self.active_extent();
-        let newest = extent.end.get().checked_sub(1).filter(|_| extent.batches > 0)?;
-        let epoch = self.epochs.epoch_of(Offset::new(newest))?;
-        Some(LastAppend { end: extent.end, epoch, at_ms: extent.last_append_ms })
-    }
-
-    /// Restores the time of the newest append, which an earlier process has saved: a log that was just opened
-    /// takes the time of its opening instead. Ignored if the log has changed since.
-    pub fn restore_last_append(&mut self, last: LastAppend) {
-        let is_newest = |found: LastAppend| (found.end, found.epoch) == (last.end, last.epoch);
-        if self.last_append().is_some_and(is_newest) {
-            self.active().set_last_append(last.at_ms);
-        }
-    }
-
-    /// Corrects the times of appends after the clock was behind: whatever was appended since the log was
-    /// opened counts as appended at `at_ms`, if not later.
-    pub fn restamp(&mut self, at_ms: i64) -> Result<(), LogError> {
-        self.producers.restamp(at_ms);
-        self.change(|log| {
-            let view = log.shared.view.load_full();
-            let (_, sealed) = view.segments.split_last().expect("a log has an active segment");
-            log.active().restamp(at_ms);
-            sealed
-                .iter()
-                .filter(|segment| segment.restamp(at_ms))
-                .try_for_each(|segment| save_indexes(segment))
-        })
     }
 
     /// Where the newest segments begin that have at least `bytes` together; the log start if all have less.
@@ -240,10 +196,8 @@ fn is_expired(segment: &Arc<Segment>, config: &LogConfig, scope: RetentionScope)
     let (Some(retention), RetentionScope::SizeAndTime { now_ms }) = (config.retention_ms, scope) else {
         return Ok(false);
     };
-    let times = SegmentTimes {
-        last_append_ms: segment.extent()?.last_append_ms,
-        max_timestamp: segment.max_timestamp()?,
-    };
+    let Some(last_append_ms) = segment.extent()?.last_append_ms else { return Ok(false) };
+    let times = SegmentTimes { last_append_ms, max_timestamp: segment.max_timestamp()? };
     let newest_ms = times.newest_ms(config.timestamp_ahead_max, now_ms);
     Ok(newest_ms < now_ms.saturating_sub(millis(retention)))
 }

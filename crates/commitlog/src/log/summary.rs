@@ -17,8 +17,8 @@ pub struct SegmentSummary {
     pub bytes: u64,
     /// When the segment got its first batch, in milliseconds since 1970.
     pub created_ms: i64,
-    /// When it got its last one.
-    pub last_append_ms: i64,
+    /// When it got its last one; `None` while that is unknown.
+    pub last_append_ms: Option<i64>,
 }
 
 impl LogReader {

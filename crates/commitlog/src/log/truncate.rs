@@ -88,7 +88,8 @@ impl Log {
         self.truncation_count += 1;
         self.advances_since_truncation = 0;
         let guard = vltava_threads::write(&self.shared.truncation_lock);
-        let end = segment.truncate(batches, &mut self.truncations, epoch, now_ms)?;
+        let now = self.append_time(now_ms);
+        let end = segment.truncate(batches, &mut self.truncations, epoch, now)?;
         let kept = view.segments[..=at].to_vec();
         self.shared.view.store(Arc::new(LogView { log_start: view.log_start, segments: kept }));
         self.shared.tail().truncate_to(end);

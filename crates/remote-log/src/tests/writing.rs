@@ -210,7 +210,7 @@ fn only_stable_records_are_uploaded_and_those_of_an_idle_topic_too() {
         end: at(end),
         bytes: end - base,
         created_ms: 0,
-        last_append_ms: 100,
+        last_append_ms: Some(100),
     };
     let (sealed, active) = (segment(0, 10), segment(10, 30));
     let at_once = UploadPolicy { lag_ms: 0, lag_bytes: u64::MAX, active_ms: 1_000 };

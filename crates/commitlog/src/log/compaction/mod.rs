@@ -90,7 +90,7 @@ impl LogReader {
         let mut end = view.segments[0].base();
         for pair in view.segments.windows(2).take_while(|pair| pair[1].base() <= limit) {
             let extent = pair[0].extent()?;
-            if appended_before.is_some_and(|before| extent.last_append_ms >= before) {
+            if appended_before.is_some_and(|before| extent.last_append_ms.is_none_or(|ms| ms >= before)) {
                 break;
             }
             end = extent.end;
@@ -205,8 +205,7 @@ impl Log {
         }
         let segment = Segment::installed(self.location.clone(), *base, *extent);
         // The clock may have been corrected meanwhile, and with it the times of appends.
-        let appended = sources.iter().filter_map(|source| Some(source.extent().ok()?.last_append_ms)).max();
-        if appended.is_some_and(|at_ms| segment.restamp(at_ms)) {
+        if super::append_times::last_append_to(sources).is_some_and(|at_ms| segment.restamp(at_ms)) {
             super::append::save_indexes(&segment)?;
         }
         let mut segments = view.segments[..at].to_vec();

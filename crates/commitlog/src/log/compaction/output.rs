@@ -9,6 +9,7 @@ use vltava_model::batch::{Batch, BatchError, FilterOptions, MAX_BATCH_BYTES, Rec
 use vltava_model::{LeaderEpoch, Offset};
 use vltava_storage::StorageFile;
 
+use crate::log::append_times::AppendTime;
 use crate::log::damage::SegmentError;
 use crate::log::location::{FileKind, LogLocation};
 use crate::log::segment::{Extent, Segment, remove_files};
@@ -140,7 +141,9 @@ impl SegmentWriter {
 
     fn write(&mut self) -> Result<(), SegmentError> {
         if !self.pending.is_empty() {
-            let files = self.segment.append(&self.pending, self.created_ms, &self.truncations, 0)?;
+            // `finish` sets the time of the last append.
+            let created = AppendTime { ms: self.created_ms, is_confirmed: false };
+            let files = self.segment.append(&self.pending, created, &self.truncations, 0)?;
             // Keeps the final sync short, so that it delays others less.
             files.write_out(self.pending_bytes as u64);
             self.pending.clear();
@@ -150,7 +153,11 @@ impl SegmentWriter {
     }
 
     /// Ends the segment at `end`, and syncs it with its names.
-    pub(super) fn finish(mut self, end: Offset, last_append_ms: i64) -> Result<StagedSegment, SegmentError> {
+    pub(super) fn finish(
+        mut self,
+        end: Offset,
+        last_append_ms: Option<i64>,
+    ) -> Result<StagedSegment, SegmentError> {
         if self.next < end {
             self.fill(end)?;
         }

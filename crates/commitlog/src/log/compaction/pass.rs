@@ -20,6 +20,7 @@ use super::output::SegmentWriter;
 use super::state::{CompactionProgress, NEVER_MS};
 use super::{CompactionResult, Replacement};
 use crate::log::aborted::AbortedBatches;
+use crate::log::append_times::last_append_to;
 use crate::log::check::ENTRY_BYTES;
 use crate::log::config::millis;
 use crate::log::damage::SegmentError;
@@ -538,7 +539,6 @@ impl Compactor {
         end: Offset,
     ) -> Result<(CompactionStep, usize), CompactError> {
         let SegmentGroup { output, sources, bytes, changes, removed, markers, next: _ } = group;
-        let mut last_append_ms = i64::MIN;
         for source in &sources {
             let extent = source.extent().map_err(ReadError::from)?;
             // Unchanged segments are synced too, because the journal's frames for them will not be replayed.
@@ -546,12 +546,11 @@ impl Compactor {
             if extent.end > self.synced_to {
                 source.files().and_then(|files| Ok(files.sync_data()?)).map_err(write_error)?;
             }
-            last_append_ms = last_append_ms.max(extent.last_append_ms);
         }
         if changes == 0 && sources.len() == 1 {
             return Ok((CompactionStep::More, 0));
         }
-        let staged = output.finish(end, last_append_ms).map_err(write_error)?;
+        let staged = output.finish(end, last_append_to(&sources)).map_err(write_error)?;
         let base = staged.base;
         self.stats.removed_records += removed;
         self.stats.bytes_before += bytes;

@@ -505,7 +505,7 @@ impl RecoveryScan {
             end: self.next,
             max_timestamp,
             created_ms: open.created_ms.unwrap_or(self.input.now_ms),
-            last_append_ms: self.input.now_ms,
+            last_append_ms: Some(self.input.now_ms),
         };
         let segment = Segment::recovered(self.location.clone(), open.base, extent, open.files);
         if was_changed {

@@ -46,13 +46,13 @@ pub(crate) struct Extent {
     pub max_timestamp: Option<i64>,
     /// When the first batch was appended; meaningless in an empty segment.
     pub created_ms: i64,
-    /// When the last batch was appended, as far as is known; meaningless in an empty segment.
-    pub last_append_ms: i64,
+    /// When the last batch was appended, or later; `None` while that is unknown, see `append_times`.
+    pub last_append_ms: Option<i64>,
 }
 
 impl Extent {
     const fn empty(base: Offset) -> Self {
-        Self { batches: 0, bytes: 0, end: base, max_timestamp: Some(-1), created_ms: 0, last_append_ms: 0 }
+        Self { batches: 0, bytes: 0, end: base, max_timestamp: Some(-1), created_ms: 0, last_append_ms: None }
     }
 
     const fn coverage(&self) -> Coverage {
@@ -245,6 +245,11 @@ impl Segment {
         Ok(*self.write_state().extent.get_or_insert(loaded))
     }
 
+    /// As [`Self::extent`], but `None` for a sealed segment that was not used since it was found on disk.
+    pub(crate) fn loaded_extent(&self) -> Option<Extent> {
+        self.read_state().extent
+    }
+
     fn load_extent(&self) -> Result<Extent, SegmentError> {
         let files = self.files()?;
         let log_len = files.log.len()?;
@@ -283,10 +288,7 @@ impl Segment {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error.into()),
         };
-        // Without its time index the time of the last append is lost. The creation time takes its place, or
-        // the newest timestamp if that is later.
-        let (max_timestamp, last_append_ms) = summary
-            .map_or((None, created_ms), |summary| (Some(summary.max_timestamp), summary.last_append_ms));
+        let (max_timestamp, last_append_ms) = summary.map(|it| (it.max_timestamp, it.last_append_ms)).unzip();
         Ok(Extent { batches, bytes, end, max_timestamp, created_ms, last_append_ms })
     }
 

@@ -10,6 +10,7 @@ use vltava_model::{LeaderEpoch, Offset};
 
 use super::files::{SegmentFiles, remove_files, remove_if_exists};
 use super::{Extent, Segment, SegmentState};
+use crate::log::append_times::AppendTime;
 use crate::log::check::{self, CheckEntry, ENTRY_BYTES};
 use crate::log::damage::SegmentError;
 use crate::log::index::{SparseIndex, TimeSummary};
@@ -26,7 +27,7 @@ impl Segment {
     pub(crate) fn append(
         &self,
         batches: &[Batch],
-        now_ms: i64,
+        now: AppendTime,
         truncations: &TruncationHistory,
         preallocate_bytes: u32,
     ) -> Result<Arc<SegmentFiles>, SegmentError> {
@@ -34,7 +35,7 @@ impl Segment {
         let files = if self.read_state().is_on_disk {
             self.files()?
         } else {
-            self.begin(now_ms, truncations, preallocate_bytes)?
+            self.begin(now.ms, truncations, preallocate_bytes)?
         };
         files.ready()?;
         let mut bytes = extent.bytes;
@@ -66,8 +67,8 @@ impl Segment {
             bytes,
             end,
             max_timestamp,
-            created_ms: if extent.batches == 0 { now_ms } else { extent.created_ms },
-            last_append_ms: now_ms,
+            created_ms: if extent.batches == 0 { now.ms } else { extent.created_ms },
+            last_append_ms: now.confirmed_ms(),
         });
         Ok(files)
     }
@@ -111,7 +112,7 @@ impl Segment {
         batches: u32,
         truncations: &mut TruncationHistory,
         epoch: LeaderEpoch,
-        now_ms: i64,
+        now: AppendTime,
     ) -> Result<Offset, SegmentError> {
         let extent = self.extent()?;
         assert!(batches <= extent.batches, "a truncation never makes a segment longer");
@@ -128,8 +129,14 @@ impl Segment {
         files.log.set_len(u64::from(position))?;
         files.check.set_len(check::entry_position(batches))?;
         files.sync_data()?;
-        let kept =
-            Extent { batches, bytes: position, end, max_timestamp: None, last_append_ms: now_ms, ..extent };
+        let kept = Extent {
+            batches,
+            bytes: position,
+            end,
+            max_timestamp: None,
+            last_append_ms: now.confirmed_ms(),
+            ..extent
+        };
         let is_empty = batches == 0;
         *self.write_state() = SegmentState {
             extent: Some(Extent { max_timestamp: is_empty.then_some(-1), ..kept }),
@@ -157,7 +164,7 @@ impl Segment {
         Ok(())
     }
 
-    pub(crate) fn set_last_append(&self, at_ms: i64) {
+    pub(crate) fn set_last_append(&self, at_ms: Option<i64>) {
         if let Some(extent) = &mut self.write_state().extent {
             extent.last_append_ms = at_ms;
         }
@@ -167,22 +174,23 @@ impl Segment {
     /// anything. Does nothing for a segment that was not used since it was found on disk.
     pub(crate) fn restamp(&self, at_ms: i64) -> bool {
         match &mut self.write_state().extent {
-            Some(extent) if extent.batches > 0 && extent.last_append_ms < at_ms => {
-                extent.last_append_ms = at_ms;
+            Some(extent) if extent.batches > 0 && extent.last_append_ms.is_none_or(|ms| ms < at_ms) => {
+                extent.last_append_ms = Some(at_ms);
                 true
             }
             Some(_) | None => false,
         }
     }
 
-    /// Writes the index files of a sealed segment.
+    /// Writes the index files of a sealed segment. The time index is empty while the time of the last append is unknown.
     pub(crate) fn write_indexes(&self) -> Result<(), SegmentError> {
         let (offsets, times) = self.with_index(|index, extent| {
             let max_timestamp = extent.max_timestamp.unwrap_or(-1);
-            let summary = TimeSummary { max_timestamp, last_append_ms: extent.last_append_ms };
+            let summary =
+                extent.last_append_ms.map(|last_append_ms| TimeSummary { max_timestamp, last_append_ms });
             (
                 index.encode_offsets(self.seed, extent.coverage()),
-                index.encode_times(self.seed, extent.coverage(), summary),
+                summary.map(|it| index.encode_times(self.seed, extent.coverage(), it)).unwrap_or_default(),
             )
         })?;
         for (kind, bytes) in [(FileKind::OffsetIndex, offsets), (FileKind::TimeIndex, times)] {
@@ -199,6 +207,10 @@ impl Segment {
             remove_if_exists(&self.location, self.base, kind)?;
         }
         Ok(())
+    }
+
+    pub(crate) fn is_index_loaded(&self) -> bool {
+        self.read_state().index.is_some()
     }
 
     /// The size of the offset index as a file; 0 if it is not loaded.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vltava_model::LeaderEpoch;
 use vltava_model::batch::{BatchBuilder, Compression};
+use vltava_model::{LeaderEpoch, Offset};
 use vltava_storage::MemoryStorage;
 
 use super::basics::{all, at, fill, open, open_with, small};
@@ -133,4 +133,70 @@ fn the_newest_segments_are_those_that_retention_by_size_leaves() {
         assert_eq!(log.log_start(), start, "{keep} bytes");
     }
     assert!(log.log_start() > at(0));
+}
+
+const DAY_MS: i64 = 86_400_000;
+
+fn open_on_day(storage: &MemoryStorage, recovery_point: Option<Offset>, day: i64) -> Log {
+    let config = LogConfig { retention_ms: Some(Duration::from_secs(7 * 86_400)), ..small() };
+    let clean = recovery_point.is_some();
+    open_with(
+        storage,
+        config,
+        RecoveryInput { recovery_point, clean, now_ms: day * DAY_MS, ..RecoveryInput::default() },
+    )
+}
+
+/// The records have timestamps of 1970, as mirrored ones have old ones: only the time of the append keeps them.
+fn append_on_day(log: &mut Log, batches: usize, day: i64) {
+    for _ in 0..batches {
+        log.append(&batch_at(log.log_end().get(), 1, 3), day * DAY_MS).unwrap();
+    }
+}
+
+/// The log start after two rounds of a broker's maintenance: the first may only find that a time is unknown.
+fn start_on_day(log: &mut Log, day: i64) -> Offset {
+    for _ in 0..2 {
+        log.confirm_clock(day * DAY_MS).unwrap();
+        log.retention(RetentionScope::SizeAndTime { now_ms: day * DAY_MS }, log.log_end()).unwrap();
+    }
+    log.log_start()
+}
+
+#[test]
+fn a_clock_that_was_never_confirmed_leaves_no_append_time() {
+    let storage = MemoryStorage::new();
+    let mut log = open_on_day(&storage, None, 100);
+    append_on_day(&mut log, 1, 100);
+    let mut log = open_on_day(&storage, Some(log.close_clean().unwrap()), 1);
+    log.distrust_clock(DAY_MS);
+    assert_eq!(log.last_append(), None);
+    append_on_day(&mut log, 40, 1);
+    let mut log = open_on_day(&storage, Some(log.close_clean().unwrap()), 101);
+    assert_eq!([101, 108, 109].map(|day| start_on_day(&mut log, day)), [at(0), at(0), at(123)]);
+}
+
+#[test]
+fn segments_age_from_the_confirmation_of_the_clock_across_restarts() {
+    let storage = MemoryStorage::new();
+    let mut log = open_on_day(&storage, None, 1);
+    log.distrust_clock(DAY_MS);
+    append_on_day(&mut log, 40, 1);
+    assert_eq!(start_on_day(&mut log, 100), at(0));
+    let active = log.active().base();
+    let mut log = open_on_day(&storage, Some(log.close_clean().unwrap()), 106);
+    assert_eq!([107, 108].map(|day| start_on_day(&mut log, day)), [at(0), active]);
+}
+
+#[test]
+fn a_segment_without_its_time_index_is_as_old_as_the_next_one() {
+    let storage = MemoryStorage::new();
+    let mut log = open_on_day(&storage, None, 100);
+    append_on_day(&mut log, 1, 100);
+    append_on_day(&mut log, 40, 105);
+    let segments = log.shared.view.load().segments.clone();
+    segments[..2].iter().for_each(|segment| segment.remove_indexes().unwrap());
+    let active = log.active().base();
+    let mut log = open_on_day(&storage, Some(log.close_clean().unwrap()), 110);
+    assert_eq!([112, 113].map(|day| start_on_day(&mut log, day)), [at(0), active]);
 }
