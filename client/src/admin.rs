@@ -32,6 +32,7 @@ use crate::backoff::Backoff;
 use crate::channel::MAX_MESSAGE_BYTES;
 use crate::cluster::Client;
 use crate::error::ClientError;
+use crate::metadata_cache::grpc_address;
 
 /// Changes and describes a cluster.
 #[derive(Clone)]
@@ -308,6 +309,14 @@ impl Admin {
         use vltava_proto::v1::log_client::LogClient;
         let request = MetadataRequest { topics: Vec::new(), brokers_only: true };
         call!(self, LogClient, metadata, request, CallKind::ReadOnly)
+    }
+
+    /// Whether this very broker answers one request within the timeout. Needs no permission.
+    pub async fn is_answering(&self, broker: &BrokerMetadata) -> bool {
+        let log = grpc_address(broker).and_then(|address| self.client.secured_log(&address).ok());
+        let Some(mut log) = log else { return false };
+        let request = MetadataRequest { topics: Vec::new(), brokers_only: true };
+        matches!(tokio::time::timeout(self.timeout, log.metadata(request)).await, Ok(Ok(_)))
     }
 
     /// Lists the brokers and the active controller.

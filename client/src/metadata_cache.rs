@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vltava_model::NodeId;
-use vltava_proto::v1::{MetadataResponse, PartitionMetadata, TopicMetadata};
+use vltava_proto::v1::{BrokerMetadata, MetadataResponse, PartitionMetadata, TopicMetadata};
 
 use crate::streams::ConnectionPool;
 
@@ -57,10 +57,10 @@ impl MetadataCache {
     pub(crate) fn update(&mut self, response: &MetadataResponse) -> bool {
         let is_older = response.metadata_offset < self.metadata_offset;
         self.metadata_offset = self.metadata_offset.max(response.metadata_offset);
-        let listed = response.brokers.iter().filter_map(|broker| {
-            let endpoint = broker.endpoints.iter().find(|endpoint| endpoint.listener == GRPC)?;
-            Some((NodeId::new(broker.node_id), endpoint.address().to_string()))
-        });
+        let listed = response
+            .brokers
+            .iter()
+            .filter_map(|broker| Some((NodeId::new(broker.node_id), grpc_address(broker)?)));
         if is_older {
             listed.for_each(|(node, address)| _ = self.brokers.entry(node).or_insert(address));
         } else if !response.brokers.is_empty() {
@@ -105,10 +105,15 @@ impl MetadataCache {
     }
 }
 
+pub(crate) fn grpc_address(broker: &BrokerMetadata) -> Option<String> {
+    let endpoint = broker.endpoints.iter().find(|endpoint| endpoint.listener == GRPC)?;
+    Some(endpoint.address().to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use vltava_model::ErrorCode;
-    use vltava_proto::v1::{BrokerMetadata, Endpoint};
+    use vltava_proto::v1::Endpoint;
 
     use super::*;
 

@@ -30,6 +30,8 @@ function summary() {
   if (cluster.noController) return ["bad", "No active controller"];
   const lost = cluster.outline?.brokers.filter((broker) => broker.lost) ?? [];
   if (lost.length) return [health?.state === "requests-refused" ? "bad" : "warn", lost.length === 1 ? `Broker ${lost[0].id} is lost` : `${lost.length} brokers are lost`];
+  const silent = cluster.outline?.brokers.filter((broker) => broker.silent) ?? [];
+  if (silent.length) return ["warn", silent.length === 1 ? `Broker ${silent[0].id} does not answer` : `${silent.length} brokers do not answer`];
   if (cluster.healthError) return ["plain", "Health unknown"];
   if (!health) return null;
   if (health.problems.length) return [levelOf(health), count(health.problems.length, "problem")];

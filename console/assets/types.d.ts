@@ -133,7 +133,7 @@ interface Outline {
   server: string;
   has_controller: boolean;
   stale_ms: number | null;
-  brokers: { id: number; lost: boolean; drained: boolean; console: string | null }[];
+  brokers: { id: number; lost: boolean; silent: boolean; drained: boolean; console: string | null }[];
 }
 
 interface Count { all: number; healthy: number }

@@ -39,6 +39,7 @@ mod node;
 mod origin_check;
 pub mod overview;
 mod permissions;
+mod pings;
 mod query;
 mod records;
 mod response;

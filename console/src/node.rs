@@ -1,4 +1,4 @@
-//! What every page asks each second: whether this node answers, and what it knows without asking the others.
+//! What every page asks each second: whether this node answers, and what it knows without waiting for the others.
 
 use serde::Serialize;
 use vltava_model::{ClusterId, ErrorCode};
@@ -34,6 +34,8 @@ struct Cluster {
 struct Broker {
     id: u32,
     lost: bool,
+    /// It has stopped answering this node, but is not fenced.
+    silent: bool,
     drained: bool,
     /// `HOST:PORT` of its console, if it serves one.
     console: Option<String>,
@@ -49,6 +51,13 @@ pub async fn describe(ApiRequest { session, .. }: ApiRequest) -> Result<Json<Nod
     };
     let cluster = known.map(|known| {
         let MetadataResponse { cluster_id, controller_id, brokers, stale_ms, .. } = &known.metadata;
+        let others = brokers
+            .iter()
+            .filter(|it| it.node_id != session.settings.node_id && it.state() == BrokerState::Active);
+        let silent = session.pings.silent(others.map(|broker| {
+            let (admin, broker) = (session.admin.clone(), broker.clone());
+            (broker.node_id, async move { admin.is_answering(&broker).await })
+        }));
         Cluster {
             id: ClusterId::from_slice(cluster_id).map(|id| id.to_string()).unwrap_or_default(),
             name: session.settings.cluster_name.clone(),
@@ -57,18 +66,19 @@ pub async fn describe(ApiRequest { session, .. }: ApiRequest) -> Result<Json<Nod
             server: session.server(),
             has_controller: controller_id.is_some(),
             stale_ms: *stale_ms,
-            brokers: brokers.iter().map(Broker::from).collect(),
+            brokers: brokers.iter().map(|it| Broker::new(it, silent.contains(&it.node_id))).collect(),
         }
     });
     Ok(Json(Node { id: session.settings.node_id, cluster }))
 }
 
-impl From<&BrokerMetadata> for Broker {
-    fn from(broker: &BrokerMetadata) -> Self {
+impl Broker {
+    fn new(broker: &BrokerMetadata, silent: bool) -> Self {
         let console = broker.endpoints.iter().find(|endpoint| endpoint.listener == "HTTP");
         Self {
             id: broker.node_id,
             lost: broker.state() == BrokerState::Fenced,
+            silent,
             drained: broker.is_drained,
             console: console.map(|endpoint| endpoint.address().to_string()),
         }

@@ -26,6 +26,7 @@ use crate::health::Health;
 use crate::moves::Moves;
 use crate::overview::{Order, Overview, Rates};
 use crate::permissions::{Decision, MissingPermission, Resource};
+use crate::pings::Pings;
 use crate::query::Query;
 use crate::response::ApiError;
 use crate::topics;
@@ -97,6 +98,7 @@ pub struct BrowserSession {
     pub token: String,
     pub client: Client,
     pub admin: Admin,
+    pub pings: Pings,
     outline: Cache<Outline>,
     survey: TopicSurvey,
     topics: Cache<Arc<Vec<TopicDescription>>>,
@@ -176,6 +178,7 @@ impl BrowserSession {
             outline: Cache::with_lifetime(OUTLINE_LIFETIME),
             admin: Admin::with_timeout(client.clone(), REQUEST_TIMEOUT),
             client,
+            pings: Pings::default(),
             survey: TopicSurvey::default(),
             topics: Cache::default(),
             disks: Cache::default(),

@@ -88,6 +88,26 @@ test("another broker that dies is shown within 3 s", async (context) => {
   await tab.sees(/^Healthy/);
 });
 
+test("another broker that hangs is shown within 3 s, also the active controller", async (context) => {
+  const { active_controller: active } = await cluster.json("cluster", "health");
+  const [watcher, follower] = cluster.ids.filter((id) => id !== active);
+  await tab.page.goto(cluster.console(watcher));
+  for (const victim of [follower, active]) {
+    await tab.sees(/^Healthy/);
+    // The first heartbeat after its return pings it, and the second finds the answer.
+    for (let beat = 0; beat < 2; beat++) await tab.page.waitForResponse(/api\/node/);
+    try {
+      const took = await timeUntilHead(`Broker ${victim} does not answer`, () => cluster.signal(victim, "SIGSTOP"));
+      context.diagnostic(`${took} ms`);
+      assert(took <= LOST_MS);
+      await tab.sees(`Broker ${victim} is lost`);
+    } finally {
+      cluster.signal(victim, "SIGCONT");
+    }
+    await cluster.healthy();
+  }
+});
+
 test("without a quorum pages show what the node knows, with its age", async () => {
   await Promise.all([cluster.kill(2), cluster.kill(3)]);
   // Somebody who comes only now, with nothing in the browser.
