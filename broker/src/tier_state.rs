@@ -47,7 +47,7 @@ pub struct RemoteDeletion {
     pub reply: oneshot::Sender<()>,
 }
 
-/// For operators.
+/// What is held up, and why.
 #[derive(Clone, Default, Debug)]
 pub struct TierStatus {
     pub unsaved_bytes: u64,
@@ -57,6 +57,15 @@ pub struct TierStatus {
     pub hold: Option<(Instant, String)>,
     /// The last read that has failed.
     pub read_error: Option<(Instant, String)>,
+    pub lost: Option<LostSegment>,
+}
+
+/// The first segment that the store has lost, and whose only copies are those on the disks.
+#[derive(Clone, Debug)]
+pub struct LostSegment {
+    pub base: Offset,
+    /// Why it can't be uploaded again; `None` during the first attempt.
+    pub error: Option<String>,
 }
 
 impl TierState {
@@ -106,9 +115,12 @@ impl TierState {
         if !tiering.is_enabled() || seeded(SeededBug::DeletesBeforeUpload) {
             return None;
         }
-        match self.lock().as_ref().and_then(|known| known.saved.clone()).filter(|(of, _)| *of == epoch) {
+        let known = self.lock();
+        let lost_from =
+            known.as_ref().and_then(|known| known.status.lost.as_ref()).map_or(Offset::MAX, |lost| lost.base);
+        match known.as_ref().and_then(|known| known.saved.clone()).filter(|(of, _)| *of == epoch) {
             Some((_, saved)) if saved.is_empty() && tiering == Tiering::ReadOnly => None,
-            Some((_, saved)) => Some(saved.end),
+            Some((_, saved)) => Some(saved.end.min(lost_from.max(saved.start))),
             None => Some(Offset::ZERO),
         }
     }

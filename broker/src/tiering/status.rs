@@ -70,7 +70,8 @@ pub fn problems(state: &BrokerState) -> Vec<TieringProblem> {
             .read_error
             .filter(|(at, _)| at.elapsed() < REPORTED_READ_ERROR)
             .map(|(_, why)| (true, why));
-        for (is_read, cause) in hold.into_iter().chain(read) {
+        let lost = status.lost.and_then(|lost| lost.error).map(|why| (false, why));
+        for (is_read, cause) in lost.or(hold).into_iter().chain(read) {
             let topic = shared.topic_name();
             let new = || TieringProblem { topic: topic.to_string(), is_read, cause, unsaved_bytes: 0 };
             problems.entry((topic.clone(), is_read)).or_insert_with(new).unsaved_bytes +=

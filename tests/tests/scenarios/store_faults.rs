@@ -5,7 +5,7 @@ use std::time::Instant;
 use vltava_tests::s3_server::{BUCKET_URL, S3Fault, S3Server};
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
-use crate::scheduled_delivery::{eventually, now_ms};
+use crate::scheduled_delivery::{eventually, now_ms, single};
 use crate::support::{create, three, wait_in_sync};
 use crate::tiered_storage::{
     ENABLE, QUICK, TIERED, TOPIC, alter, assert_records, directory, local_bytes, produce, segments,
@@ -71,5 +71,36 @@ fn lost_segments_are_uploaded_again_by_any_leader_that_has_their_records() {
     wait_remote(&cluster, 50);
     assert_records(&cluster, 0..50);
     assert!(cluster.log(cluster.leader(TOPIC, 0)).contains(&*objects[0].to_string_lossy()));
+    cluster.assert_healthy();
+}
+
+#[test]
+fn a_lost_segment_that_cannot_be_uploaded_again_is_named_and_stays_on_the_disk() {
+    let (store, config) = directory();
+    let mut cluster = single(&format!("{config}\nremote.log.check.interval.ms = 200"));
+    create(&cluster, TOPIC, 1, 1, &[ENABLE, "segment.bytes=16384"]);
+    produce(&cluster, 0..50, now_ms() - 1_000);
+    cluster.wait_partition(TOPIC, 0, "the uploads", |it| (it["remote"]["end_offset"] == 40).then_some(()));
+
+    // No upload can replace a directory.
+    assert_eq!(cluster.terminate(1), Some(0));
+    let object = segments(store.path()).remove(2);
+    std::fs::remove_file(&object).expect("it is there");
+    std::fs::create_dir(&object).expect("its place is free");
+    cluster.spawn(1);
+    cluster.wait_ready();
+    wait_warned(&cluster, "remote-store", &format!("{} is lost", object.display()));
+    alter(&cluster, TIERED).ok();
+    let local_start = cluster.wait_partition(TOPIC, 0, "local retention", |it| {
+        let start = it["remote"]["local_log_start_offset"].as_u64();
+        start.filter(|start| *start >= 20 && it["remote"]["end_offset"] == 50)
+    });
+    assert_eq!(local_start, 20);
+    assert_records(&cluster, 0..50);
+
+    std::fs::remove_dir(&object).expect("it is there");
+    wait_cleared(&cluster, "remote-store");
+    wait_remote(&cluster, 50);
+    assert_records(&cluster, 0..50);
     cluster.assert_healthy();
 }
