@@ -180,6 +180,10 @@ pub struct Log {
 
 impl Log {
     pub fn capture() -> Self {
+        // While there is only one subscriber, `tracing` asks that of the thread which reaches a log statement first. If that is a
+        // test without one, the statement stays disabled for all. With a second one it asks them all.
+        static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+        SECOND.get_or_init(|| tracing::Dispatch::new(tracing_subscriber::registry()));
         let written = Arc::<Mutex<Vec<u8>>>::default();
         let writer = Writer(written.clone());
         let subscriber = tracing_subscriber::fmt()
