@@ -97,6 +97,8 @@ pub struct Process {
     runtime: Runtime,
     alarm: Arc<Alarm>,
     wall_offset_ms: i64,
+    /// The simulated time that its runtime's clock has reached.
+    ran_until: Millis,
 }
 
 /// Wakes the step loop at the next delivery or thread deadline.
@@ -130,7 +132,7 @@ impl Process {
             .expect("a runtime without I/O needs nothing of the system");
         trace::note("start", &[host.0], format_args!("{host}"));
         runtime.spawn(program);
-        Self { host, runtime, alarm, wall_offset_ms }
+        Self { host, runtime, alarm, wall_offset_ms, ran_until: started_at }
     }
 
     /// Sets how far the wall clock is ahead.
@@ -155,12 +157,13 @@ impl Process {
                 alarm.wait(next_event(host).unwrap_or(until).min(until)).await;
             }
         });
+        self.ran_until = clock::now();
     }
 
     /// Skips time in which the process did not run: all its timers fire late.
     pub fn skip_to(&mut self, time: Millis) {
         let _context = HostContext::enter(self.host, self.wall_offset_ms);
-        let late = time.saturating_sub(clock::now());
+        let late = time.saturating_sub(std::mem::replace(&mut self.ran_until, time));
         self.runtime.block_on(async move { tokio::time::advance(Duration::from_millis(late)).await });
     }
 
