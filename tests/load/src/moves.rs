@@ -56,6 +56,10 @@ const DECOMMISSION_TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest time that such a broker stays unregistered.
 const DOWNTIME_MAX: Duration = Duration::from_secs(5);
 
+/// Moves wait for a group that has stalled so long. Each new coordinator begins the members' sessions anew, so a rebalance waits
+/// for a dead member as long as the coordinator keeps moving.
+const STALL_MAX: Duration = Duration::from_secs(30);
+
 /// Replication throttles in bytes a second: low enough that moves overlap with many faults.
 const RATES: [&str; 3] = ["500", "5000", "50000"];
 
@@ -75,6 +79,9 @@ pub async fn move_replicas(run: Run, client: Client, options: MoveOptions, expec
         pause(&mut mover.random, options.pause_max).await;
         let Ok(metadata) = mover.client.refresh(&[]).await else { continue };
         if mover.has_cordoned() && mover.clear_configs().await.is_err() {
+            continue;
+        }
+        if mover.run.lacks_commits_for(STALL_MAX) {
             continue;
         }
         // A later round may retry what fails; an unknown outcome is noted in the expectations.

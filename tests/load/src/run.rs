@@ -271,6 +271,11 @@ impl Run {
         stalled
     }
 
+    /// Whether a group or a transactional id has committed nothing for so long.
+    pub(crate) fn lacks_commits_for(&self, time: Duration) -> bool {
+        lock(&self.state.progress).commits.values().any(|(last, _)| self.now().since(*last) > time)
+    }
+
     /// From now on [`Self::stalled_since`] expects commits of this group or transactional id.
     pub(crate) fn expect_commits(&self, id: &str) {
         lock(&self.state.progress).commits.entry(id.to_owned()).or_default();

@@ -164,6 +164,16 @@ impl Replica {
             || self.stored.iter().any(|batch| batch.delete_horizon_ms().is_some())
     }
 
+    /// Compaction turns the batches of a committed transaction into plain ones, also where it removes no record.
+    fn differs_in_transactions(&self, other: &Self) -> bool {
+        let kind = |batch: &Batch| {
+            let header = batch.header();
+            ((header.base_offset, header.leader_epoch), header.is_transactional)
+        };
+        let theirs: BTreeMap<_, _> = other.stored.iter().map(kind).collect();
+        self.stored.iter().map(kind).any(|(place, ours)| theirs.get(&place) == Some(&!ours))
+    }
+
     /// The committed batches from an offset on; the first is cut there.
     fn committed_from(&self, offset: Offset) -> Result<Vec<Batch>, Violation> {
         let is_wanted = |batch: &&Batch| {
@@ -196,7 +206,7 @@ impl Replica {
             Agreement::Whole => self.log_end,
             Agreement::Committed => self.high_watermark.min(other.high_watermark).max(last_common()),
         };
-        if self.is_compacted() || other.is_compacted() {
+        if self.is_compacted() || other.is_compacted() || self.differs_in_transactions(other) {
             // A replica that copies a compacted log lacks records whose successors neither of the two has yet.
             let beyond = newest.committed_from(self.log_end.max(other.log_end))?;
             return compare_records(&[&self.stored[..], &beyond].concat(), &other.stored, start..up_to);
