@@ -254,7 +254,7 @@ impl Follower {
         end: Offset,
     ) {
         if !self.is_awaiting_comparison(subscribed_epoch) {
-            return;
+            return self.on_late_refusal(ctx, subscribed_epoch);
         }
         let offsets = *ctx.log.offsets();
         let shared = ctx.log.epochs().end_of(epoch, offsets.log_end);
@@ -287,6 +287,16 @@ impl Follower {
             subscribed_epoch == self.epoch && matches!(self.phase, SubscriptionState::Subscribing { .. });
         if self.is_awaiting_comparison(subscribed_epoch) || (is_subscribing && is_ahead) {
             self.reset_log(ctx, log_start);
+        } else {
+            self.on_late_refusal(ctx, subscribed_epoch);
+        }
+    }
+
+    /// It says nothing about the log as it is now. But it may answer the newest subscription, while what made this replica
+    /// follow was still queued from an earlier one: then nothing more would ever come.
+    fn on_late_refusal(&mut self, ctx: &mut Context, subscribed_epoch: LeaderEpoch) {
+        if subscribed_epoch == self.epoch && self.phase == SubscriptionState::Following {
+            self.subscribe(ctx);
         }
     }
 

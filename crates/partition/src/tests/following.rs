@@ -143,6 +143,16 @@ fn late_responses_of_an_earlier_stream_truncate_nothing() {
 }
 
 #[test]
+fn a_refusal_behind_the_data_of_an_earlier_subscription_is_followed_by_a_new_one() {
+    for refusal in [diverging(4, 30), Event::LeaderStartAt { leader_epoch: epoch(9), log_start: at(47) }] {
+        let mut harness = follower();
+        harness.step(accepted(0));
+        harness.step(data(44, 50, &[(9, 44)]));
+        assert_eq!(subscribed(&harness.step(refusal)), Some((50, Some(9))));
+    }
+}
+
+#[test]
 fn committed_records_are_not_truncated() {
     let mut harness = follower();
     harness.step(accepted(40));
