@@ -112,6 +112,10 @@ impl BrokerState {
             ));
         }
         self.directories.bind_async(cluster).await?;
+        if epoch != self.registration.epoch() {
+            // A new registration begins fenced.
+            self.set_active(false);
+        }
         self.registration.set_epoch(epoch);
         Ok(())
     }
