@@ -398,6 +398,15 @@ impl Log {
         Ok(())
     }
 
+    /// For a log that is to begin at `base`: only the snapshot there knows the batches before, which may be sent again.
+    pub(super) fn sync_producers(&self, base: Offset) -> Result<(), LogError> {
+        if self.producers.iter().next().is_none() {
+            return Ok(());
+        }
+        // Retention has to work on a full disk.
+        had_space(producer_snapshot::sync(&self.location, base).map_err(LogError::from)).map(drop)
+    }
+
     /// Writes the aborted transactions that are missing in their file, and returns up to where it is
     /// complete.
     pub(super) fn save_aborted(&self) -> io::Result<Option<AbortedWatermark>> {

@@ -1,7 +1,7 @@
 //! Producer state as a file, `<offset>.snapshot`: the state after all batches below that offset.
 //!
 //! Derived from the log: a damaged or missing one costs a longer scan, nothing else, so it is written without
-//! syncing. Layout, big-endian: magic, version, offset (8), number of producers; per producer id (8), epoch
+//! syncing, until the batches before it are deleted. Layout, big-endian: magic, version, offset (8), number of producers; per producer id (8), epoch
 //! (2), time of the last append (8), number of batches (1), per batch base and last sequence (4 each), base
 //! and last offset (8 each), timestamp (8); crc32c of all before, continued from the partition's identity.
 //!
@@ -158,6 +158,15 @@ pub(crate) fn write(
     let file = location.storage.create(&location.path(offset, FileKind::Snapshot))?;
     file.write_all_at(0, &[IoSlice::new(&bytes)])?;
     file.set_len(bytes.len() as u64)
+}
+
+/// Makes a snapshot durable, unless a full disk has left it unwritten.
+pub(crate) fn sync(location: &LogLocation, offset: Offset) -> io::Result<()> {
+    match location.storage.open(&location.path(offset, FileKind::Snapshot)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        file => file?.sync_data()?,
+    }
+    location.storage.sync_dir(&location.dir)
 }
 
 /// Reads a snapshot; `None` when it is missing or damaged.

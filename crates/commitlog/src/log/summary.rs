@@ -65,6 +65,9 @@ impl Log {
         let snapshot = producer_snapshot::decode(CheckSeed::new(self.partition(), start), start, snapshot);
         let Some(snapshot) = snapshot.filter(|_| self.log_end() == start) else { return Ok(()) };
         self.producers = snapshot.producers;
-        self.change(|log| log.save_producers(start))
+        self.change(|log| {
+            log.save_producers(start)?;
+            log.sync_producers(start)
+        })
     }
 }

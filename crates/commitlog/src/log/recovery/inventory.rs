@@ -142,6 +142,7 @@ impl Inventory {
         location: &LogLocation,
         segments: &[Arc<Segment>],
         scanned_from: Offset,
+        log_start: Offset,
     ) -> io::Result<()> {
         let active = segments.last().map(|segment| segment.base());
         for (base, suffix) in &self.others {
@@ -154,8 +155,8 @@ impl Inventory {
                 }
             }
         }
-        let keep = self.snapshots.partition_point(|offset| *offset <= scanned_from);
-        for offset in self.snapshots.drain(keep..) {
+        // That at the log start can't be made again.
+        for offset in self.snapshots.extract_if(.., |offset| *offset > scanned_from && *offset != log_start) {
             location.storage.remove(&location.path(offset, FileKind::Snapshot))?;
         }
         Ok(())

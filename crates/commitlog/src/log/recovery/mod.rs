@@ -203,7 +203,15 @@ pub(crate) fn recover(
     };
     let range = (state.log_start, compaction.compacted_to());
     let saved = CheckpointedState::load(location, &inventory, range, (recovery_point, input.scan), &plan)?;
+    let at_start =
+        match saved.snapshot < Some(state.log_start) && inventory.snapshots.contains(&state.log_start) {
+            true => producer_snapshot::read(location, state.log_start)?,
+            false => None,
+        };
+    let at_start =
+        at_start.and_then(|it| it.of_log(state.log_start, state.log_start, compaction.compacted_to()));
     let scan_input = ScanInput {
+        producers_at_start: at_start.map(|snapshot| snapshot.producers),
         trusted: trusted.unwrap_or_default(),
         proven,
         state: LogState { truncations: truncations.clone(), ..state.clone() },
@@ -245,7 +253,7 @@ pub(crate) fn recover(
         let _ = epochs.assign(epoch, start);
     }
     epochs.advance_start(state.log_start);
-    inventory.remove_left_over(location, &outcome.segments, saved.scan_from)?;
+    inventory.remove_left_over(location, &outcome.segments, saved.scan_from, state.log_start)?;
     Ok(RecoveredLog {
         state,
         segments: outcome.segments,
@@ -335,7 +343,8 @@ impl CheckpointedState {
         {
             let scan_from = snapshot.max(log_start).min(limit);
             if !seeded(SeededBug::TrustsOldEpochFile) {
-                epochs.truncate_to(scan_from);
+                // The file is not kept up to date below the log start, so its last epoch there may not be the last record's.
+                epochs.truncate_to(if scan_from <= log_start { Offset::ZERO } else { scan_from });
             }
             // If the epochs do not reach down to the log start, they are another log's: the batches have to
             // be read.

@@ -61,6 +61,9 @@ pub(super) struct ScanInput {
     /// The log start and the recent truncations, for the state file: it has to have them before a segment is
     /// removed that may note them.
     pub(super) state: LogState,
+    /// The snapshot at the log start, if the scan does not begin with that or a later one. It knows more than what is left of
+    /// the deleted batches.
+    pub(super) producers_at_start: Option<Producers>,
     pub(super) torn_end: TornEndPolicy,
     pub(super) segment_bytes: u32,
     pub(super) now_ms: i64,
@@ -160,7 +163,7 @@ impl RecoveryScan {
         for pair in bases[..at].windows(2) {
             self.segments.push(Arc::new(Segment::sealed(self.location.clone(), pair[0], pair[1])));
         }
-        self.next = from;
+        self.move_to(from);
         self.remaining = bases[at..].iter().copied().collect();
         match at.checked_sub(1).map(|within| bases[within]) {
             None => {}
@@ -289,8 +292,16 @@ impl RecoveryScan {
         }
         // The marker of a transaction may be among the lost batches, and nobody sends it again.
         self.producers.begin_at(at);
-        self.next = at;
+        self.move_to(at);
         Ok(())
+    }
+
+    fn move_to(&mut self, next: Offset) {
+        self.next = next;
+        if let Some(producers) = self.input.producers_at_start.take_if(|_| next == self.input.state.log_start)
+        {
+            self.producers = producers;
+        }
     }
 
     /// Accepts all valid batches up to `truncate_at`, where a truncation is due, and ends the log at the
@@ -426,7 +437,7 @@ impl RecoveryScan {
             self.aborted.note(&ended, &self.producers);
         }
         self.report.scanned_bytes += bytes;
-        self.next = header.end_offset();
+        self.move_to(header.end_offset());
         Ok(())
     }
 
