@@ -202,7 +202,12 @@ pub(crate) fn recover(
         false => SyncedRange::Below(recovery_point.max(plan.durable).unwrap_or_default()),
     };
     let range = (state.log_start, compaction.compacted_to());
-    let saved = CheckpointedState::load(location, &inventory, range, (recovery_point, input.scan), &plan)?;
+    let mut saved =
+        CheckpointedState::load(location, &inventory, range, (recovery_point, input.scan), &plan)?;
+    if !input.clean && saved.scan_from <= state.log_start && !seeded(SeededBug::TrustsOldEpochFile) {
+        // Only closing brings the file up to date below the log start: its last epoch there may not be the last record's.
+        saved.epochs = LeaderEpochs::new();
+    }
     let at_start =
         match saved.snapshot < Some(state.log_start) && inventory.snapshots.contains(&state.log_start) {
             true => producer_snapshot::read(location, state.log_start)?,
@@ -343,8 +348,7 @@ impl CheckpointedState {
         {
             let scan_from = snapshot.max(log_start).min(limit);
             if !seeded(SeededBug::TrustsOldEpochFile) {
-                // The file is not kept up to date below the log start, so its last epoch there may not be the last record's.
-                epochs.truncate_to(if scan_from <= log_start { Offset::ZERO } else { scan_from });
+                epochs.truncate_to(scan_from);
             }
             // If the epochs do not reach down to the log start, they are another log's: the batches have to
             // be read.

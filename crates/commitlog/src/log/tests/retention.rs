@@ -6,7 +6,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
-use vltava_storage::{CrashMode, MemoryStorage};
+use vltava_storage::{CrashMode, MemoryStorage, Storage};
 
 use super::basics::{all, at, fill, open, open_with, small};
 use crate::log::testing::{batch_at, positioned};
@@ -216,12 +216,14 @@ fn producers_whose_batches_are_gone_are_known_after_a_power_cut() {
     follower.delete_all_and_start_at(at(1), LeaderEpoch::new(1)).unwrap();
     follower.restore_producers(&leader.producers_at_start().unwrap().unwrap()).unwrap();
     for (disk, role) in disks.iter().zip(["leader", "follower"]) {
+        disk.sync_dir("/".as_ref()).unwrap();
         let disk = disk.crash(&mut StdRng::seed_from_u64(1), CrashMode::LoseUnsynced);
         let log = open_with(
             &disk,
             small(),
             RecoveryInput { recovery_point: Some(at(0)), ..RecoveryInput::default() },
         );
+        assert_eq!(log.log_start(), at(1), "{role}");
         assert_eq!(Vec::from_iter(log.producers().iter().map(|(id, _)| id)), [id], "{role}");
     }
 }
