@@ -34,8 +34,11 @@ fn a_start_on_a_full_disk_has_everything_and_can_delete_it() {
         }
         again.replay_done();
         assert!(operations < all || ends == [4, 4, 4], "{operations}: {ends:?}");
+        let deleted = again.delete(&[partition(0)]);
+        // Or the journal, which prepares its next file in the background, may take what is freed.
+        killed.set_capacity(Some(0));
         let used = killed.used();
-        again.free(again.delete(&[partition(0)]));
+        again.free(deleted);
         assert_eq!(again.failed(), []);
         assert!(killed.used() < used || ends[0] == 0);
     }
