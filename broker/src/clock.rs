@@ -118,7 +118,8 @@ impl Clock {
         certain
     }
 
-    /// The time, unless all that tells it is the clock with which this machine started: that may be far behind.
+    /// The time for appends; `None` while it is unconfirmed. Unlike [`Self::certain_ms`], also known after the only broker's
+    /// clock has jumped.
     pub fn confirmed_ms(&self) -> Option<i64> {
         self.state().time.is_confirmed().then(|| self.now_ms())
     }

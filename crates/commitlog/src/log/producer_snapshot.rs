@@ -1,7 +1,9 @@
 //! Producer state as a file, `<offset>.snapshot`: the state after all batches below that offset.
 //!
-//! Derived from the log: a damaged or missing one costs a longer scan, nothing else, so it is written without
-//! syncing, until the batches before it are deleted. Layout, big-endian: magic, version, offset (8), number of producers; per producer id (8), epoch
+//! While the batches before it exist, a damaged or missing one only costs a longer scan, so it is written without
+//! syncing. Retention syncs it before it deletes them.
+//!
+//! Layout, big-endian: magic, version, offset (8), number of producers; per producer id (8), epoch
 //! (2), time of the last append (8), number of batches (1), per batch base and last sequence (4 each), base
 //! and last offset (8 each), timestamp (8); crc32c of all before, continued from the partition's identity.
 //!
