@@ -185,6 +185,23 @@ async fn voters_are_added_and_removed_the_active_one_too() {
     cluster.assert_no_fatal_errors();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_leader_does_not_add_itself_before_it_steps_down() {
+    let cluster = Cluster::start(3, settings()).await;
+    cluster.wait_until_settled().await;
+    let removed = cluster.active().await;
+    let mut admin = cluster.admin_of(removed);
+    let address = cluster.addresses()[removed as usize - 1].to_string();
+    admin
+        .remove_voter(RemoveVoterRequest { node_id: removed, ..RemoveVoterRequest::default() })
+        .await
+        .unwrap();
+    let error = admin.add_voter(AddVoterRequest { node_id: removed, address }).await.unwrap_err();
+    assert!(error.message().starts_with("NOT_CONTROLLER"), "{error}");
+    until("another is active", async || (cluster.active().await != removed).then_some(())).await;
+    cluster.assert_no_fatal_errors();
+}
+
 async fn wait_until_following(cluster: &Cluster, id: u32, topics: usize) {
     until("the observer follows", async || {
         let handle = cluster.handle(id).unwrap();

@@ -203,12 +203,7 @@ impl Members {
         let mut progressed_at = Instant::now();
         loop {
             let seen = metrics.borrow_and_update().clone();
-            let Some(replication) = &seen.replication else {
-                return Err(Refusal::new(
-                    ErrorCode::NotController,
-                    "this controller is no longer the leader",
-                ));
-            };
+            let Some(replication) = &seen.replication else { return Err(not_leader()) };
             let matched = replication.get(&voter).copied().flatten().map(|id| id.index);
             if matched.is_some_and(|matched| matched + CAUGHT_UP_LAG >= seen.last_log_index.unwrap_or(0)) {
                 return Ok(());
@@ -316,12 +311,15 @@ impl Members {
     }
 
     async fn change(&self, change: ChangeMembers<VoterId, VoterNode>, retain: bool) -> Result<(), Refusal> {
+        // openraft has a removed leader step down only at its next tick. If it added itself as an observer until then, it would go
+        // on leading without a vote.
+        if self.metrics().membership_config.membership().get_node(&self.local.voter).is_none() {
+            return Err(not_leader());
+        }
         let changed = tokio::time::timeout(COMMIT_TIMEOUT, self.raft.change_membership(change, retain)).await;
         match changed {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) if error.forward_to_leader().is_some() => {
-                Err(Refusal::new(ErrorCode::NotController, "this controller is no longer the leader"))
-            }
+            Ok(Err(error)) if error.forward_to_leader().is_some() => Err(not_leader()),
             Ok(Err(error)) => Err(Refusal::new(ErrorCode::InvalidRequest, error.to_string())),
             Err(_) => Err(Refusal::new(
                 ErrorCode::RequestTimedOut,
@@ -396,6 +394,10 @@ fn busy() -> Refusal {
         ErrorCode::ThrottlingQuotaExceeded,
         "another change of the voters is under way: try again when it is done",
     )
+}
+
+fn not_leader() -> Refusal {
+    Refusal::new(ErrorCode::NotController, "this controller is no longer the leader")
 }
 
 fn invalid(text: String) -> Refusal {
