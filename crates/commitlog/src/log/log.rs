@@ -369,6 +369,12 @@ impl Log {
     /// Writes a producer snapshot of the log's end, and removes snapshots that recovery does not need. A full
     /// disk is no error: a snapshot only saves time.
     pub(super) fn save_producers(&mut self, end: Offset) -> Result<(), LogError> {
+        let start = self.log_start();
+        if end == start && self.has_intact_snapshot(start)? {
+            // Writing it again would undo its sync.
+            self.good_snapshot = Some(start);
+            return Ok(());
+        }
         let write = |aborted| producer_snapshot::write(&self.location, end, &self.producers, aborted);
         match self.save_aborted().and_then(write) {
             Err(error) if is_full(&error) => {
@@ -388,7 +394,7 @@ impl Log {
         let view = self.shared.view.load();
         let is_base =
             |offset: &Offset| view.segments.binary_search_by_key(offset, |segment| segment.base()).is_ok();
-        let keep = |offset: &Offset| Some(*offset) >= newest_usable || is_base(offset);
+        let keep = |offset: &Offset| Some(*offset) >= newest_usable || *offset == start || is_base(offset);
         let (kept, dropped): (Vec<Offset>, Vec<Offset>) =
             self.snapshots.iter().partition(|offset| keep(offset));
         self.snapshots = kept;
@@ -396,15 +402,6 @@ impl Log {
             self.location.storage.remove(&self.location.path(offset, FileKind::Snapshot))?;
         }
         Ok(())
-    }
-
-    /// For a log that is to begin at `base`: only the snapshot there knows the batches before, which may be sent again.
-    pub(super) fn sync_producers(&self, base: Offset) -> Result<(), LogError> {
-        if self.producers.iter().next().is_none() {
-            return Ok(());
-        }
-        // Retention has to work on a full disk.
-        had_space(producer_snapshot::sync(&self.location, base).map_err(LogError::from)).map(drop)
     }
 
     /// Writes the aborted transactions that are missing in their file, and returns up to where it is

@@ -15,7 +15,7 @@
 //! | `reader`, `tail` | reading |
 //! | `recovery`, `replay`, `scan` | opening |
 //! | `segment`, `check`, `index`, `location` | files |
-//! | `producers`, `producer_snapshot` | idempotence and open transactions |
+//! | `producers`, `producer_snapshot`, `producers_at_start` | idempotence and open transactions |
 //! | `aborted` | aborted transactions |
 //! | `leader_epoch_file`, `state_file`, `kept_frames` | checkpoints |
 //! | `truncation_history` | what recovery must know of truncations |
@@ -42,6 +42,7 @@ mod location;
 mod log;
 mod producer_snapshot;
 mod producers;
+mod producers_at_start;
 mod reader;
 mod recovery;
 mod replay;

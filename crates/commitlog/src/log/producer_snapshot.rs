@@ -1,7 +1,7 @@
 //! Producer state as a file, `<offset>.snapshot`: the state after all batches below that offset.
 //!
 //! While the batches before it exist, a damaged or missing one only costs a longer scan, so it is written without
-//! syncing. Retention syncs it before it deletes them.
+//! syncing. That at the log start is [synced](super::producers_at_start).
 //!
 //! Layout, big-endian: magic, version, offset (8), number of producers; per producer id (8), epoch
 //! (2), time of the last append (8), number of batches (1), per batch base and last sequence (4 each), base
@@ -162,12 +162,8 @@ pub(crate) fn write(
     file.set_len(bytes.len() as u64)
 }
 
-/// Makes a snapshot durable, unless a full disk has left it unwritten.
 pub(crate) fn sync(location: &LogLocation, offset: Offset) -> io::Result<()> {
-    match location.storage.open(&location.path(offset, FileKind::Snapshot)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        file => file?.sync_data()?,
-    }
+    location.storage.open(&location.path(offset, FileKind::Snapshot))?.sync_data()?;
     location.storage.sync_dir(&location.dir)
 }
 

@@ -282,6 +282,26 @@ impl Producers {
         }
     }
 
+    /// What is still remembered of the batches and markers below `offset`. A producer that has written five batches since has
+    /// had the answers to all earlier ones, and is left out.
+    pub(crate) fn below(&self, offset: Offset) -> Self {
+        let mut below = Self::new();
+        for (id, state) in &self.by_id {
+            let has_no_batches = state.batches.is_empty();
+            let state = ProducerState {
+                batches: state.batches.iter().copied().filter(|batch| batch.last_offset < offset).collect(),
+                open_from: state.open_from.filter(|first| *first < offset),
+                marker: state.marker.filter(|marker| marker.offset < offset),
+                ..*state
+            };
+            // A state without batches expects sequence 0, which is true only if there was none since the marker.
+            if !state.batches.is_empty() || (has_no_batches && state.marker.is_some()) {
+                below.restore(*id, state);
+            }
+        }
+        below
+    }
+
     /// Forgets all but the newest batch of producers that last wrote at or before `oldest_ms` and have no
     /// open transaction: nothing of them is in flight, and they may continue only after that batch. If there
     /// are more than [`IDLE_PRODUCERS_MAX`], those that have been idle for longest are forgotten

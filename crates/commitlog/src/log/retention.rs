@@ -116,7 +116,6 @@ impl Log {
         }
         let view = self.shared.view.load_full();
         let (expired_segments, kept) = view.segments.split_at(deleted.len());
-        self.sync_producers(kept[0].base())?;
         self.set_log_start(kept[0].base().max(self.state.log_start), kept.to_vec())?;
         let expired_segments = expired_segments.iter().filter(|segment| segment.is_on_disk());
         self.pending_deletions.extend(expired_segments.map(|segment| {

@@ -1,12 +1,7 @@
-//! What tiered storage has to know of a log's segments, and the producer state at its start.
+//! What tiered storage has to know of a log's segments.
 
-use bytes::Bytes;
 use vltava_model::Offset;
 
-use super::check::CheckSeed;
-use super::error::LogError;
-use super::log::Log;
-use super::producer_snapshot;
 use super::reader::{LogReader, ReadError};
 
 /// A segment, or its rest from some offset on.
@@ -44,30 +39,5 @@ impl LogReader {
             });
         }
         Ok(summaries)
-    }
-}
-
-impl Log {
-    /// The state of the producers at the log start, for a replica that is to begin there. `None` if that is not the base of
-    /// a segment, or its snapshot is lost.
-    pub fn producers_at_start(&self) -> Result<Option<Bytes>, LogError> {
-        let start = self.log_start();
-        let seed = CheckSeed::new(self.partition(), start);
-        let snapshot = producer_snapshot::read(&self.location, start)?;
-        // The replica has none of the transactions that were aborted before.
-        Ok(snapshot.map(|it| producer_snapshot::encode(seed, start, &it.producers, None).into()))
-    }
-
-    /// Takes what [`Self::producers_at_start`] of another replica has returned, right after
-    /// [`Self::delete_all_and_start_at`]. Ignores the state of another offset.
-    pub fn restore_producers(&mut self, snapshot: &[u8]) -> Result<(), LogError> {
-        let start = self.log_start();
-        let snapshot = producer_snapshot::decode(CheckSeed::new(self.partition(), start), start, snapshot);
-        let Some(snapshot) = snapshot.filter(|_| self.log_end() == start) else { return Ok(()) };
-        self.producers = snapshot.producers;
-        self.change(|log| {
-            log.save_producers(start)?;
-            log.sync_producers(start)
-        })
     }
 }

@@ -196,6 +196,7 @@ impl Log {
         offset: Offset,
         segments: Vec<Arc<Segment>>,
     ) -> Result<(), LogError> {
+        let lacks_snapshot = offset > self.state.log_start && !self.sync_snapshot(offset)?;
         // The segment that notes recent truncations may be about to be deleted.
         if offset > self.state.log_start || self.state.truncations != self.truncations {
             let state = LogState {
@@ -212,7 +213,7 @@ impl Log {
             self.shared.aborted().advance_start(offset);
         }
         self.shared.view.store(Arc::new(LogView { log_start: self.state.log_start, segments }));
-        Ok(())
+        if lacks_snapshot { self.save_producers_at_start() } else { Ok(()) }
     }
 
     /// Removes all records durably, and lets the log restart at `offset`: for a follower whose leader's

@@ -40,7 +40,7 @@ pub(super) fn fill(log: &mut Log, batches: u64, epoch: u32) {
     }
 }
 
-fn sync(log: &mut Log) {
+pub(super) fn sync(log: &mut Log) {
     let point = log.sync_point().unwrap();
     point.files.iter().for_each(|file| file.sync_data().unwrap());
     log.synced(&point).unwrap();

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use rand::SeedableRng;
-use rand::rngs::StdRng;
-use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
-use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
-use vltava_storage::{CrashMode, MemoryStorage, Storage};
+use vltava_model::batch::{BatchBuilder, Compression};
+use vltava_model::{LeaderEpoch, Offset};
+use vltava_storage::MemoryStorage;
 
 use super::basics::{all, at, fill, open, open_with, small};
 use crate::log::testing::{batch_at, positioned};
@@ -201,31 +199,6 @@ fn a_segment_without_its_time_index_is_as_old_as_the_next_one() {
     let active = log.active().base();
     let mut log = open_on_day(&storage, Some(log.close_clean().unwrap()), 110);
     assert_eq!([112, 113].map(|day| start_on_day(&mut log, day)), [at(0), active]);
-}
-
-#[test]
-fn producers_whose_batches_are_gone_are_known_after_a_power_cut() {
-    let disks = [MemoryStorage::new(), MemoryStorage::new()];
-    let [mut leader, mut follower] = disks.each_ref().map(|disk| open_on_day(disk, None, 1));
-    let id = ProducerId::new(7);
-    let stamp = ProducerStamp { id, epoch: ProducerEpoch::new(0), base_sequence: Sequence::new(0) };
-    let mut builder = BatchBuilder::new(Compression::None).producer(stamp);
-    builder.append(0, None, Some(b"once"), &[]).unwrap();
-    leader.append(&positioned(builder, 0, 1), DAY_MS).unwrap();
-    assert_eq!(start_on_day(&mut leader, 9), at(1));
-    follower.delete_all_and_start_at(at(1), LeaderEpoch::new(1)).unwrap();
-    follower.restore_producers(&leader.producers_at_start().unwrap().unwrap()).unwrap();
-    for (disk, role) in disks.iter().zip(["leader", "follower"]) {
-        disk.sync_dir("/".as_ref()).unwrap();
-        let disk = disk.crash(&mut StdRng::seed_from_u64(1), CrashMode::LoseUnsynced);
-        let log = open_with(
-            &disk,
-            small(),
-            RecoveryInput { recovery_point: Some(at(0)), ..RecoveryInput::default() },
-        );
-        assert_eq!(log.log_start(), at(1), "{role}");
-        assert_eq!(Vec::from_iter(log.producers().iter().map(|(id, _)| id)), [id], "{role}");
-    }
 }
 
 #[test]

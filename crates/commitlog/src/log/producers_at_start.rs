@@ -1,0 +1,68 @@
+//! The producers at the log start. Only the snapshot there knows the deleted batches, which may be sent again: so it is the one
+//! snapshot that is synced, and it is neither replaced nor removed while the log begins there.
+
+use bytes::Bytes;
+use vltava_model::Offset;
+use vltava_storage::is_full;
+
+use super::check::CheckSeed;
+use super::error::LogError;
+use super::location::FileKind;
+use super::log::Log;
+use super::producer_snapshot;
+use super::segment::remove_if_exists;
+
+impl Log {
+    /// The state of the producers at the log start, for a replica that is to begin there. `None` if there is no snapshot of it.
+    pub fn producers_at_start(&self) -> Result<Option<Bytes>, LogError> {
+        let start = self.log_start();
+        let seed = CheckSeed::new(self.partition(), start);
+        let snapshot = producer_snapshot::read(&self.location, start)?;
+        // The replica has none of the transactions that were aborted before.
+        Ok(snapshot.map(|it| producer_snapshot::encode(seed, start, &it.producers, None).into()))
+    }
+
+    /// Takes what [`Self::producers_at_start`] of another replica has returned, right after
+    /// [`Self::delete_all_and_start_at`]. Ignores the state of another offset.
+    pub fn restore_producers(&mut self, snapshot: &[u8]) -> Result<(), LogError> {
+        let start = self.log_start();
+        let snapshot = producer_snapshot::decode(CheckSeed::new(self.partition(), start), start, snapshot);
+        let Some(snapshot) = snapshot.filter(|_| self.log_end() == start) else { return Ok(()) };
+        self.producers = snapshot.producers;
+        self.change(Self::save_producers_at_start)
+    }
+
+    pub(super) fn has_intact_snapshot(&self, offset: Offset) -> Result<bool, LogError> {
+        Ok(self.snapshots.contains(&offset) && producer_snapshot::read(&self.location, offset)?.is_some())
+    }
+
+    /// Syncs the snapshot at an offset that is about to become the log start. Returns whether there is one.
+    pub(super) fn sync_snapshot(&self, offset: Offset) -> Result<bool, LogError> {
+        if self.producers.iter().next().is_none() || !self.has_intact_snapshot(offset)? {
+            return Ok(false);
+        }
+        producer_snapshot::sync(&self.location, offset)?;
+        Ok(true)
+    }
+
+    /// Makes a snapshot at the log start of what the producers remember from before it. Not before the log start is durable: the
+    /// snapshot knows nothing of transactions that have ended, so recovery must not skip readable batches by it.
+    pub(super) fn save_producers_at_start(&mut self) -> Result<(), LogError> {
+        let start = self.log_start();
+        let producers = self.producers.below(start);
+        if producers.iter().next().is_none() {
+            return Ok(());
+        }
+        self.snapshots.retain(|offset| *offset != start);
+        match producer_snapshot::write(&self.location, start, &producers, None) {
+            // Retention has to work on a full disk.
+            Err(error) if is_full(&error) => {
+                self.good_snapshot = self.good_snapshot.filter(|good| *good != start);
+                return Ok(remove_if_exists(&self.location, start, FileKind::Snapshot)?);
+            }
+            written => written?,
+        }
+        self.snapshots.insert(self.snapshots.partition_point(|offset| *offset < start), start);
+        Ok(producer_snapshot::sync(&self.location, start)?)
+    }
+}
