@@ -55,6 +55,16 @@ enum ReconcilerPhase {
     Following,
 }
 
+/// Why a change was not applied.
+#[derive(Debug, thiserror::Error)]
+enum ReconcileError {
+    #[error("cannot follow the metadata log: {0}")]
+    Metadata(String),
+    /// The broker is shutting down.
+    #[error("a shard has closed its logs")]
+    ShardClosed,
+}
+
 pub struct Reconciler {
     state: Arc<BrokerState>,
     shards: Shards,
@@ -84,15 +94,19 @@ impl Reconciler {
     pub async fn run(mut self, mut feed: mpsc::Receiver<FeedEvent>) {
         let mut held = None;
         while let Some(event) = next(&mut held, &mut feed).await {
-            if let Err(error) = self.handle(event).await {
-                let reason = FatalReason::Metadata;
-                (self.state.options.fatal)(reason, format!("cannot follow the metadata log: {error}"));
-                return;
+            match self.handle(event).await {
+                Ok(()) => {}
+                Err(error @ ReconcileError::Metadata(_)) => {
+                    return (self.state.options.fatal)(FatalReason::Metadata, error.to_string());
+                }
+                Err(ReconcileError::ShardClosed) => break,
             }
         }
+        // The session goes on while the other shards close, and would take a closed feed for an overflow.
+        while feed.recv().await.is_some() {}
     }
 
-    async fn handle(&mut self, event: FeedEvent) -> Result<(), String> {
+    async fn handle(&mut self, event: FeedEvent) -> Result<(), ReconcileError> {
         match event {
             FeedEvent::Registered { high_watermark } => {
                 if let ReconcilerPhase::CatchingUp { target } = &mut self.phase {
@@ -106,35 +120,36 @@ impl Reconciler {
                     return Ok(());
                 };
                 let base = MetadataOffset::new(base.get() + known);
-                let delta = self.image.apply(base, fresh).map_err(|error| error.to_string())?;
-                self.follow(delta).await;
+                let delta = self.image.apply(base, fresh).map_err(metadata_error)?;
+                self.follow(delta).await?;
             }
             FeedEvent::Snapshot(snapshot) => {
                 if snapshot.offset <= self.image.offset().get() {
                     return Ok(());
                 }
-                let delta = self.image.load_snapshot(&snapshot).map_err(|error| error.to_string())?;
-                self.follow(delta).await;
+                let delta = self.image.load_snapshot(&snapshot).map_err(metadata_error)?;
+                self.follow(delta).await?;
             }
         }
-        self.publish_if_caught_up().await;
+        self.publish_if_caught_up().await
+    }
+
+    async fn follow(&mut self, delta: Delta) -> Result<(), ReconcileError> {
+        if matches!(self.phase, ReconcilerPhase::Following) {
+            self.reconcile(&delta).await?;
+            self.publish(&delta);
+        }
         Ok(())
     }
 
-    async fn follow(&mut self, delta: Delta) {
-        if matches!(self.phase, ReconcilerPhase::Following) {
-            self.reconcile(&delta).await;
-            self.publish(&delta);
-        }
-    }
-
-    async fn publish_if_caught_up(&mut self) {
-        let ReconcilerPhase::CatchingUp { target: Some(target) } = self.phase else { return };
+    async fn publish_if_caught_up(&mut self) -> Result<(), ReconcileError> {
+        let ReconcilerPhase::CatchingUp { target: Some(target) } = self.phase else { return Ok(()) };
         if self.image.offset() < target {
-            return;
+            return Ok(());
         }
         let all = Delta::between(Image::empty(), self.image.clone());
-        self.reconcile(&all).await;
+        // Until every shard has opened its logs, the journal may have the only copy of their records.
+        self.reconcile(&all).await?;
         self.state.directories.remove_strays(&self.image, self.state.node_id).await;
         self.state.directories.replay_done();
         self.publish(&all);
@@ -144,19 +159,21 @@ impl Reconciler {
             partitions = self.state.partitions().len(),
             "caught up with the metadata log"
         );
+        Ok(())
     }
 
-    async fn reconcile(&mut self, delta: &Delta) {
+    async fn reconcile(&mut self, delta: &Delta) -> Result<(), ReconcileError> {
         let changes = delta.local_changes(self.state.node_id);
-        self.remove(&changes).await;
+        self.remove(&changes).await?;
         let assigns = self.assigns(delta, &changes);
         let held: Vec<TopicPartition> = assigns.iter().map(|assign| assign.partition).collect();
-        self.assign(assigns).await;
+        self.assign(assigns).await?;
         let unknown: Vec<_> = held.into_iter().filter(|of| self.has_directory_changed(*of)).collect();
         if !unknown.is_empty() {
             // The receiver lives as long as the broker.
             let _ = self.moved.send(unknown);
         }
+        Ok(())
     }
 
     fn has_directory_changed(&self, of: TopicPartition) -> bool {
@@ -165,7 +182,7 @@ impl Reconciler {
         self.state.directories.of(of).is_some_and(|actual| recorded != Some(actual))
     }
 
-    async fn remove(&mut self, changes: &LocalChanges) {
+    async fn remove(&mut self, changes: &LocalChanges) -> Result<(), ReconcileError> {
         let deleted = changes.deleted.iter().flat_map(|topic| topic.partitions.iter().copied());
         let closed = changes.closed.iter().map(|closed| closed.partition);
         let mut by_shard: BTreeMap<usize, Vec<TopicPartition>> = BTreeMap::new();
@@ -175,7 +192,7 @@ impl Reconciler {
             by_shard.entry(self.shards.index(partition)).or_default().push(partition);
         }
         if by_shard.is_empty() {
-            return;
+            return Ok(());
         }
         self.state.partitions.store(Arc::new(partitions));
         let mut waiting = Vec::new();
@@ -184,7 +201,7 @@ impl Reconciler {
             self.shards.get(shard).send_waiting(Command::Remove { partitions, done }).await;
             waiting.push(finished);
         }
-        wait_all(waiting).await;
+        wait_all(waiting).await
     }
 
     /// The assignments for the shards: changed replicas, those whose configs changed, and those led here
@@ -274,9 +291,9 @@ impl Reconciler {
         (broker.state == BrokerStatus::Active).then_some((node, broker.broker_epoch))
     }
 
-    async fn assign(&mut self, assigns: Vec<Assign>) {
+    async fn assign(&mut self, assigns: Vec<Assign>) -> Result<(), ReconcileError> {
         if assigns.is_empty() {
-            return;
+            return Ok(());
         }
         let mut by_shard: BTreeMap<usize, Vec<Assign>> = BTreeMap::new();
         let mut partitions = (*self.state.partitions()).clone();
@@ -295,9 +312,10 @@ impl Reconciler {
             self.shards.get(shard).send_waiting(Command::Assign { partitions, done }).await;
             waiting.push(finished);
         }
-        wait_all(waiting).await;
+        wait_all(waiting).await?;
         // Followers may subscribe from here on; clients see the partitions with the image.
         self.state.partitions.store(Arc::new(partitions));
+        Ok(())
     }
 
     /// Whether the feature level is higher than in the published image.
@@ -365,38 +383,17 @@ async fn next(held: &mut Option<FeedEvent>, feed: &mut mpsc::Receiver<FeedEvent>
     Some(event)
 }
 
-/// Waits for the shards. One that has exited counts as done.
-async fn wait_all(waiting: Vec<oneshot::Receiver<()>>) {
+/// Waits until the shards have done what they were sent.
+async fn wait_all(waiting: Vec<oneshot::Receiver<()>>) -> Result<(), ReconcileError> {
     for finished in waiting {
-        let _ = finished.await;
+        finished.await.map_err(|_| ReconcileError::ShardClosed)?;
     }
+    Ok(())
+}
+
+fn metadata_error(error: impl ToString) -> ReconcileError {
+    ReconcileError::Metadata(error.to_string())
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn queued_records_are_merged_in_order() {
-        let (events, mut feed) = mpsc::channel(9);
-        let records = |base: u64, count: usize| FeedEvent::Records {
-            base: MetadataOffset::new(base),
-            records: vec![MetadataRecord::default(); count],
-        };
-        let registered = || FeedEvent::Registered { high_watermark: MetadataOffset::new(7) };
-        // The last records overlap earlier ones, as after a new session.
-        for event in [records(0, 2), records(2, 1), registered(), records(3, 1), records(2, 2)] {
-            events.try_send(event).unwrap_or_else(|_| panic!("there is room"));
-        }
-        drop(events);
-        let mut held = None;
-        let mut seen = Vec::new();
-        while let Some(event) = next(&mut held, &mut feed).await {
-            seen.push(match event {
-                FeedEvent::Records { base, records } => (base.get(), records.len()),
-                FeedEvent::Registered { .. } | FeedEvent::Snapshot(_) => (0, 0),
-            });
-        }
-        assert_eq!(seen, [(0, 3), (0, 0), (3, 1), (2, 2)]);
-    }
-}
+mod tests;
