@@ -327,7 +327,8 @@ fn a_search_goes_on_where_it_stopped_while_leaders_change_and_records_are_delete
         .expect("it runs");
     let mut out = BufReader::new(running.stdout.take().expect("it is piped"));
     out.fill_buf().expect("it prints");
-    let load = Load::start(&cluster.servers(), &LoadOptions::new(ORDERS, 5));
+    // Without its consumer, which must read every record from offset 0 and would race with the deletion.
+    let load = Load::start(&cluster.servers(), &LoadOptions { watch: false, ..LoadOptions::new(ORDERS, 5) });
     progress(&cluster, &load, 100);
     let (deleted, leader) = (all.iter().filter(|it| it["partition"] == 0).count(), cluster.leader(ORDERS, 1));
     cluster
