@@ -11,7 +11,7 @@ use std::fmt;
 pub struct Level(u32);
 
 /// The first release that can read each level, from level 1 on.
-const RELEASES: &[&str] = &["0.1.0", "0.2.0", "0.3.0"];
+const RELEASES: &[&str] = &["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
 impl Level {
     /// The level of release 0.1.0, and of a node that has no metadata yet.
@@ -53,6 +53,9 @@ impl Level {
     pub const TIERED_STORAGE: Self = Self(3);
     /// Backups: brokers of earlier releases would let clients use a topic that is only partly restored.
     pub const BACKUPS: Self = Self(3);
+    /// The identity of the remote store and the progress of its manifests: earlier releases could not read such
+    /// metadata.
+    pub const STORE_IDENTITY: Self = Self(4);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);
