@@ -10,7 +10,7 @@ use tonic::service::{Interceptor, InterceptorLayer};
 use vltava_access::ListenerAccess;
 use vltava_access::grpc::ON_BEHALF;
 use vltava_metadata::{BrokerImage, BrokerState as BrokerStatus, Image, PartitionImage, record};
-use vltava_model::batch::{BatchBuilder, Compression};
+use vltava_model::batch::{Batch, BatchBuilder, Compression};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::{
     BrokerEpoch, ClusterId, IncarnationId, Level, MetadataOffset, NodeId, PartitionIndex, TopicId,
@@ -206,6 +206,12 @@ pub async fn produce(handle: &PartitionHandle, values: &[&[u8]]) -> usize {
     }
     let batch = builder.build_batch();
     let length = batch.bytes().len();
+    append(handle, batch, AppendOrigin::Client { joined_at: None }).await;
+    length
+}
+
+/// Appends a batch, and waits until it is committed.
+pub async fn append(handle: &PartitionHandle, batch: Batch, origin: AppendOrigin) {
     let (reply, answer) = tokio::sync::oneshot::channel();
     let request = Produce {
         partition: handle.partition(),
@@ -213,10 +219,9 @@ pub async fn produce(handle: &PartitionHandle, values: &[&[u8]]) -> usize {
         acks: Acks::All,
         deadline: Instant::now() + Duration::from_secs(20),
         expected_epoch: None,
-        origin: AppendOrigin::Client { joined_at: None },
+        origin,
         reply,
     };
     handle.send_waiting(Command::Produce(Box::new(request))).await;
     answer.await.unwrap().unwrap();
-    length
 }

@@ -1,4 +1,4 @@
-//! Fetch: committed batches of several partitions, as they are stored.
+//! Fetch: committed batches of several partitions, as they are stored, except for those without records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::fetch_sessions::{FetchParams, PartitionKey, SessionRequest, TopicKey}
 use super::fields;
 use super::fields::offset;
 use super::fields::{epoch, isolation, partition};
-use super::{errors, metadata};
+use super::{empty_batches, errors, metadata};
 use crate::requests::read::{self, Isolation, Limits, Position, Slice};
 use crate::requests::{Operation, TopicRef, inspect, target};
 
@@ -156,8 +156,13 @@ async fn read(
         deadline: Instant::now() + wait,
     };
     let mut permit = None;
-    let grant = |bytes| context.state.memory.take_for_records(bytes, &mut permit);
-    let slices = read::read_any(&context.state, &positions, limits, grant).await;
+    let mut granted = 0;
+    let grant = |bytes| {
+        granted = context.state.memory.take_for_records(bytes, &mut permit);
+        granted
+    };
+    let mut slices = read::read_any(&context.state, &positions, limits, grant).await;
+    empty_batches::omit(&context.state, context.version, &positions, &mut slices, granted).await;
     let bytes = slices.iter().flatten().map(|slice| slice.bytes.len()).sum();
     context.hold_memory(permit, bytes);
     context.record_usage(QuotaKey::ConsumerByteRate, bytes as f64);

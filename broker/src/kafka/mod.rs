@@ -16,6 +16,7 @@
 //! | [`known_topics`] | whether this broker knows the topics that a request names |
 //! | [`apis`], [`dispatch`] | the supported APIs with their handlers |
 //! | [`fetch_sessions`] | fetch sessions |
+//! | [`empty_batches`] | keeps batches without records out of Fetch responses |
 //! | [`fields`] | numbers of Kafka's messages as types of `model` |
 //! | [`errors`] | refusals as Kafka's error codes |
 //! | [`handled_errors`] | the codes that clients of each API handle |
@@ -30,6 +31,7 @@ pub mod configs;
 pub mod connection;
 pub mod context;
 pub mod dispatch;
+pub mod empty_batches;
 pub mod errors;
 pub mod fetch;
 pub mod fetch_sessions;

@@ -21,7 +21,7 @@ use crate::state::BrokerState;
 /// A read from several partitions lets the worker's other connections run after so many bytes.
 const YIELD_BYTES: usize = 512 << 10;
 /// For how many of its partitions one read has downloads from the remote store under way.
-const DOWNLOADS_MAX: usize = 8;
+pub const DOWNLOADS_MAX: usize = 8;
 
 /// Where to read.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ pub struct Position {
 }
 
 impl Position {
-    fn is_remote(&self) -> bool {
+    pub fn is_remote(&self) -> bool {
         remote::is_remote(self.handle.shared(), self.offset)
     }
 }
@@ -230,18 +230,52 @@ async fn read_all(
 /// Reads committed batches from the position on; empty if there are none yet.
 pub async fn read(state: &Arc<BrokerState>, position: &Position) -> Result<Slice, Refusal> {
     let slice = read_uncounted(state, position).await?;
-    position.handle.shared().traffic().fetched(count_records(&slice.bytes), slice.bytes.len());
+    count_as_fetched(position, &slice.bytes);
     Ok(slice)
 }
 
-/// How many records whole batches hold.
-fn count_records(mut batches: &[u8]) -> u64 {
-    let mut records = 0;
-    while let Ok(Some(header)) = BatchHeader::peek(batches) {
-        records += u64::from(header.record_count);
-        batches = batches.get(header.length..).unwrap_or_default();
+/// Adds whole batches to the partition's traffic.
+pub fn count_as_fetched(position: &Position, batches: &[u8]) {
+    let records = headers(batches).map(|header| u64::from(header.record_count)).sum();
+    position.handle.shared().traffic().fetched(records, batches.len());
+}
+
+/// The headers of batches that a read has returned, and so verified.
+pub fn headers(mut batches: &[u8]) -> impl Iterator<Item = BatchHeader> {
+    std::iter::from_fn(move || {
+        let header = BatchHeader::peek(batches).ok()??;
+        batches = batches.get(header.length..)?;
+        Some(header)
+    })
+}
+
+/// Like [`read_uncounted`], but `None` instead of waiting for the remote store. The download continues in the background.
+pub async fn read_unless_downloading(
+    state: &Arc<BrokerState>,
+    position: &Position,
+) -> Option<Result<Slice, Refusal>> {
+    let read = read_uncounted(state, position);
+    if position.is_remote() { read.now_or_never() } else { Some(read.await) }
+}
+
+/// Reads the local log on the calling thread, which may block. `None` unless there are batches: [`read_uncounted`] handles
+/// all other cases, and reports errors.
+pub fn read_local_blocking(position: &Position) -> Option<Slice> {
+    let shared = position.handle.shared();
+    let (_, _, reader) = shared.check_leader(position.epoch).ok()?;
+    let from = position.offset;
+    let committed = shared.readable_end(position.isolation);
+    if position.is_remote() || !(shared.log_start()..committed).contains(&from) {
+        return None;
     }
-    records
+    let removals = reader.removals();
+    let tail = reader.read_tail(from, position.max_bytes, committed);
+    let read = tail.or_else(|| reader.read(from, position.max_bytes, committed).ok())?;
+    let aborted = match position.isolation {
+        Isolation::ReadUncommitted => Vec::new(),
+        Isolation::ReadCommitted => reader.aborted(removals, from, read.end)?,
+    };
+    Some(Slice { bytes: read.bytes, next: read.end, aborted })
 }
 
 /// Like [`read`], for reads that a client does not get as they are: they do not count as its traffic.

@@ -156,6 +156,17 @@ impl Batch {
         seal(BatchHeader { leader_epoch, author: header.author, ..empty.header }, vec![0; HEADER_BYTES])
     }
 
+    /// The same records in a batch that also covers the offsets up to `end`, as if compaction had removed those.
+    ///
+    /// # Panics
+    /// When `end` is below the batch's end, or the batch would cover more than 2^31 offsets.
+    #[must_use]
+    pub fn extended_to(self, end: Offset) -> Self {
+        assert!(end >= self.header.end_offset(), "the batch ends after {end}");
+        let last_offset_delta = delta(self.header.base_offset, Offset::new(end.get() - 1));
+        seal(BatchHeader { last_offset_delta, ..self.header }, self.bytes.into())
+    }
+
     /// An empty batch that fills a gap in the offsets.
     ///
     /// # Panics
