@@ -125,3 +125,55 @@ async fn resolve(state: &Arc<BrokerState>, search: &Search) -> Result<(Range<Off
     }
     Ok((start..end, deleted))
 }
+
+#[cfg(test)]
+mod tests {
+    use vltava_storage::{Fault, FaultPoint, MemoryStorage};
+
+    use super::*;
+    use crate::testing;
+
+    #[test]
+    fn the_blocking_pool_does_not_inherit_the_idle_priority() {
+        let (started, policies) = std::sync::mpsc::channel();
+        // SAFETY: the call takes no pointer.
+        let report = move || started.send(unsafe { libc::sched_getscheduler(0) }).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .on_thread_start(report)
+            .build()
+            .unwrap();
+        runtime.block_on(async {
+            let storage = MemoryStorage::new();
+            let (state, handle) = testing::lead_internal(&storage, "orders").await;
+            // The later batches push the first one out of the log's tail.
+            for _ in 0..3 {
+                testing::produce(&handle, &[&[1; 200_000]]).await;
+            }
+            assert_eq!(policies.try_iter().count(), 0, "the pool must be empty before the search");
+            // A read that fails in the page cache is repeated in the pool.
+            let error = std::io::ErrorKind::Other;
+            storage.inject(Fault {
+                at: FaultPoint::Read,
+                path: ".log".to_owned(),
+                after: 0,
+                times: 10,
+                error,
+            });
+            let search = Search {
+                handle,
+                isolation: Isolation::ReadUncommitted,
+                filter: Filter::new(&Default::default()).unwrap(),
+                start: Offset::ZERO,
+                end: None,
+                is_newest_first: false,
+                hits_max: 1,
+                read_bytes_max: READ_BYTES_MAX,
+            };
+            let refusal = Searches::default().run(&state, search, || 1 << 20).await.unwrap_err();
+            assert_eq!(refusal.code, ErrorCode::KafkaStorageError);
+        });
+        let policies: Vec<_> = policies.try_iter().collect();
+        assert!(!policies.is_empty() && !policies.contains(&libc::SCHED_IDLE), "{policies:?}");
+    }
+}

@@ -13,7 +13,7 @@ use vltava_proto::v1::{SearchResponse, SearchStop};
 
 use super::Search;
 use super::hits::{Hits, size_of};
-use crate::requests::read::{self, Position};
+use crate::requests::read::{self, Position, Slice};
 use crate::requests::remote;
 use crate::state::BrokerState;
 
@@ -232,7 +232,7 @@ impl Scan {
                 epoch: None,
                 isolation: *isolation,
             };
-            let slice = match runtime.block_on(read::read_uncounted(&self.state, &position)) {
+            let slice = match self.read(runtime, position) {
                 Err(_) if handle.shared().log_start() > pass.next => continue,
                 Ok(slice) if slice.bytes.is_empty() => {
                     return Err(Refusal::new(
@@ -261,6 +261,21 @@ impl Scan {
             }
         }
         Ok(pass)
+    }
+
+    /// This thread must not poll a read: the runtime's blocking pool would start threads from it, which inherit its idle
+    /// priority and then serve everybody.
+    fn read(&self, runtime: &Handle, position: Position) -> Result<Slice, Refusal> {
+        if let Some(slice) = read::read_local_blocking(&position) {
+            return Ok(slice);
+        }
+        let state = self.state.clone();
+        let task = runtime.spawn(async move { read::read_uncounted(&state, &position).await });
+        match runtime.block_on(task) {
+            Ok(read) => read,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => Err(Refusal::new(ErrorCode::BrokerNotAvailable, "the broker is shutting down")),
+        }
     }
 
     /// The first of `offsets` that the timestamps of the batches on the disk do not rule out.
