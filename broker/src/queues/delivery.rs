@@ -13,9 +13,10 @@ use vltava_model::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES};
 use vltava_model::{ErrorCode, Offset, Refusal};
 
 use super::dead_letters::headers::RedrivenFilter;
+use super::downloads::Downloads;
 use super::expiry::Expiry;
 use super::queue::Queue;
-use crate::requests::read::{self, Position, Slice};
+use crate::requests::read::{Position, Slice};
 use crate::state::BrokerState;
 
 /// The smallest read: less saves nothing.
@@ -52,6 +53,7 @@ pub async fn acquire(
     queue: &Queue,
     member: &MemberId,
     budget: Budget,
+    downloads: &mut Downloads,
 ) -> Result<Option<Delivery>, Refusal> {
     let shared = queue.handle.shared();
     let mut previous = None;
@@ -78,7 +80,8 @@ pub async fn acquire(
         let max_bytes = wanted.saturating_add(wanted / 2).max(READ_BYTES_MIN).min(budget.bytes);
         let position =
             Position { handle: queue.handle.clone(), offset, max_bytes, epoch: Some(queue.epoch), isolation };
-        let slice = match read::read_uncounted(state, &position).await {
+        let Some(read) = downloads.read(state, position).await else { return Ok(None) };
+        let slice = match read {
             // The log start has moved meanwhile.
             Err(refusal) if refusal.code == ErrorCode::OffsetOutOfRange => continue,
             read => read?,

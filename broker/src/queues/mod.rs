@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`session`] | the partitions of one member on this broker: its fetches and acknowledgements |
 //! | [`delivery`] | reads the records that a member can get, and acquires them |
+//! | [`downloads`] | the reads of a fetch that wait for the remote store |
 //! | [`expiry`] | whether a record's time to live is over |
 //! | [`host`] | the task of a queue: loads and stores its state, runs its timers |
 //! | [`dead_letters`] | writes, lists and redrives dead letters |
@@ -15,6 +16,7 @@
 
 pub mod dead_letters;
 pub mod delivery;
+pub mod downloads;
 pub mod expiry;
 pub mod host;
 pub mod metrics;

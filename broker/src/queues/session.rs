@@ -14,6 +14,7 @@ use vltava_coordinator::{GroupId, MemberId};
 use vltava_model::{ErrorCode, Refusal, TopicPartition};
 
 use super::delivery::{self, Budget, Delivery};
+use super::downloads::{DownloadError, Downloads};
 use super::queue::{Queue, not_held};
 use super::registry::Queues;
 use crate::requests::{Caller, Operation, TopicRef, target};
@@ -149,6 +150,8 @@ impl ShareSession {
     /// Acquires records. Returns when there are some, a partition has an error, or the deadline has passed; without
     /// the partitions that have neither. `grant` is called before reading with the number of bytes, and may allow
     /// fewer; with 0 before waiting.
+    ///
+    /// It waits for the remote store only while no partition has records, and then at least `remote.fetch.max.wait.ms`.
     pub async fn fetch(
         &self,
         caller: &Caller,
@@ -158,6 +161,9 @@ impl ShareSession {
         let (mut queues, mut results) = self.open_queues(caller);
         let first = limits.turn.checked_rem(queues.len()).unwrap_or(0);
         queues.rotate_left(first);
+        let state = &self.queues.state;
+        let download_wait = state.remote.as_ref().map(|remote| remote.config.fetch_wait).unwrap_or_default();
+        let download_deadline = limits.deadline.max(Instant::now() + download_wait);
         loop {
             // Register before checking, so that no wakeup is missed.
             let signals = queues.iter().flat_map(|queue| [queue.changed(), queue.handle.shared().changed()]);
@@ -168,9 +174,10 @@ impl ShareSession {
             }
             let (bytes, has_own_limit) = (grant(limits.bytes), self.has_own_limit);
             let mut budget = Budget { records: limits.records, bytes, is_unused: true, has_own_limit };
+            let mut downloads = Downloads::default();
             for queue in &queues {
                 let Some(result) =
-                    delivery::acquire(&self.queues.state, queue, &self.holder, budget).await.transpose()
+                    delivery::acquire(state, queue, &self.holder, budget, &mut downloads).await.transpose()
                 else {
                     continue;
                 };
@@ -192,10 +199,19 @@ impl ShareSession {
                 let is_signalled = signals.iter_mut().any(|signal| signal.as_mut().poll(context).is_ready());
                 if is_signalled { Poll::Ready(()) } else { Poll::Pending }
             });
-            if Instant::now() >= limits.deadline
-                || tokio::time::timeout_at(limits.deadline, any).await.is_err()
-            {
+            let deadline = if downloads.is_empty() { limits.deadline } else { download_deadline };
+            if Instant::now() >= deadline {
                 return results;
+            }
+            tokio::select! {
+                biased;
+                () = any => {}
+                downloaded = downloads.wait_for_one(state) => {
+                    if let Err(DownloadError { partition, refusal }) = downloaded {
+                        return vec![(partition, Err(refusal))];
+                    }
+                }
+                () = tokio::time::sleep_until(deadline) => return results,
             }
         }
     }
