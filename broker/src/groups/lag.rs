@@ -154,9 +154,9 @@ async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
 }
 
 /// A record's timestamp never changes, so it is looked up once, unless its transaction was open and
-/// may have been aborted since.
+/// may have been aborted since, or the timestamp was only estimated.
 fn is_final(before: &&Backlog) -> bool {
-    before.timestamp_ms.is_some() && before.last_stable.is_none()
+    before.timestamp_ms.is_some() && before.first_record.is_some() && before.last_stable.is_none()
 }
 
 impl Lag {

@@ -11,6 +11,8 @@ use vltava_model::{NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::group_peer_client::GroupPeerClient;
 use vltava_proto::v1::{self, MeasureBacklogsRequest};
 
+use super::read::DOWNLOADS_MAX;
+use super::remote;
 use super::unread::Unread;
 use crate::channel::MAX_MESSAGE_BYTES;
 use crate::shard::handle::PartitionHandle;
@@ -43,6 +45,7 @@ pub struct Backlog {
     /// The first record at or after the queried offset.
     pub first_record: Option<Offset>,
     /// Its timestamp, in milliseconds since 1970; `None` where there is none, or none was found in time.
+    /// Without `first_record` it is an estimate, since the remote store has not delivered the record.
     pub timestamp_ms: Option<i64>,
     /// How many offsets shortly after the queried one hold no visible record: see [`Unread`].
     pub invisible: u64,
@@ -149,6 +152,7 @@ async fn measure_remote(state: &BrokerState, leader: NodeId, queries: &[Query]) 
 pub async fn measure_local(state: &Arc<BrokerState>, queries: Vec<Query>) -> Vec<Option<Backlog>> {
     let mut responses = Vec::with_capacity(queries.len());
     let mut lookups = Vec::new();
+    let mut downloads = JoinSet::new();
     let throttled: BTreeSet<String> =
         state.access().throttled_clients().into_iter().map(|client| client.client_id).collect();
     for (at, query) in queries.into_iter().enumerate() {
@@ -160,7 +164,12 @@ pub async fn measure_local(state: &Arc<BrokerState>, queries: Vec<Query>) -> Vec
         if let (Some((handle, (backlog, reader))), Some(from)) = (led, query.from)
             && backlog.offsets(from) > 0
         {
-            lookups.push((at, handle, reader, from.max(backlog.log_start), backlog.end));
+            let from = from.max(backlog.log_start);
+            if remote::is_remote(handle.shared(), from) && downloads.len() < DOWNLOADS_MAX {
+                let scan = scan_remote(state.clone(), handle.clone(), from);
+                downloads.spawn(async move { Some((at, scan.await?)) });
+            }
+            lookups.push((at, handle, reader, from, backlog.end));
         }
     }
     if lookups.is_empty() {
@@ -174,9 +183,10 @@ pub async fn measure_local(state: &Arc<BrokerState>, queries: Vec<Query>) -> Vec
         found.collect::<Vec<_>>()
     });
     let found = lookup.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
-    for (at, unread) in found {
+    // The results of downloads come last, and replace the estimates.
+    for (at, unread) in found.into_iter().chain(downloads.join_all().await.into_iter().flatten()) {
         if let Some(response) = &mut responses[at] {
-            response.add(unread);
+            response.add(Unread { timestamp_ms: unread.timestamp_ms.or(response.timestamp_ms), ..unread });
         }
     }
     responses
@@ -204,8 +214,17 @@ fn leader_backlog(handle: &PartitionHandle) -> Option<(Backlog, LogReader)> {
     (end >= epoch_start).then_some((backlog, reader))
 }
 
+/// `None` if the store is slow or fails. The read itself reports a failure to the log and to `cluster health`.
+async fn scan_remote(state: Arc<BrokerState>, handle: PartitionHandle, from: Offset) -> Option<Unread> {
+    tokio::time::timeout(LOOKUP_TIMEOUT, Unread::scan_remote(&state, handle, from)).await.ok()?.ok()
+}
+
 fn scan_unread(handle: &PartitionHandle, reader: &LogReader, from: Offset, end: Offset) -> Unread {
-    match Unread::scan(reader, from, end) {
+    let scanned = match remote::is_remote(handle.shared(), from) {
+        true => Unread::estimate(handle, reader, from, end),
+        false => Unread::scan(reader, from, end),
+    };
+    match scanned {
         Ok(unread) => unread,
         // Records were deleted meanwhile.
         Err(ReadError::OutOfRange { .. }) => Unread::default(),

@@ -54,7 +54,7 @@ struct GroupDescription {
     protocol: String,
     /// The sum of the known lags.
     lag: u64,
-    lag_seconds: f64,
+    lag_seconds: Option<f64>,
     partitions: Vec<Partition>,
     members: Vec<Member>,
 }
@@ -134,7 +134,6 @@ impl From<DescribeGroupResponse> for GroupDescription {
             let owned = member.partitions.iter();
             owners.extend(owned.map(|owned| ((&*owned.topic, owned.partition), &*member.member_id)));
         }
-        let lag_ms = described.partitions.iter().filter_map(|partition| partition.lag_ms).max();
         let partition = |at: &GroupPartition| Partition {
             topic: at.topic.clone(),
             partition: at.partition,
@@ -149,13 +148,21 @@ impl From<DescribeGroupResponse> for GroupDescription {
         };
         Self {
             lag: described.partitions.iter().filter_map(|partition| partition.lag).sum(),
-            lag_seconds: seconds(lag_ms.unwrap_or(0)),
+            lag_seconds: lag_seconds(&described.partitions),
             partitions: described.partitions.iter().map(partition).collect(),
             members: described.members.into_iter().map(Member::from).collect(),
             protocol: described.protocol,
             group: described.group.unwrap_or_default().into(),
         }
     }
+}
+
+/// The largest known age of a group's unread records; `None` rather than 0 if it has some of unknown age.
+pub fn lag_seconds(partitions: &[GroupPartition]) -> Option<f64> {
+    let oldest_ms = partitions.iter().filter_map(|partition| partition.lag_ms).max().unwrap_or(0);
+    let has_unknown =
+        partitions.iter().any(|partition| partition.lag > Some(0) && partition.lag_ms.is_none());
+    (oldest_ms > 0 || !has_unknown).then(|| seconds(oldest_ms))
 }
 
 const fn lag_reason(reason: LagReason) -> Option<&'static str> {
@@ -198,7 +205,7 @@ fn block(group: &GroupDescription) -> String {
         or_dash(Some(one_line(&group.protocol)).filter(|protocol| !protocol.is_empty())),
         group.members.len(),
         grouped(group.lag),
-        group.lag_seconds,
+        or_dash(group.lag_seconds),
     );
     if !group.partitions.is_empty() {
         let headings = ["topic", "partition", "committed", "log end", "lag", "seconds", "reason", "member"];
@@ -299,6 +306,14 @@ mod tests {
             partitions,
         };
         described.into()
+    }
+
+    #[test]
+    fn an_unknown_age_is_not_reported_as_zero() {
+        let partition = |lag, lag_ms| GroupPartition { lag: Some(lag), lag_ms, ..GroupPartition::default() };
+        assert_eq!(lag_seconds(&[partition(0, Some(0))]), Some(0.0));
+        assert_eq!(lag_seconds(&[partition(0, Some(0)), partition(5, None)]), None);
+        assert_eq!(lag_seconds(&[partition(1, Some(2_000)), partition(5, None)]), Some(2.0));
     }
 
     #[test]

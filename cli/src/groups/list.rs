@@ -10,11 +10,11 @@ use vltava_client::{Admin, ClientError};
 use vltava_model::ErrorCode;
 use vltava_proto::v1::{DescribeGroupResponse, ListedGroup};
 
-use super::describe::CONCURRENCY;
+use super::describe::{CONCURRENCY, lag_seconds};
 use crate::args::Context;
 use crate::client;
 use crate::exit::CliResult;
-use crate::output::{self, Rows, or_dash, seconds};
+use crate::output::{self, Rows, or_dash};
 
 /// The list is printed after this time, or half of `--timeout`, with the members and lags that are known by then.
 const LAG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,8 +63,7 @@ impl Row {
         let committed = || described.partitions.iter().filter(|it| it.committed_offset.is_some());
         // A sum without the partitions that have no leader would look better than it is.
         self.lag = committed().map(|it| it.lag).sum();
-        let oldest_ms = committed().filter_map(|it| it.lag_ms).max().unwrap_or(0);
-        self.lag_seconds = self.lag.map(|_| seconds(oldest_ms));
+        self.lag_seconds = self.lag.and(lag_seconds(&described.partitions));
     }
 }
 
