@@ -17,6 +17,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// The same in the middle of long work: enough for a node to restart.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Keeps a deadline within the range of clocks.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -61,8 +64,22 @@ pub fn limit_timeouts(context: &Context, options: ProducerOptions) -> ProducerOp
 /// The metadata of the whole cluster. Waits for a broker with a session to the active controller; without one
 /// in time, the metadata may be old.
 pub async fn metadata(context: &Context) -> CliResult<MetadataResponse> {
-    let client = connect(context)?;
-    let deadline = Instant::now() + context.timeout.unwrap_or(METADATA_TIMEOUT).min(TIMEOUT_MAX);
+    let timeout = context.timeout.unwrap_or(METADATA_TIMEOUT);
+    wait_for_metadata(&connect(context)?, timeout, |error| error.code() == ErrorCode::BrokerNotAvailable)
+        .await
+}
+
+/// As [`metadata`], for a client that has reached the cluster before: it also waits for brokers that are down.
+pub async fn metadata_with_failover(client: &Client, context: &Context) -> CliResult<MetadataResponse> {
+    wait_for_metadata(client, context.timeout.unwrap_or(FAILOVER_TIMEOUT), ClientError::is_retriable).await
+}
+
+async fn wait_for_metadata(
+    client: &Client,
+    timeout: Duration,
+    is_transient: fn(&ClientError) -> bool,
+) -> CliResult<MetadataResponse> {
+    let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
     let wait = client.wait_for("asking for the cluster's metadata");
     loop {
         let answer = client.refresh(&[]).await;
@@ -71,7 +88,7 @@ pub async fn metadata(context: &Context) -> CliResult<MetadataResponse> {
         }
         let is_settled = match &answer {
             Ok(metadata) => metadata.controller_id.is_some(),
-            Err(error) => error.code() != ErrorCode::BrokerNotAvailable,
+            Err(error) => !is_transient(error),
         };
         if is_settled || Instant::now() >= deadline {
             return Ok(answer?);

@@ -94,6 +94,7 @@ async fn evaluate_cluster<T>(
     let client = client::connect(context)?;
     let timeout = context.timeout.unwrap_or(if args.wait { Duration::MAX } else { REQUEST_TIMEOUT });
     let admin = Admin::with_timeout(client.clone(), timeout.min(REQUEST_TIMEOUT));
+    let admin = if args.wait { admin.with_failover() } else { admin };
     let (begun_at, wait) = (Instant::now(), client.wait_for(waiting));
     let survey = TopicSurvey::default();
     loop {

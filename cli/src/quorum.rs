@@ -2,7 +2,8 @@
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use vltava_model::DirectoryId;
+use vltava_client::Admin;
+use vltava_model::{DirectoryId, ErrorCode};
 use vltava_node::config::Voter;
 use vltava_proto::v1::{DescribeQuorumResponse, QuorumReplica, RemoveVoterRequest};
 
@@ -105,18 +106,48 @@ pub async fn run(args: QuorumArgs, context: &Context) -> CliResult {
         }
         QuorumCommand::Add { voter } => {
             let id = voter.id.get();
-            let answer = admin.add_voter(id, &voter.address.to_string()).await?;
-            let view = VoterReport { id, directory_id: directory_id(&answer.directory_id) };
+            let directory_id = add_voter(&admin.with_failover(), id, &voter.address.to_string()).await?;
+            let view = VoterReport { id, directory_id };
             output::print(context.format, &view, |view| {
                 format!("Controller {} votes as directory {}.\n", view.id, or_dash(view.directory_id.clone()))
             })
         }
         QuorumCommand::Remove { id, directory_id } => {
-            let bytes = directory_id.map(|id| id.to_bytes().to_vec()).unwrap_or_default();
-            admin.remove_voter(RemoveVoterRequest { node_id: id, directory_id: bytes.into() }).await?;
+            remove_voter(&admin.with_failover(), id, directory_id).await?;
             let view = VoterReport { id, directory_id: directory_id.map(|id| id.to_string()) };
             output::print(context.format, &view, |view| format!("Controller {} votes no more.\n", view.id))
         }
+    }
+}
+
+/// Returns the new voter's directory id.
+async fn add_voter(admin: &Admin, id: u32, address: &str) -> CliResult<Option<String>> {
+    let was_voter = admin.describe_quorum().await?.voters.iter().any(|voter| voter.id == id);
+    match admin.add_voter(id, address).await {
+        Ok(added) => Ok(directory_id(&added.directory_id)),
+        // An attempt whose response was lost has succeeded.
+        Err(error) if error.code() == ErrorCode::DuplicateVoter && !was_voter => {
+            let voters = admin.describe_quorum().await?.voters;
+            let added = voters.iter().find(|voter| voter.id == id).ok_or(error)?;
+            Ok(directory_id(&added.directory_id))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn remove_voter(admin: &Admin, id: u32, directory: Option<DirectoryId>) -> CliResult {
+    let quorum = admin.describe_quorum().await?;
+    let mut members = quorum.voters.iter().chain(&quorum.observers).filter(|member| member.id == id);
+    let known = members.find_map(|member| {
+        DirectoryId::from_slice(&member.directory_id).filter(|found| directory.is_none_or(|it| it == *found))
+    });
+    // With the directory id, a repeated request can't remove the node's successor on a new disk.
+    let bytes = directory.or(known).map(|id| id.to_bytes().to_vec()).unwrap_or_default();
+    match admin.remove_voter(RemoveVoterRequest { node_id: id, directory_id: bytes.into() }).await {
+        Ok(_) => Ok(()),
+        // An attempt whose response was lost has succeeded.
+        Err(error) if error.code() == ErrorCode::VoterNotFound && known.is_some() => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }
 

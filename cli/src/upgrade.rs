@@ -72,7 +72,7 @@ struct Node {
 }
 
 pub async fn run(args: UpgradeArgs, context: &Context) -> CliResult {
-    let admin = client::admin(context)?;
+    let admin = client::admin(context)?.with_failover();
     // Missing nodes may take half of the time, so that some is left for the change itself.
     let timeout = context.timeout.map_or(NODE_TIMEOUT, |timeout| timeout / 2);
     match args.command {

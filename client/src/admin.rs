@@ -44,6 +44,8 @@ pub struct Admin {
     retry_timeout: Duration,
     /// With [`Self::sticky`], the server that has responded last.
     last_server: Option<Arc<Mutex<Option<String>>>>,
+    /// Set by [`Self::with_failover`].
+    has_failover: bool,
 }
 
 /// Upper limit of a call's timeout.
@@ -57,19 +59,36 @@ impl Admin {
             timeout: Duration::from_secs(60),
             retry_timeout: SHORT_RETRY_TIMEOUT,
             last_server: None,
+            has_failover: false,
         }
     }
 
     /// An admin client with this timeout per call, at most one day.
     pub fn with_timeout(client: Client, timeout: Duration) -> Self {
         let timeout = timeout.min(MAX_TIMEOUT);
-        Self { client, timeout, retry_timeout: timeout, last_server: None }
+        Self { client, timeout, retry_timeout: timeout, last_server: None, has_failover: false }
     }
 
     /// An admin client that asks first whichever server has responded to it last: for many calls to one leader.
     #[must_use]
     pub fn sticky(&self) -> Self {
         Self { last_server: Some(Arc::default()), ..self.clone() }
+    }
+
+    /// An admin client for long work, which survives the loss of the server that it talks to.
+    ///
+    /// It discovers all brokers with its first call. From then on, it retries for the whole timeout while no broker or
+    /// no controller responds. After a lost response it also repeats elections, config changes, and changes of the
+    /// voters, the registered brokers and the feature level. So a call may fail because its own first attempt has
+    /// succeeded, as with `DUPLICATE_VOTER`, and a config change may overwrite a concurrent one.
+    #[must_use]
+    pub fn with_failover(self) -> Self {
+        Self { has_failover: true, ..self }
+    }
+
+    /// The client whose connections and metadata this one uses.
+    pub const fn client(&self) -> &Client {
+        &self.client
     }
 
     /// Creates topics; check each result for an error.
@@ -244,7 +263,7 @@ impl Admin {
         &self,
         request: ElectLeadersRequest,
     ) -> Result<ElectLeadersResponse, ClientError> {
-        call!(self, elect_leaders, request.clone())
+        call!(self, elect_leaders, request.clone(), self.repeatable_change())
     }
 
     /// Starts or cancels reassignments of partitions. Returns once they have started; they continue in the
@@ -297,7 +316,7 @@ impl Admin {
         &self,
         request: AlterConfigsRequest,
     ) -> Result<AlterConfigsResponse, ClientError> {
-        call!(self, alter_configs, request.clone())
+        call!(self, alter_configs, request.clone(), self.repeatable_change())
     }
 
     /// The brokers and the active controller as one broker knows them, also while it has no controller. Needs
@@ -332,7 +351,7 @@ impl Admin {
     /// # Errors
     /// When no server responds, or it rejects the request.
     pub async fn unregister_broker(&self, node_id: u32) -> Result<UnregisterBrokerResponse, ClientError> {
-        call!(self, unregister_broker, UnregisterBrokerRequest { node_id })
+        call!(self, unregister_broker, UnregisterBrokerRequest { node_id }, self.repeatable_change())
     }
 
     /// Shows the controller quorum.
@@ -348,7 +367,12 @@ impl Admin {
     /// # Errors
     /// When no server responds, or it rejects the request.
     pub async fn add_voter(&self, node_id: u32, address: &str) -> Result<AddVoterResponse, ClientError> {
-        call!(self, add_voter, AddVoterRequest { node_id, address: address.to_owned() })
+        call!(
+            self,
+            add_voter,
+            AddVoterRequest { node_id, address: address.to_owned() },
+            self.repeatable_change()
+        )
     }
 
     /// Raises the cluster's feature level. With `validate_only`, only checks which nodes support the new
@@ -360,7 +384,7 @@ impl Admin {
         &self,
         validate_only: bool,
     ) -> Result<FinalizeUpgradeResponse, ClientError> {
-        call!(self, finalize_upgrade, FinalizeUpgradeRequest { validate_only })
+        call!(self, finalize_upgrade, FinalizeUpgradeRequest { validate_only }, self.repeatable_change())
     }
 
     /// Removes a controller from the voters.
@@ -371,7 +395,7 @@ impl Admin {
         &self,
         request: RemoveVoterRequest,
     ) -> Result<RemoveVoterResponse, ClientError> {
-        call!(self, remove_voter, request.clone())
+        call!(self, remove_voter, request.clone(), self.repeatable_change())
     }
 }
 

@@ -220,6 +220,11 @@ impl Client {
         addresses
     }
 
+    /// Whether the cluster has responded with its brokers.
+    pub(crate) fn knows_brokers(&self) -> bool {
+        !self.cache().brokers.is_empty()
+    }
+
     /// A broker's `HOST:PORT`, from the metadata cache.
     pub fn broker_address(&self, node: NodeId) -> Option<String> {
         self.cache().brokers.get(&node).cloned()

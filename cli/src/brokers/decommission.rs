@@ -9,8 +9,8 @@ use clap::Args;
 use serde::Serialize;
 use tokio::time::Instant;
 use vltava_client::Admin;
-use vltava_model::NodeId;
 use vltava_model::configs::table::CORDONED_LOG_DIRS;
+use vltava_model::{ErrorCode, NodeId};
 use vltava_planner::Goal;
 use vltava_proto::v1::{AwaitedReplica, Reassignment, ReplicaObstacle};
 
@@ -115,7 +115,12 @@ pub async fn run(args: DecommissionArgs, context: &Context) -> CliResult {
     if !is_cordoned {
         cordon(&mover.admin, id, true).await?;
     }
-    mover.admin.unregister_broker(id).await?;
+    match mover.admin.unregister_broker(id).await {
+        // It was registered at the start, so an attempt whose response was lost has succeeded.
+        Err(error) if error.code() == ErrorCode::BrokerIdNotRegistered => {}
+        Err(error) => return Err(error.into()),
+        Ok(_) => {}
+    }
     print(context, &DecommissionReport { id, moved: all, unregistered: true })?;
     remind_of_vote(&mover.admin, id).await
 }

@@ -115,7 +115,8 @@ pub async fn discard(args: DiscardArgs, context: &Context) -> CliResult {
 }
 
 async fn run(args: &CommonArgs, action: Action<'_>, context: &Context) -> CliResult {
-    let (admin, group) = (client::admin(context)?, &args.selection.group);
+    let admin = client::admin(context)?.with_failover();
+    let group = &args.selection.group;
     let selection = args.selection.select(&admin).await?;
     let mut report = Report { group: group.clone(), dry_run: args.dry_run, ..Report::default() };
     let mut topics = BTreeSet::new();

@@ -33,7 +33,7 @@ use clap::Args;
 use indicatif::HumanDuration;
 use serde::Serialize;
 use tokio::time::Instant;
-use vltava_client::{Admin, Client};
+use vltava_client::Admin;
 use vltava_node::config::parse_size;
 use vltava_proto::v1::{NamedPartition, PartitionReassignment, Reassignment, ReplicaAssignment};
 
@@ -151,7 +151,6 @@ pub struct Mover<'a> {
     /// Set while the command runs.
     throttle: Option<TemporaryThrottle>,
     begun_at: Instant,
-    client: Client,
     pub admin: Admin,
 }
 
@@ -164,7 +163,6 @@ impl<'a> Mover<'a> {
             wait: format!("vltava topics reassign --list --wait{throttle}"),
             cancel: cancel.into(),
         };
-        let client = client::connect(context)?;
         Ok(Self {
             context,
             flags,
@@ -172,8 +170,7 @@ impl<'a> Mover<'a> {
             notice: InterruptionNotice::default(),
             throttle: None,
             begun_at: Instant::now(),
-            admin: client::admin_of(client.clone(), context),
-            client,
+            admin: client::admin(context)?.with_failover(),
         })
     }
 
@@ -341,7 +338,7 @@ impl<'a> Mover<'a> {
         mut partitions: Vec<NamedPartition>,
         timeout: Option<Duration>,
     ) -> CliResult<bool> {
-        let (begun_at, wait) = (Instant::now(), self.client.wait_for("electing leaders"));
+        let (begun_at, wait) = (Instant::now(), self.admin.client().wait_for("electing leaders"));
         loop {
             let waiting = elect(&self.admin, &partitions).await?;
             let Some((first, why)) = waiting.first() else { return Ok(true) };
@@ -400,7 +397,8 @@ impl<'a> Mover<'a> {
     async fn verify(&self, plan: &Plan) -> CliResult {
         let begun_at = Instant::now();
         loop {
-            let misplaced = plan.misplaced(&self.client.refresh(&[]).await?);
+            let metadata = client::metadata_with_failover(self.admin.client(), self.context).await?;
+            let misplaced = plan.misplaced(&metadata);
             let Some(first) = misplaced.first() else { return Ok(()) };
             // The broker that was asked may have older metadata than the controller.
             if begun_at.elapsed() >= SETTLE_TIMEOUT {
@@ -428,7 +426,7 @@ pub async fn cancel(
     context: &Context,
     is_selected: impl Fn(&Reassignment) -> bool,
 ) -> CliResult<Cancellation> {
-    let admin = client::admin(context)?;
+    let admin = client::admin(context)?.with_failover();
     let input = PlannerInput::ask(context, &admin).await?;
     let selected: Vec<&Reassignment> = input.reassignments.iter().filter(|it| is_selected(it)).collect();
     reassignments::cancel(&admin, &selected).await?;

@@ -39,7 +39,10 @@ impl PlannerInput {
         // Before the metadata: a move that ends in between has the same future replicas in both.
         let reassignments = admin.list_reassignments(Vec::new()).await.map_err(explain)?;
         let request = DescribeLogDirsRequest::default();
-        let (metadata, disks) = tokio::join!(client::metadata(context), admin.describe_log_dirs(request));
+        let (metadata, disks) = tokio::join!(
+            client::metadata_with_failover(admin.client(), context),
+            admin.describe_log_dirs(request)
+        );
         let metadata = metadata?;
         client::check_is_current(metadata.controller_id)?;
         Ok(Self::of(metadata, &disks?, reassignments))

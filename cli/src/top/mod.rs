@@ -140,7 +140,8 @@ pub async fn print_once(args: TopArgs, context: &Context) -> CliResult {
 
 /// Runs until `q` or a signal. While the cluster does not answer, the last figures stay, with their age.
 pub async fn show_live(mut args: TopArgs, context: &Context, on_wait: impl FnMut(&str)) -> CliResult {
-    let admin = Admin::with_timeout(client::connect(context)?, context.timeout.unwrap_or(REQUEST_TIMEOUT));
+    let admin = Admin::with_timeout(client::connect(context)?, context.timeout.unwrap_or(REQUEST_TIMEOUT))
+        .with_failover();
     let rows = |args: &TopArgs| args.limit.map_or_else(|| Screen::size().0, usize::from);
     let survey = TopicSurvey::default();
     // A wrong address or login ends the command before it takes over the terminal.

@@ -86,7 +86,8 @@ pub async fn run(args: WatchArgs, context: &Context) -> CliResult {
     for receiver in receivers {
         tokio::spawn(receiver.deliver_all(notifications.subscribe()));
     }
-    let admin = Admin::with_timeout(client::connect(context)?, context.timeout.unwrap_or(REQUEST_TIMEOUT));
+    let admin = Admin::with_timeout(client::connect(context)?, context.timeout.unwrap_or(REQUEST_TIMEOUT))
+        .with_failover();
     let mut tracker = Tracker::new(args.after);
     let begun_at = Instant::now();
     eprintln!("vltava: watching {}", one_line(&cluster));

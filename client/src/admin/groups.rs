@@ -1,7 +1,6 @@
 //! Admin calls for consumer groups. Any broker lists them; other calls are redirected to the group's
 //! coordinator.
 
-use tokio::time::timeout;
 use vltava_model::{ErrorCode, NodeId};
 use vltava_proto::v1::group_admin_client::GroupAdminClient;
 use vltava_proto::v1::new_group_offset::To;
@@ -11,7 +10,6 @@ use vltava_proto::v1::*;
 use super::{Admin, CallKind, call};
 use crate::channel::MAX_MESSAGE_BYTES;
 use crate::error::{Certainty, ClientError};
-use crate::leader_timeout::SLOW_RESPONSE;
 
 impl Admin {
     /// The address of the coordinator, if the error from `address` names it.
@@ -21,10 +19,7 @@ impl Admin {
         if known.is_some() {
             return known;
         }
-        let request = MetadataRequest { topics: Vec::new(), brokers_only: true };
-        let mut log = self.client.secured_log(address).ok()?;
-        let brokers = timeout(SLOW_RESPONSE, log.metadata(request)).await.ok()?.ok()?;
-        self.client.update_metadata(brokers.get_ref());
+        self.discover_brokers(address).await;
         self.client.broker_address(coordinator)
     }
 

@@ -70,12 +70,14 @@ impl Admin {
         kind: CallKind,
         attempt: &Attempt<'_, T>,
     ) -> Result<T, ClientError> {
-        let retry_timeout = if kind == CallKind::ReadOnly { self.retry_timeout } else { self.timeout };
         let wait = self.client.wait_for("asking the cluster");
         let started_at = Instant::now();
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         // A controller or coordinator that has since been replaced may have applied the request.
         let mut may_have_applied = false;
+        let is_persistent = self.has_failover && kind != CallKind::NonIdempotent;
+        // It names the cause, unlike the client's own timeout of the last attempt.
+        let mut server_timeout = None;
         loop {
             let mut last = None;
             let mut refused = None;
@@ -86,6 +88,9 @@ impl Admin {
             }
             let mut redirected = false;
             while let Some(address) = servers.pop_front() {
+                if self.has_failover && !self.client.knows_brokers() {
+                    self.discover_brokers(&address).await;
+                }
                 let until = (started_at + self.timeout).max(Instant::now() + MIN_ATTEMPT_TIMEOUT);
                 // The server gets a later deadline, so that the client reports the timeout, with its reason.
                 let pending =
@@ -100,7 +105,7 @@ impl Admin {
                     Ok(Err(status)) => status,
                     Err(timed_out) if kind != CallKind::NonIdempotent => {
                         may_have_applied |= kind == CallKind::Idempotent;
-                        last = Some(timed_out);
+                        last = server_timeout.clone().or(Some(timed_out));
                         continue;
                     }
                     Err(timed_out) => return Err(timed_out),
@@ -154,6 +159,13 @@ impl Admin {
                             servers.extend(self.active_controller(&address, &error).await);
                         }
                     }
+                    // The broker has lost the controller to which it forwarded the request.
+                    ErrorCode::RequestTimedOut if is_persistent => {
+                        may_have_applied |= kind == CallKind::Idempotent;
+                        server_timeout = Some(error.clone());
+                    }
+                    // The controller is still busy with an earlier attempt.
+                    ErrorCode::ThrottlingQuotaExceeded if is_persistent && may_have_applied => {}
                     _ if may_have_applied => return Err(error.with_certainty(Certainty::Unknown)),
                     _ => return Err(error),
                 }
@@ -164,16 +176,35 @@ impl Admin {
             }
             let error =
                 last.unwrap_or_else(|| ClientError::new(ErrorCode::NetworkException, "no server responds"));
-            // Report an unreachable cluster early, but wait for a controller election.
-            let retry_timeout = if error.code() == ErrorCode::NetworkException {
-                retry_timeout.min(SHORT_RETRY_TIMEOUT)
-            } else {
-                retry_timeout
-            };
+            let retry_timeout = self.retry_timeout_after(kind, &error);
             if started_at.elapsed() >= retry_timeout {
                 return Err(if may_have_applied { error.with_certainty(Certainty::Unknown) } else { error });
             }
             tokio::time::sleep(backoff.next().min(retry_timeout.saturating_sub(started_at.elapsed()))).await;
+        }
+    }
+
+    fn retry_timeout_after(&self, kind: CallKind, error: &ClientError) -> Duration {
+        if self.has_failover && self.client.knows_brokers() {
+            return self.timeout;
+        }
+        let timeout = if kind == CallKind::ReadOnly { self.retry_timeout } else { self.timeout };
+        // Report an unreachable cluster early, but wait for a controller election.
+        if error.code() == ErrorCode::NetworkException { timeout.min(SHORT_RETRY_TIMEOUT) } else { timeout }
+    }
+
+    /// The kind of a change that leads to the same state when it is repeated, but perhaps to another response.
+    pub(super) const fn repeatable_change(&self) -> CallKind {
+        if self.has_failover { CallKind::Idempotent } else { CallKind::NonIdempotent }
+    }
+
+    /// Learns the addresses of all brokers from one server. If that fails, the call that follows finds out why.
+    pub(super) async fn discover_brokers(&self, address: &str) {
+        let request = MetadataRequest { topics: Vec::new(), brokers_only: true };
+        if let Ok(mut log) = self.client.secured_log(address)
+            && let Ok(Ok(brokers)) = tokio::time::timeout(SLOW_RESPONSE, log.metadata(request)).await
+        {
+            self.client.update_metadata(brokers.get_ref());
         }
     }
 
