@@ -72,6 +72,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "backup",
             "query",
             "search",
+            "schedule",
             "schemas",
             "filter",
             "console",

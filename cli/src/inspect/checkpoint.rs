@@ -73,6 +73,7 @@ fn explain(kind: [u8; 4], payload: &[u8]) -> Vec<String> {
         b"DMGD" => {
             std::str::from_utf8(payload).ok().map(|why| vec![format!("the replica is damaged: {why}")])
         }
+        b"SCHD" => schedule(payload),
         b"FRMS" => kept_frames(payload),
         _ => None,
     };
@@ -174,6 +175,29 @@ fn compaction(payload: &[u8]) -> Option<Vec<String>> {
         format!("tombstones: {due}"),
         format!("segments replaced {generation} times, last those from offset {base} to {end}"),
     ])
+}
+
+fn schedule(payload: &[u8]) -> Option<Vec<String>> {
+    let mut fields = FieldReader(payload);
+    let mut lines = vec![
+        format!("seed of key hashes: {:016x}", fields.u64()?),
+        format!(
+            "scheduled records are indexed below offset {}, in leader epoch {}",
+            fields.u64()?,
+            fields.u32()?
+        ),
+    ];
+    for (order, entry_bytes) in [("due time", 16), ("key", 32)] {
+        for _ in 0..fields.u32()? {
+            let id = fields.u64()?;
+            let entries = fields.u64()?;
+            let lowest = fields.u64()?;
+            // Skips the run's floor, the entry at which scans start.
+            fields.0 = fields.0.get(entry_bytes..)?;
+            lines.push(format!("schedule-run-{id:016x}: {entries} entries by {order}, from offset {lowest}"));
+        }
+    }
+    Some(lines)
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -6,6 +6,7 @@ mod image;
 mod index;
 mod journal;
 mod raft;
+mod schedule;
 mod segment;
 mod segment_path;
 mod snapshot;
@@ -51,6 +52,8 @@ enum InspectCommand {
     Snapshot(snapshot::SnapshotArgs),
     /// The transactions in a partition's aborted-transactions file
     Aborted(aborted::AbortedArgs),
+    /// The entries of a partition's schedule-run file
+    Schedule(schedule::ScheduleArgs),
     /// The Raft log of a controller: vote, positions, entries, snapshots, damage
     Raft(raft::RaftArgs),
     /// The cluster's metadata as a controller's disk has it
@@ -65,6 +68,7 @@ pub fn run(args: InspectArgs, format: Format) -> CliResult {
         InspectCommand::Checkpoint(args) => checkpoint::run(&args, format),
         InspectCommand::Snapshot(args) => snapshot::run(&args, format),
         InspectCommand::Aborted(args) => aborted::run(&args, format),
+        InspectCommand::Schedule(args) => schedule::run(&args, format),
         InspectCommand::Raft(args) => raft::run(&args, format),
         InspectCommand::Image(args) => raft::image(&args, format),
     }

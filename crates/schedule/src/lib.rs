@@ -33,7 +33,7 @@ mod tests;
 mod timing;
 
 pub use copies::{RefusalCause, Target};
-pub use index::{IndexError, IndexFiles, Merge, MergedRun};
+pub use index::{IndexError, IndexFiles, Merge, MergedRun, RunEntry};
 pub use log::{CommittedBatches, ScheduleLog};
 pub use progress::{Mark, Position, Progress};
 pub use schedule::{LeaderLog, Schedule, ScheduleError, StepBatches, Summary};

@@ -38,6 +38,7 @@ fn command(path: &Path) -> Option<&'static str> {
         Some("log") => Some("segment"),
         Some("check" | "index" | "timeindex") => Some("index"),
         None if name == "aborted-transactions" => Some("aborted"),
+        None if name.starts_with("schedule-run-") => Some("schedule"),
         Some("snapshot") if !bytes.starts_with(b"VLSNAP") => Some("snapshot"),
         _ if bytes.starts_with(b"VLTC") => Some("checkpoint"),
         // The journal and Raft's files are inspected as whole directories.
@@ -45,9 +46,9 @@ fn command(path: &Path) -> Option<&'static str> {
         _ => {
             let known = ["lock", "vltava.lock", "identity", "db", "conf", "witness"];
             let is_known = known.contains(&name)
-                || path
-                    .components()
-                    .any(|part| ["reserve", "log", "blobs"].iter().any(|dir| part.as_os_str() == *dir));
+                || path.components().any(|part| {
+                    ["reserve", "log", "blobs", "remote-cache"].iter().any(|dir| part.as_os_str() == *dir)
+                });
             assert!(is_known, "nothing explains {}", path.display());
             None
         }
@@ -138,9 +139,11 @@ fn files_of_earlier_releases_are_explained() {
     let Ok(entries) = fs::read_dir(&releases) else { return eprintln!("no stored data of earlier releases") };
     let archives =
         entries.flatten().filter(|entry| entry.path().is_dir()).flat_map(|entry| files(&entry.path()));
-    for archive in archives.filter(|path| path.extension().is_some_and(|suffix| suffix == "gz")) {
+    for archive in
+        archives.filter(|path| path.file_stem().is_some_and(|stem| stem.to_string_lossy().ends_with(".tar")))
+    {
         let dir = tempfile::tempdir().expect("there is room");
-        let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(dir.path()).status();
+        let unpacked = Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(dir.path()).status();
         assert!(unpacked.expect("tar runs").success());
         let data = dir.path().join("data");
         let logs = fs::read_dir(&data).expect("it can be listed").flatten().map(|entry| entry.path());
@@ -148,5 +151,21 @@ fn files_of_earlier_releases_are_explained() {
         assert!(records > 0, "{}", archive.display());
         assert!(!inspect("raft", &data.join("a")).to_string().contains("DAMAGED"));
         assert!(!inspect("image", &data.join("a"))["topics"].as_array().expect("a list").is_empty());
+        for run in files(&data).iter().filter(|path| command(path) == Some("schedule")) {
+            check_schedule_run(run);
+        }
     }
+}
+
+/// A run has as many entries as its checkpoint says, and a changed bit in it is reported.
+fn check_schedule_run(path: &Path) {
+    let view = inspect("schedule", path);
+    let checkpoint = inspect("checkpoint", &path.with_file_name("schedule")).to_string();
+    let name = path.file_name().expect("it is a file").display();
+    assert!(checkpoint.contains(&format!("{name}: {} entries", view["entries"])), "{view}\n{checkpoint}");
+    let mut bytes = fs::read(path).expect("it can be read");
+    bytes[0] ^= 1;
+    fs::write(path, bytes).expect("it can be written");
+    let ran = cli::run("127.0.0.1:1", &["inspect", "schedule", path.to_str().expect("it is text")], b"");
+    assert!(ran.code == Some(1) && ran.err.contains("checksum"), "{ran:?}");
 }

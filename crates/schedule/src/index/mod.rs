@@ -6,9 +6,11 @@
 //! | `manifest` | which runs there are |
 //! | `merge` | makes one run of several |
 //! | `entries` | what the two tables hold |
+//! | `inspect` | reads a run for `vltava inspect` |
 //! | `table`, `run` | a sorted set that may be larger than memory, and one of its files |
 
 mod entries;
+mod inspect;
 mod manifest;
 mod merge;
 mod run;
@@ -22,6 +24,7 @@ use self::entries::{
     KeyEntry, KeyFilter, KeyHash, key_entry, next_waiting, parse_key_entry, position_of, time_entry,
     tombstone,
 };
+pub use self::inspect::RunEntry;
 use self::manifest::Manifest;
 pub use self::merge::{Merge, MergedRun};
 use self::merge::{Output, Sources};
