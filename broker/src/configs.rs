@@ -19,11 +19,17 @@ use crate::options::groups;
 /// The config of a topic. Values that this release cannot parse are rejected when they are set, so such a
 /// value was recorded by a later release; the defaults replace it.
 pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> TopicConfig {
-    let file = |name: &str| options.static_configs.get(name).map(String::as_str);
+    let file = |name: &str| file_value(image, options, name);
     let mut config = image.topic_config(topic, Some(options.node_id), &file).unwrap_or_else(|error| {
         tracing::error!(topic = %topic.name, %error, "unreadable configuration, using defaults");
         TopicConfig::default()
     });
+    if value_while_deferred(image, options, configs::table::CLEANUP_POLICY.cluster_name).is_some() {
+        // The default policy must not delete the old records that `compact` alone would keep.
+        let requested = |name: &str| options.static_configs.get(name).map(String::as_str);
+        let requested = image.topic_config(topic, Some(options.node_id), &requested);
+        config.cleanup.delete &= requested.is_ok_and(|requested| requested.cleanup.delete);
+    }
     if image.level() < Level::COMPACTION {
         // The config file may ask for compaction, but no other node would know.
         config.cleanup = CleanupPolicy::DELETE;
@@ -33,6 +39,25 @@ pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> To
         config.cleanup = CleanupPolicy::KEEP;
     }
     config
+}
+
+/// A config's value in the node's config file, command line or environment.
+fn file_value<'a>(image: &Image, options: &'a BrokerOptions, name: &str) -> Option<&'a str> {
+    let value = options.static_configs.get(name)?;
+    Some(value_while_deferred(image, options, name).unwrap_or(value))
+}
+
+/// What replaces an environment variable that must not delete anything before the upgrade is finalized.
+fn value_while_deferred(image: &Image, options: &BrokerOptions, name: &str) -> Option<&'static str> {
+    if image.level() >= Level::RETENTION_VARIABLES {
+        return None;
+    }
+    options.properties.iter().find(|entry| entry.property.name == name)?.value_while_deferred()
+}
+
+/// Committed offsets do not expire while the variable for their retention is deferred.
+pub fn may_expire_offsets(image: &Image, options: &BrokerOptions) -> bool {
+    value_while_deferred(image, options, "offsets.retention.minutes").is_none()
 }
 
 /// The config of the cluster, or the defaults if a later release recorded a value that this one cannot parse.
@@ -152,7 +177,7 @@ fn layers(
         add(name, set(&ConfigTarget::Broker(node), name), ConfigSource::Broker);
     }
     add(name, set(&ConfigTarget::Cluster, name), ConfigSource::Cluster);
-    add(name, options.static_configs.get(name).cloned(), ConfigSource::File);
+    add(name, file_value(image, options, name).map(str::to_owned), ConfigSource::File);
     add(name, Some(key.default.to_owned()), ConfigSource::Default);
     let is_override =
         |entry: &EffectiveProperty| entry.property.name == name && entry.origin == Origin::Override;
@@ -258,5 +283,50 @@ fn config_entry(config: EffectiveConfig) -> ConfigEntry {
         secret: value.is_none(),
         without_effect: matches!(config.kind, PropertyKind::Shared(key) if !key.has_effect),
         value: value.unwrap_or_default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_metadata::record;
+    use vltava_model::{ClusterId, MetadataOffset, PartitionIndex, TopicId, TopicPartition};
+    use vltava_storage::MemoryStorage;
+
+    use super::*;
+    use crate::testing;
+
+    #[test]
+    fn variables_that_delete_data_wait_for_the_feature_level() {
+        let mut options = testing::options(&MemoryStorage::new());
+        for (name, value) in [
+            ("log.retention.ms", "2000"),
+            ("log.cleanup.policy", "compact"),
+            ("offsets.retention.minutes", "1"),
+        ] {
+            let property = properties().iter().find(|property| property.name == name).unwrap();
+            options.properties.push(EffectiveProperty {
+                property,
+                value: Some(value.into()),
+                origin: Origin::Environment,
+            });
+            options.static_configs.insert(name.into(), value.into());
+        }
+        let partition = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
+        for (level, retention_ms, applies) in
+            [(Level::COMPACTION, 604_800_000, false), (Level::RETENTION_VARIABLES, 2_000, true)]
+        {
+            let mut image = Image::empty();
+            let records = [
+                record::cluster(ClusterId::new(5)),
+                record::level(level),
+                record::partition(partition, &testing::single_replica()),
+                record::topic_of_kind(partition.topic, "orders", false),
+            ];
+            image.apply(MetadataOffset::ZERO, &records).unwrap();
+            let config = resolve(&image, &options, image.topic_named("orders").unwrap());
+            assert_eq!(config.retention_ms, Some(retention_ms));
+            assert_eq!((config.cleanup.compact, config.cleanup.delete), (applies, false));
+            assert_eq!(may_expire_offsets(&image, &options), applies);
+        }
     }
 }

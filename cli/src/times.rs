@@ -31,14 +31,32 @@ const UNITS: [(std::ops::Range<i64>, i64, i64); 3] = [
     (100_000_000_000_000_000..i64::MAX, 1, 1_000_000),
 ];
 
-/// Parses a time to milliseconds since 1970. Without a zone it is in this machine's.
+/// Parses a flag's time to milliseconds since 1970. Without a zone it is in this machine's.
 pub fn time(text: &str) -> Result<i64, String> {
     time_at(text.trim(), Local::now())
+        .inspect(|time_ms| warn_if_ambiguous(text.trim(), "local time", *time_ms))
 }
 
 /// As [`time`], but without a zone it is in UTC.
+pub fn flag_time_in_utc(text: &str) -> Result<i64, String> {
+    time_in_utc(text).inspect(|time_ms| warn_if_ambiguous(text.trim(), "UTC", *time_ms))
+}
+
+/// As [`flag_time_in_utc`] without a warning, for SQL, where all times are in UTC.
 pub fn time_in_utc(text: &str) -> Result<i64, String> {
     time_at(text.trim(), Utc::now())
+}
+
+/// Commands differ in their default zone, so the same text can select different records in each.
+fn warn_if_ambiguous(text: &str, zone: &str, time_ms: i64) {
+    let now = Local::now();
+    if time_at(text, now) != time_at(text, now.to_utc()) {
+        eprintln!(
+            "vltava: warning: `{text}` has no time zone, and this command reads it as {zone}: {}\n  \
+             to be explicit, write a date and a time that ends in Z or in an offset such as +02:00",
+            time_text(time_ms)
+        );
+    }
 }
 
 /// A time in this machine's zone, and in UTC if that is another one.

@@ -211,6 +211,8 @@ impl GroupHost {
             // A commit may have arrived after the offsets of its topic were moved.
             let mut still_misplaced = if is_expiry_due { Misplaced::All } else { misplaced.clone() };
             still_misplaced.note(&applied_image, &image, &resized);
+            let is_expiry_due =
+                is_expiry_due && crate::configs::may_expire_offsets(&image, &self.state.options);
             let TurnResult { output, mut executed, markers } =
                 self.turn(&mut groups, &mut jobs, is_expiry_due, (&image, &resized), &mut still_misplaced);
             if seeded(SeededBug::AnswersCommitsEarly) {

@@ -74,7 +74,8 @@ pub async fn run(args: DrainArgs, context: &Context) -> CliResult {
     set_drained(&mover.admin, id, true).await?;
     mover.begin(&plan, false).await?;
     let moved = mover.elect_leaders(&plan, None).await?;
-    let undo = format!("  to put it back: vltava brokers drain {id} --undo\n");
+    let undo =
+        format!("  a restart does not end the drain; to put it back: vltava brokers drain {id} --undo\n");
     output::print(context.format, &DrainReport { id, moved }, |view| match view.moved {
         MoveSummary { partitions: 0, .. } => format!("Broker {id} is drained and leads nothing.\n{undo}"),
         MoveSummary { partitions: count, done: true, .. } => {

@@ -62,7 +62,7 @@ pub struct ResetArgs {
     to_latest: bool,
 
     /// Read from the first record of this time on; without a zone it is one of UTC
-    #[arg(long, value_name = "TIME", value_parser = times::time_in_utc, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = times::flag_time_in_utc, allow_hyphen_values = true)]
     to_datetime: Option<i64>,
 
     /// Read from this offset on

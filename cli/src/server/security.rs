@@ -137,11 +137,13 @@ async fn log_in(
 ) -> Result<Principal, AccessDenial> {
     let is_token = authorization.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case("Bearer"));
     let mechanism = if is_token { Mechanism::OAuthBearer } else { Mechanism::Plain };
-    let login = match listener_access.mechanisms.contains(&mechanism) {
-        true => listener_access.access.authenticate(authorization).await,
-        false => Err(MalformedMessage("its mechanism is not among sasl.enabled.mechanisms").into()),
-    };
-    match login {
+    if !listener_access.mechanisms.contains(&mechanism) {
+        let reason =
+            MalformedMessage("its mechanism is not among listener.name.http.sasl.enabled.mechanisms");
+        listener_access.audit_login(host, mechanism, Err(&reason.into()));
+        return Err(AccessDenial::MechanismDisabled(mechanism.name()));
+    }
+    match listener_access.access.authenticate(authorization).await {
         Ok(login) => Ok(Principal::user(&login.name)),
         Err(LoginFailure::Busy) => Err(AccessDenial::Unavailable),
         Err(refusal) => {

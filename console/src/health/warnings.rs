@@ -184,7 +184,10 @@ fn drained_brokers(cluster: &DescribeClusterResponse) -> Option<Problem> {
         cluster.brokers.iter().filter(|it| it.is_drained).map(|it| it.node_id).collect();
     let first = drained.first()?;
     let are = if drained.len() == 1 { "is" } else { "are" };
-    let what = format!("{} {are} drained: no leadership goes there", named_nodes("broker", &drained));
+    let what = format!(
+        "{} {are} drained: no leadership goes there, not even after a restart",
+        named_nodes("broker", &drained)
+    );
     Some(Problem::new(
         "drained",
         what,

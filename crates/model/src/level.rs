@@ -45,6 +45,9 @@ impl Level {
     pub const ACL_HOST_NAMES: Self = Self(3);
     /// Deleted topics that can be restored: earlier releases could not read such metadata.
     pub const UNDELETE: Self = Self(3);
+    /// Environment variables that shorten retention: earlier releases ignored them, and a rollback could not bring
+    /// the records back.
+    pub const RETENTION_VARIABLES: Self = Self(3);
     /// Share groups: earlier releases would ignore their records, and let consumer groups take their ids.
     pub const SHARE_GROUPS: Self = Self(3);
     /// `deliver.to`: brokers of earlier releases would deliver nothing, and delete what waits.

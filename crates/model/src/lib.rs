@@ -35,6 +35,7 @@ pub mod key_hash;
 pub mod level;
 pub mod offset_ranges;
 pub mod refusal;
+mod renamed;
 pub mod seeded;
 pub mod store_url;
 pub mod text;

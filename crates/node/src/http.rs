@@ -43,6 +43,8 @@ type CheckFuture = Pin<Box<dyn Future<Output = Result<(), AccessDenial>> + Send>
 pub enum AccessDenial {
     /// The client is not authenticated, or its credentials are wrong.
     Unauthenticated,
+    /// The client has sent credentials for this SASL mechanism, which is not enabled.
+    MechanismDisabled(&'static str),
     /// The client is authenticated, but has no permission.
     Forbidden,
     /// This can't be decided at the moment: the client has to try again.
@@ -125,9 +127,15 @@ async fn metrics(
         match check(peer, authorization.map(str::to_owned)).await {
             Ok(()) => {}
             Err(AccessDenial::Unauthenticated) => {
-                let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"vltava\", charset=\"UTF-8\"")];
-                let advice = "log in with a user's name and password, a token, or a certificate\n".to_owned();
-                return (challenge, text(StatusCode::UNAUTHORIZED, advice)).into_response();
+                return unauthorized(
+                    "log in with a user's name and password, a token, or a certificate\n".to_owned(),
+                );
+            }
+            Err(AccessDenial::MechanismDisabled(mechanism)) => {
+                return unauthorized(format!(
+                    "these credentials need the mechanism {mechanism}: to enable it for /metrics only, add it to \
+                     `listener.name.http.sasl.enabled.mechanisms` in the node's config file\n"
+                ));
             }
             Err(AccessDenial::Forbidden) => {
                 let advice = "this user may not describe the cluster\n".to_owned();
@@ -150,6 +158,11 @@ async fn metrics(
 fn json(status: StatusCode, mut body: String) -> Response {
     body.push('\n');
     (status, [(header::CONTENT_TYPE, "application/json")], body).into_response()
+}
+
+fn unauthorized(advice: String) -> Response {
+    let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"vltava\", charset=\"UTF-8\"")];
+    (challenge, text(StatusCode::UNAUTHORIZED, advice)).into_response()
 }
 
 fn text(status: StatusCode, body: String) -> Response {

@@ -205,7 +205,6 @@ async fn metrics_are_for_those_who_may_describe_the_cluster() {
     let login = format!("Basic {}", BASE64.encode("admin:secret"));
     assert_eq!(
         authorise_metrics(&listener_access, &peer, Some(&login)).await,
-        Err(AccessDenial::Unauthenticated),
-        "PLAIN is not enabled"
+        Err(AccessDenial::MechanismDisabled("PLAIN"))
     );
 }

@@ -29,6 +29,8 @@ const REQUEST_OVERHEAD: u64 = 1 << 20;
 
 const QUEUED: &str = "queued.max.request.bytes";
 const REQUEST: &str = "socket.request.max.bytes";
+const CLEANER: &str = "log.cleaner.dedupe.buffer.size";
+const REPLICA: &str = "replica.fetch.response.max.bytes";
 const BATCH: &str = "message.max.bytes";
 
 /// The limits for requests.
@@ -41,13 +43,13 @@ pub(super) struct RequestBudgets {
 
 impl ConfigBuilder {
     /// `log.cleaner.dedupe.buffer.size`.
-    pub(super) fn cleaner_buffer_bytes(&mut self) -> u64 {
-        self.budget("log.cleaner.dedupe.buffer.size", OTHER_DIVISOR)
+    pub(super) fn cleaner_buffer_bytes(&self) -> u64 {
+        self.budget(CLEANER, OTHER_DIVISOR)
     }
 
     /// `replica.fetch.response.max.bytes`.
-    pub(super) fn replica_window_bytes(&mut self) -> u64 {
-        self.budget("replica.fetch.response.max.bytes", OTHER_DIVISOR)
+    pub(super) fn replica_window_bytes(&self) -> u64 {
+        self.budget(REPLICA, OTHER_DIVISOR)
     }
 
     /// See [`super::ControllerConfig::feed_bytes`].
@@ -93,18 +95,24 @@ impl ConfigBuilder {
 
     /// The memory for one use: the value of its property, or by default a fraction of the memory if that is
     /// less.
-    fn budget(&mut self, name: &'static str, divisor: u64) -> u64 {
+    fn budget(&self, name: &'static str, divisor: u64) -> u64 {
         let bytes = self.unsigned(name);
-        if !self.values.contains_key(name) {
-            return self.capped_share(bytes, divisor);
+        if self.values.contains_key(name) { bytes } else { self.capped_share(bytes, divisor) }
+    }
+
+    /// Replaces each budget that exceeds the node's memory by its default, which fits. It is no error, because
+    /// release 0.2.0 started with such a file.
+    pub(super) fn lower_oversized_budgets(&mut self, warnings: &mut Vec<String>) {
+        let Some(memory) = self.memory else { return };
+        for name in [QUEUED, REQUEST, CLEANER, REPLICA] {
+            let bytes = self.unsigned(name);
+            if bytes > memory && self.values.remove(name).is_some() {
+                warnings.push(format!(
+                    "`{name}` is {bytes} bytes, more than the {memory} bytes of memory that this node may take, so it is \
+                     lowered to its default for that memory: lower or remove the setting, or give the node more memory"
+                ));
+            }
         }
-        if let Some(memory) = self.memory.filter(|memory| bytes > *memory) {
-            let problem =
-                format!("{bytes} bytes are more than the {memory} bytes of memory that this node may take");
-            let advice = "lower it, or leave it out; or raise the memory limit of the container or service, or the machine's memory";
-            self.reject(name, problem, advice);
-        }
-        bytes
     }
 
     fn capped_share(&self, max: u64, divisor: u64) -> u64 {
@@ -162,10 +170,13 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_beyond_the_memory_is_an_error_and_a_sum_beyond_it_a_warning() {
-        for name in ["queued.max.request.bytes", "log.cleaner.dedupe.buffer.size"] {
-            let error = config(256 * MIB, &[(name, 512 << 20)]).unwrap_err().to_string();
-            assert!(error.contains(name) && error.contains("268435456 bytes of memory"), "{error}");
+    fn a_budget_beyond_the_memory_is_lowered_and_a_sum_beyond_it_is_a_warning() {
+        for name in [super::QUEUED, super::REQUEST, super::CLEANER, super::REPLICA] {
+            let lowered = config(256 * MIB, &[(name, 512 << 20)]).unwrap();
+            let [warning] = &lowered.warnings[..] else { panic!("{:?}", lowered.warnings) };
+            assert!(warning.contains(name) && warning.contains("268435456 bytes of memory"), "{warning}");
+            assert_eq!(lowered.limits.queued_max_bytes, 32 * MIB);
+            assert_eq!(lowered.storage.cleaner_buffer_bytes, 8 << 20);
         }
         let warnings = config(256 * MIB, &[("queued.max.request.bytes", 200 << 20)]).unwrap().warnings;
         assert!(warnings[0].contains("may take 256 MiB"), "{warnings:?}");

@@ -193,6 +193,7 @@ impl ConfigBuilder {
 
     fn finish(mut self) -> Result<Config, ConfigErrors> {
         let mut warnings = Vec::new();
+        self.lower_oversized_budgets(&mut warnings);
         let roles = self.roles();
         let node_id = NodeId::new(u32::try_from(self.integer("node.id")).unwrap_or(0));
         let mut listeners = self.listeners(roles);

@@ -50,6 +50,13 @@ pub(super) fn apply(
             used.iter().map(|used| format!("`{}` ({})", used.property.name, used.name)).collect();
         warnings.insert(0, format!("set by environment variables: {}", names.join(", ")));
     }
+    for deferred in config.effective_properties().iter().filter(|it| it.value_while_deferred().is_some()) {
+        warnings.push(format!(
+            "the environment variable for `{}` deletes data that the default keeps; in a cluster that is upgraded from a \
+             release before 0.3.0, it applies only after `vltava upgrade finalize`",
+            deferred.property.name
+        ));
+    }
     config.warnings.append(&mut warnings);
     Ok(config)
 }
@@ -238,6 +245,27 @@ mod tests {
         ignored("KAFKA_HEAP_OPTS", "no property `heap.opts`");
         ignored("KAFKA_ZOOKEEPER_CONNECT", "there is no ZooKeeper");
         assert_eq!(config.warnings.len(), 6, "{:?}", config.warnings);
+    }
+
+    #[test]
+    fn only_variables_that_delete_more_than_the_default_are_deferred() {
+        let deferred =
+            |config: Config| config.effective_properties().iter().find_map(|it| it.value_while_deferred());
+        for (name, value, expected) in [
+            ("KAFKA_LOG_RETENTION_MS", "2000", Some("604800000")),
+            ("KAFKA_LOG_RETENTION_HOURS", "1", Some("604800000")),
+            ("KAFKA_LOG_RETENTION_HOURS", "1000", None),
+            ("KAFKA_LOG_RETENTION_MS", "-1", None),
+            ("KAFKA_LOG_RETENTION_BYTES", "1GiB", Some("-1")),
+            ("KAFKA_LOG_CLEANER_DELETE_RETENTION_MS", "1", Some("86400000")),
+            ("KAFKA_OFFSETS_RETENTION_MINUTES", "1", Some("10080")),
+            ("KAFKA_LOG_CLEANUP_POLICY", "compact", Some("delete")),
+            ("KAFKA_LOG_CLEANUP_POLICY", "compact,delete", Some("delete")),
+            ("KAFKA_MESSAGE_MAX_BYTES", "1000", None),
+        ] {
+            assert_eq!(deferred(config(FILE, &[(name, value)])), expected, "{name}={value}");
+        }
+        assert_eq!(deferred(config(&format!("{FILE}log.retention.ms = 2000\n"), &[])), None);
     }
 
     #[test]
