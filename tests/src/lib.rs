@@ -7,6 +7,7 @@
 pub mod cargo;
 pub mod cli;
 pub mod cluster;
+pub mod dying_server;
 pub mod kafka;
 pub mod load;
 pub mod messages;

@@ -10,6 +10,9 @@
 //! | `quorum` | controllers lost, wiped, added and removed; many changes of metadata |
 //! | `replicas` | too few replicas, and replicas with a large backlog |
 //! | `moves` | reassignments while nodes are killed |
+//! | `command_failover` | long commands that lose their server |
+//! | `compatibility` | behaviour and names of earlier releases |
+//! | `tiered_groups` | lag and share fetches of groups that read from the remote store |
 //! | `move_commands` | reassignments as administrators start, interrupt and cancel them |
 //! | `topics` | topics deleted and recreated, records deleted, retention, leaders moved |
 //! | `deleted_topics` | deleted topics that are restored, expire, or make way on a full disk |
@@ -73,8 +76,10 @@ mod affected_clients;
 mod api;
 mod backups;
 mod clocks;
+mod command_failover;
 mod commands;
 mod compaction;
+mod compatibility;
 mod configs;
 mod console;
 mod cross_protocol;
@@ -126,6 +131,7 @@ mod subscribers;
 mod support;
 mod support_bundle;
 mod tier_figures;
+mod tiered_groups;
 mod tiered_storage;
 mod topics;
 mod transaction_commands;
