@@ -23,7 +23,8 @@ pub fn spawn(
     last_append_ms: i64,
 ) -> oneshot::Receiver<UploadResult> {
     let (mut sender, receiver) = oneshot::channel();
-    tokio::spawn(async move {
+    let store = replica.remote.store.clone();
+    let work = async move {
         let id = ObjectId { base: offsets.start, epoch: replica.epoch, random: rand::random() };
         let mut upload = SegmentUpload::new(replica.remote.store.clone(), &replica.folder, id);
         let copied = replica.remote.uploads.run(async {
@@ -42,7 +43,9 @@ pub fn spawn(
             // An object that nobody takes is an orphan, and is deleted as one.
             let _ = sender.send(result);
         }
-    });
+    };
+    // Reading and checksumming also run on the store's threads. The outer task ends them when the broker stops.
+    tokio::spawn(async move { store.run(work).await });
     receiver
 }
 

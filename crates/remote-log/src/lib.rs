@@ -3,7 +3,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `store` | requests, with deadlines and counters |
+//! | `store` | requests to a bucket or a directory, on threads of their own, with timeouts and counters |
 //! | `layout` | the names of objects |
 //! | `segment` | one object with batches and their index, and its upload |
 //! | `manifest` | which segments make up the log |
@@ -38,5 +38,5 @@ pub use lost_segments::lost_segments;
 pub use manifest::{LeaderLogRange, Manifest, TopicInfo};
 pub use read::{DiskCacheOptions, RemoteBatches, RemoteReadError, RemoteReader};
 pub use segment::{RemoteSegment, SegmentUpload, UploadError, UploadedSegment};
-pub use store::{ObjectInfo, RequestCounts, RequestKind, Store, StoreError};
+pub use store::{ObjectInfo, RequestCounts, RequestKind, Store, StoreError, make_thread_preemptible};
 pub use writer::{ManifestError, ManifestWriter};

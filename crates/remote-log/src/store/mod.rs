@@ -1,29 +1,47 @@
-//! The requests to an object store. Each has a deadline and is counted. Names are relative to the store's prefix.
+//! The requests to an object store. Each runs on the store's own threads, has a timeout, and is counted. Names are relative
+//! to the store's prefix.
 
-mod client;
+mod backend;
+mod bucket;
+#[cfg(any(test, feature = "faulty-store"))]
+mod buffered_uploads;
 mod counters;
+mod directory;
+mod environment;
 mod error;
 mod object_writer;
+mod runtime;
+#[cfg(test)]
+mod tests;
+mod transfer;
+mod upload_window;
+mod watchdog;
 
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream::BoxStream;
-use futures_util::{StreamExt, TryStreamExt};
-use object_store::path::Path as ObjectPath;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
-use vltava_model::store_url::StoreUrl;
+use object_store::PutPayload;
+use vltava_model::store_url::{StoreService, StoreUrl};
 
+use self::backend::{Backend, Request, Response, WriteMode};
 use self::counters::Counters;
 pub use self::counters::{RequestCounts, RequestKind};
+use self::directory::Directory;
+use self::error::RequestError;
 pub use self::error::StoreError;
 pub(crate) use self::object_writer::ObjectWriter;
+use self::runtime::StoreRuntime;
+pub use self::runtime::make_thread_preemptible;
+use self::upload_window::UploadWindow;
+use self::watchdog::Watchdog;
 
-/// Above the library's own limit for two attempts. A shared directory has none.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long a request to a bucket may make no progress.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(30);
+/// For directories, where a retry does not get a new connection, and for long requests that cannot report progress.
+const LONG_TIMEOUT: Duration = Duration::from_secs(90);
 /// What S3 deletes by one request.
 const DELETED_AT_ONCE: usize = 1_000;
 
@@ -33,11 +51,15 @@ pub struct Store(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    client: Arc<dyn ObjectStore>,
-    prefix: ObjectPath,
+    backend: Arc<dyn Backend>,
     url: String,
-    directory: Option<PathBuf>,
+    runtime: StoreRuntime,
+    timeout: Duration,
+    window: UploadWindow,
+    /// Mistakes in the environment. They are appended to errors, which they may explain.
+    warnings: Vec<String>,
     counters: Counters,
+    uploaded_bytes: AtomicU64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,26 +71,50 @@ pub struct ObjectInfo {
     pub bytes: u64,
 }
 
+impl Shared {
+    fn new(backend: impl Backend + 'static, url: String) -> Self {
+        Self {
+            backend: Arc::new(backend),
+            url,
+            runtime: StoreRuntime::default(),
+            timeout: LONG_TIMEOUT,
+            window: UploadWindow::new(),
+            warnings: Vec::new(),
+            counters: Counters::default(),
+            uploaded_bytes: AtomicU64::new(0),
+        }
+    }
+}
+
 impl Store {
-    /// Sends no request.
+    /// Starts the store's threads. Sends no request.
     pub fn open(url: &StoreUrl) -> Result<Self, StoreError> {
-        let failed = |cause| StoreError::Failed {
+        let failed = |cause: &dyn std::error::Error| StoreError::Failed {
             verb: "be opened at",
             object: url.to_string(),
-            cause: error::describe(&cause),
+            cause: error::describe(cause),
         };
-        let (client, prefix) = client::build(url).map_err(failed)?;
-        let directory = match url {
-            StoreUrl::Directory(path) => Some(path.clone()),
-            StoreUrl::Bucket { .. } => None,
+        let mut shared = match url {
+            StoreUrl::Directory(path) => Shared::new(Directory::new(path), url.to_string()),
+            StoreUrl::Bucket { service, bucket, prefix } => {
+                let bucket =
+                    environment::open_bucket(service, bucket, prefix).map_err(|error| failed(&error))?;
+                let mut shared = Shared::new(bucket, url.to_string());
+                if environment::configured_timeout(service).is_none() {
+                    shared.timeout = BUCKET_TIMEOUT;
+                }
+                if *service == StoreService::S3 {
+                    shared.warnings =
+                        environment::ignored_aws_variables(|name| std::env::var_os(name).is_some());
+                }
+                shared
+            }
         };
-        Ok(Self(Arc::new(Shared {
-            client,
-            prefix,
-            url: url.to_string(),
-            directory,
-            counters: Counters::default(),
-        })))
+        for warning in &shared.warnings {
+            tracing::warn!("{warning}");
+        }
+        shared.runtime = StoreRuntime::start().map_err(|error| failed(&error))?;
+        Ok(Self(Arc::new(shared)))
     }
 
     /// For tests.
@@ -77,11 +123,12 @@ impl Store {
         Self::with_client(objects, "memory:")
     }
 
-    /// `url` names it in errors.
+    /// A store without threads of its own. `url` names it in errors.
     #[cfg(any(test, feature = "faulty-store"))]
-    pub(crate) fn with_client(client: Arc<dyn ObjectStore>, url: &str) -> Self {
-        let (prefix, counters) = Default::default();
-        Self(Arc::new(Shared { client, prefix, url: url.to_owned(), directory: None, counters }))
+    pub(crate) fn with_client(client: Arc<dyn object_store::ObjectStore>, url: &str) -> Self {
+        let uploads = Arc::new(buffered_uploads::BufferedUploads::new(client.clone()));
+        let bucket = bucket::Bucket::new(client, uploads, object_store::path::Path::default());
+        Self(Arc::new(Shared::new(bucket, url.to_owned())))
     }
 
     pub fn url(&self) -> &str {
@@ -92,6 +139,11 @@ impl Store {
         self.0.counters.of(kind)
     }
 
+    /// The bytes of segments that the store has confirmed, excluding aborted uploads.
+    pub fn uploaded_bytes(&self) -> u64 {
+        self.0.uploaded_bytes.load(Ordering::Relaxed)
+    }
+
     pub fn address(&self, name: &str) -> String {
         format!("{}/{name}", self.0.url)
     }
@@ -100,43 +152,64 @@ impl Store {
         StoreError::Damaged { object: self.address(name), reason }
     }
 
-    fn path(&self, name: &str) -> ObjectPath {
-        self.0.prefix.parts().chain(ObjectPath::from(name).parts()).collect()
+    /// Runs work on the store's threads, where it delays no client. Dropping the returned future cancels it.
+    pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
+        self.0.runtime.run(Box::pin(work)).await
     }
 
-    async fn request<T>(
+    async fn request<T: Send + 'static>(
         &self,
         kind: RequestKind,
         name: &str,
-        request: impl Future<Output = object_store::Result<T>>,
+        send: impl FnOnce(&dyn Backend, Request) -> Response<'_, T> + Send + 'static,
     ) -> Result<T, StoreError> {
-        self.0.counters.add(kind, RequestCounts { requests: 1, ..RequestCounts::default() });
-        self.with_deadline(kind, name, request).await
+        self.request_within(self.0.timeout, kind, name, send).await
     }
 
-    async fn with_deadline<T>(
+    async fn request_within<T: Send + 'static>(
         &self,
+        timeout: Duration,
         kind: RequestKind,
         name: &str,
-        request: impl Future<Output = object_store::Result<T>>,
+        send: impl FnOnce(&dyn Backend, Request) -> Response<'_, T> + Send + 'static,
     ) -> Result<T, StoreError> {
-        use object_store::Error;
-        let failed = |cause| StoreError::Failed { verb: kind.name(), object: self.address(name), cause };
-        let error = match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
-            Ok(Ok(result)) => return Ok(result),
-            Ok(Err(Error::AlreadyExists { .. })) => return Err(StoreError::Exists(self.address(name))),
-            // For other requests it is the bucket that is missing.
-            Ok(Err(Error::NotFound { .. })) if kind == RequestKind::Get => {
-                StoreError::Missing(self.address(name))
-            }
-            Ok(Err(cause @ (Error::PermissionDenied { .. } | Error::Unauthenticated { .. }))) => {
-                StoreError::Denied { object: self.address(name), cause: error::describe(&cause) }
-            }
-            Ok(Err(cause)) => failed(error::describe(&cause)),
-            Err(_) => failed(format!("no answer within {} s", REQUEST_TIMEOUT.as_secs())),
+        self.count_request(kind);
+        self.send(name, timeout, send).await.map_err(|error| self.report(kind, name, error))
+    }
+
+    fn send<T: Send + 'static>(
+        &self,
+        name: &str,
+        timeout: Duration,
+        send: impl FnOnce(&dyn Backend, Request) -> Response<'_, T> + Send + 'static,
+    ) -> Response<'_, T> {
+        let backend = self.0.backend.clone();
+        let name = name.to_owned();
+        let request: Response<'static, T> = Box::pin(async move {
+            let watchdog = Watchdog::start();
+            let response = send(&*backend, Request { name, watchdog: watchdog.clone() });
+            watchdog.watch(timeout, response).await
+        });
+        Box::pin(self.0.runtime.run(request))
+    }
+
+    /// Counts an error, and adds the object's address to it.
+    fn report(&self, kind: RequestKind, name: &str, error: RequestError) -> StoreError {
+        let object = self.address(name);
+        let cause = [&[error.to_string()], &self.0.warnings[..]].concat().join("; ");
+        let error = match error {
+            RequestError::Exists => return StoreError::Exists(object),
+            // For other requests it is the bucket or the upload that is missing.
+            RequestError::NotFound(_) if kind == RequestKind::Get => StoreError::Missing(object),
+            RequestError::Denied(_) => StoreError::Denied { object, cause },
+            _ => StoreError::Failed { verb: kind.name(), object, cause },
         };
         self.0.counters.add(kind, RequestCounts { errors: 1, ..RequestCounts::default() });
-        Err(error)
+        error
+    }
+
+    fn count_request(&self, kind: RequestKind) {
+        self.0.counters.add(kind, RequestCounts { requests: 1, ..RequestCounts::default() });
     }
 
     fn count_bytes(&self, kind: RequestKind, bytes: usize) {
@@ -145,47 +218,39 @@ impl Store {
 
     /// A whole object. One with more than `bytes_max` counts as damaged.
     pub async fn get(&self, name: &str, bytes_max: u64) -> Result<Bytes, StoreError> {
-        let read = async {
-            let object = self.0.client.get(&self.path(name)).await?;
-            if object.meta.size > bytes_max { Ok(None) } else { object.bytes().await.map(Some) }
-        };
-        let bytes = self.request(RequestKind::Get, name, read).await?;
-        let bytes = bytes.ok_or_else(|| self.damaged(name, "it is too large"))?;
+        let bytes =
+            self.request(RequestKind::Get, name, move |backend, request| backend.get(request, bytes_max));
+        let bytes = bytes.await?.ok_or_else(|| self.damaged(name, "it is too large"))?;
         self.count_bytes(RequestKind::Get, bytes.len());
         Ok(bytes)
     }
 
     /// Fewer bytes if the object ends within the range. One that ends before it counts as damaged.
     pub(crate) async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        let (client, path) = (&self.0.client, self.path(name));
-        let read = async {
-            match client.get_range(&path, range.clone()).await {
-                // The library has no error of its own for that.
-                Err(error @ object_store::Error::Generic { .. }) => match client.head(&path).await {
-                    Ok(object) if object.size <= range.start => Ok(None),
-                    _ => Err(error),
-                },
-                read => read.map(Some),
-            }
-        };
-        let bytes = self.request(RequestKind::Get, name, read).await?;
-        let bytes = bytes.ok_or_else(|| self.damaged(name, "it is too short"))?;
+        let bytes =
+            self.request(RequestKind::Get, name, |backend, request| backend.get_range(request, range));
+        let bytes = bytes.await?.ok_or_else(|| self.damaged(name, "it is too short"))?;
         self.count_bytes(RequestKind::Get, bytes.len());
         Ok(bytes)
     }
 
     pub async fn put(&self, name: &str, content: Bytes) -> Result<(), StoreError> {
-        self.put_as(name, content.into(), PutMode::Overwrite).await
+        self.put_as(name, content.into(), WriteMode::Overwrite).await
     }
 
-    /// Fails with [`StoreError::Exists`], also if the library has repeated a request whose answer was lost.
+    /// Fails with [`StoreError::Exists`], also if a request whose response was lost has been retried.
     pub async fn create(&self, name: &str, content: Bytes) -> Result<(), StoreError> {
-        self.put_as(name, content.into(), PutMode::Create).await
+        self.put_as(name, content.into(), WriteMode::Create).await
     }
 
-    async fn put_as(&self, name: &str, content: PutPayload, mode: PutMode) -> Result<(), StoreError> {
+    async fn put_as(&self, name: &str, content: PutPayload, mode: WriteMode) -> Result<(), StoreError> {
         let bytes = content.content_length();
-        self.request(RequestKind::Put, name, self.0.client.put_opts(&self.path(name), content, mode.into()))
+        if bytes >= transfer::LARGE_BYTES {
+            return self
+                .transfer(name, bytes, move |backend, request| backend.put(request, content, mode))
+                .await;
+        }
+        self.request(RequestKind::Put, name, move |backend, request| backend.put(request, content, mode))
             .await?;
         self.count_bytes(RequestKind::Put, bytes);
         Ok(())
@@ -193,58 +258,29 @@ impl Store {
 
     /// All objects in and below a folder, in no order.
     pub async fn list(&self, folder: &str) -> Result<Vec<ObjectInfo>, StoreError> {
-        self.read_listing(folder, self.0.client.list(Some(&self.path(folder)))).await
+        self.request(RequestKind::List, folder, |backend, request| backend.list(request, None)).await
     }
 
     /// Those whose names within the folder sort after `name`.
     pub(crate) async fn list_after(&self, folder: &str, name: &str) -> Result<Vec<ObjectInfo>, StoreError> {
-        let after = self.path(&format!("{folder}/{name}"));
-        self.read_listing(folder, self.0.client.list_with_offset(Some(&self.path(folder)), &after)).await
-    }
-
-    async fn read_listing(
-        &self,
-        folder: &str,
-        mut listing: BoxStream<'static, object_store::Result<ObjectMeta>>,
-    ) -> Result<Vec<ObjectInfo>, StoreError> {
-        let path = self.path(folder);
-        let mut objects = Vec::new();
-        let mut next = self.request(RequestKind::List, folder, listing.try_next()).await?;
-        while let Some(object) = next {
-            let name: ObjectPath = object.location.prefix_match(&path).into_iter().flatten().collect();
-            objects.push(ObjectInfo {
-                name: name.to_string(),
-                written_ms: object.last_modified.timestamp_millis(),
-                bytes: object.size,
-            });
-            next = self.with_deadline(RequestKind::List, folder, listing.try_next()).await?;
-        }
-        Ok(objects)
+        let after = Some(name.to_owned());
+        self.request(RequestKind::List, folder, |backend, request| backend.list(request, after)).await
     }
 
     /// The names of the folders in a folder, in no order.
     pub async fn folders(&self, folder: &str) -> Result<Vec<String>, StoreError> {
-        let path = self.path(folder);
-        let listed =
-            self.request(RequestKind::List, folder, self.0.client.list_with_delimiter(Some(&path))).await?;
-        Ok(listed.common_prefixes.iter().filter_map(|it| it.filename().map(str::to_owned)).collect())
+        self.request_within(LONG_TIMEOUT, RequestKind::List, folder, |backend, request| {
+            backend.folders(request)
+        })
+        .await
     }
 
     /// Objects that are missing count as deleted.
     pub async fn delete(&self, names: &[String]) -> Result<(), StoreError> {
-        for names in names.chunks(DELETED_AT_ONCE) {
-            let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
-            let mut results = self.0.client.delete_stream(futures_util::stream::iter(paths).boxed());
-            let all = async {
-                while let Some(result) = results.next().await {
-                    match result {
-                        Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                        Err(error) => return Err(error),
-                    }
-                }
-                Ok(())
-            };
-            self.request(RequestKind::Delete, &names[0], all).await?;
+        for chunk in names.chunks(DELETED_AT_ONCE) {
+            let names = chunk.to_vec();
+            self.request(RequestKind::Delete, &chunk[0], |backend, request| backend.delete(request, names))
+                .await?;
         }
         Ok(())
     }
@@ -254,46 +290,23 @@ impl Store {
         let names: Vec<_> =
             self.list(folder).await?.iter().map(|it| format!("{folder}/{}", it.name)).collect();
         self.delete(&names).await?;
-        self.on_directory(RequestKind::Delete, folder, |path| ignore_missing(std::fs::remove_dir_all(path)))
-            .await
+        let result = self.send(folder, LONG_TIMEOUT, |backend, request| backend.remove_folder(request));
+        result.await.map_err(|error| self.report(RequestKind::Delete, folder, error))
     }
 
     /// In a directory, deletes the files that killed uploads have left in a folder, which listings do not show. A bucket
     /// needs a lifecycle rule for that.
     pub(crate) async fn delete_unfinished(&self, folder: &str, before_ms: i64) -> Result<(), StoreError> {
-        let before = SystemTime::UNIX_EPOCH + Duration::from_millis(before_ms.max(0).cast_unsigned());
-        let delete = move |path| {
-            for entry in std::fs::read_dir(path)? {
-                let entry = entry?;
-                if entry.file_name().to_string_lossy().contains('#') && entry.metadata()?.modified()? < before
-                {
-                    std::fs::remove_file(entry.path())?;
-                }
-            }
-            Ok(())
-        };
-        self.on_directory(RequestKind::Delete, folder, move |path| ignore_missing(delete(path))).await
+        let result = self.send(folder, LONG_TIMEOUT, move |backend, request| {
+            backend.delete_unfinished(request, before_ms)
+        });
+        result.await.map_err(|error| self.report(RequestKind::Delete, folder, error))
     }
 
-    /// Does nothing in a bucket.
-    async fn on_directory(
-        &self,
-        kind: RequestKind,
-        folder: &str,
-        work: impl FnOnce(PathBuf) -> std::io::Result<()> + Send + 'static,
-    ) -> Result<(), StoreError> {
-        let Some(path) = self.0.directory.as_ref().map(|root| root.join(folder)) else { return Ok(()) };
-        let done = async {
-            let done = vltava_threads::offload_waiting(move || work(path)).await?;
-            done.map_err(|source| object_store::Error::Generic { store: "directory", source: source.into() })
-        };
-        self.with_deadline(kind, folder, done).await
-    }
-
-    /// Fails if the store is a directory that does not exist. It would list as empty and be created by the first write,
-    /// though it may only be waiting to be mounted.
+    /// Fails if the store is a directory that does not exist.
     pub async fn check_exists(&self) -> Result<(), StoreError> {
-        self.on_directory(RequestKind::List, "", |path| std::fs::read_dir(path).map(drop)).await
+        let result = self.send("", LONG_TIMEOUT, |backend, request| backend.check_root(request));
+        result.await.map_err(|error| self.report(RequestKind::List, "", error))
     }
 
     /// Checks that the store refuses to create an object twice, on which the manifests rely. The object stays.
@@ -307,8 +320,4 @@ impl Store {
         }
         Err(StoreError::IgnoresConditions(self.0.url.clone()))
     }
-}
-
-fn ignore_missing(result: std::io::Result<()>) -> std::io::Result<()> {
-    result.or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
