@@ -4,11 +4,15 @@
 //! |---|---|
 //! | [`catalog`] | exports topics, configs and permissions |
 //! | [`groups`] | exports and imports the positions of groups |
-//! | [`partitions`] | exports and imports batches, and imports the progress of scheduled delivery |
+//! | [`import`] | imports batches, and the progress of scheduled delivery |
+//! | `import_backpressure` | slows the import of a tiered topic down to the rate of its uploads |
+//! | [`partitions`] | exports batches |
 //! | [`remote_catalog`] | keeps the cluster's catalog in the remote store |
 
 pub mod catalog;
 pub mod groups;
+pub mod import;
+mod import_backpressure;
 pub mod partitions;
 pub mod remote_catalog;
 

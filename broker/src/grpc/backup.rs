@@ -12,7 +12,7 @@ use vltava_transport::ResponseGuards;
 
 use super::log::with_guards;
 use super::{caller_of, fetch, quotas};
-use crate::backup::{catalog, groups, partitions};
+use crate::backup::{catalog, groups, import, partitions};
 use crate::request_memory;
 use crate::requests::Caller;
 use crate::services::Services;
@@ -65,7 +65,7 @@ impl Backup for BackupService {
         &self,
         request: Request<ImportScheduleRequest>,
     ) -> Result<Response<ImportScheduleResponse>, Status> {
-        unary!(&self.0.schedules, request, partitions::import_schedule)
+        unary!(&self.0.schedules, request, import::import_schedule)
     }
 
     async fn import_group(
@@ -84,5 +84,5 @@ async fn import_batches(
     quotas::wait(caller, QuotaKey::ProducerByteRate).await;
     quotas::record_bytes(caller, QuotaKey::ProducerByteRate, request.batches.len());
     let _permit = state.memory.acquire_for_grpc_records(request.batches.len()).await;
-    partitions::import(state, caller, request).await
+    import::import_batches(state, caller, request).await
 }

@@ -235,6 +235,10 @@ pub enum Command {
     ManifestRead {
         partition: TopicPartition,
     },
+    /// Applies local retention before a restore appends more batches.
+    RetainRestored {
+        partition: TopicPartition,
+    },
     /// Runs a callback on a partition's log. The callback must be quick.
     Inspect {
         partition: TopicPartition,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use vltava_commitlog::log::{Log, LogConfig};
+use vltava_commitlog::log::{Log, LogConfig, SegmentAge};
 use vltava_metadata::PartitionImage;
 use vltava_model::Offset;
 use vltava_model::batch::Batch;
@@ -69,10 +69,8 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         takes_dead_letters: _,
         // Read by `schedules/`, by retention, and when a client's batch is checked.
         delivery: _,
-        // Read when a request's partition is looked up: `requests/target.rs`.
-        is_restoring: _,
-        // Read by `queues/`.
-        restore_source: _,
+        is_restoring,
+        ref restore_source,
         tiering,
     } = config;
     // The limits of the whole log apply in `tiering/`.
@@ -80,6 +78,13 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         Tiering::Copying(copy) => (copy.local_retention_ms, copy.local_retention_bytes),
         Tiering::Off | Tiering::ReadOnly | Tiering::Deleting => (retention_ms, retention_bytes),
     };
+    let segment_age = match tiering {
+        Tiering::Copying(_) if is_restoring => SegmentAge::SinceTimestampOrExpired,
+        Tiering::Copying(_) if restore_source.is_some() => SegmentAge::SinceTimestamp,
+        _ => SegmentAge::SinceAppend,
+    };
+    // No client reads during a restore, which can write many segments within the delay.
+    let file_delete_delay_ms = if is_restoring { 0 } else { file_delete_delay_ms };
     // The active segment is never compacted.
     let segment_ms = if cleanup.compact { segment_ms.min(max_compaction_lag_ms) } else { segment_ms };
     LogConfig {
@@ -90,6 +95,7 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         preallocate,
         file_delete_delay: Duration::from_millis(file_delete_delay_ms),
         retention_ms: retention_ms.filter(|_| cleanup.delete).map(Duration::from_millis),
+        segment_age,
         retention_bytes: retention_bytes.filter(|_| cleanup.delete),
         ..LogConfig::default()
     }

@@ -354,10 +354,19 @@ impl Worker {
                 drop(permit);
             }
             Command::LeaderResponse { partition, epoch, response } => {
-                self.with_host(partition, |host, turn| host.leader_response(turn, epoch, response));
+                self.with_host(partition, |host, turn| {
+                    host.leader_response(turn, epoch, response);
+                    host.retain_if_restoring(turn);
+                });
             }
             Command::ManifestRead { partition } => {
-                self.with_host(partition, |host, turn| host.follow_leader_start(turn));
+                self.with_host(partition, |host, turn| {
+                    host.follow_leader_start(turn);
+                    host.retain_if_restoring(turn);
+                });
+            }
+            Command::RetainRestored { partition } => {
+                self.with_host(partition, |host, turn| host.retain_if_restoring(turn));
             }
             Command::StreamLost { partition, epoch } => {
                 let event = Event::StreamLost { leader_epoch: epoch };

@@ -93,6 +93,13 @@ impl Host {
         }
     }
 
+    /// Applies retention to a tiered topic that is being restored, which could fill the disk between two periodic checks.
+    pub fn retain_if_restoring(&mut self, turn: &mut Turn<'_>) {
+        if self.assign.config.is_restoring && self.assign.config.tiering.is_enabled() {
+            self.retain(turn, turn.state.clock.certain_ms().ok());
+        }
+    }
+
     /// Installs a compacted segment, and returns whether that succeeded.
     pub fn install(&mut self, turn: &mut Turn<'_>, compacted: CompactionResult) -> bool {
         let is_scheduled = self.assign.config.delivery.is_some() && !self.shared.is_deleted();

@@ -5,12 +5,13 @@
 //! so a run that is repeated sends the same ones.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use vltava_client::{Admin, ClientError};
 use vltava_commitlog::log::AbortedBatches;
 use vltava_model::batch::{Batch, BatchError, FilterOptions};
-use vltava_model::{LeaderEpoch, Offset};
+use vltava_model::{ErrorCode, LeaderEpoch, Offset};
 use vltava_proto::v1::ImportBatchesRequest;
 use vltava_remote_log::layout::LogFolder;
 use vltava_remote_log::{Manifest, RemoteReader};
@@ -21,6 +22,7 @@ use crate::{BackupError, Job};
 const IMPORT_BYTES: usize = 2 << 20;
 /// Nearly as many as a batch can span.
 const FILLER_OFFSETS: u64 = (1 << 31) - (1 << 10);
+const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The leader of a partition that is being restored.
 pub(crate) trait LogSink {
@@ -40,6 +42,30 @@ impl LogSink for Leader {
         let request =
             ImportBatchesRequest { topic_id, partition, batches, log_start_offset: log_start.get() };
         Ok(Offset::new(self.admin.import_batches(request).await?.end_offset))
+    }
+}
+
+/// A leader throttles imports while its uploads catch up. That may take longer than the retry timeout and is no failure:
+/// if the uploads fail, the leader returns a different error.
+async fn import_when_admitted(
+    job: &Job,
+    sink: &impl LogSink,
+    batches: &Bytes,
+    log_start: Offset,
+) -> Result<Offset, ClientError> {
+    let mut reason = None;
+    loop {
+        match sink.import(batches.clone(), log_start).await {
+            Err(error) if error.code() == ErrorCode::ThrottlingQuotaExceeded => {
+                reason = Some(error.message().to_owned());
+                job.progress().waiting_for.clone_from(&reason);
+                tokio::time::sleep(THROTTLE_PAUSE).await;
+            }
+            result => {
+                job.progress().waiting_for.take_if(|shown| Some(&*shown) == reason.as_ref());
+                return result;
+            }
+        }
     }
 }
 
@@ -97,7 +123,7 @@ impl StoredLog {
         sink: &impl LogSink,
     ) -> Result<(), BackupError> {
         let import = async |batches: Bytes, log_start| {
-            job.retry(async || sink.import(batches.clone(), log_start).await).await
+            job.retry(async || import_when_admitted(job, sink, &batches, log_start).await).await
         };
         let (start, end) = (self.offsets.start, self.offsets.end);
         let mut next = import(Bytes::new(), Offset::ZERO).await?;

@@ -4,6 +4,19 @@
 
 use std::time::Duration;
 
+/// From when `retention.ms` counts for a segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SegmentAge {
+    /// From its last append or its largest timestamp, whichever is later.
+    SinceAppend,
+    /// From its largest timestamp, since restored records are older than their append. A wrong timestamp expires a
+    /// segment early, so this is only for logs whose deleted records remain in a remote store.
+    SinceTimestamp,
+    /// As `SinceTimestamp`, but a segment without a plausible timestamp expires at once. During a restore, it would keep
+    /// all later segments on the disk.
+    SinceTimestampOrExpired,
+}
+
 /// The settings of one log; the names are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogConfig {
@@ -22,6 +35,7 @@ pub struct LogConfig {
     pub file_delete_delay: Duration,
     /// `retention.ms`: how long a record is kept; `None` keeps it for ever.
     pub retention_ms: Option<Duration>,
+    pub segment_age: SegmentAge,
     /// `retention.bytes`: how many bytes of the log are kept; `None` sets no limit.
     pub retention_bytes: Option<u64>,
     /// How far a record's timestamp may lie ahead of the clock before retention stops believing it.
@@ -43,6 +57,7 @@ impl Default for LogConfig {
             preallocate: false,
             file_delete_delay: Duration::ZERO,
             retention_ms: Some(Duration::from_secs(7 * 24 * 3600)),
+            segment_age: SegmentAge::SinceAppend,
             retention_bytes: None,
             timestamp_ahead_max: Duration::from_secs(3600),
             producer_expiration: Duration::from_secs(24 * 3600),

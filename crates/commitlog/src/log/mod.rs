@@ -62,7 +62,7 @@ pub use compaction::{
     CompactError, CompactionResult, CompactionSettings, CompactionStats, CompactionStep, Compactor,
     DeliveryRule, DeliveryStatus, DirtyStats,
 };
-pub use config::LogConfig;
+pub use config::{LogConfig, SegmentAge};
 pub use damage::Damage;
 pub use error::{AppendError, LogError, NewerFormat};
 pub use inspect::{AbortedFile, CheckFile, CheckedBatch, IndexFile, IndexedBatch, SegmentId};

@@ -1,7 +1,7 @@
 //! Deletes old segments: by age, by size, and below the log's start.
 //!
 //! Deletes whole segments, oldest first, never above the high watermark. A record's timestamp counts only
-//! within limits: never older than its append, and not while it lies far in the future. So neither old nor
+//! within limits: by default never older than its append, and not while it lies far in the future. So neither old nor
 //! absurd timestamps empty a log or keep it for ever. Knows nothing of compaction, nor which clocks can be
 //! trusted.
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use vltava_model::Offset;
 
-use super::config::{LogConfig, millis};
+use super::config::{LogConfig, SegmentAge, millis};
 use super::error::LogError;
 use super::log::Log;
 use super::segment::Segment;
@@ -198,6 +198,16 @@ fn is_expired(segment: &Arc<Segment>, config: &LogConfig, scope: RetentionScope)
     };
     let Some(last_append_ms) = segment.extent()?.last_append_ms else { return Ok(false) };
     let times = SegmentTimes { last_append_ms, max_timestamp: segment.max_timestamp()? };
-    let newest_ms = times.newest_ms(config.timestamp_ahead_max, now_ms);
+    let is_plausible =
+        (0..=now_ms.saturating_add(millis(config.timestamp_ahead_max))).contains(&times.max_timestamp);
+    let newest_ms = match config.segment_age {
+        SegmentAge::SinceTimestamp | SegmentAge::SinceTimestampOrExpired if is_plausible => {
+            times.max_timestamp
+        }
+        SegmentAge::SinceTimestampOrExpired => return Ok(true),
+        SegmentAge::SinceAppend | SegmentAge::SinceTimestamp => {
+            times.newest_ms(config.timestamp_ahead_max, now_ms)
+        }
+    };
     Ok(newest_ms < now_ms.saturating_sub(millis(retention)))
 }
