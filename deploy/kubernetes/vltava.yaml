@@ -65,10 +65,12 @@ spec:
   # So that the pod vltava-1 is node 1.
   ordinals:
     start: 1
-  # The first pod gets ready only when the others run. Updates still take one pod after the other.
+  # The first pod gets ready only when the others run.
   podManagementPolicy: Parallel
-  # Time for the others to notice that a restarted node is back, before the next one asks them whether it may stop.
-  minReadySeconds: 10
+  # With Parallel, a RollingUpdate can stop a pod while another is down, and it ignores the disruption budget.
+  # After a change, run deploy/kubernetes/rollout, which asks the cluster before it replaces each pod.
+  updateStrategy:
+    type: OnDelete
   selector:
     matchLabels:
       app.kubernetes.io/name: vltava
@@ -159,7 +161,11 @@ spec:
           volumeMounts:
             - { name: config, mountPath: /etc/vltava, readOnly: true }
             - { name: data, mountPath: /var/lib/vltava }
+            - { name: tmp, mountPath: /tmp }
       volumes:
+        # For the temporary files of `vltava query`. It has no sizeLimit, since exceeding one would evict the node.
+        - name: tmp
+          emptyDir: {}
         - name: config
           configMap:
             name: vltava

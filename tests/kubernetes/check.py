@@ -63,6 +63,21 @@ def references() -> None:
         ["{runAsUser}:{runAsGroup}".format(**TEMPLATE["spec"]["securityContext"])],
     )
     equal("the program of preStop", CONTAINER["lifecycle"]["preStop"]["exec"]["command"][0], ENTRYPOINT)
+    equal("/tmp is mounted", "/tmp" in [mount["mountPath"] for mount in CONTAINER["volumeMounts"]], True)
+
+
+def rollout() -> None:
+    """No pod is replaced unless the cluster can spare it."""
+    equal("the update strategy", SET["spec"].get("updateStrategy"), {"type": "OnDelete"})
+    for failing, code, deleted in [("nothing", 0, "123"), ("--before-stop 2", 1, "1"), ("30m pod/vltava-2", 1, "12")]:
+        done = subprocess.run(
+            [ROOT / "deploy/kubernetes/rollout", "--namespace", NAMESPACE],
+            env={"PATH": f"{ROOT / 'tests/kubernetes'}:{os.environ['PATH']}", "FAILING": failing},
+            capture_output=True,
+            text=True,
+        )
+        found = "".join(re.findall(rf"{NAMESPACE} delete pod/vltava-(\d)", done.stdout))
+        equal(f"the exit code and the deleted pods if {failing} fails", (done.returncode, found), (code, deleted))
 
 
 class Pod:
@@ -85,14 +100,15 @@ class Pod:
         hosts = {"": self, "127.0.0.1": self}
         hosts |= {f"{pod.name}.{service}{domain}": pod for pod in self.pods for domain in ["", f".{NAMESPACE}.svc"]}
         text = re.sub(r"([\w.-]*):(\d{4})\b", lambda found: hosts[found[1]].address(int(found[2])), text)
-        for mount in CONTAINER["volumeMounts"]:
-            text = text.replace(mount["mountPath"], str(self.folder / mount["name"]))
-        return text
+        mounts = {mount["mountPath"]: str(self.folder / mount["name"]) for mount in CONTAINER["volumeMounts"]}
+        return re.sub("|".join(mounts), lambda found: mounts[found[0]], text)
 
     def start(self) -> None:
         for claim in SET["spec"]["volumeClaimTemplates"]:
             (self.folder / claim["metadata"]["name"] / "lost+found").mkdir(parents=True, exist_ok=True)
         for volume in TEMPLATE["spec"]["volumes"]:
+            if "emptyDir" in volume:
+                continue
             equal("the ConfigMap's name", volume["configMap"]["name"], OBJECTS["ConfigMap"]["metadata"]["name"])
             (self.folder / volume["name"]).mkdir(exist_ok=True)
             for name, text in OBJECTS["ConfigMap"]["data"].items():
@@ -159,6 +175,7 @@ def pods_run() -> None:
             pods[0].execute(*here, "cluster", "health", "--wait")
             pods[0].execute(*here, "topics", "create", "greetings")
             pods[0].execute(*here, "produce", "greetings", text="hello\n")
+            pods[-1].execute(*here, "cluster", "health", "--wait", "--before-stop", str(pods[-1].index))
             pods[-1].stop()
             pods[-1].start()
             pods[-1].wait_for("readinessProbe")
@@ -174,7 +191,7 @@ def pods_run() -> None:
                     pod.process.wait()
 
 
-CHECKS = [schemas, references, pods_run]
+CHECKS = [schemas, references, rollout, pods_run]
 for passed, check in enumerate(CHECKS):
     try:
         check()

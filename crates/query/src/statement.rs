@@ -76,6 +76,13 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl From<rusqlite::Error> for QueryError {
     fn from(error: rusqlite::Error) -> Self {
+        use rusqlite::ErrorCode::{CannotOpen, DiskFull, SystemIoFailure};
+        // The database is in memory, so its only files are temporary ones.
+        if matches!(error.sqlite_error_code(), Some(CannotOpen | DiskFull | SystemIoFailure)) {
+            return Self::Invalid(format!(
+                "the query cannot write its temporary files ({error}): set TMPDIR to a writable directory with enough space"
+            ));
+        }
         Self::Invalid(match error {
             rusqlite::Error::SqlInputError { msg, .. } | rusqlite::Error::SqliteFailure(_, Some(msg)) => msg,
             rusqlite::Error::MultipleStatement => "that is more than one statement".to_owned(),
