@@ -32,6 +32,7 @@ Examples:
   cargo xtask chaos --network proxy --disk plain
   cargo xtask chaos --secured                       with TLS, logins and ACLs
   cargo xtask chaos --tiers                         with tiered storage
+  cargo xtask chaos --backups                       with backups and restores
   cargo xtask chaos --seed 7 --plan                 only print the plan of faults";
 
 /// Injects faults into a cluster of real processes, and checks that every guarantee holds
@@ -71,6 +72,9 @@ pub struct Args {
     /// Instead of the directory, use the S3 server that this program starts, such as tests/tiers/serve
     #[arg(long, value_name = "PROGRAM", requires = "tiers")]
     pub s3_server: Option<PathBuf>,
+    /// Take backups during the faults, restore them into fresh clusters, and check that no work is skipped there
+    #[arg(long)]
+    pub backups: bool,
     /// How many nodes are controllers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=5))]
     pub controllers: u32,
@@ -154,6 +158,9 @@ impl Args {
         }
         if self.secured {
             line.push_str(" --secured");
+        }
+        if self.backups {
+            line.push_str(" --backups");
         }
         if self.tiers {
             line.push_str(" --tiers");

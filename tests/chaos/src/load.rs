@@ -93,7 +93,7 @@ impl Harness for RunLog {
     }
 }
 
-fn new_run(options: &LoadOptions, harness: Arc<RunLog>) -> Run {
+pub fn new_run(options: &LoadOptions, harness: Arc<RunLog>) -> Run {
     let endpoints = Endpoints {
         grpc: options.servers.grpc.clone(),
         grpc_security: options.security.grpc.clone(),

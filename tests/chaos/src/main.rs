@@ -15,10 +15,12 @@
 //! | `plan`, `nemesis` | the schedule of faults, drawn from a seed, and its execution |
 //! | `unavailability`, `isr_watcher` | when faults made a partition unwritable; its ISR over time |
 //! | `load` | clients |
+//! | `backups` | backups during the faults, and their restores |
 //! | `final_checks` | healing, recovery, the final read, comparing the disks |
 //! | `run_log`, `summary` | the history, the log and the violations; the final report |
 
 mod args;
+mod backups;
 mod cluster;
 mod cluster_view;
 mod disk;
@@ -54,6 +56,7 @@ use vltava_load::workload::schedules::Schedules;
 use vltava_tests::cargo;
 
 use args::{Args, NetworkKind};
+use backups::{BackupLoad, ClusterCli};
 use cluster::{Cluster, ClusterOptions, Servers};
 use cluster_view::ClusterView;
 use faults::{KINDS, Testbed};
@@ -298,6 +301,7 @@ impl Run<'_> {
             seed: self.seed,
         };
         let load = self.runtime.block_on(Load::start(options.clone(), self.run_log.clone()))?;
+        let backup_load = self.args.backups.then(|| self.start_backups(&options, history)).transpose()?;
         self.run_log.log("the load has started");
         let start = Instant::now();
         let end = start + self.args.span();
@@ -309,9 +313,25 @@ impl Run<'_> {
         }
         final_checks::heal(testbed)?;
         let recovered_after = final_checks::wait_recovered(testbed, &load, &self.run_log, timeout)?;
+        let backups = backup_load.map(|load| load.finish(&self.run_log));
         let comparison = final_checks::verify(testbed, load, &options, &self.run_log, self.runtime)?;
+        if let Some(backups) = backups {
+            println!("{}", backups.check(self.runtime, &self.run_log));
+        }
         let verdict = check::check_file(history, check::Options::default())?;
         self.report_results(&verdict, &stats, testbed, &comparison, recovered_after, history)
+    }
+
+    fn start_backups(&self, options: &LoadOptions, history: &Path) -> Fallible<BackupLoad> {
+        let cli = ClusterCli {
+            binary: self.args.bin.clone().ok_or("the binary was not found outside the sandbox")?,
+            dir: history.with_file_name(""),
+            servers: options.servers.grpc.clone(),
+            command_config: self.args.secured.then_some(Path::new(security::ADMINISTRATOR)),
+        };
+        let client =
+            self.runtime.block_on(async { load::new_run(options, self.run_log.clone()).grpc_client() });
+        BackupLoad::start(cli, &client, self.runtime, self.run_log.clone())
     }
 
     fn report_results(

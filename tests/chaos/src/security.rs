@@ -13,7 +13,7 @@ use crate::Fallible;
 const USER: &str = "chaos";
 const PASSWORD: &str = "430-km-of-river";
 /// The administrator's `--command-config` file, and the template for other users.
-const ADMINISTRATOR: &str = "admin.properties";
+pub const ADMINISTRATOR: &str = "admin.properties";
 const CLIENT: &str = "client.properties";
 
 /// Certificates are backdated by this much, so that nodes whose clocks are behind accept them.
