@@ -10,11 +10,9 @@ use vltava_model::store_url::StoreUrl;
 use vltava_remote_log::Store;
 use vltava_tests::Cluster;
 use vltava_tests::kafka::Connection;
-use vltava_tests::s3_server::S3Server;
 
 use crate::requests;
 use crate::scheduled_delivery::{now_ms, single};
-use crate::store_faults::single_with;
 use crate::support::create;
 use crate::tiered_storage::{ENABLE, TOPIC, alter, any_store, directory, metric, segments, wait_remote};
 
@@ -27,7 +25,7 @@ pub fn connect(cluster: &Cluster) -> Connection {
     Connection::open(cluster.node(1).kafka[0]).expect("it listens")
 }
 
-fn append(connection: &mut Connection, topic: &str, records: u64) {
+pub fn append(connection: &mut Connection, topic: &str, records: u64) {
     let mut batch = BatchBuilder::new(Compression::None);
     (0..records).for_each(|_| batch.append(now_ms(), None, Some(&[7; RECORD_BYTES]), &[]).expect("it fits"));
     let response =
@@ -35,8 +33,15 @@ fn append(connection: &mut Connection, topic: &str, records: u64) {
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
+pub fn produce_megabytes(cluster: &Cluster, topic: &str, megabytes: u64) {
+    let mut connection = connect(cluster);
+    for _ in 0..megabytes * 1_000_000 / (BATCH_RECORDS * RECORD_BYTES as u64) {
+        append(&mut connection, topic, BATCH_RECORDS);
+    }
+}
+
 /// A new topic with a gigabyte.
-fn fill(cluster: &Cluster, topic: &str) -> Connection {
+pub fn fill(cluster: &Cluster, topic: &str) -> Connection {
     create(cluster, topic, 1, 1, &["segment.bytes=67108864"]);
     let mut connection = connect(cluster);
     (0..RECORDS / BATCH_RECORDS).for_each(|_| append(&mut connection, topic, BATCH_RECORDS));
@@ -111,33 +116,6 @@ fn a_gigabyte_goes_to_the_store_and_comes_back() {
     let rate = bytes as f64 / 1e6 / began_at.elapsed().as_secs_f64();
     let own_rate = store_rate(&url);
     eprintln!("one consumer reads {rate:.0} MB/s, {:.2} of the store's {own_rate:.0} MB/s", rate / own_rate);
-    cluster.assert_healthy();
-}
-
-#[test]
-#[ignore = "needs a release binary as VLTAVA_BIN"]
-fn producers_beside_uploads_to_a_server_that_discards_them() {
-    const SEALED_BYTES: u64 = 900_000_000;
-    let server = S3Server::start();
-    let mut cluster = single_with(&server, "remote.log.manager.copy.max.bytes.per.second = 100000000");
-    create(&cluster, PROBED, 1, 1, &[]);
-    for topic in ["first", "second", "third"] {
-        fill(&cluster, topic);
-        let began_at = Instant::now();
-        let quiet = produce_p99(&cluster, || began_at.elapsed() < Duration::from_secs(9));
-        let earlier_bytes = server.discarded_bytes();
-        let began_at = Instant::now();
-        cluster.cli(&["configs", "alter", "--topic", topic, "--add-config", ENABLE]).ok();
-        let busy = produce_p99(&cluster, || {
-            assert!(began_at.elapsed() < Duration::from_secs(120), "the uploads stall\n{}", cluster.logs());
-            server.discarded_bytes() - earlier_bytes < SEALED_BYTES
-        });
-        let rate = (server.discarded_bytes() - earlier_bytes) as f64 / 1e6 / began_at.elapsed().as_secs_f64();
-        let ratio = busy.div_duration_f64(quiet);
-        eprintln!(
-            "a producer's p99 is {quiet:.2?}, and {ratio:.2} times that while {rate:.0} MB/s are uploaded"
-        );
-    }
     cluster.assert_healthy();
 }
 
