@@ -24,6 +24,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "condition",
         "activity",
         "backup",
+        "remote_store",
     ]
     .map(|name| format!("proto/vltava/v1/{name}.proto"));
     for file in &files {

@@ -137,6 +137,7 @@ impl Broker {
         spawn(Box::pin(queues::host::run_all(queues)));
         spawn(Box::pin(schedules.clone().keep_states()));
         spawn(Box::pin(crate::schedules::tasks::run(schedules)));
+        spawn(Box::pin(tiering::identity::run(state.clone())));
         spawn(Box::pin(tiering::tasks::run(state.clone())));
         spawn(Box::pin(tiering::upkeep::run(state.clone())));
         spawn(Box::pin(transactions.clone().run()));

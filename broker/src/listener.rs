@@ -24,6 +24,7 @@ use vltava_proto::v1::replica_server::ReplicaServer;
 use vltava_proto::v1::schedule_peer_server::SchedulePeerServer;
 use vltava_proto::v1::scheduled_delivery_server::ScheduledDeliveryServer;
 use vltava_proto::v1::share_group_server::ShareGroupServer;
+use vltava_proto::v1::store_admin_server::StoreAdminServer;
 use vltava_proto::v1::transaction_admin_server::TransactionAdminServer;
 use vltava_proto::v1::transaction_peer_server::TransactionPeerServer;
 use vltava_proto::v1::transactional_producer_server::TransactionalProducerServer;
@@ -45,6 +46,7 @@ use crate::grpc::log::{LogService, ReplicaService};
 use crate::grpc::queue::QueueService;
 use crate::grpc::schedule::ScheduleService;
 use crate::grpc::share::ShareGroupService;
+use crate::grpc::store_admin::StoreAdminService;
 use crate::grpc::subscribe::ConsumerGroupService;
 use crate::grpc::transactions::TransactionService;
 use crate::services::Services;
@@ -133,6 +135,9 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
     let condition = ConditionServer::new(ConditionService::new(services))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let store_admin = StoreAdminServer::new(StoreAdminService(state.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let admin = AdminServer::new(AdminService::new(state))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -155,6 +160,7 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .add_service(schedule_peer)
         .add_service(WithResponseGuards(backup))
         .add_service(admin)
+        .add_service(store_admin)
         .add_service(access)
         .add_service(activity)
         .add_service(condition)

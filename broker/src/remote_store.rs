@@ -1,12 +1,13 @@
 //! The store of tiered topics, as all partitions of this broker share it: its caches, and the limits on background work.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
-use vltava_model::ClusterId;
+use vltava_model::tier::TierProgress;
+use vltava_model::{ClusterId, StoreId, TopicPartition};
 use vltava_node::config::TieringConfig;
 use vltava_remote_log::{DiskCacheOptions, RemoteReader, Store, StoreError, layout};
 
@@ -30,9 +31,48 @@ pub struct RemoteStore {
     pub uploads: JobLimit,
     pub manifests: JobLimit,
     pub upload_rate: RateLimiter,
+    /// `None` until the store's identity was checked once.
+    pub identity: watch::Sender<Option<IdentityVerdict>>,
+    /// Asks for a check of the identity before the next one is due.
+    pub recheck_identity: Notify,
+    /// The last partition in which this broker found changes from another copy of the cluster.
+    pub diverged: watch::Sender<Option<DivergedPartition>>,
+    /// Counts the partitions that were found to mismatch. Each makes all leaders check their manifests.
+    pub mismatches: AtomicU64,
+    /// One comparison for an operator runs at a time, since each lists every segment.
+    pub surveys: Semaphore,
     has_room: Arc<dyn Fn() -> bool + Send + Sync>,
     has_conditions: AtomicBool,
     catalog: Mutex<CatalogStatus>,
+}
+
+/// What the cluster's metadata say about the store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ExpectedStore {
+    /// The feature level is too low to record a store.
+    BeforeFinalize,
+    /// No broker has recorded a store yet.
+    Unclaimed,
+    Recorded(StoreId),
+}
+
+/// The result of the last check of the store's identity.
+#[derive(Clone, Debug)]
+pub struct IdentityVerdict {
+    /// The verdict is void once the metadata expect something else.
+    pub expected: ExpectedStore,
+    /// Why the store is not accepted, with the remedy.
+    pub error: Option<String>,
+    /// Since when the store has been accepted, or not accepted.
+    pub since: Instant,
+}
+
+/// Evidence that another copy of the cluster uses the store. It holds until the metadata below change.
+#[derive(Clone, Copy, Debug)]
+pub struct DivergedPartition {
+    pub partition: TopicPartition,
+    pub store: StoreId,
+    pub recorded: TierProgress,
 }
 
 /// Empty unless this broker is the one that keeps the cluster's catalog.
@@ -85,6 +125,11 @@ impl RemoteStore {
             uploads: JobLimit(Arc::new(Semaphore::new(UPLOADS_AT_ONCE))),
             manifests: JobLimit(Arc::new(Semaphore::new(MANIFESTS_AT_ONCE))),
             upload_rate: RateLimiter::new(config.copy_bytes_per_second),
+            identity: watch::Sender::default(),
+            recheck_identity: Notify::new(),
+            diverged: watch::Sender::default(),
+            mismatches: AtomicU64::new(0),
+            surveys: Semaphore::new(1),
             has_room,
             has_conditions: AtomicBool::new(false),
             catalog: Mutex::default(),

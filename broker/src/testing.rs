@@ -179,6 +179,7 @@ pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &s
     });
     let shared = Arc::new(PartitionShared::new(partition, topic.into(), Box::new(|_, _, _, _| ())));
     let assign = Assign {
+        tier: None,
         partition,
         topic_name: topic.into(),
         image: Arc::new(single_replica()),

@@ -28,6 +28,8 @@ struct Known {
     saved: Option<(LeaderEpoch, Range<Offset>)>,
     /// Where the leader's local log begins.
     leader_start: Option<(LeaderEpoch, Offset)>,
+    /// Where the local log started when this process saw tiering being enabled.
+    untiered_below: Offset,
     status: TierStatus,
 }
 
@@ -55,6 +57,8 @@ pub struct TierStatus {
     pub unsaved_since_ms: Option<i64>,
     /// Since when, and why, the store can't be used.
     pub hold: Option<(Instant, String)>,
+    /// Whether the store's manifests were found to be the wrong ones during this hold.
+    pub has_mismatch: bool,
     /// The last read that has failed.
     pub read_error: Option<(Instant, String)>,
     pub lost: Option<LostSegment>,
@@ -88,13 +92,9 @@ impl TierState {
         self.lock().as_ref()?.led.clone().filter(|led| led.epoch == epoch)
     }
 
-    /// Makes a manifest's records readable. Only one that this leader has written lets it delete them locally.
+    /// Makes a manifest's records readable.
     pub fn set_led(&self, led: LedTier) {
-        let mut known = self.lock();
-        let known = known.get_or_insert_default();
-        known.saved =
-            led.deletions.as_ref().map(|_| (led.epoch, led.manifest.log_start()..led.manifest.end()));
-        known.led = Some(led);
+        self.lock().get_or_insert_default().led = Some(led);
     }
 
     /// The manifest has to be read again: until then nothing is deleted.
@@ -105,7 +105,15 @@ impl TierState {
         }
     }
 
-    /// A follower has read the manifest.
+    pub fn untiered_below(&self) -> Offset {
+        self.lock().as_ref().map_or(Offset::ZERO, |known| known.untiered_below)
+    }
+
+    pub fn set_untiered_below(&self, offset: Offset) {
+        self.lock().get_or_insert_default().untiered_below = offset;
+    }
+
+    /// Allows local deletions, after a leader has recorded its manifest or a follower has read it.
     pub fn set_saved(&self, epoch: LeaderEpoch, offsets: Range<Offset>) {
         self.lock().get_or_insert_default().saved = Some((epoch, offsets));
     }
@@ -156,7 +164,11 @@ impl TierState {
     /// Called when a task has ended.
     pub fn forget(&self) {
         if let Some(known) = &mut *self.lock() {
-            **known = Known { leader_start: known.leader_start, ..Known::default() };
+            **known = Known {
+                leader_start: known.leader_start,
+                untiered_below: known.untiered_below,
+                ..Known::default()
+            };
         }
     }
 }

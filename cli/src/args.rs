@@ -18,7 +18,7 @@ use crate::{
     acls, brokers, cluster, completions, configs, connections, consume, dev, files, groups, inspect, perf,
     produce, quorum, quotas, rebalance, security, server, top, topics, transactions, upgrade, users,
 };
-use crate::{aliases, backup, contexts, dead_letters, find, query, support_bundle, work};
+use crate::{aliases, backup, contexts, dead_letters, find, query, store, support_bundle, work};
 
 /// The release, and the commit if it is known.
 pub const VERSION: &str = env!("VLTAVA_VERSION");
@@ -135,6 +135,8 @@ pub enum Command {
     Transactions(transactions::TransactionsArgs),
     /// Save topics or the whole cluster while it runs, and restore them
     Backup(backup::BackupArgs),
+    /// Check or adopt the store of tiered storage, and recover partitions from it
+    Store(store::StoreArgs),
     /// Show brokers, empty them, and let them leave
     Brokers(brokers::BrokersArgs),
     /// Give each broker its share of leaders, replicas and bytes

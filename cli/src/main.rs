@@ -42,6 +42,7 @@ mod searching;
 mod security;
 mod server;
 mod signals;
+mod store;
 mod support_bundle;
 mod table;
 mod text;
@@ -209,6 +210,9 @@ fn dispatch(cli: Cli, context: &Context, on_wait: impl FnMut(&str)) -> CliResult
             exit_on_signal(cluster::run(args, context)),
             on_wait,
         )),
+        Command::Store(args) => {
+            block_on(run_with_timeout(context, Response, exit_on_signal(store::run(args, context)), on_wait))
+        }
         Command::Upgrade(args) => block_on(run_with_timeout(
             context,
             Response,

@@ -20,6 +20,8 @@ use crate::remote_store::{CatalogStatus, RemoteStore};
 use crate::requests::{Caller, target};
 use crate::schedules::Schedules;
 use crate::state::BrokerState;
+use crate::tiering::error::TieringError;
+use crate::tiering::identity;
 
 const CATALOGS_KEPT: usize = 10;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,6 +32,8 @@ enum SaveError {
     Export(#[from] Refusal),
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    Tiering(#[from] TieringError),
 }
 
 /// Runs for as long as the broker does.
@@ -37,11 +41,17 @@ pub async fn run(groups: Arc<GroupCoordinators>, schedules: Arc<Schedules>) {
     let state = &groups.state;
     let Some(remote) = &state.remote else { return std::future::pending().await };
     let mut saved = None;
+    let mut store = None;
     loop {
         tokio::time::sleep(remote.config.catalog_interval).await;
         if !is_keeper(state) {
             (saved, *remote.catalog_status()) = Default::default();
             continue;
+        }
+        let recorded = state.image().tiers().store_id();
+        if std::mem::replace(&mut store, recorded) != recorded {
+            // An adopted store may lack the last catalog.
+            saved = None;
         }
         let began_at = Instant::now();
         let result = save(&groups, &schedules, remote, saved.take()).await;
@@ -83,7 +93,7 @@ async fn save(
         catalog.groups.extend(groups_of(groups, partition).await?);
     }
     if saved.as_ref() != Some(&catalog) {
-        remote.check_conditions(cluster).await?;
+        identity::check_writable(&groups.state, remote).await?;
         let summary = CatalogSummary {
             cluster_id: cluster,
             created_ms,

@@ -141,6 +141,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
         tiering_problems: tiering::status::problems(state),
         remote_requests: tiering::status::requests(state),
         catalog_error: tiering::status::catalog_error(state).unwrap_or_default(),
+        store_identity_error: tiering::status::identity_error(state).unwrap_or_default(),
     }
 }
 

@@ -39,6 +39,7 @@ pub mod quotas;
 pub mod schedule;
 pub mod search;
 pub mod share;
+pub mod store_admin;
 pub mod subscribe;
 #[cfg(test)]
 mod tests;

@@ -275,7 +275,8 @@ impl Reconciler {
         let recorded = image.directory_of(self.state.node_id);
         let directory = self.state.directories.place(partition, recorded);
         let topic_name = topic.name.clone();
-        Some(Assign { partition, topic_name, image, eligible, config, cluster, shared, directory })
+        let tier = self.image.tiers().progress(partition);
+        Some(Assign { partition, topic_name, image, eligible, config, cluster, tier, shared, directory })
     }
 
     /// A deleted topic has no metrics, and shares none with a new topic of its name.

@@ -9,6 +9,7 @@ use vltava_commitlog::log::{CompactionResult, EpochRule, Log, LogReader};
 use vltava_metadata::PartitionImage;
 use vltava_model::batch::{Batch, EndMarker};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
+use vltava_model::tier::TierProgress;
 use vltava_model::{BrokerEpoch, DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 
 use super::shared::PartitionShared;
@@ -157,6 +158,8 @@ pub struct Assign {
     pub eligible: Vec<(NodeId, BrokerEpoch)>,
     pub config: Arc<TopicConfig>,
     pub cluster: ClusterConfig,
+    /// The recorded manifest, if the cluster has recorded a remote store.
+    pub tier: Option<TierProgress>,
     /// The state that other threads read.
     pub shared: Arc<PartitionShared>,
     /// `None` if its directory failed.

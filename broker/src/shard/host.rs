@@ -215,6 +215,7 @@ impl Host {
         let after = settings(&assign);
         // A timer for the old `flush.ms` may fire too late.
         self.has_flush_timer &= assign.config.flush_ms == self.assign.config.flush_ms;
+        self.note_untiered_start(&assign);
         self.assign = assign;
         self.configure_log();
         self.schedule_flush(turn);
@@ -225,7 +226,11 @@ impl Host {
             self.step(turn, Event::Configured(after), Payload::default());
         }
         let assignment = assignment(&self.assign);
+        let role = self.machine.role();
         self.step(turn, Event::Assigned(assignment), Payload::default());
+        if self.is_leader() && self.machine.role() != role {
+            self.resume_at_tier_end(turn);
+        }
     }
 
     /// Applies the topic's config for the current role. Followers get no tail cache: nobody reads their

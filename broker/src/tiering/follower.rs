@@ -30,6 +30,7 @@ async fn catch_up(replica: &TieredReplica) -> Result<(), TieringError> {
     if leader_start <= replica.handle.shared().local_log_start() || is_covered() {
         return Ok(());
     }
+    super::identity::verdict(&replica.state, remote).await?;
     let read = async {
         tier.set_saved(replica.epoch, Manifest::load_offsets(&remote.store, &replica.folder).await?);
         replica.handle.send_waiting(Command::ManifestRead { partition: replica.handle.partition() }).await;

@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -12,11 +12,12 @@ use vltava_commitlog::log::SegmentSummary;
 use vltava_model::Offset;
 use vltava_model::configs::{CopyConfig, Tiering, TopicConfig};
 use vltava_remote_log::policy::{Retention, UploadPolicy};
-use vltava_remote_log::{Manifest, ManifestWriter, UploadedSegment};
+use vltava_remote_log::{ManifestError, ManifestWriter, StoreError, UploadedSegment};
 
 use super::replica::{Backoff, TieredReplica, TieringError};
 use super::upload::{self, UploadResult};
-use crate::tier_state::{LedTier, RemoteDeletion};
+use super::{repair, takeover};
+use crate::tier_state::RemoteDeletion;
 
 const DELETIONS_QUEUED_MAX: usize = 64;
 /// A search lists all objects of the partition. The first one is not made at once, since many leaders begin together.
@@ -36,10 +37,18 @@ struct TierLeader {
     /// When the last upload from the active segment began, and where it ended: the next one waits anew.
     caught_up: Option<(i64, Offset)>,
     next_orphan_search: Instant,
+    deletions: Option<mpsc::Sender<RemoteDeletion>>,
+    /// When the store was last asked whether it still has this leader's manifest.
+    checked_at: Instant,
+    mismatches_seen: u64,
 }
 
 pub async fn run(replica: TieredReplica) {
+    let mut verdicts = replica.remote.identity.subscribe();
     let mut leader = TierLeader {
+        mismatches_seen: replica.remote.mismatches.load(Ordering::Relaxed),
+        checked_at: Instant::now(),
+        deletions: None,
         replica,
         upload: None,
         uploaded: None,
@@ -54,7 +63,8 @@ pub async fn run(replica: TieredReplica) {
         leader.replica.tier().suspend();
         leader.replica.hold(&error);
         leader.measure_unsaved().await;
-        tokio::time::sleep_until(leader.manifest_backoff.next_attempt()).await;
+        // A new verdict on the store ends the backoff early.
+        let _ = tokio::time::timeout_at(leader.manifest_backoff.next_attempt(), verdicts.changed()).await;
     }
 }
 
@@ -63,55 +73,26 @@ pub async fn clear(replica: TieredReplica) {
     let mut backoff = Backoff::default();
     let remote = &replica.remote;
     let attempt = || async {
-        let found = Manifest::load(&remote.store, &replica.folder).await?;
-        if !found.is_empty() {
-            let writer = take_over(&replica, found).await?;
-            writer.clear(replica.handle.shared().local_log_start()).await?;
+        let found = takeover::load(&replica).await?;
+        if !found.manifest.is_empty() {
+            let writer = takeover::take_over(&replica, found).await?;
+            let writer =
+                remote.manifests.run(writer.clear(replica.handle.shared().local_log_start())).await?;
+            takeover::record(&replica, writer.manifest()).await?;
         }
         Ok::<_, TieringError>(())
     };
-    while let Err(error) = remote.manifests.run(attempt()).await {
+    while let Err(error) = attempt().await {
         replica.hold(&error);
         tokio::time::sleep_until(backoff.next_attempt()).await;
     }
     replica.resume();
 }
 
-async fn take_over(replica: &TieredReplica, found: Manifest) -> Result<ManifestWriter, TieringError> {
-    let local = replica.local_log().await?;
-    if found.leader_epoch() <= replica.epoch {
-        // Reads go on even if nothing can be written.
-        let mut readable = found.clone();
-        readable.fit(&local);
-        publish(replica, Arc::new(readable), None);
-    }
-    replica.remote.check_conditions(replica.state.cluster_id()).await?;
-    let place = (replica.remote.store.clone(), replica.folder.clone());
-    Ok(ManifestWriter::take_over(
-        place,
-        found,
-        (replica.epoch, &local),
-        replica.topic_info().unwrap_or_default(),
-    )
-    .await?)
-}
-
-fn publish(
-    replica: &TieredReplica,
-    manifest: Arc<Manifest>,
-    deletions: Option<mpsc::Sender<RemoteDeletion>>,
-) {
-    replica.tier().set_led(LedTier {
-        epoch: replica.epoch,
-        folder: replica.folder.clone(),
-        manifest,
-        deletions,
-    });
-}
-
 fn upload_policy(config: &TopicConfig, copy: CopyConfig) -> UploadPolicy {
     UploadPolicy {
-        lag_ms: copy.lag_ms.unwrap_or(u64::MAX),
+        // A restore waits for its uploads, so they must not be held back.
+        lag_ms: if config.is_restoring { 0 } else { copy.lag_ms.unwrap_or(u64::MAX) },
         lag_bytes: copy.lag_bytes.unwrap_or(u64::MAX),
         active_ms: config.segment_ms.min(copy.local_retention_ms.unwrap_or(u64::MAX)),
     }
@@ -120,12 +101,17 @@ fn upload_policy(config: &TopicConfig, copy: CopyConfig) -> UploadPolicy {
 impl TierLeader {
     async fn serve(&mut self) -> Result<Infallible, TieringError> {
         let replica = self.replica.clone();
-        let jobs = &replica.remote.manifests;
+        let shared = replica.handle.shared();
         replica.reader()?;
-        let load = async {
-            take_over(&replica, Manifest::load(&replica.remote.store, &replica.folder).await?).await
-        };
-        let mut load = pin!(jobs.run(load));
+        let mut verdicts = replica.remote.identity.subscribe();
+        let mut load = pin!(async {
+            let writer = takeover::take_over(&replica, takeover::load(&replica).await?).await?;
+            // Local retention must not remove the last copy of a segment that the store has lost.
+            if !repair::find_lost(&replica, writer.manifest()).await?.is_empty() {
+                replica.repair_wanted.notify_one();
+            }
+            Ok::<_, TieringError>(writer)
+        });
         let mut writer = loop {
             match tokio::time::timeout(SLOW_LOAD, &mut load).await {
                 Ok(loaded) => break loaded?,
@@ -133,45 +119,87 @@ impl TierLeader {
             }
         };
         let (sender, mut deletions) = mpsc::channel::<RemoteDeletion>(DELETIONS_QUEUED_MAX);
-        let publish =
-            |writer: &ManifestWriter| publish(&replica, writer.manifest().clone(), Some(sender.clone()));
-        publish(&writer);
+        self.deletions = Some(sender);
         loop {
+            let appended = shared.changed();
+            self.publish(&writer).await?;
             writer = self.append_uploaded(writer).await?;
-            publish(&writer);
             let unsaved = self.unsaved(writer.manifest().end()).await?;
             writer = self.maintain(writer, &unsaved).await?;
-            publish(&writer);
-            self.begin_upload(&unsaved);
+            self.begin_upload(&writer, &unsaved).await?;
             self.manifest_backoff = Backoff::default();
             if !self.upload_backoff.has_failed() {
                 replica.resume();
             }
+            // A restore waits for its uploads, so they must not wait for the next interval.
+            let is_awaited = shared.is_restoring() && self.upload.is_none();
             let finished = async { self.upload.as_mut()?.await.ok() };
             tokio::select! {
                 biased;
                 Some(result) = finished => self.end_upload(result),
                 Some(RemoteDeletion { before, reply }) = deletions.recv() => {
-                    writer = jobs.run(writer.delete_below(before)).await?;
-                    publish(&writer);
+                    writer = self.change(writer.delete_below(before)).await?;
                     // The request may have timed out.
                     let _ = reply.send(());
                 }
+                Ok(()) = verdicts.changed() => {}
+                () = appended, if is_awaited => {}
                 () = tokio::time::sleep(replica.remote.config.task_interval) => {}
             }
         }
     }
 
-    async fn append_uploaded(&mut self, mut writer: ManifestWriter) -> Result<ManifestWriter, TieringError> {
+    /// Every change of the manifest goes through here, so that it is recorded before the next one begins.
+    async fn change(
+        &self,
+        change: impl Future<Output = Result<ManifestWriter, ManifestError>>,
+    ) -> Result<ManifestWriter, TieringError> {
+        let writer = self.replica.remote.manifests.run(change).await?;
+        self.publish(&writer).await?;
+        Ok(writer)
+    }
+
+    /// Readers see a manifest at once, but local retention may rely on it only after the controller has recorded it.
+    async fn publish(&self, writer: &ManifestWriter) -> Result<(), TieringError> {
+        let manifest = writer.manifest();
+        takeover::publish(&self.replica, manifest.clone(), self.deletions.clone());
+        takeover::record(&self.replica, manifest).await?;
+        self.replica.tier().set_saved(self.replica.epoch, manifest.log_start()..manifest.end());
+        Ok(())
+    }
+
+    /// Fails if the store no longer has this leader's manifest. A store that does not respond is no evidence of that.
+    async fn check_current(&mut self, writer: &ManifestWriter) -> Result<Option<StoreError>, TieringError> {
+        let remote = &self.replica.remote;
+        self.checked_at = Instant::now();
+        self.mismatches_seen = remote.mismatches.load(Ordering::Relaxed);
+        match remote.manifests.run(writer.check_current()).await {
+            Ok(()) => Ok(None),
+            Err(ManifestError::Store(outage)) => Ok(Some(outage)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// An idle partition writes no manifest that would reveal a replaced store.
+    fn is_check_due(&self) -> bool {
+        let remote = &self.replica.remote;
+        self.checked_at.elapsed() >= remote.config.check_interval
+            || self.mismatches_seen != remote.mismatches.load(Ordering::Relaxed)
+            || self.replica.tier().status().read_error.is_some_and(|(at, _)| at > self.checked_at)
+    }
+
+    async fn append_uploaded(&mut self, writer: ManifestWriter) -> Result<ManifestWriter, TieringError> {
         // The manifest may have been read again since the upload began.
         let next = writer.manifest().end().max(self.replica.handle.shared().local_log_start());
-        if let Some(uploaded) =
-            self.uploaded.as_ref().filter(|it| it.segment.base() <= next && self.is_copying())
-        {
-            writer = self.replica.remote.manifests.run(writer.append(uploaded, rand::random())).await?;
+        let Some(uploaded) = self.uploaded.take().filter(|it| it.segment.base() <= next && self.is_copying())
+        else {
+            return Ok(writer);
+        };
+        let result = self.change(writer.append(&uploaded, rand::random())).await;
+        if !matches!(result, Ok(_) | Err(TieringError::Manifest(ManifestError::UploadLost(_)))) {
+            self.uploaded = Some(uploaded);
         }
-        self.uploaded = None;
-        Ok(writer)
+        result
     }
 
     fn is_copying(&self) -> bool {
@@ -213,6 +241,11 @@ impl TierLeader {
         mut writer: ManifestWriter,
         unsaved: &[SegmentSummary],
     ) -> Result<ManifestWriter, TieringError> {
+        if self.is_check_due()
+            && let Some(error) = self.check_current(&writer).await?
+        {
+            tracing::warn!(partition = self.replica.handle.shared().name(), %error, "the manifest in the remote store can't be checked");
+        }
         let TieredReplica { state, remote, handle, .. } = &self.replica;
         // A former leader must not act on configs that it no longer follows.
         self.replica.reader()?;
@@ -235,7 +268,7 @@ impl TierLeader {
         let log_start = retention.log_start(writer.manifest(), unsaved.iter().map(|it| it.bytes).sum());
         // The defaults stand in for the config of a topic that was just deleted, and may be restored.
         if log_start > writer.manifest().log_start() && config.tiering.is_enabled() && config.cleanup.delete {
-            writer = remote.manifests.run(writer.delete_below(log_start)).await?;
+            writer = self.change(writer.delete_below(log_start)).await?;
             tracing::info!(partition = handle.shared().name(), %log_start, "retention deleted segments in the remote store");
             if log_start > retention.unread_from {
                 tracing::warn!(
@@ -244,8 +277,13 @@ impl TierLeader {
                 );
             }
         }
+        let local_start = handle.shared().local_log_start();
+        if self.is_copying() && writer.manifest().is_empty() && writer.manifest().end() < local_start {
+            // These records expired while copying was disabled. A later leader would take the gap for an outdated store.
+            writer = self.change(writer.delete_below(local_start)).await?;
+        }
         if let Some(topic) = self.replica.topic_info().filter(|topic| topic != writer.manifest().topic()) {
-            writer = remote.manifests.run(writer.describe(topic)).await?;
+            writer = self.change(writer.describe(topic)).await?;
         }
         if let Some(now_ms) =
             now_ms.filter(|_| self.next_orphan_search <= Instant::now() && self.upload.is_none())
@@ -256,23 +294,32 @@ impl TierLeader {
         Ok(writer)
     }
 
-    fn begin_upload(&mut self, unsaved: &[SegmentSummary]) {
+    async fn begin_upload(
+        &mut self,
+        writer: &ManifestWriter,
+        unsaved: &[SegmentSummary],
+    ) -> Result<(), TieringError> {
         let config = self.replica.config();
         let (Tiering::Copying(copy), Some(first)) = (config.tiering, unsaved.first()) else {
             (self.upload, self.upload_backoff) = (None, Backoff::default());
-            return;
+            return Ok(());
         };
         // A time in a manifest is never corrected.
-        let Some(appended_ms) = first.last_append_ms else { return };
+        let Some(appended_ms) = first.last_append_ms else { return Ok(()) };
         let (shared, now_ms) = (self.replica.handle.shared(), self.replica.state.clock.now_ms());
         let end =
             upload_policy(&config, copy).next(unsaved, shared.last_stable(), self.since_ms(first), now_ms);
         if let Some(end) = end.filter(|_| self.upload.is_none() && self.next_upload_at <= Instant::now()) {
+            if let Some(outage) = self.check_current(writer).await? {
+                self.end_upload(Err(outage.into()));
+                return Ok(());
+            }
             if unsaved.len() == 1 {
                 self.caught_up = Some((now_ms, end));
             }
             self.upload = Some(upload::spawn(self.replica.clone(), first.base..end, appended_ms));
         }
+        Ok(())
     }
 
     fn end_upload(&mut self, result: UploadResult) {

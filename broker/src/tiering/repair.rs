@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use vltava_remote_log::{UploadError, lost_segments};
+use vltava_remote_log::{Manifest, RemoteSegment, UploadError, lost_segments};
 
 use super::replica::{TieredReplica, TieringError};
 use super::upload;
@@ -15,7 +15,7 @@ const FIRST_RETRY: Duration = Duration::from_secs(10);
 pub async fn run(replica: TieredReplica) {
     let interval = replica.remote.config.check_interval;
     // Many leaders begin together.
-    tokio::time::sleep(interval.mul_f64(rand::random())).await;
+    wait(&replica, interval.mul_f64(rand::random())).await;
     let mut retry = FIRST_RETRY;
     loop {
         if let Err(error) = check(&replica).await {
@@ -26,8 +26,29 @@ pub async fn run(replica: TieredReplica) {
             Some(_) => (retry.min(interval), retry.saturating_mul(2)),
             None => (interval, FIRST_RETRY),
         };
-        tokio::time::sleep(pause).await;
+        wait(&replica, pause).await;
     }
+}
+
+async fn wait(replica: &TieredReplica, pause: Duration) {
+    // Either outcome means that a check is due.
+    let _ = tokio::time::timeout(pause, replica.repair_wanted.notified()).await;
+}
+
+/// Lists the lost segments whose records are still on the disk, and keeps local retention away from them.
+pub async fn find_lost(
+    replica: &TieredReplica,
+    manifest: &Manifest,
+) -> Result<Vec<RemoteSegment>, TieringError> {
+    let remote = &replica.remote;
+    let lost =
+        lost_segments(&remote.store, (&replica.folder, manifest), replica.handle.shared().local_log_start());
+    let lost = remote.manifests.run(lost).await?;
+    replica.tier().update_status(|status| {
+        let error = status.lost.take().and_then(|lost| lost.error);
+        status.lost = lost.first().map(|first| LostSegment { base: first.base(), error });
+    });
+    Ok(lost)
 }
 
 async fn check(replica: &TieredReplica) -> Result<(), TieringError> {
@@ -37,12 +58,7 @@ async fn check(replica: &TieredReplica) -> Result<(), TieringError> {
     };
     let remote = &replica.remote;
     let shared = replica.handle.shared();
-    let lost = lost_segments(&remote.store, (&led.folder, &led.manifest), shared.local_log_start());
-    let lost = remote.manifests.run(lost).await?;
-    replica.tier().update_status(|status| {
-        let error = status.lost.take().and_then(|lost| lost.error);
-        status.lost = lost.first().map(|first| LostSegment { base: first.base(), error });
-    });
+    let lost = find_lost(replica, &led.manifest).await?;
     let mut first_failed = None;
     for segment in lost {
         let object = remote.store.address(&led.folder.segment(segment.id));

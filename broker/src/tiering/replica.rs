@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use vltava_commitlog::log::{Log, LogReader, ReadError};
 use vltava_metadata::ConfigTarget;
 use vltava_model::configs::TopicConfig;
 use vltava_model::{LeaderEpoch, Refusal};
 use vltava_remote_log::layout::LogFolder;
-use vltava_remote_log::{LeaderLogRange, ManifestError, StoreError, TopicInfo, UploadError};
+use vltava_remote_log::{LeaderLogRange, TopicInfo};
 use vltava_threads::{joined, offload};
 
+pub use super::error::TieringError;
 use crate::remote_store::RemoteStore;
 use crate::requests::inspect;
 use crate::requests::target::explain;
@@ -29,28 +31,8 @@ pub struct TieredReplica {
     pub handle: PartitionHandle,
     pub epoch: LeaderEpoch,
     pub folder: LogFolder,
-}
-
-/// Why the store can't be used now.
-#[derive(Debug, thiserror::Error)]
-pub enum TieringError {
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error(transparent)]
-    Manifest(#[from] ManifestError),
-    #[error(transparent)]
-    Upload(#[from] UploadError),
-    #[error("the local log can't be read: {0}")]
-    Read(ReadError),
-    #[error("{}", .0.message)]
-    Replica(#[from] Refusal),
-    #[error(
-        "the leader has deleted records that this broker does not find in {0}: all brokers need the same store, and a \
-         directory has to be shared"
-    )]
-    NotShared(String),
-    #[error("the log has other batches than those that were uploaded")]
-    OtherBatches,
+    /// Wakes the repair task before its next check is due.
+    pub repair_wanted: Arc<Notify>,
 }
 
 /// The pauses between the attempts of one task.
@@ -72,7 +54,21 @@ impl Backoff {
     }
 }
 
+pub fn log_range(log: &Log) -> LeaderLogRange {
+    LeaderLogRange { start: log.log_start(), end: log.log_end(), epochs: log.epochs().clone() }
+}
+
 impl TieredReplica {
+    pub fn new(
+        state: Arc<BrokerState>,
+        remote: Arc<RemoteStore>,
+        handle: PartitionHandle,
+        epoch: LeaderEpoch,
+    ) -> Self {
+        let folder = LogFolder::of(state.cluster_id(), handle.partition());
+        Self { state, remote, handle, epoch, folder, repair_wanted: Arc::default() }
+    }
+
     pub fn tier(&self) -> &TierState {
         self.handle.shared().tier()
     }
@@ -106,13 +102,8 @@ impl TieredReplica {
     }
 
     pub async fn local_log(&self) -> Result<LeaderLogRange, Refusal> {
-        let describe = |log: &Log| LeaderLogRange {
-            start: log.log_start(),
-            end: log.log_end(),
-            epochs: log.epochs().clone(),
-        };
         self.reader()?;
-        let local = inspect::log(&self.state, &self.handle, describe).await?;
+        let local = inspect::log(&self.state, &self.handle, log_range).await?;
         self.reader().map(|_| local)
     }
 
@@ -139,13 +130,17 @@ impl TieredReplica {
             status.hold = Some((since.unwrap_or_else(Instant::now), error.to_string()));
             since
         });
-        if since.is_none() && !matches!(error, TieringError::Replica(_)) {
+        if since.is_none() && !matches!(error, TieringError::Replica(_) | TieringError::Unverified(_)) {
             tracing::warn!(partition = self.handle.shared().name(), %error, "the remote store can't be used: records stay on the disk");
         }
     }
 
     pub fn resume(&self) {
-        if self.tier().update_status(|status| status.hold.take()).is_some() {
+        let hold = self.tier().update_status(|status| {
+            status.has_mismatch = false;
+            status.hold.take()
+        });
+        if hold.is_some() {
             tracing::info!(partition = self.handle.shared().name(), "the remote store can be used again");
         }
     }

@@ -92,8 +92,15 @@ pub fn catalog_error(state: &BrokerState) -> Option<String> {
     })
 }
 
+/// Why this broker does not accept its store, unless that has only just begun.
+pub fn identity_error(state: &BrokerState) -> Option<String> {
+    let verdict = state.remote.as_ref()?.identity.borrow().clone()?;
+    if verdict.since.elapsed() < REPORTED_HOLD { None } else { verdict.error }
+}
+
 pub fn samples(state: &BrokerState) -> Vec<Sample> {
     let mut led = replicas(state);
+    let is_rejected = identity_error(state).is_some() || led.iter().any(|it| it.tier().status().has_mismatch);
     led.retain(|shared| shared.tier().is_enabled() && shared.leader_epoch().is_some());
     led.truncate(MAX_SERIES);
     let gauge = |name, help, value: &dyn Fn(&PartitionShared) -> Option<f64>| {
@@ -150,6 +157,11 @@ pub fn samples(state: &BrokerState) -> Vec<Sample> {
                     .and_then(|it| it.catalog_status().current_at)
                     .map_or(0.0, |at| at.elapsed().as_secs_f64()),
             ),
+        },
+        Sample {
+            name: "vltava_remote_store_rejected",
+            help: "1 while this broker can't confirm that the remote store and its manifests are the cluster's own, otherwise 0.",
+            value: MetricValue::Gauge(f64::from(is_rejected)),
         },
         Sample {
             name: "vltava_remote_cache_bytes",

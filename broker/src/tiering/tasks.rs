@@ -8,7 +8,6 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 use vltava_model::configs::Tiering;
 use vltava_model::{LeaderEpoch, TopicId, TopicPartition};
-use vltava_remote_log::layout::LogFolder;
 
 use super::replica::TieredReplica;
 use super::{follower, leader, repair};
@@ -116,14 +115,7 @@ fn task(state: &Arc<BrokerState>, duty: &Duty) -> BoxFuture<'static, ()> {
         duty.handle.shared().tier().update_status(|status| status.hold = Some((Instant::now(), why)));
         return Box::pin(std::future::pending());
     };
-    let folder = LogFolder::of(state.cluster_id(), duty.handle.partition());
-    let replica = TieredReplica {
-        state: state.clone(),
-        remote,
-        handle: duty.handle.clone(),
-        epoch: duty.epoch,
-        folder,
-    };
+    let replica = TieredReplica::new(state.clone(), remote, duty.handle.clone(), duty.epoch);
     match duty.role {
         TierRole::Leader => Box::pin(async move {
             tokio::join!(leader::run(replica.clone()), repair::run(replica));

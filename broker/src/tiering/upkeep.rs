@@ -11,9 +11,10 @@ use tokio::time::Instant;
 use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::configs::Tiering;
 use vltava_model::{MetadataOffset, TopicId};
-use vltava_remote_log::{StoreError, layout};
+use vltava_remote_log::layout;
 
-use super::replica::Backoff;
+use super::identity;
+use super::replica::{Backoff, TieringError};
 use crate::remote_store::RemoteStore;
 use crate::state::{BrokerState, Configs};
 
@@ -87,7 +88,7 @@ async fn delete_topics(
                 Instant::now() + SWEEP_INTERVAL
             }
             Err(error) => {
-                if !backoff.has_failed() {
+                if !backoff.has_failed() && !matches!(error, TieringError::Unverified(_)) {
                     tracing::warn!(%error, "the remote store can't be used");
                 }
                 backoff.next_attempt()
@@ -101,9 +102,9 @@ async fn sweep(
     state: &BrokerState,
     remote: &RemoteStore,
     unmarked: &mut Vec<TopicId>,
-) -> Result<(), StoreError> {
+) -> Result<(), TieringError> {
     let (store, cluster) = (&remote.store, state.cluster_id());
-    remote.check_conditions(cluster).await?;
+    identity::check_writable(state, remote).await?;
     while let Some(topic) = unmarked.last() {
         store.put(&layout::deletion_mark(cluster, *topic), "The topic is deleted.\n".into()).await?;
         unmarked.pop();

@@ -238,6 +238,8 @@ fn kind(record: &MetadataRecord) -> &'static str {
         Some(Record::ScramRemoved(_)) => "password removed",
         Some(Record::Quota(_)) => "quota",
         Some(Record::LoginSecret(_)) => "login secret",
+        Some(Record::RemoteStore(_)) => "remote store",
+        Some(Record::Tier(_)) => "tier",
     }
 }
 

@@ -103,7 +103,7 @@ impl<'a> Partitions<'a> {
             let cause = Cause::of(&leaderless, unavailable);
             let what = format!("partitions without a leader serve nobody{}: {}", cause.since(), cause.names);
             let remedy =
-                cause.remedy("`vltava topics describe` names the brokers that hold them: see their logs");
+                cause.remedy("`vltava topics describe` names the brokers that hold them: see their logs. If all replicas of a tiered partition are lost, run `vltava store recover`");
             problems.push(Problem::refusing("leaderless", what, remedy));
         }
         let refusing = select(&|it| it.has_leader && !it.is_writable());

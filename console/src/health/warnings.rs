@@ -57,6 +57,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(held_deliveries(&snapshot.conditions));
     warnings.extend(refused_deliveries(&snapshot.conditions));
     warnings.extend(tiering_problems(&snapshot.conditions));
+    warnings.extend(rejected_store(&snapshot.conditions));
     warnings.extend(outdated_catalog(&snapshot.conditions));
     warnings.extend(overdue_transactions(&snapshot.conditions));
     warnings.extend(throttled_clients(&snapshot.conditions));
@@ -334,8 +335,22 @@ fn tiering_problems(conditions: &[BrokerCondition]) -> impl Iterator<Item = Prob
         }
         let unsaved = brokers::size(found.iter().map(|(_, it)| it.unsaved_bytes).sum());
         let what = format!("broker {broker} can't use the remote store for {topics}, so records stay on the disks ({unsaved} not copied): {cause}");
-        Some(Problem::new("remote-store", what, "mend that before the disks are full, or enlarge them: copying goes on by itself"))
+        Some(Problem::new("remote-store", what, "fix the cause before the disks are full, or enlarge them: uploads and deletions are stopped until then"))
     })
+}
+
+/// Names a broker whose store is wrong before any of its partitions needs the store.
+fn rejected_store(conditions: &[BrokerCondition]) -> Option<Problem> {
+    let broker = conditions.iter().find(|it| {
+        !it.store_identity_error.is_empty() && it.tiering_problems.iter().all(|problem| problem.is_read)
+    })?;
+    let what =
+        format!("broker {} can't use the remote store: {}", broker.broker_id, broker.store_identity_error);
+    Some(Problem::new(
+        "remote-store",
+        what,
+        "fix the cause: until then, this broker uploads and deletes nothing",
+    ))
 }
 
 fn outdated_catalog(conditions: &[BrokerCondition]) -> Option<Problem> {

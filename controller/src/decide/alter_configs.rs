@@ -41,6 +41,12 @@ pub fn decide(view: &View, request: &AlterConfigsRequest) -> Result<Decision<Alt
     if target == ConfigTarget::Cluster {
         check_consistency(view, &changes)?;
     }
+    let default_policy = table::CLEANUP_POLICY.cluster_name;
+    if let Some(policy) =
+        changes.get(default_policy).and_then(|set| set.or(view.settings.in_file(default_policy)))
+    {
+        tiering_rules::check_default_policy(view, policy)?;
+    }
     let known = view.image.configs();
     let is_changed = |key: &configs::ConfigKey| changes.contains_key(key.name());
     if let ConfigTarget::Topic(topic) = &target {

@@ -19,6 +19,7 @@
 //! - a broker becomes active before it is elected: [`activate`] finds leaderless partitions that it could
 //!   lead;
 //! - ELRs shrink before a smaller `min.insync.replicas` is recorded;
+//! - manifests come before the remote store that has them, and before the leader epoch that acts on them;
 //! - the login secret comes before the first user.
 
 mod access_rules;
@@ -53,6 +54,8 @@ pub mod list_reassignments;
 pub mod purge_topic;
 pub mod reassign_partitions;
 pub mod rebalance_leaders;
+pub mod record_manifest;
+pub mod record_store;
 pub mod register_broker;
 pub mod report_replicas;
 pub mod shut_down_broker;

@@ -12,4 +12,5 @@ mod levels;
 mod reassignments;
 mod scale;
 mod simulation;
+mod tiers;
 mod topics;

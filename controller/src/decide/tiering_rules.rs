@@ -24,7 +24,6 @@ pub(super) fn check<'a>(
             .or_else(|| view.settings.in_file(key.cluster_name));
         own(key.name()).map_or_else(|| default.unwrap_or(key.default).to_owned(), str::to_owned)
     };
-    let is_true = |text: &str| text.trim().eq_ignore_ascii_case("true");
     let name = REMOTE_STORAGE_ENABLE.name();
     if !is_true(&value(&REMOTE_STORAGE_ENABLE)) {
         let was_enabled = known.value(&ConfigTarget::Topic(topic.into()), name).is_some_and(is_true);
@@ -65,4 +64,26 @@ pub(super) fn check<'a>(
         }
     }
     Ok(())
+}
+
+/// Refuses a default cleanup policy that a tiered topic would inherit but can't have.
+pub(super) fn check_default_policy(view: &View, policy: &str) -> Result<(), Refusal> {
+    if !policy.contains("compact") {
+        return Ok(());
+    }
+    let heir = view.image.stored_topics().find(|topic| {
+        let own = |key: &ConfigKey| view.image.own_config(topic, key.name());
+        own(&REMOTE_STORAGE_ENABLE).is_some_and(is_true) && own(&CLEANUP_POLICY).is_none()
+    });
+    let Some(topic) = heir else { return Ok(()) };
+    let what = format!(
+        "the tiered topic {} would inherit cleanup.policy={policy}, but records in the store are not compacted: set \
+         cleanup.policy=delete on each tiered topic first, and purge deleted ones",
+        topic.name
+    );
+    Err(Refusal::new(ErrorCode::InvalidConfig, what))
+}
+
+fn is_true(text: &str) -> bool {
+    text.trim().eq_ignore_ascii_case("true")
 }

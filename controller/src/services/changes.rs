@@ -112,6 +112,12 @@ impl ChangeCollector {
             Record::Level(v1::LevelRecord { level, .. }) => {
                 self.push(CLUSTER.into(), format!("feature level {level}"));
             }
+            Record::RemoteStore(store) => self.push(CLUSTER.into(), format!("remote store {}", store.url)),
+            Record::Tier(tier) => {
+                let topic = TopicId::from_slice(&tier.topic_id).and_then(|id| image.stored_topic(id));
+                let change = format!("partition {} adopts manifest {}", tier.partition, tier.manifest);
+                self.push(format!("topic {}", topic.map_or("?", |topic| &*topic.name)), change);
+            }
             // No administrator requests these: they follow from other records, or from brokers that join and
             // leave.
             Record::Cluster(_) | Record::Broker(_) | Record::ProducerIds(_) | Record::LoginSecret(_) => {}

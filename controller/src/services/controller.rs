@@ -14,12 +14,13 @@ use vltava_proto::v1::{
     AssignDirectoriesRequest, AssignDirectoriesResponse, BrokerMessage, ControllerMessage,
     CreateInternalTopicRequest, CreateInternalTopicResponse, ExpireDeletedTopicsRequest,
     ExpireDeletedTopicsResponse, IdentifyRequest, IdentifyResponse, ObserveRequest, ObserveResponse,
-    RaftPosition, ReportReplicasRequest, ReportReplicasResponse,
+    RaftPosition, RecordManifestRequest, RecordManifestResponse, RecordStoreRequest, RecordStoreResponse,
+    ReportReplicasRequest, ReportReplicasResponse,
 };
 
 use vltava_raft_store::{Position, VoterId};
 
-use super::authorisation::{Operation, admit};
+use super::authorisation::{Operation, admit, log_changes};
 use super::{refused, status_of};
 use crate::decide;
 use crate::raft::leadership::{LeaderState, Leadership};
@@ -116,6 +117,27 @@ impl Controller for ControllerService {
         let decide = move |view: &decide::View| decide::expire_deleted_topics::decide(view, &request);
         let decided = self.sessions.queue.decide(decide).await.map_err(|error| status_of(&error))?;
         Ok(Response::new(decided.response))
+    }
+
+    async fn record_manifest(
+        &self,
+        request: Request<RecordManifestRequest>,
+    ) -> Result<Response<RecordManifestResponse>, Status> {
+        admit(&request, Operation::ClusterAction)?;
+        let request = request.into_inner();
+        let decide = move |view: &decide::View| decide::record_manifest::decide(view, &request);
+        let decided = self.sessions.queue.decide(decide).await.map_err(|error| status_of(&error))?;
+        Ok(Response::new(decided.response))
+    }
+
+    async fn record_store(
+        &self,
+        request: Request<RecordStoreRequest>,
+    ) -> Result<Response<RecordStoreResponse>, Status> {
+        // Only a broker can have examined the store, but the audit log names the operator for whom it acts.
+        admit(&request, Operation::ClusterAction)?;
+        let sessions = &self.sessions;
+        decide!(sessions, request, record_store, Alter)
     }
 
     async fn identify(

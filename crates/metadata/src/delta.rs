@@ -94,6 +94,8 @@ impl TouchedKeys {
                 self.configs.extend(ConfigTarget::from_proto(record.resource, &record.resource_name));
             }
             Record::Cluster(_) | Record::Feature(_) | Record::Level(_) | Record::ProducerIds(_) => {}
+            // Readers look these up in the image when they need them.
+            Record::RemoteStore(_) | Record::Tier(_) => {}
             // Readers compare `Image::access` of before and after.
             Record::Acl(_)
             | Record::AclRemoved(_)

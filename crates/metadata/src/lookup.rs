@@ -11,6 +11,10 @@ use crate::image::{
 };
 
 impl Image {
+    pub fn tiers(&self) -> &crate::image::TiersImage {
+        &self.tiers
+    }
+
     /// The cluster's id; `None` before the first record.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster.id()

@@ -9,7 +9,10 @@ use vltava_proto::v1::{
 };
 
 use crate::access::{acl_to_proto, credential_to_proto, quota_to_proto};
-use crate::image::{BrokerImage, ConfigTarget, Deletion, FormerName, METADATA_VERSION, PartitionImage};
+use crate::image::{
+    BrokerImage, ConfigTarget, Deletion, FormerName, METADATA_VERSION, PartitionImage, RecordedStore,
+    RecordedTier,
+};
 
 fn wrap(record: Record) -> MetadataRecord {
     MetadataRecord { record: Some(record) }
@@ -125,4 +128,12 @@ pub fn quota(entity: &QuotaEntity, key: QuotaKey, value: Option<f64>) -> Metadat
 /// The secret that all nodes share.
 pub fn login_secret(secret: &[u8; 32]) -> MetadataRecord {
     wrap(Record::LoginSecret(LoginSecretRecord { secret: secret.to_vec().into() }))
+}
+
+pub fn remote_store(store: &RecordedStore) -> MetadataRecord {
+    wrap(Record::RemoteStore(store.to_record()))
+}
+
+pub fn tier(tier: RecordedTier) -> MetadataRecord {
+    wrap(Record::Tier(tier.to_record()))
 }

@@ -179,6 +179,10 @@ identity! {
     /// The cluster's identity, chosen when it is formed.
     ClusterId
 }
+identity! {
+    /// The identity of a cluster's remote store. It changes whenever an operator adopts a store.
+    StoreId
+}
 
 /// A partition of a topic, by the topic's identity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

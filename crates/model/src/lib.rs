@@ -39,6 +39,7 @@ mod renamed;
 pub mod seeded;
 pub mod store_url;
 pub mod text;
+pub mod tier;
 pub mod time;
 pub mod topic_name;
 

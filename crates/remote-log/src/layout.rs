@@ -1,6 +1,7 @@
 //! The names of objects.
 //!
 //! ```text
+//! CLUSTER/identity.json                           the store id that the cluster has recorded
 //! CLUSTER/conditional-writes                      see `Store::check_conditions`
 //! CLUSTER/catalogs/NUMBER.catalog                 topics, permissions and groups
 //! CLUSTER/deleted/TOPIC                           the topic's objects are to be deleted
@@ -24,6 +25,10 @@ pub const BACKUP_TOPICS: &str = "backups/topics";
 
 pub(crate) fn catalogs(cluster: ClusterId) -> String {
     format!("{cluster}/catalogs")
+}
+
+pub fn identity(cluster: ClusterId) -> String {
+    format!("{cluster}/identity.json")
 }
 
 pub fn conditions_check(cluster: ClusterId) -> String {

@@ -8,6 +8,9 @@
 //! | `segment` | one object with batches and their index, and its upload |
 //! | `manifest` | which segments make up the log |
 //! | `writer` | changes the manifest for one leader, and deletes what it no longer lists |
+//! | `identity` | the object that ties a store to a cluster |
+//! | `history` | whether a partition's manifests are those that the cluster expects |
+//! | `adoption` | how a partition can continue if they are not, and what that loses |
 //! | `lost_segments` | which segments of a manifest the store lacks |
 //! | `backup_log` | the manifests that backups have of a log, and what they no longer need |
 //! | `catalog` | numbered objects with all that is saved of a cluster besides records |
@@ -18,11 +21,14 @@
 //!
 //! Knows nothing of replication: the caller says who leads, and uploads only stable records.
 
+pub mod adoption;
 pub mod backup_log;
 pub mod catalog;
 mod checked_json;
 #[cfg(any(test, feature = "faulty-store"))]
 pub mod faulty_store;
+pub mod history;
+pub mod identity;
 pub mod layout;
 mod lost_segments;
 mod manifest;

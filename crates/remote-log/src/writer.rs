@@ -25,8 +25,10 @@ pub enum ManifestError {
     Store(#[from] StoreError),
     #[error("the manifest in the store is of the later leader epoch {0}")]
     Fenced(LeaderEpoch),
-    #[error("another manifest was written meanwhile")]
+    #[error("the store's newest manifest is no longer the one that this leader wrote")]
     Conflict,
+    #[error("{0} was uploaded, but the store does not have it")]
+    UploadLost(String),
 }
 
 /// A change consumes it. After an error nobody knows whether the change was made: load the manifest, and take over again.
@@ -58,7 +60,11 @@ impl ManifestWriter {
                 %offset, end = %found.end(), manifest = store.address(&name),
                 "the store has records that the leader's log lacks: they are no longer served, and stay until the topic is deleted"
             );
-            next.orphans_from = leader_epoch;
+            next.keep_unlisted_objects(leader_epoch);
+        }
+        if found.number == 0 {
+            // Segments without any manifest are what remains of an incomplete copy of the store.
+            next.keep_unlisted_objects(leader_epoch);
         }
         (next.leader_epoch, next.topic) = (leader_epoch, topic.into());
         Self { store, folder, manifest: found.into() }.commit(next).await
@@ -68,6 +74,17 @@ impl ManifestWriter {
         &self.manifest
     }
 
+    /// Fails if the store was replaced or another writer has taken over.
+    pub async fn check_current(&self) -> Result<(), ManifestError> {
+        let numbers = manifest::numbers(&self.store, &self.folder).await?;
+        let is_unchecked =
+            seeded(SeededBug::TrustsFreeManifestNumber) || seeded(SeededBug::DeletesSuccessorsObjects);
+        if numbers.last() != Some(&self.manifest.number) && !is_unchecked {
+            return Err(ManifestError::Conflict);
+        }
+        Ok(())
+    }
+
     /// Adds a segment, unless it is listed already, or its records were deleted meanwhile.
     pub async fn append(self, uploaded: &UploadedSegment, random: u64) -> Result<Self, ManifestError> {
         if !self.manifest.can_append(&uploaded.segment) {
@@ -75,6 +92,16 @@ impl ManifestWriter {
         }
         let mut next = Manifest::clone(&self.manifest);
         next.append(uploaded, ObjectId { random, ..uploaded.segment.id });
+        self.check_current().await?;
+        // The upload may have gone to an empty mount point while the store was unmounted.
+        let name = self.folder.segment(uploaded.segment.id);
+        let end = uploaded.segment.index_range().end;
+        match self.store.get_range(&name, end - 1..end).await {
+            Err(StoreError::Missing(_) | StoreError::Damaged { .. }) => {
+                return Err(ManifestError::UploadLost(self.store.address(&name)));
+            }
+            read => read?,
+        };
         if let Some(page) = next.pages.get(self.manifest.pages.len()) {
             self.store.put(&self.folder.page(page.id), manifest::encode_page(page)).await?;
         }
@@ -100,6 +127,7 @@ impl ManifestWriter {
 
     /// `next` lacks some of the oldest segments.
     async fn commit_deletion(self, next: Manifest) -> Result<Self, ManifestError> {
+        self.check_current().await?;
         let before = self.manifest.clone();
         let segments =
             before.segments().take_while(|segment| next.is_empty() || segment.end <= next.log_start());
@@ -118,12 +146,14 @@ impl ManifestWriter {
     pub async fn describe(self, topic: TopicInfo) -> Result<Self, ManifestError> {
         let mut next = Manifest::clone(&self.manifest);
         next.topic = topic.into();
+        self.check_current().await?;
         self.commit(next).await
     }
 
     /// Deletes the objects that failed uploads and deletions have left. No upload may be waiting to be appended.
     pub async fn delete_orphans(self, now_ms: i64) -> Result<Self, ManifestError> {
         let objects = self.store.list(&self.folder.data()).await?;
+        self.check_current().await?;
         let manifest = &self.manifest;
         let listed: BTreeSet<ObjectId> =
             manifest.segments().map(|it| it.id).chain(manifest.pages.iter().map(|it| it.id)).collect();
@@ -151,7 +181,10 @@ impl ManifestWriter {
         }
         // The number may have been free only because others have long passed it, and deleted their manifest.
         let numbers = manifest::numbers(&self.store, &self.folder).await?;
-        if numbers.last() != Some(&next.number) && !seeded(SeededBug::TrustsFreeManifestNumber) {
+        // Without the predecessor, the store was replaced by an empty or older one since it was last checked.
+        let has_predecessor = self.manifest.number == 0 || numbers.contains(&self.manifest.number);
+        let is_newest = has_predecessor && numbers.last() == Some(&next.number);
+        if !is_newest && !seeded(SeededBug::TrustsFreeManifestNumber) {
             return Err(ManifestError::Conflict);
         }
         let old = numbers.into_iter().filter(|number| number.saturating_add(MANIFESTS_KEPT) <= next.number);

@@ -128,6 +128,7 @@ mod share_races;
 mod stale_metadata;
 mod store_benchmarks;
 mod store_faults;
+mod store_identity;
 mod streams;
 mod subscribers;
 mod support;

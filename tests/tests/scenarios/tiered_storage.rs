@@ -99,7 +99,7 @@ pub fn wait_remote(cluster: &Cluster, offset: u64) -> Value {
 }
 
 /// The error code or the offset.
-fn list_offset(cluster: &Cluster, timestamp: i64) -> Result<i64, i16> {
+pub fn list_offset(cluster: &Cluster, timestamp: i64) -> Result<i64, i16> {
     let partitions = vec![ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() }];
     let topics = vec![ListOffsetsTopic { name: TOPIC.to_owned(), partitions }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..ListOffsetsRequest::default() };
@@ -329,8 +329,10 @@ fn a_directory_that_is_not_shared_costs_space_and_no_records() {
     create(&cluster, TOPIC, 1, 3, TIERED);
     wait_in_sync(&cluster, TOPIC, 1, 3);
     produce(&cluster, 0..50, now_ms() - 1_000);
-    wait_remote(&cluster, 50);
-    wait_warned(&cluster, "remote-store", "a directory has to be shared");
+    // Only the directory of the broker that came first is the cluster's store.
+    wait_warned(&cluster, "remote-store", "identity");
+    let complete = cluster.ids().into_iter().filter(|node| local_bytes(&cluster, *node) > 50_000);
+    assert!(complete.count() >= 2, "a broker without the store has deleted records");
     cluster.kill(cluster.leader(TOPIC, 0));
     cluster.leader(TOPIC, 0);
     assert_records(&cluster, 0..50);

@@ -297,9 +297,9 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::CleansWhatWaits
         | SeededBug::ForgetsRefused
         | SeededBug::CopiesScheduleHeaders => &[Harness::Schedule],
-        SeededBug::DeletesBeforeUpload | SeededBug::TakesLocalStartForLogStart => {
-            &[Harness::ClusterWithTiers]
-        }
+        SeededBug::DeletesBeforeUpload
+        | SeededBug::TakesLocalStartForLogStart
+        | SeededBug::TrustsAnyStore => &[Harness::ClusterWithTiers],
         SeededBug::IgnoresLaterManifest
         | SeededBug::TrustsFreeManifestNumber
         | SeededBug::DeletesBeforeManifest

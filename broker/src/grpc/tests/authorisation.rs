@@ -253,6 +253,9 @@ fn backup_rows() -> Vec<Row> {
             [orders(DescribeConfigs)],
             ExportCatalogRequest { topics: vec![ORDERS.into()], with_passwords: true },
         ),
+        row("StoreAdmin/CheckStore", [cluster(Describe)], CheckStoreRequest {}),
+        row("StoreAdmin/AdoptStore", [cluster(Alter)], AdoptStoreRequest::default()),
+        row("StoreAdmin/RecoverPartitions", [cluster(Alter)], RecoverPartitionsRequest::default()),
         row("Backup/ExportCatalog", of_cluster, whole(false)),
         row(
             "Backup/ExportCatalog",
@@ -375,6 +378,7 @@ fn transaction_rows(producer: &ProducerIdentity) -> Vec<Row> {
 fn peer_rows() -> Vec<Row> {
     let node = || [cluster(Operation::ClusterAction)];
     vec![
+        row("StoreAdmin/DescribeLocalTiers", node(), DescribeLocalTiersRequest::default()),
         row("Replica/Replicate", node(), FollowerMessage::default()),
         row("Replica/DescribeCompaction", node(), DescribeCompactionRequest::default()),
         row("GroupPeer/MeasureBacklogs", node(), MeasureBacklogsRequest::default()),

@@ -228,7 +228,7 @@ impl Host {
         self.failed(turn, payload, error);
     }
 
-    fn start_at(&mut self, turn: &mut Turn<'_>, offset: Offset, payload: &mut Payload) {
+    pub(super) fn start_at(&mut self, turn: &mut Turn<'_>, offset: Offset, payload: &mut Payload) {
         self.settle(turn);
         self.journal(turn, self.epoch(), EntryBody::Empty { to: offset });
         self.settle(turn);

@@ -4,11 +4,13 @@
 use bytes::Bytes;
 use vltava_commitlog::durability::EntryBody;
 use vltava_commitlog::log::LogError;
+use vltava_metadata::LeaderRecovery;
+use vltava_model::tier::TierAdoption;
 use vltava_model::{LeaderEpoch, Offset};
 use vltava_partition::Event;
 
-use super::{Host, Payload};
-use crate::shard::command::LeaderStart;
+use super::{Host, Payload, StepStatus};
+use crate::shard::command::{Assign, LeaderStart};
 use crate::shard::turn::Turn;
 
 /// The state of some 40,000 producers. With more a follower begins without it: it has to fit into a message.
@@ -18,6 +20,37 @@ impl Host {
     /// `None` if the store has no say in what is deleted.
     pub(super) fn saved_below(&self) -> Option<Offset> {
         self.shared.tier().deletable_below(self.assign.config.tiering, self.epoch())
+    }
+
+    /// Remembers where the log starts when tiering is enabled. That explains why no manifest has the earlier records.
+    pub(super) fn note_untiered_start(&self, next: &Assign) {
+        if next.config.tiering.is_enabled() && self.saved_below().is_none() {
+            self.shared.tier().set_untiered_below(self.log.log_start());
+        }
+    }
+
+    /// Restarts a new leader's log at the end of the remote log, so that it does not assign those offsets again. A log with
+    /// records is discarded only on an operator's request, for which the store was checked.
+    pub(super) fn resume_at_tier_end(&mut self, turn: &mut Turn<'_>) {
+        let Some(tier) = self.assign.tier else { return };
+        let log_end = self.log.log_end();
+        let may_discard = match tier.adoption {
+            Some(TierAdoption::ResumeAtEnd { log_end_max }) => log_end <= log_end_max,
+            Some(TierAdoption::Supersede { .. }) => false,
+            Some(TierAdoption::Continue) | None => {
+                self.log.log_start() == log_end
+                    && self.assign.image.leader_recovery == LeaderRecovery::Recovering
+            }
+        };
+        if !may_discard || log_end >= tier.manifest.end || !self.assign.config.tiering.is_enabled() {
+            return;
+        }
+        tracing::warn!(partition = self.shared.name(), %log_end, remote_end = %tier.manifest.end, "the log resumes at the end of the remote log");
+        let mut payload = Payload::default();
+        self.start_at(turn, tier.manifest.end, &mut payload);
+        if payload.status == StepStatus::Ok {
+            self.rebuild(turn);
+        }
     }
 
     /// How far a follower goes along with the start of its leader's local log for now.

@@ -95,6 +95,7 @@ impl Follower {
         };
         let directory = self.worker.state.directories.place(partition(), None);
         let assign = Assign {
+            tier: None,
             partition: partition(),
             topic_name: "t".into(),
             image: Arc::new(image),

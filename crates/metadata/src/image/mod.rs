@@ -13,11 +13,12 @@ mod features;
 mod index;
 mod partitions;
 mod producer_ids;
+mod tiers;
 mod topics;
 
 use std::sync::Arc;
 
-use vltava_model::{Level, MetadataOffset};
+use vltava_model::{Level, MetadataOffset, TopicId};
 use vltava_proto::v1::{MetadataRecord, TopicStateRecord, metadata_record::Record};
 
 use crate::delta::Delta;
@@ -32,6 +33,7 @@ pub use features::{FeaturesImage, METADATA_VERSION};
 pub use index::ReplicaIndex;
 pub use partitions::{DamagedReplica, LeaderRecovery, PartitionImage};
 pub use producer_ids::ProducerIdsImage;
+pub use tiers::{RecordedStore, RecordedTier, TiersImage};
 pub use topics::{TopicImage, TopicSet, TopicsImage, UnfinishedTopic};
 
 /// Whether records continue a log or rebuild a state from nothing.
@@ -53,6 +55,7 @@ pub struct Image {
     pub(crate) topics: TopicsImage,
     pub(crate) configs: ConfigsImage,
     pub(crate) producer_ids: ProducerIdsImage,
+    pub(crate) tiers: TiersImage,
     /// Readers keep an index of it, and compare the pointer to see whether that is still valid.
     pub(crate) access: Arc<AccessImage>,
 }
@@ -124,6 +127,7 @@ impl Image {
                 self.topics.replay(record)
             }
             Record::TopicRemoved(record) => {
+                self.tiers.forget(convert::identity(&record.topic_id, "topic id", TopicId::from_slice)?);
                 // The configs under the name of a deleted topic are another topic's.
                 if let Some(topic) = self.topics.replay_removed(record)?.filter(|topic| !topic.is_deleted()) {
                     self.configs.forget(&ConfigTarget::Topic(topic.name.clone()));
@@ -165,6 +169,18 @@ impl Image {
             Record::ScramRemoved(record) => self.access_mut()?.replay_scram_removed(record),
             Record::Quota(record) => self.access_mut()?.replay_quota(record),
             Record::LoginSecret(record) => self.access_mut()?.replay_login_secret(record),
+            Record::RemoteStore(record) => {
+                self.tiers_mut()?.set_store(RecordedStore::from_record(record)?);
+                Ok(())
+            }
+            Record::Tier(record) => {
+                let tier = RecordedTier::from_record(record)?;
+                if self.partition(tier.partition).is_none() {
+                    return Err(RecordError::Missing(format!("partition {}", tier.partition)));
+                }
+                self.tiers_mut()?.set_progress(tier);
+                Ok(())
+            }
         }
     }
 
@@ -188,6 +204,18 @@ impl Image {
             Some(_) => {}
         }
         Ok(())
+    }
+
+    fn tiers_mut(&mut self) -> Result<&mut TiersImage, RecordError> {
+        let level = self.level();
+        if level < Level::STORE_IDENTITY {
+            return Err(RecordError::TooEarly {
+                what: "the remote store's identity",
+                needs: Level::STORE_IDENTITY,
+                level,
+            });
+        }
+        Ok(&mut self.tiers)
     }
 
     fn access_mut(&mut self) -> Result<&mut AccessImage, RecordError> {

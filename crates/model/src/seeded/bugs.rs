@@ -141,6 +141,7 @@ bugs! {
     CopiesScheduleHeaders "scheduled delivery" Stalls "the copy keeps the headers that delay it"
     DeletesBeforeUpload "tiered storage" LosesData "local retention deletes records that are not in the store"
     TakesLocalStartForLogStart "tiered storage" LosesData "a leader that has not read the manifest says that its log begins on its disk"
+    TrustsAnyStore "tiered storage" LosesData "a leader takes an empty or older store for its own"
     IgnoresLaterManifest "tiered storage" LosesData "a former leader takes the manifest over from its successor"
     TrustsFreeManifestNumber "tiered storage" LosesData "a manifest counts as the highest because its number was free"
     DeletesBeforeManifest "tiered storage" LosesData "segments are deleted before a manifest without them exists"

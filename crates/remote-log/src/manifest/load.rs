@@ -2,6 +2,7 @@
 
 use futures_util::{StreamExt, TryStreamExt};
 use vltava_model::Offset;
+use vltava_model::tier::ManifestVersion;
 
 use super::Manifest;
 use super::format;
@@ -59,6 +60,17 @@ impl Manifest {
         match number {
             0 => Ok(Self::default()),
             _ => Self::with_pages(store, folder, read_numbered(store, folder, number).await?).await,
+        }
+    }
+
+    pub(crate) async fn load_version(
+        store: &Store,
+        folder: &LogFolder,
+        number: u64,
+    ) -> Result<ManifestVersion, StoreError> {
+        match number {
+            0 => Ok(ManifestVersion::default()),
+            _ => Ok(read_numbered(store, folder, number).await?.0.version()),
         }
     }
 

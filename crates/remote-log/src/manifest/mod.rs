@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_model::epochs::LeaderEpochs;
+use vltava_model::tier::ManifestVersion;
 use vltava_model::{LeaderEpoch, Offset};
 
 pub(crate) use self::format::{encode, encode_page};
@@ -76,6 +77,18 @@ impl Manifest {
 
     pub const fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
+    }
+
+    pub fn version(&self) -> ManifestVersion {
+        // Pages do not count, because a successor may have deleted them by the time two versions are compared.
+        let last = self.newest.last();
+        ManifestVersion {
+            number: self.number,
+            leader_epoch: self.leader_epoch,
+            log_start: self.log_start,
+            end: self.end,
+            last_segment: last.map_or(0, |segment| segment.id.random),
+        }
     }
 
     pub fn topic(&self) -> &TopicInfo {
@@ -156,6 +169,11 @@ impl Manifest {
         self.epochs.advance_start(self.log_start);
     }
 
+    /// Exempts the objects of earlier epochs from the deletion of orphans, because they may be the only copy of records.
+    pub fn keep_unlisted_objects(&mut self, before: LeaderEpoch) {
+        self.orphans_from = before;
+    }
+
     /// Drops all segments.
     pub(crate) fn restart_at(&mut self, offset: Offset) {
         (self.log_start, self.end, self.epochs) = (offset, offset, LeaderEpochs::new());
@@ -164,7 +182,7 @@ impl Manifest {
 
     /// The first offset at which the store has a record that a leader's log lacks. There is none, unless committed
     /// records were given up.
-    fn divergence(&self, local: &LeaderLogRange) -> Option<Offset> {
+    pub(crate) fn divergence(&self, local: &LeaderLogRange) -> Option<Offset> {
         let shared = self.log_start.max(local.start)..self.end.min(local.end);
         let starts = self.epochs.entries().iter().chain(local.epochs.entries()).map(|(_, start)| *start);
         let differs = |offset: &Offset| self.epochs.epoch_of(*offset) != local.epochs.epoch_of(*offset);

@@ -1,5 +1,6 @@
 //! Logs in a store in memory, which the tests can damage and make fail.
 
+mod history;
 mod malformed;
 mod reading;
 mod repairing;

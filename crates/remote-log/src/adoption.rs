@@ -1,0 +1,137 @@
+//! Plans how a partition continues with a manifest that the cluster did not expect, and names what that loses. It does
+//! no I/O.
+
+use std::fmt;
+use std::ops::Range;
+
+use vltava_model::Offset;
+use vltava_model::tier::TierAdoption;
+
+use crate::history::ClusterHistory;
+use crate::manifest::{LeaderLogRange, Manifest};
+use crate::segment::RemoteSegment;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AdoptionPlan {
+    pub adoption: TierAdoption,
+    pub losses: Vec<RecordLoss>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RecordLoss {
+    /// The log starts after these offsets.
+    Trimmed(Range<Offset>),
+    /// Older records remain, so consumers stop at these offsets.
+    Gap(Range<Offset>),
+    /// The store's records conflict with the leader's.
+    Superseded(Range<Offset>),
+    /// Another history has replaced uploaded records below this offset.
+    Replaced(Offset),
+    /// Without a leader and without a recorded manifest, nobody knows what the store should have.
+    Unknown,
+}
+
+/// What was found in the store besides the manifest.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SegmentEvidence<'a> {
+    pub lost: &'a [RemoteSegment],
+    /// Whether the store and the leader have different batches at [`last_shared_offset`]. Leader epochs can't show
+    /// that, because they repeat after a rollback.
+    pub has_other_batch: bool,
+}
+
+/// The last offset for which both the store and the leader have a record.
+pub fn last_shared_offset(found: &Manifest, local: &LeaderLogRange) -> Option<Offset> {
+    let shared = found.log_start().max(local.start)..found.end().min(local.end);
+    (!shared.is_empty()).then(|| Offset::new(shared.end.get() - 1))
+}
+
+pub fn plan(found: &Manifest, cluster: &ClusterHistory, evidence: SegmentEvidence<'_>) -> AdoptionPlan {
+    let recorded = cluster.recorded.map(|progress| progress.manifest);
+    let replaced_below = recorded.and_then(|recorded| {
+        let last = found.segments().find(|it| it.base() < recorded.end && recorded.end <= it.end)?;
+        (recorded.last_segment != 0 && last.id.random != recorded.last_segment).then_some(recorded.end)
+    });
+    let common_end = match (recorded, replaced_below) {
+        (Some(recorded), None) if recorded.end <= found.end() => recorded.end,
+        _ => Offset::ZERO,
+    };
+    let adoption = cluster
+        .local
+        .as_ref()
+        .map_or(TierAdoption::Continue, |local| join(found, local, common_end, evidence));
+    // From here on, the leader's disk has the records after the adoption.
+    let local_start = match (adoption, &cluster.local) {
+        (TierAdoption::ResumeAtEnd { .. }, _) => found.end(),
+        (_, Some(local)) => local.start,
+        (_, None) => Offset::MAX,
+    };
+    let expected = match (recorded, &cluster.local) {
+        (Some(recorded), _) => recorded.log_start..recorded.end,
+        (None, Some(local)) => found.log_start().max(cluster.untiered_below)..local.start,
+        (None, None) => return AdoptionPlan { adoption, losses: vec![RecordLoss::Unknown] },
+    };
+
+    let mut losses = Vec::from_iter(replaced_below.map(RecordLoss::Replaced));
+    if recorded.is_some_and(|recorded| recorded.number > 0) && expected.start < found.log_start() {
+        losses.push(RecordLoss::Trimmed(expected.start..found.log_start()));
+    }
+    let mut lost = evidence.lost.iter().filter(|it| it.base() < local_start && it.end > expected.start);
+    if let Some(first) = lost.next() {
+        losses.push(RecordLoss::Gap(first.base()..lost.next_back().unwrap_or(first).end.min(local_start)));
+    }
+    let absent = found.end().max(expected.start)..expected.end.min(local_start);
+    if !absent.is_empty() {
+        losses.push(if found.is_empty() { RecordLoss::Trimmed(absent) } else { RecordLoss::Gap(absent) });
+    }
+    if let TierAdoption::Supersede { from } = adoption {
+        losses.push(RecordLoss::Superseded(from..found.end()));
+    }
+    AdoptionPlan { adoption, losses }
+}
+
+/// Both histories are known to agree below `common_end`.
+fn join(
+    found: &Manifest,
+    local: &LeaderLogRange,
+    common_end: Offset,
+    evidence: SegmentEvidence<'_>,
+) -> TierAdoption {
+    match found.divergence(local) {
+        by_epochs if evidence.has_other_batch => TierAdoption::Supersede {
+            from: common_end.max(local.start).min(by_epochs.unwrap_or(Offset::MAX)),
+        },
+        Some(from) if from < local.end => TierAdoption::Supersede { from },
+        Some(_) => TierAdoption::ResumeAtEnd { log_end_max: local.end },
+        None => TierAdoption::Continue,
+    }
+}
+
+impl fmt::Display for RecordLoss {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Trimmed(offsets) => write!(out, "The records at {} are lost.", inclusive(offsets)),
+            Self::Gap(offsets) => write!(
+                out,
+                "Records at {} are lost. Consumers stop at that gap until you skip it with `vltava topics \
+                 delete-records --before-offset {}`, which also deletes all older records.",
+                inclusive(offsets),
+                offsets.end
+            ),
+            Self::Superseded(offsets) => write!(
+                out,
+                "The store's records at {} conflict with the leader's and are no longer served. To keep them, first \
+                 restore the store into another cluster with `vltava backup restore`.",
+                inclusive(offsets)
+            ),
+            Self::Replaced(end) => {
+                write!(out, "Records that this cluster uploaded below offset {end} were replaced by others.")
+            }
+            Self::Unknown => out.write_str("Any uploaded records that the store lacks are lost."),
+        }
+    }
+}
+
+fn inclusive(offsets: &Range<Offset>) -> String {
+    format!("offsets {} to {}", offsets.start, offsets.end.get().saturating_sub(1))
+}

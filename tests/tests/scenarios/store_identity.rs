@@ -1,0 +1,297 @@
+//! A remote store that is empty, older, moved, or ahead of its cluster, and the commands that resolve each case.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use vltava_tests::cli::CommandOutput;
+use vltava_tests::{Cluster, ClusterOptions, Role};
+
+use crate::scheduled_delivery::{eventually, now_ms, single};
+use crate::support::{create, wait_in_sync};
+use crate::tiered_storage::{
+    TIERED, TOPIC, alter, assert_records, directory, list_offset, local_bytes, metric, produce, segments,
+    wait_remote,
+};
+use crate::warnings::{wait_cleared, wait_warned};
+
+const OFFSET_NOT_AVAILABLE: i16 = 78;
+const EARLIEST: i64 = -2;
+
+fn upload(cluster: &Cluster, offsets: std::ops::Range<u64>) {
+    produce(cluster, offsets.clone(), now_ms() - 1_000);
+    wait_remote(cluster, offsets.end);
+}
+
+/// One node whose first 30 records are only in the store.
+fn tiered_node(config: &str) -> Cluster {
+    let cluster = single(config);
+    create(&cluster, TOPIC, 1, 1, TIERED);
+    upload(&cluster, 0..30);
+    cluster
+}
+
+fn while_stopped(cluster: &mut Cluster, change: impl FnOnce()) {
+    assert_eq!(cluster.terminate(1), Some(0));
+    change();
+    cluster.spawn(1);
+    cluster.wait_ready();
+}
+
+/// Replaces `to` by a copy of `from`.
+fn copy(from: &Path, to: &Path) {
+    if to.exists() {
+        fs::remove_dir_all(to).expect("the directory can be removed");
+    }
+    assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().expect("cp runs").success());
+}
+
+fn empty(directory: &Path) {
+    fs::remove_dir_all(directory).expect("the directory can be removed");
+    fs::create_dir(directory).expect("its name is free");
+}
+
+fn entries(directory: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> =
+        fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
+}
+
+fn adopt(cluster: &Cluster, store: &Path, flags: &[&str]) -> CommandOutput {
+    cluster.cli(&[&["store", "adopt", store.to_str().expect("the path is UTF-8")], flags].concat())
+}
+
+#[track_caller]
+fn assert_refused(output: &CommandOutput, text: &str) {
+    assert!(output.code != Some(0) && (output.out.contains(text) || output.err.contains(text)), "{output:?}");
+}
+
+#[test]
+fn an_empty_store_gets_no_upload_and_hides_no_record() {
+    let (store, config) = directory();
+    let mut cluster = tiered_node(&config);
+    let real = cluster.scratch().join("real");
+    while_stopped(&mut cluster, || {
+        copy(store.path(), &real);
+        empty(store.path());
+    });
+    produce(&cluster, 30..60, now_ms() - 1_000);
+    wait_warned(&cluster, "remote-store", "not mounted");
+    assert_eq!(list_offset(&cluster, EARLIEST), Err(OFFSET_NOT_AVAILABLE));
+    assert_eq!(metric(&cluster, "vltava_remote_store_rejected"), 1);
+    assert_refused(&cluster.cli(&["store", "check"]), "offsets 0 to 29 are lost");
+    assert_refused(&adopt(&cluster, store.path(), &[]), "--accept-data-loss");
+    assert_eq!(entries(store.path()), Vec::<PathBuf>::new());
+    assert!(local_bytes(&cluster, 1) > 30_000);
+
+    copy(&real, store.path());
+    wait_remote(&cluster, 60);
+    assert_records(&cluster, 0..60);
+    cluster.cli(&["store", "check"]).ok();
+
+    // This time the store is lost for good, under the running broker.
+    empty(store.path());
+    produce(&cluster, 60..90, now_ms() - 1_000);
+    wait_warned(&cluster, "remote-store", "vltava store adopt");
+    assert_eq!(entries(store.path()), Vec::<PathBuf>::new());
+    adopt(&cluster, store.path(), &["--accept-data-loss"]).ok();
+    wait_remote(&cluster, 90);
+    assert_records(&cluster, 60..90);
+    wait_cleared(&cluster, "remote-store");
+}
+
+#[test]
+fn an_older_store_is_refused_and_can_be_refilled_from_the_disk() {
+    let (store, config) = directory();
+    let mut cluster = tiered_node(&config);
+    let older = cluster.scratch().join("older");
+    alter(&cluster, &["local.retention.ms=3600000"]).ok();
+    while_stopped(&mut cluster, || copy(store.path(), &older));
+    produce(&cluster, 30..60, now_ms() - 1_000);
+    cluster.wait_partition(TOPIC, 0, "uploads", |it| (it["remote"]["segments"] == 5).then_some(()));
+    while_stopped(&mut cluster, || copy(&older, store.path()));
+    alter(&cluster, &["local.retention.ms=200"]).ok();
+    wait_warned(&cluster, "remote-store", "older than the cluster");
+    assert_eq!(segments(store.path()).len(), 3);
+    adopt(&cluster, store.path(), &[]).ok();
+    wait_remote(&cluster, 60);
+    assert_records(&cluster, 0..60);
+}
+
+#[test]
+fn a_moved_store_must_be_complete_and_its_adoption_retires_the_old_one() {
+    let (old, old_config) = directory();
+    let (new, new_config) = directory();
+    let mut cluster =
+        Cluster::prepare(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
+    cluster.configure(1, &old_config);
+    cluster.spawn(1);
+    cluster.wait_ready();
+    create(&cluster, TOPIC, 1, 1, TIERED);
+    upload(&cluster, 0..30);
+    assert_refused(&adopt(&cluster, new.path(), &[]), "set remote.log.storage.url on every broker");
+    cluster.configure(1, &new_config);
+    while_stopped(&mut cluster, || {
+        copy(old.path(), new.path());
+        fs::remove_file(&segments(new.path())[1]).expect("the segment was copied");
+    });
+    wait_warned(&cluster, "remote-store", "the store is incomplete");
+    assert_refused(&adopt(&cluster, new.path(), &[]), "offsets 10 to 19");
+    while_stopped(&mut cluster, || copy(old.path(), new.path()));
+    adopt(&cluster, new.path(), &[]).ok();
+    upload(&cluster, 30..50);
+    assert_records(&cluster, 0..50);
+    cluster.configure(1, &old_config);
+    cluster.restart(1);
+    wait_warned(&cluster, "remote-store", "abandoned copy");
+}
+
+/// Puts back a copy of the node from before it uploaded records 30 to 59.
+fn rolled_back_node(config: &str, restarts: usize) -> Cluster {
+    let mut cluster = tiered_node(config);
+    let data = cluster.data(1);
+    let saved = cluster.scratch().join("saved");
+    while_stopped(&mut cluster, || copy(&data, &saved));
+    (0..restarts).for_each(|_| cluster.restart(1));
+    upload(&cluster, 30..60);
+    while_stopped(&mut cluster, || copy(&saved, &data));
+    wait_warned(&cluster, "remote-store", "rolled back");
+    cluster
+}
+
+#[test]
+fn a_node_that_was_rolled_back_resumes_after_the_stores_records() {
+    let (store, config) = directory();
+    let mut cluster = rolled_back_node(&config, 2);
+    assert!(adopt(&cluster, store.path(), &[]).ok().contains("resumes at offset 60"));
+    upload(&cluster, 60..70);
+    cluster.kill(1);
+    cluster.spawn(1);
+    cluster.wait_ready();
+    assert_records(&cluster, 0..70);
+}
+
+#[test]
+fn records_written_after_a_rollback_replace_the_stores_only_on_request() {
+    let (store, config) = directory();
+    // Without further restarts, both histories use the same leader epoch for offset 30.
+    let cluster = rolled_back_node(&config, 0);
+    produce(&cluster, 30..40, now_ms() - 1_000);
+    assert_refused(&adopt(&cluster, store.path(), &[]), "offsets 30 to 59 conflict");
+    adopt(&cluster, store.path(), &["--accept-data-loss"]).ok();
+    wait_remote(&cluster, 40);
+    assert_records(&cluster, 0..40);
+    assert_eq!(segments(store.path()).len(), 7, "superseded segments stay");
+}
+
+#[test]
+fn a_new_cluster_with_the_old_id_leaves_the_old_folder_alone() {
+    const ID: &str = "4f1d2c3b4a5968778695a4b3c2d1e0f9";
+    let (store, config) = directory();
+    let config = format!("{config}\ncluster.id = {ID:?}\nremote.log.catalog.interval.ms = 200");
+    let folder = folder_of_lost_cluster(&config, store.path());
+    let catalogs = entries(&folder.join("catalogs"));
+    // Release 0.3.0 wrote no identity.
+    for has_identity in [true, false] {
+        if !has_identity {
+            fs::remove_file(folder.join("identity.json")).expect("the lost cluster wrote it");
+        }
+        let cluster = single(&config);
+        wait_warned(&cluster, "remote-store", "earlier cluster");
+        assert_refused(&adopt(&cluster, store.path(), &[]), "--accept-data-loss");
+        assert_eq!(entries(&folder.join("catalogs")), catalogs);
+    }
+}
+
+fn folder_of_lost_cluster(config: &str, store: &Path) -> PathBuf {
+    let mut cluster = tiered_node(config);
+    let folder = entries(store).remove(0);
+    eventually(&cluster, "a catalog", || entries(&folder.join("catalogs")).pop().ok_or(String::new()));
+    cluster.kill(1);
+    folder
+}
+
+/// Nodes 2 and 3 hold the replicas, so that their loss leaves the controller running.
+fn replicated(config: &str) -> Cluster {
+    let nodes = vec![Role::Both, Role::Broker, Role::Broker];
+    let cluster = Cluster::with(ClusterOptions { nodes, extra: config.into(), ..ClusterOptions::default() });
+    create(&cluster, TOPIC, 1, 2, TIERED);
+    cluster.cli(&["topics", "reassign", TOPIC, "--to", "2,3"]).ok();
+    cluster.wait_partition(TOPIC, 0, "the move", |it| {
+        (it["replicas"] == serde_json::json!([2, 3])).then_some(())
+    });
+    upload(&cluster, 0..30);
+    cluster
+}
+
+fn kill_replicas(cluster: &mut Cluster) {
+    cluster.kill(2);
+    cluster.kill(3);
+    cluster.wait_partition(TOPIC, 0, "the loss of the leader", |it| it["leader"].is_null().then_some(()));
+}
+
+fn replace_disks(cluster: &mut Cluster) {
+    for node in [2, 3] {
+        empty(&cluster.data(node));
+        cluster.spawn(node);
+    }
+    cluster.wait_ready();
+}
+
+#[test]
+fn a_partition_whose_replicas_are_all_lost_resumes_after_its_tier() {
+    let (_store, config) = directory();
+    let mut cluster = replicated(&config);
+    let recover = ["store", "recover", TOPIC];
+    assert_refused(&cluster.cli(&recover), "needs no recovery");
+    kill_replicas(&mut cluster);
+    assert_refused(&cluster.cli(&recover), "may still have all of its records");
+    replace_disks(&mut cluster);
+    cluster.cli(&recover).ok();
+    wait_in_sync(&cluster, TOPIC, 1, 2);
+    upload(&cluster, 30..40);
+    assert_records(&cluster, 0..40);
+
+    kill_replicas(&mut cluster);
+    replace_disks(&mut cluster);
+    cluster.cli(&["topics", "elect-leaders", TOPIC, "--partition", "0", "--election-type", "unclean"]).ok();
+    wait_in_sync(&cluster, TOPIC, 1, 2);
+    upload(&cluster, 40..50);
+    assert_records(&cluster, 0..50);
+}
+
+#[test]
+fn a_partition_whose_brokers_are_gone_is_recovered_on_another() {
+    let (_store, config) = directory();
+    let mut cluster = replicated(&config);
+    kill_replicas(&mut cluster);
+    let recover = ["store", "recover", TOPIC, "--accept-data-loss"];
+    assert_refused(&cluster.cli(&recover), "vltava topics reassign");
+    cluster
+        .cli(&[
+            "topics",
+            "reassign",
+            TOPIC,
+            "--partition",
+            "0",
+            "--to",
+            "1",
+            "--no-wait",
+            "--allow-fewer-replicas",
+        ])
+        .ok();
+    cluster.cli(&recover).ok();
+    upload(&cluster, 30..40);
+    assert_records(&cluster, 0..40);
+}
+
+#[test]
+fn a_default_that_would_compact_a_tiered_topic_is_refused() {
+    let (_store, config) = directory();
+    let cluster = tiered_node(&config);
+    let compact = ["configs", "alter", "--cluster", "--add-config", "log.cleanup.policy=compact"];
+    assert_refused(&cluster.cli(&compact), "set cleanup.policy=delete");
+    alter(&cluster, &["cleanup.policy=delete"]).ok();
+    cluster.cli(&compact).ok();
+}
