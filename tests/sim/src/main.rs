@@ -18,6 +18,7 @@ mod random;
 mod run;
 mod scheduler;
 mod search;
+mod store_swaps;
 mod tiers;
 mod trace;
 mod world;

@@ -147,6 +147,7 @@ fn run_phases(
     let mut steady = None;
     while clock::now() < end {
         nemesis.tick(world, load);
+        crate::tiers::tick();
         world.step()?;
         if clock::now() >= compare_at {
             compare_at += COMPARE_INTERVAL;
@@ -159,6 +160,7 @@ fn run_phases(
         }
     }
     nemesis.heal_all(world, load);
+    crate::tiers::end_swaps();
     let healed = load.run.now();
     step_until(
         world,

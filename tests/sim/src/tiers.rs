@@ -1,25 +1,49 @@
 //! Tiered storage in a run: the store that all brokers share, and the configs of the topics that use it.
 
 use std::num::NonZeroU64;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use rand::RngExt;
 use vltava_broker::options::TieringOptions;
 use vltava_model::store_url::StoreUrl;
 use vltava_node::config::TieringConfig;
-use vltava_remote_log::faulty_store::faulty_store;
+use vltava_remote_log::faulty_store::{StoreView, switchable_store};
 use vltava_remote_log::{RequestKind, Store};
 
 use crate::clock::Millis;
 use crate::random::{self, Random};
+use crate::store_swaps::StoreSwaps;
 
 /// Unset in a run without tiered storage.
 static STORE: OnceLock<Store> = OnceLock::new();
+static SWAPS: OnceLock<Mutex<StoreSwaps>> = OnceLock::new();
 
 /// Before any broker starts.
 pub fn enable(seed: u64) {
-    STORE.get_or_init(|| faulty_store(Arc::default(), random::stream(seed, "store").random()));
+    let swaps = StoreSwaps::new(seed);
+    STORE.get_or_init(|| {
+        switchable_store(swaps.objects.clone(), random::stream(seed, "store").random(), swaps.switch.clone())
+    });
+    SWAPS.get_or_init(|| Mutex::new(swaps));
+}
+
+fn swaps() -> Option<MutexGuard<'static, StoreSwaps>> {
+    Some(SWAPS.get()?.lock().unwrap_or_else(PoisonError::into_inner))
+}
+
+/// Begins or ends a swap of the store when one is due.
+pub fn tick() {
+    if let Some((store, mut swaps)) = STORE.get().zip(swaps()) {
+        swaps.tick(store.counts(RequestKind::Put).bytes);
+    }
+}
+
+/// Brings the real store back. Its requests keep failing now and then.
+pub fn end_swaps() {
+    if let Some(swaps) = swaps() {
+        swaps.switch.set(StoreView::Current);
+    }
 }
 
 pub fn broker_options() -> Option<TieringOptions> {
@@ -60,10 +84,11 @@ pub fn summary() -> Option<String> {
         [RequestKind::Get, RequestKind::Put].map(|kind| STORE.get().map(|store| store.counts(kind)));
     let (got, put) = got.zip(put)?;
     Some(format!(
-        "{} bytes went to the store and {} came from it, in {} requests, of which {} failed",
+        "{} bytes went to the store and {} came from it, in {} requests, of which {} failed; it was swapped {} times",
         put.bytes,
         got.bytes,
         put.requests + got.requests,
-        put.errors + got.errors
+        put.errors + got.errors,
+        swaps()?.count
     ))
 }
