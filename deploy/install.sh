@@ -49,7 +49,7 @@ Examples:
   sudo deploy/install.sh --config my-node.toml
   sudo deploy/install.sh --binary ./vltava --start      upgrade this node
 
-Without --security, whoever reaches these ports may do everything: see docs/security.md.
+Without --security, whoever reaches these ports may do everything: see docs/operating/security.md.
 HELP
 }
 
@@ -166,7 +166,7 @@ written_config() {
         list+=${list:+, }"\"$voter\""
     done
     cat <<CONFIG
-# Written by install.sh. docs/configuration.md explains every property.
+# Written by install.sh. docs/reference/configuration.md explains every property.
 node.id = $node_id
 process.roles = ["controller", "broker"]
 log.dirs = ["$data_dir/data"]
@@ -175,7 +175,7 @@ listeners = ["KAFKA://0.0.0.0:9092", "GRPC://0.0.0.0:7092", "CONTROLLER://0.0.0.
 advertised.listeners = ["KAFKA://$host:9092", "GRPC://$host:7092", "CONTROLLER://$host:7093"]
 default.replication.factor = $((${#voter_list[@]} < 3 ? ${#voter_list[@]} : 3))
 min.insync.replicas = $((${#voter_list[@]} < 2 ? 1 : 2))
-# For the console at port 8092 (docs/console.md):
+# For the console at port 8092 (docs/operating/console.md):
 # console.enable = true
 CONFIG
     if [ -n "$rack" ]; then
@@ -228,8 +228,8 @@ install_unit() {
     fi
     run install -D -m 0644 "$unit" /etc/systemd/system/vltava.service
     rm -f "$unit"
-    if [ -f "$here/../docs/configuration.md" ]; then
-        run install -D -m 0644 "$here/../docs/configuration.md" /usr/local/share/doc/vltava/configuration.md
+    if [ -f "$here/../docs/reference/configuration.md" ]; then
+        run install -D -m 0644 "$here/../docs/reference/configuration.md" /usr/local/share/doc/vltava/configuration.md
     fi
     run systemctl daemon-reload
 }

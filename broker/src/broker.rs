@@ -424,7 +424,7 @@ impl BrokerHandle {
         samples.push(gauge("vltava_broker_failed_directories", "Log directories that failed.", failed));
         samples.push(gauge(
             "vltava_broker_damaged_replicas",
-            "Damaged replicas that are not served and have not begun anew.",
+            "Corrupted replicas that are offline and not yet being rebuilt.",
             self.state.damages.count() as f64,
         ));
         samples.push(gauge(

@@ -162,7 +162,7 @@ impl BrokerMetrics {
             ),
             counter(
                 "vltava_broker_begun_anew_total",
-                "Damaged replicas that were deleted, to be copied anew from their leaders.",
+                "Corrupted replicas that were deleted to be rebuilt from their leaders.",
                 &self.recreated,
             ),
             counter(

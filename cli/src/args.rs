@@ -33,14 +33,14 @@ Examples:
   vltava --server a:7092 --command-config alice.properties topics list
 
 Environment:
-  VLTAVA_SERVER          as --server
-  VLTAVA_COMMAND_CONFIG  as --command-config
-  VLTAVA_CONTEXT         as --context, unless VLTAVA_SERVER is set
-  VLTAVA_HOME            another directory for contexts, offsets from before a reset, and past queries
-  VLTAVA_LOG             what servers log, as in info,vltava_broker=debug";
+  VLTAVA_SERVER          default for --server
+  VLTAVA_COMMAND_CONFIG  default for --command-config
+  VLTAVA_CONTEXT         default for --context, unless VLTAVA_SERVER is set
+  VLTAVA_HOME            directory for contexts, saved offsets and query history
+  VLTAVA_LOG             server log filter, for example info,vltava_broker=debug";
 
 const COMMAND_CONFIG: &str = "\
-A file for --command-config, where a cluster has encryption and logins. Kafka's tools take it, too, and `vltava security init` writes one:
+A --command-config file for TLS and authentication, in Kafka's format (`vltava security init` generates one):
   security.protocol=SASL_SSL
   ssl.truststore.type=PEM
   ssl.truststore.location=ca.pem
@@ -62,7 +62,7 @@ A file for --command-config, where a cluster has encryption and logins. Kafka's 
     mut_subcommands(aliases::add)
 )]
 pub struct Cli {
-    /// Nodes to ask, comma-separated; the first one that answers is enough
+    /// Bootstrap servers (gRPC addresses), comma-separated; one reachable node is enough
     #[arg(
         long,
         global = true,
@@ -76,7 +76,7 @@ pub struct Cli {
     )]
     pub server: Vec<String>,
 
-    /// How to connect and log in: a file as Kafka's tools take it
+    /// Properties file with TLS and authentication settings, in the format of Kafka's tools
     #[arg(
         long,
         global = true,
@@ -88,86 +88,85 @@ pub struct Cli {
     )]
     pub command_config: Option<PathBuf>,
 
-    /// The cluster to ask, by its name in `vltava context list`
+    /// Cluster to use, by its name in `vltava context list`
     #[arg(long = "context", global = true, value_name = "NAME", help_heading = "Global options")]
     pub context_name: Option<String>,
 
     #[arg(skip)]
     pub invocation: Invocation,
 
-    /// Print tables for people, or JSON for scripts
+    /// Output format
     #[arg(long, global = true, value_enum, default_value_t, help_heading = "Global options")]
     pub output: OutputFlag,
 
-    /// Give up when the cluster keeps the command waiting for so long: seconds, or with a unit as in 500ms or
-    /// 2m
+    /// Maximum time to wait for the cluster, in seconds or with a unit (500ms, 2m)
     #[arg(long, global = true, value_name = "TIME", value_parser = seconds, help_heading = "Global options")]
     pub timeout: Option<Duration>,
 
-    /// What to do
+    /// The command to run
     #[command(subcommand)]
     pub command: Command,
 }
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Run a whole cluster in one process, ready in seconds
+    /// Run a local development cluster in one process
     Dev(dev::DevArgs),
     /// Run one node: controller, broker or both
     Server(server::ServerArgs),
-    /// Create, show, change and delete topics
+    /// Create, describe, alter and delete topics
     Topics(topics::TopicsArgs),
-    /// Write records: each line of standard input is one
+    /// Produce one record per line of standard input
     Produce(produce::ProduceArgs),
-    /// Read records: each value is a line of standard output
+    /// Consume records and print one per line
     Consume(consume::ConsumeArgs),
-    /// Find records by key, text, header or JSON field; the brokers search
+    /// Search topics by key, text, header or JSON field
     Find(find::FindArgs),
-    /// Ask in SQL: each topic is a table
+    /// Run SQL queries over topics
     Query(query::QueryArgs),
     /// Run a program for each record of a queue
     Work(work::WorkArgs),
-    /// Show and delete consumer groups, reset their offsets
+    /// Inspect consumer groups and their lag, reset offsets, delete groups
     Groups(groups::GroupsArgs),
-    /// Show what a share group has given up, and send it again
+    /// Inspect, redrive and discard a share group's dead letters
     DeadLetters(dead_letters::DeadLettersArgs),
-    /// Show and abort transactions, find what holds up readers
+    /// Inspect and abort transactions
     Transactions(transactions::TransactionsArgs),
-    /// Save topics or the whole cluster while it runs, and restore them
+    /// Back up and restore topics or a whole cluster
     Backup(backup::BackupArgs),
     /// Check or adopt the store of tiered storage, and recover partitions from it
     Store(store::StoreArgs),
-    /// Show brokers, empty them, and let them leave
+    /// List, drain and decommission brokers
     Brokers(brokers::BrokersArgs),
-    /// Give each broker its share of leaders, replicas and bytes
+    /// Balance leaders, replicas and disk usage across brokers
     Rebalance(rebalance::RebalanceArgs),
     /// Show and change the controller quorum
     Quorum(quorum::QuorumArgs),
-    /// Show and change configs of topics, brokers and the cluster
+    /// Describe and alter the configs of topics, groups, brokers and the cluster
     Configs(configs::ConfigsArgs),
-    /// Make and show certificates, for encryption and logins
+    /// Generate, renew and inspect TLS certificates
     Security(security::SecurityArgs),
-    /// Create, list and delete users that log in with a password
+    /// Manage users for password authentication (SCRAM and PLAIN)
     Users(users::UsersArgs),
-    /// Show and change who may do what
+    /// Manage authorization rules (ACLs)
     Acls(acls::AclsArgs),
-    /// Show and change how much clients may use
+    /// Manage client quotas
     Quotas(quotas::QuotasArgs),
-    /// Show the cluster, and whether it is healthy
+    /// Describe the cluster and monitor its health
     Cluster(cluster::ClusterArgs),
-    /// Show what is busy, and which groups fall behind
+    /// Show live throughput and consumer lag
     Top(top::TopArgs),
-    /// Show who is connected, and close connections
+    /// List and close client connections
     Connections(connections::ConnectionsArgs),
-    /// Finish an upgrade to a new release
+    /// Check and finalize an upgrade
     Upgrade(upgrade::UpgradeArgs),
     /// Collect configs, logs, metrics and state of all nodes in one file
     SupportBundle(support_bundle::SupportBundleArgs),
-    /// Keep several clusters under names, and choose one
+    /// Save and switch between named cluster connections
     Context(contexts::ContextArgs),
     /// Measure throughput and latency
     Perf(perf::PerfArgs),
-    /// Explain what lies on the disk of a stopped node
+    /// Inspect and verify the files of a stopped node
     Inspect(inspect::InspectArgs),
     /// Print a shell's completion script
     Completions(completions::CompletionsArgs),

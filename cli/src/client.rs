@@ -28,7 +28,7 @@ const LOGIN_HINT: &str =
 
 /// For a broker that responds at one address and advertises another one, which can't be reached.
 const ADVERTISED_HINT: &str = "\n  a client asks one broker, then connects to the addresses that all of them advertise: have them advertise one that \
-                          is reached from here\n  (docs/operations.md, Containers and other networks), or run this where they are reached";
+                          is reached from here\n  (docs/operating/networking.md), or run this where they are reached";
 
 pub fn connect(context: &Context) -> CliResult<Client> {
     let request_timeout = context.timeout.map_or(REQUEST_TIMEOUT, |timeout| timeout.min(REQUEST_TIMEOUT));
@@ -162,7 +162,7 @@ mod tests {
         let message = "cannot connect to b:1, which a broker's `advertised.listeners` names: refused";
         let advertised = CliError::from(ClientError::new(ErrorCode::NetworkException, message)).to_string();
         assert!(
-            advertised.contains("docs/operations.md") && !advertised.contains("VLTAVA_SERVER"),
+            advertised.contains("docs/operating/networking.md") && !advertised.contains("VLTAVA_SERVER"),
             "{advertised}"
         );
         let login = CliError::from(ClientError::new(ErrorCode::SaslAuthenticationFailed, "wrong password"));

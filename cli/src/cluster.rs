@@ -32,9 +32,9 @@ enum ClusterCommand {
     /// Show the cluster's id, active controller, brokers and features
     #[command(after_help = "Examples:\n  vltava cluster describe\n  vltava cluster describe --output json")]
     Describe,
-    /// Say whether clients can work, how many more nodes may fail, and what to do
+    /// Report availability, remaining fault tolerance, and problems with their remedies
     Health(health::HealthArgs),
-    /// Report when a problem or a warning begins and ends: here, to a URL, or to a command
+    /// Send health changes to standard output, a webhook or a command
     Watch(watch::WatchArgs),
 }
 

@@ -16,7 +16,7 @@ Examples:
   vltava completions zsh > ~/.zfunc/_vltava
   vltava completions fish > ~/.config/fish/completions/vltava.fish")]
 pub struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate completions for
     #[arg(value_enum)]
     shell: Shell,
 }

@@ -26,23 +26,23 @@ pub struct ConfigsArgs {
 
 #[derive(Subcommand, Debug)]
 enum ConfigsCommand {
-    /// Show configs with where each value comes from
+    /// Show configs and the source of each value
     #[command(after_help = "\
 Examples:
-  vltava configs describe --topic orders          what was set on the topic
-  vltava configs describe --topic orders --all    everything that holds for it
-  vltava configs describe --broker 1              what was set for it, here or in its config file
-  vltava configs describe --broker 1 --all        every property that is in force on it
+  vltava configs describe --topic orders          the topic's overrides
+  vltava configs describe --topic orders --all    all effective values
+  vltava configs describe --broker 1              dynamic and config file settings
+  vltava configs describe --broker 1 --all        all effective values
   vltava configs describe --group billing --all   session timeout and heartbeat interval of its members
   vltava configs describe --cluster")]
     Describe {
         #[command(flatten)]
         target: Target,
-        /// Show defaults and what comes from config files too
+        /// Include defaults and values from config files
         #[arg(long)]
         all: bool,
     },
-    /// Set and clear configs: all of them, or none if one is wrong
+    /// Set and delete configs atomically
     #[command(after_help = "\
 Examples:
   vltava configs alter --topic orders --add-config retention.ms=7d --delete-config segment.bytes
@@ -51,13 +51,13 @@ Examples:
     Alter {
         #[command(flatten)]
         target: Target,
-        /// Set a config; may be given several times
+        /// Config to set (repeatable)
         #[arg(long, alias = "set", value_name = "NAME=VALUE", value_parser = text::config)]
         add_config: Vec<(String, String)>,
-        /// Clear a config; may be given several times
+        /// Config to reset to its default (repeatable)
         #[arg(long, alias = "delete", value_name = "NAME")]
         delete_config: Vec<String>,
-        /// Check everything, change nothing
+        /// Validate the request without applying it
         #[arg(long)]
         validate_only: bool,
     },
@@ -69,7 +69,7 @@ struct Target {
     /// The configs of a topic
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// The configs of a consumer group
+    /// The configs of a consumer group or share group
     #[arg(long, value_name = "ID")]
     group: Option<String>,
     /// The configs of one broker
@@ -210,7 +210,7 @@ fn full_name(resource: &str, name: &str) -> String {
 fn table(view: &Configs) -> String {
     if view.configs.is_empty() {
         let name = full_name(view.resource, &view.name);
-        return format!("Nothing is set on {name} itself; --all shows what holds for it.\n");
+        return format!("Nothing is set on {name} itself; --all shows the effective values.\n");
     }
     let mut rows = Rows::new(&["name", "value", "source"]);
     for config in &view.configs {

@@ -28,40 +28,40 @@ pub struct ConnectionsArgs {
 
 #[derive(Subcommand, Debug)]
 enum ConnectionsCommand {
-    /// List the connections of clients, those that have carried the most first
+    /// List client connections, ordered by traffic
     #[command(after_help = "\
 Examples:
   vltava connections list
   vltava connections list --user alice --broker 2
   vltava connections list --output json | jq -r '.connections[].host' | sort | uniq -c
 
-A gRPC client is shown with its user agent in place of a client id. `vltava top --show clients` has the rates.")]
+For gRPC clients, the user agent is shown as the client ID. `vltava top --show clients` shows throughput.")]
     List {
         #[command(flatten)]
         filter: FilterArgs,
 
-        /// Also list the connections that brokers have to each other
+        /// Include inter-broker connections
         #[arg(long)]
         with_brokers: bool,
     },
-    /// Close the connections of clients that match all that is given
+    /// Close the client connections that match all filters
     #[command(after_help = "\
 Examples:
   vltava connections close 10.0.0.7:51844
   vltava connections close --client-id billing --dry-run
   vltava connections close --user alice --yes
 
-Clients connect again at once. To keep one away, first take its permissions (`vltava acls`) or its login (`vltava users delete`); to \
-slow it down, see `vltava quotas`. Connections between brokers are never closed.")]
+Clients reconnect immediately. To block one, first remove its ACLs (`vltava acls`) or its user (`vltava \
+users delete`). To throttle it, use `vltava quotas`. Inter-broker connections are never closed.")]
     Close {
         #[command(flatten)]
         filter: FilterArgs,
 
-        /// Show what would be closed; change nothing
+        /// Show the matching connections without closing them
         #[arg(long)]
         dry_run: bool,
 
-        /// Do not ask for a confirmation on a terminal
+        /// Skip the confirmation prompt
         #[arg(long, short)]
         yes: bool,
     },
@@ -73,7 +73,7 @@ struct FilterArgs {
     #[arg(value_name = "ADDRESS", value_parser = client_address)]
     address: Option<(IpAddr, Option<u16>)>,
 
-    /// The user's name; ANONYMOUS without a login
+    /// User name, or ANONYMOUS for unauthenticated clients
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
 

@@ -38,14 +38,14 @@ impl Failure {
 /// The exit codes, as `--help` shows them.
 pub const EXIT_CODES: &str = "\
 Exit codes:
-  0   done
+  0   success
   1   failed; the message says why
-  2   a flag or a config file is wrong
+  2   invalid arguments or config file
   3   a topic, partition, group, broker, voter or context that was named does not exist
-  4   what was to be made exists already
+  4   the resource already exists
   5   no server could be reached, or none answered in time
-  6   no: the answer of `vltava acls can-i`
-  64+ a server ended itself: 70 metadata replay, 71 metadata storage, 72 raft, 73 log directories,
+  6   `vltava acls can-i` found that the operation is denied
+  64+ fatal server error: 70 metadata replay, 71 metadata storage, 72 raft, 73 log directories,
       74 data of another cluster or node, 75 node.id in use, 76 lost task, 77 bug,
       78 controller, 79 broker";
 

@@ -27,22 +27,21 @@ Examples:
   vltava cluster health --before-stop 2 --wait && ssh node2 systemctl restart vltava
   vltava cluster health --output json | jq -r '.problems[].what'
 
-Ends with exit code 0 when all is well, and 1 when something is not. Warnings change nothing of that. Looks at the controllers, brokers, \
-replicas, log directories and the room that they have left.
+Checks controllers, brokers, replicas, log directories and free disk space. The exit code is 0 if the \
+cluster is healthy and 1 otherwise. Warnings do not affect it.
 
-With --before-stop, exit code 0 means that the node may stop now: enough controllers can vote without it, and each of its partitions has \
-min.insync.replicas others in sync.")]
+With --before-stop, exit code 0 means that the node can be stopped: the controllers keep their quorum, and \
+each of its partitions has min.insync.replicas other replicas in sync.")]
 pub struct HealthArgs {
-    /// Wait until it is healthy, or until --timeout is over
+    /// Wait until the cluster is healthy or --timeout expires
     #[arg(long)]
     wait: bool,
 
-    /// Say whether the node with this `node.id` may stop now; with --wait, wait until it may
+    /// Check whether it is safe to stop this node; with --wait, wait until it is
     #[arg(long, value_name = "ID")]
     before_stop: Option<u32>,
 
-    /// Let partitions pause that have no replica to spare, and a quorum of one or two controllers: no waiting
-    /// helps them
+    /// Accept downtime for partitions without a spare replica, and for a quorum of one or two controllers
     #[arg(long, requires = "before_stop")]
     accept_pauses: bool,
 }

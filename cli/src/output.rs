@@ -13,12 +13,12 @@ use crate::text::one_line;
 /// The values of `--output`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
 pub enum OutputFlag {
-    /// For people.
+    /// Human-readable tables.
     #[default]
     Table,
-    /// For scripts: one JSON value.
+    /// One JSON value, for scripts.
     Json,
-    /// For spreadsheets; only with `vltava query`.
+    /// CSV; only for `vltava query`.
     Csv,
 }
 

@@ -32,30 +32,31 @@ Examples:
   vltava quorum describe
   vltava quorum describe --output json | jq .leader_id")]
     Describe,
-    /// Make a running controller a voter
+    /// Promote a running controller to voter
     #[command(after_help = "\
 Example:
   vltava quorum add 4@10.0.0.4:7093
 
-Start the controller first, with its own `node.id` and the `controller.quorum.voters` of the cluster: it follows the \
-quorum as an observer. This waits until it has caught up, and then gives it a vote.")]
+First start the controller with its own `node.id` and the cluster's `controller.quorum.voters`; it joins \
+as an observer. This command waits for it to catch up and then promotes it.")]
     Add {
-        /// Its `node.id` and the address of its CONTROLLER listener
+        /// The controller's `node.id` and CONTROLLER listener address
         #[arg(value_name = "ID@HOST:PORT", value_parser = Voter::parse)]
         voter: Voter,
     },
-    /// Take the vote from a controller
+    /// Remove a controller from the voters
     #[command(after_help = "\
 Examples:
   vltava quorum remove 1
   vltava quorum remove 1 --directory-id 4f1d2c3b4a5968778695a4b3c2d1e0f9
 
-A controller that runs on follows as an observer: stop it and remove it once more to have it forgotten. \
-A controller whose disk was replaced has another directory id: remove the old one's vote, then add it anew.")]
+A removed controller that keeps running becomes an observer. To remove it entirely, stop it and run the \
+command again. After a disk replacement, remove the voter with the old directory ID and add the controller \
+again.")]
     Remove {
-        /// Its `node.id`
+        /// The controller's `node.id`
         id: u32,
-        /// Whose disk's vote, where the node has more than one
+        /// Directory ID of the voter to remove, if the node has several
         #[arg(long, value_name = "ID", value_parser = directory)]
         directory_id: Option<DirectoryId>,
     },

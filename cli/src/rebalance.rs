@@ -14,22 +14,23 @@ use crate::moves::{self, MoveArgs, Mover};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  vltava rebalance --dry-run                what would move, and how long that takes
+  vltava rebalance --dry-run                show the plan and its estimated duration
   vltava rebalance --throttle 50MB
   vltava rebalance --leaders-only           copies nothing
   vltava rebalance --cancel
 
-After a broker has joined, this fills it. A broker's share is that of its disks in those of all brokers. Replicas stay in as many racks as they are in; cordoned brokers get none. \
-Only what brokers have too much is copied, and a fifth more at most. Small differences are left alone, so a second run moves nothing.
+Run this after adding a broker. Each broker's share is proportional to its disk capacity. Partitions keep \
+their rack diversity, and cordoned brokers receive no replicas. At most 20% more than the brokers' excess \
+data is copied. Small imbalances are ignored, so a second run moves nothing.
 
-It goes on by itself when this command is interrupted, whatever becomes of brokers and controllers: `vltava topics reassign --list` \
-shows it.")]
+The reassignment continues if this command is interrupted or a node fails. `vltava topics reassign --list` \
+shows its progress.")]
 pub struct RebalanceArgs {
-    /// Even out only who leads, among the replicas that there are: copies nothing
+    /// Balance only leadership among the existing replicas, without copying data
     #[arg(long, conflicts_with = "throttle")]
     leaders_only: bool,
 
-    /// Cancel what is under way: partitions that have not arrived go back
+    /// Cancel the reassignment in progress; unfinished partitions keep their original replicas
     #[arg(long, conflicts_with_all = ["leaders_only", "dry_run", "no_wait", "throttle"])]
     cancel: bool,
 

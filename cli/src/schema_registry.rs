@@ -11,8 +11,8 @@ const USER_INFO: &str = "VLTAVA_SCHEMA_REGISTRY_USER_INFO";
 
 #[derive(Args, Debug)]
 pub struct RegistryArgs {
-    /// Show Avro, Protobuf and JSON Schema as JSON, with the schemas of this registry. A login goes into
-    /// VLTAVA_SCHEMA_REGISTRY_USER_INFO, as USER:PASSWORD
+    /// Decode Avro, Protobuf and JSON Schema using this schema registry. Set credentials in
+    /// VLTAVA_SCHEMA_REGISTRY_USER_INFO as USER:PASSWORD
     #[arg(long, value_name = "URL", value_parser = address)]
     schema_registry: Option<WebAddress>,
 }

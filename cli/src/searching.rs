@@ -19,7 +19,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
 pub struct ReadArgs {
-    /// Which records: `read_committed` leaves out those of aborted transactions, and ends before the first open one
+    /// Isolation level: `read_committed` skips aborted transactions and stops at the first open one
     #[arg(long, value_name = "LEVEL", value_enum, default_value_t = IsolationArg::ReadUncommitted)]
     isolation: IsolationArg,
 

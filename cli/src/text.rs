@@ -40,7 +40,9 @@ pub fn separator(text: &str) -> Result<Separator, String> {
                 Some('\\') => '\\',
                 other => {
                     let other = other.map(String::from).unwrap_or_default();
-                    return Err(format!("`\\{other}` is no escape: there are \\t, \\n, \\r, \\0 and \\\\"));
+                    return Err(format!(
+                        "`\\{other}` is not an escape sequence: choose from \\t, \\n, \\r, \\0 and \\\\"
+                    ));
                 }
             },
             c => c,

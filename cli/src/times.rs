@@ -10,8 +10,8 @@ use vltava_node::config::parse_duration;
 pub const FORMS: &str = "\
 Times:
   2026-12-01, 2026-12-01T10:00, '2026-12-01 10:00:30', 10:00   in this machine's time zone
-  2026-12-01T10:00Z, 2026-12-01T10:00+02:00                    in another
-  -10m, -2h, -7d, now                                          so long ago
+  2026-12-01T10:00Z, 2026-12-01T10:00+02:00                    in another zone
+  -10m, -2h, -7d, now                                          relative to now
   1796083200, 1796083200000                                    since 1970, in s or ms";
 
 /// The same for `--to-datetime`, where a time without a zone is in UTC as in Kafka's tool.
@@ -19,7 +19,7 @@ pub const FORMS_IN_UTC: &str = "\
 Times:
   2026-12-01, 2026-12-01T10:00, '2026-12-01 10:00:30', 10:00   in UTC, as in Kafka's tool
   2026-12-01T10:00+02:00                                       in another zone
-  -10m, -2h, -7d, now                                          so long ago
+  -10m, -2h, -7d, now                                          relative to now
   1796083200, 1796083200000                                    since 1970, in s or ms";
 
 /// Ranges of numbers in seconds, microseconds and nanoseconds since 1970, with the factor and the divisor
@@ -79,7 +79,7 @@ fn time_text_in<Z: TimeZone>(time_ms: i64, zone: &Z) -> String {
 fn time_at<Z: TimeZone>(text: &str, now: DateTime<Z>) -> Result<i64, String> {
     let wrong = || {
         format!(
-            "`{text}` is no time: write a date as in 2026-12-01 or 2026-12-01T10:00, how long ago as in -10m or -2h, or \
+            "`{text}` is not a valid time: write a date as in 2026-12-01 or 2026-12-01T10:00, how long ago as in -10m or -2h, or \
              milliseconds since 1970"
         )
     };

@@ -34,22 +34,24 @@ pub struct UpgradeArgs {
 
 #[derive(Subcommand, Debug)]
 enum UpgradeCommand {
-    /// Show which nodes can follow to the next feature level, and change nothing
+    /// Check which nodes support the next feature level
     #[command(after_help = "\
 Examples:
   vltava upgrade check
   vltava upgrade check --output json | jq '.nodes[] | select(.problem)'
 
-Exit code 0: every node can follow, or the cluster is at the highest level already. 1: a node can't; the table says why.")]
+The exit code is 0 if every node supports the next level or the cluster is already at the highest level. \
+It is 1 if a node does not; the table gives the reason.")]
     Check,
-    /// Raise the feature level when every node can follow. There is no way back
+    /// Raise the feature level if every node supports it. This cannot be undone
     #[command(after_help = "\
 Examples:
   vltava upgrade finalize
   vltava upgrade finalize --timeout 1m
 
-From then on no node can be started with the release before. Until then each can: so let the new release run for a while first. \
-Where the cluster is at the highest level already, this changes nothing and ends with exit code 0.")]
+After finalizing, no node can be rolled back to the previous release, so let the new release run for a \
+while first. If the cluster is already at the highest level, the command changes nothing and exits with \
+code 0.")]
     Finalize,
 }
 

@@ -22,7 +22,7 @@ export const createTopic = () => ({
     { name: "name", label: "Name", required: true, hint: "Letters, digits, '.', '_' and '-'" },
     { name: "partitions", label: "Partitions", type: "number", min: 1, placeholder: "the cluster's default" },
     { name: "replicas", label: "Replicas", type: "number", min: 1, placeholder: "the cluster's default" },
-    { name: "configs", label: "Configs", type: "textarea", placeholder: "retention.ms=7d", hint: "One on each line" },
+    { name: "configs", label: "Configs", type: "textarea", placeholder: "retention.ms=7d", hint: "One per line" },
   ],
   request: ({ name, partitions, replicas, configs }) => ({
     name: name.trim(),
@@ -63,7 +63,7 @@ export const editConfig = (owner, config) => ({
   values: { value: config.value ?? "" },
   fields: ({ clear }) => [
     !clear && { name: "value", label: "Value", hint: `${config.documentation.replaceAll("`", "")}${/\.(ms|bytes)$/.test(config.name) ? " Takes units, as in 7d or 512MiB." : ""}` },
-    config.own && { name: "clear", label: "Clear it", type: "checkbox" },
+    config.own && { name: "clear", label: "Reset to default", type: "checkbox" },
   ],
   request: ({ value, clear }) => ({ owner, name: config.name, value: clear ? null : value.trim() }),
 });
@@ -77,11 +77,11 @@ export const resetOffsets = (group) => ({
   fileName: `${group.replace(/[^\w-]+/g, "_").slice(0, 100)}-offsets.csv`,
   values: { to: "earliest" },
   fields: ({ to }) => [
-    { name: "topic", label: "Topic", placeholder: "all that it has offsets of", hint: "Stop the group's members first." },
-    { name: "to", label: "To", options: { earliest: "The oldest record", latest: "The end", time: "A time", offset: "An offset", shift: "Some records on or back" } },
+    { name: "topic", label: "Topic", placeholder: "all topics with committed offsets", hint: "Stop the group's members first." },
+    { name: "to", label: "To", options: { earliest: "Earliest offset", latest: "Latest offset", time: "A time", offset: "An offset", shift: "Shift by a number of records" } },
     to === "time" && { name: "time", label: `Time (${ZONE})`, type: "datetime-local", required: true },
     to === "offset" && { name: "offset", label: "Offset", type: "number", min: 0, required: true },
-    to === "shift" && { name: "shift", label: "Records", type: "number", required: true, hint: "With a minus, so many are read again in each partition." },
+    to === "shift" && { name: "shift", label: "Records", type: "number", required: true, hint: "A negative number moves each partition's offset backward." },
   ],
   request({ topic, to, ...values }) {
     const value = to === "time" ? new Date(values.time).getTime() : Number(values[to]);
@@ -97,11 +97,11 @@ export const handleDeadLetters = (group, id, discard) => ({
   isDangerous: discard,
   fields: () => [
     !id && { name: "key", label: "Key", placeholder: "any" },
-    !id && { name: "reason", label: "Reason has", placeholder: "anything" },
-    !id && { name: "since", label: `Given up since (${ZONE})`, type: "datetime-local" },
-    !id && { name: "until", label: "Given up before", type: "datetime-local" },
-    !discard && { name: "to", label: "To topic", placeholder: "their own, for this group alone" },
-    !id && { name: "rate", label: "A second", type: "number", min: 1, placeholder: "as many as possible" },
+    !id && { name: "reason", label: "Reason contains", placeholder: "anything" },
+    !id && { name: "since", label: `Dead-lettered since (${ZONE})`, type: "datetime-local" },
+    !id && { name: "until", label: "Dead-lettered before", type: "datetime-local" },
+    !discard && { name: "to", label: "To topic", placeholder: "the original topic, for this group only" },
+    !id && { name: "rate", label: "A second", type: "number", min: 1, placeholder: "unlimited" },
   ],
   request: ({ key, reason, since, until, to, rate }) => ({
     group, id, discard,
@@ -124,7 +124,7 @@ export const sendRecord = (topic) => ({
     { name: "key", label: "Key", placeholder: "none" },
     !tombstone && { name: "value", label: "Value", type: "textarea" },
     { name: "tombstone", label: "Null, a tombstone", type: "checkbox" },
-    { name: "headers", label: "Headers", type: "textarea", placeholder: "trace=42", hint: "One on each line" },
+    { name: "headers", label: "Headers", type: "textarea", placeholder: "trace=42", hint: "One per line" },
     { name: "partition", label: "Partition", type: "number", min: 0, placeholder: "by the key" },
   ],
   request: ({ key, value = "", tombstone, headers, partition }) => ({

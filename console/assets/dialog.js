@@ -55,7 +55,7 @@ function open(form) {
       if (form.next) location.hash = form.next(values);
     } catch (failure) {
       const refused = refusal(failure);
-      error = refused.status ? refused : { message: "The node doesn't answer. The change may have been made: look before you try again." };
+      error = refused.status ? refused : { message: "The node doesn't answer. The change may have been applied, so check before you retry." };
     }
     [preview, isApplying] = [null, false];
     dispatchEvent(new Event("clusterchange"));
@@ -119,8 +119,8 @@ function reportView({ summary, warnings, table: [headings, ...rows], command, ol
       h("thead", {}, h("tr", {}, headings.map((heading) => h("th", { scope: "col" }, heading)))),
       h("tbody", {}, rows.map((row) => h("tr", {}, row.map((cell) => h("td", {}, cell))))))),
     file && h("p", {}, h("button", { type: "button", onclick: () => download(fileName, file) }, "Save the old offsets"),
-      " ", h("code", {}, "vltava groups reset-offsets --from-file"), " puts them back."),
-    h("h3", {}, "The same on the command line"),
+      " ", h("code", {}, "vltava groups reset-offsets --from-file"), " restores them."),
+    h("h3", {}, "Equivalent command"),
     copyable(command));
 }
 

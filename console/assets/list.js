@@ -38,7 +38,7 @@ export const listPage = (list) => ({
       data?.incomplete && h("p", { class: "warn", title: data.incomplete }, data.incomplete),
       data && pager(context, data)),
     data && h("div", { onpointermove: touch, onpointerdown: touch, onkeydown: touch }, table(list, data.rows, context, true)),
-    data?.matching === 0 && h("div", { class: "empty" }, data.total ? "Nothing here has this text." : data.hidden ? advice(data.hidden) : list.empty()),
+    data?.matching === 0 && h("div", { class: "empty" }, data.total ? "No rows match the filter." : data.hidden ? advice(data.hidden) : list.empty()),
   ],
 });
 

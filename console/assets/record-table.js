@@ -77,7 +77,7 @@ function row(record, { open, showsTopic, toggle, complete }) {
 function details(record, complete) {
   const isCut = [record.key, record.value, ...record.headers.map(({ value }) => value)].some((part) => part?.cut && part.base64 === undefined);
   return [
-    h("p", { class: "quiet" }, `Partition ${record.partition}, offset ${number(record.offset)}`, record.timestamp_ms !== null && `, ${inUtc(record.timestamp_ms)} UTC`, isCut && [" ", h("button", { onclick: () => complete(record) }, "Show all of it")]),
+    h("p", { class: "quiet" }, `Partition ${record.partition}, offset ${number(record.offset)}`, record.timestamp_ms !== null && `, ${inUtc(record.timestamp_ms)} UTC`, isCut && [" ", h("button", { onclick: () => complete(record) }, "Show full content")]),
     recordParts(record),
   ];
 }

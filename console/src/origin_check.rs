@@ -45,7 +45,7 @@ impl OriginCheck {
         let host = text(header::HOST).unwrap_or_default();
         if !self.is_own_host(host_name(host)) {
             return Some(format!(
-                "`{host}` is no name of this node: open the console by the node's IP address, or by a name in its advertised.listeners\n"
+                "`{host}` is not a name of this node: open the console by the node's IP address, or by a name in its advertised.listeners\n"
             ));
         }
         let is_own = |origin: &str| {

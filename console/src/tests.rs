@@ -56,7 +56,7 @@ async fn another_sites_name_gets_nothing() {
     for path in ["/", "/console/main.js", "/api/topics"] {
         let answer = ask(path, &[("host", "evil.example")]).await;
         assert_eq!(answer.status(), StatusCode::FORBIDDEN, "{path}");
-        assert!(text(answer).await.contains("`evil.example` is no name of this node"));
+        assert!(text(answer).await.contains("`evil.example` is not a name of this node"));
     }
 }
 

@@ -27,7 +27,7 @@ groups:
           description: >-
             All replicas that have every acknowledged record are down or damaged. `vltava cluster health` names the
             partitions, `vltava topics describe` their replicas: start these brokers. If none of them comes back, see
-            "Damaged replicas" in docs/troubleshooting.md before you give up records.
+            "Damaged replicas" in docs/operating/troubleshooting.md before you give up records.
 
       - alert: VltavaPartitionsUnderReplicated
         expr: max by (cluster) (vltava_controller_under_replicated_partitions * vltava_controller_active) > 0
@@ -84,7 +84,7 @@ groups:
           summary: "Failed log directories on {{ $labels.instance }}: {{ $value }}"
           description: >-
             Its replicas are offline, and stay so until the node is restarted. `vltava cluster health` names the
-            directory, the node's log the error. Replace the disk: see "Failed disks" in docs/troubleshooting.md.
+            directory, the node's log the error. Replace the disk: see "Failed disks" in docs/operating/troubleshooting.md.
 
       - alert: VltavaDiskFull
         expr: increase(vltava_broker_refused_full_disk_total[5m]) > 0
@@ -93,7 +93,7 @@ groups:
           summary: "{{ $labels.instance }} refuses records, as a disk is full"
           description: >-
             Producers try again until there is room. Shorten `retention.ms` or `retention.bytes`, delete records or
-            topics, or enlarge the disk: see "Full disks" in docs/troubleshooting.md.
+            topics, or enlarge the disk: see "Full disks" in docs/operating/troubleshooting.md.
 
       # Of a disk that is larger than 1 TB, less is still much.
       - alert: VltavaDiskLow
@@ -205,7 +205,7 @@ groups:
           description: >-
             They are copied anew from another replica that has everything, and there is none. Start the other brokers of
             these partitions, which `vltava cluster health` names: see "Damaged replicas" in
-            docs/troubleshooting.md.
+            docs/operating/troubleshooting.md.
 
       - alert: VltavaDamageLeft
         expr: increase(vltava_scrubber_left_total[1d]) > 0

@@ -1,4 +1,4 @@
-"""Workers of Kafka Connect that share a group, with the configuration that docs/ecosystem.md shows, and can be killed."""
+"""Workers of Kafka Connect that share a group, with the configuration that docs/developing/ecosystem.md shows, and can be killed."""
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -29,7 +29,7 @@ class Workers:
         for number, url in enumerate(self.urls, 1):
             config = folder / f"worker{number}.properties"
             more = "".join(f"{name} = {value}\n" for name, value in {**HURRY, "listeners": url}.items())
-            config.write_text(shown("ecosystem.md", "config.storage.topic", here) + more)
+            config.write_text(shown("developing/ecosystem.md", "config.storage.topic", here) + more)
             process = Program.java(folder / f"worker{number}.log", JARS, "org.apache.kafka.connect.cli.ConnectDistributed", config)
             self.processes.append(open_.enter_context(process))
         for url, process in zip(self.urls, self.processes, strict=True):

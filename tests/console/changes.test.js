@@ -77,7 +77,7 @@ test("configs are set and cleared", async () => {
   await tab.press("Close");
   await tab.row(/^retention\.ms1 dtopic/).waitFor();
   await tab.press("Edit retention.ms");
-  await tab.preview({ "Clear it": true });
+  await tab.preview({ "Reset to default": true });
   await paste();
   await tab.press("Edit segment.bytes");
   await tab.preview({ Value: "64 MiB" });
@@ -104,8 +104,8 @@ test("offsets are reset, and the old ones come as a file", async () => {
   assert.equal(fs.readFileSync(await download.path(), "utf8"), "orders,0,7\n");
   await tab.press("Close");
   for (const [values, offset] of [
-    [{ To: { label: "The end" } }, 10],
-    [{ To: { label: "Some records on or back" }, Records: -4 }, 6],
+    [{ To: { label: "Latest offset" } }, 10],
+    [{ To: { label: "Shift by a number of records" }, Records: -4 }, 6],
     [{ Topic: "orders", To: { label: "An offset" }, Offset: 3 }, 3],
     [{ To: { label: "A time" }, "Time (Asia/Tokyo)": "2020-01-01T09:00" }, 0],
   ]) {
@@ -244,7 +244,7 @@ test("a dialog fits a phone", async () => {
   const phone = await Tab.open(cluster.console(), { viewport: PHONE, colorScheme: "dark" });
   await phone.visit("group", { name: GROUP });
   await phone.press("Reset offsets");
-  await phone.preview({ To: { label: "The end" } });
+  await phone.preview({ To: { label: "Latest offset" } });
   await phone.shoot("phone-dialog");
   assert(await phone.dialog.evaluate((it) => it.scrollWidth <= it.clientWidth && it.offsetWidth <= innerWidth));
   await phone.close();

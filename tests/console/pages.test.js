@@ -47,7 +47,7 @@ test("the start page says whether clients can work, and what is busy", async () 
   const load = cluster.spawn(["perf", "produce", "busy", "--create-partitions", "1", "--rate", "100"]);
   const panel = (name) => page.getByRole("table", { name });
   await panel("Busiest topics").getByRole("row").nth(1).filter({ hasText: /busy.*KiB\/s/ }).locator("svg path").first().waitFor({ state: "attached" });
-  await panel("Groups that fall behind").getByRole("row").filter({ hasText: /stopped.*no members/ }).waitFor();
+  await panel("Lagging groups").getByRole("row").filter({ hasText: /stopped.*no members/ }).waitFor();
   await tab.shoot("overview");
   await tab.section("Topics");
   await tab.link("Written");
@@ -153,7 +153,7 @@ test("controllers and transactions are there", async () => {
   await tab.sees("3 controllers", "leader", "voter");
   await tab.section("Transactions");
   await tab.link(MARKUP);
-  await tab.sees("Ongoing", "ledger", "Readers wait at");
+  await tab.sees("Ongoing", "ledger", "Blocks consumers at");
 });
 
 test("a topic that doesn't exist is named, not drawn", async () => {
@@ -185,7 +185,7 @@ for (const [name, options] of Object.entries({ light: {}, dark: { colorScheme: "
 test("a phone shows what is not in sync, and 8 bytes on a line", async () => {
   const phone = await Tab.open(cluster.console(), { viewport: PHONE });
   await phone.visit("topics");
-  await phone.sees("Not in sync");
+  await phone.sees("Out of sync");
   await phone.visit("records", { name: "texts" });
   await phone.press("Record 0 of partition 0");
   const dump = phone.page.locator(".dump");
@@ -210,15 +210,15 @@ test("a move that is held up says by what", async () => {
   await admin.connect();
   cluster.signal(4, "SIGSTOP");
   await admin.alterPartitionReassignments({ topics: [{ topic: "orders", partitionAssignment: [{ partition: 1, replicas: [1, 2, 4] }] }] });
-  await tab.part("Moves");
+  await tab.part("Reassignments");
   await tab.sees("orders", "1, 2, 4", "broker 4 is down");
   await tab.link("Broker 4 is lost");
   await tab.sees(/^Broker 4 does not run/, /^Partitions do not get to other brokers, since broker 4 is down: orders-1/);
   assert.equal(await page.getByText("not in sync").count(), 0, "the partition has all replicas that it had");
   await tab.shoot("problems");
-  await tab.link(/^1 partition on the way/);
+  await tab.link(/^1 partition being reassigned/);
   cluster.signal(4, "SIGCONT");
-  await tab.sees("No partition is on its way to other brokers.", /^Healthy/);
+  await tab.sees("No reassignment is in progress.", /^Healthy/);
 });
 
 test("other sites get nothing", async () => {

@@ -16,7 +16,7 @@ let bob;
 
 /** Opens each page, and waits for its data or for the reason why there are none. */
 async function lookAround(tab) {
-  for (const [name, params, text] of [...PAGES, ["transaction", { name: "payments" }, "Aborted after"]]) {
+  for (const [name, params, text] of [...PAGES, ["transaction", { name: "payments" }, "Timeout"]]) {
     await tab.visit(name, params);
     await tab.page.getByText(text).or(tab.page.getByRole("alert")).first().waitFor();
   }
@@ -64,7 +64,7 @@ test("the copied lines grant what was missing, and no more", async () => {
 });
 
 test("the recipe of the manual shows every page", async () => {
-  const manual = fs.readFileSync(path.join(__dirname, "../../docs/console.md"), "utf8");
+  const manual = fs.readFileSync(path.join(__dirname, "../../docs/operating/console.md"), "utf8");
   const lines = manual.split("\n").filter((line) => line.startsWith("vltava acls add --allow alice"));
   assert.equal(lines.length, 2);
   for (const line of lines) await cluster.shell(`${line} --server ${cluster.servers()}`);

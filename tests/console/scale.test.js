@@ -16,7 +16,7 @@ const REQUESTS = { "api/node": 1000, "api/overview": 1000 * REFRESH_SECONDS, "ap
 const cluster = new Cluster();
 let tab;
 
-/** Marks a target that is missed, with the figures in docs/console.md: its test still measures, and its failure fails no run. */
+/** Marks a target that is missed, with the figures in docs/operating/console.md: its test still measures, and its failure fails no run. */
 const missed = (context) => context.todo("this target is not met");
 
 const median = (values) => values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)];

@@ -44,7 +44,7 @@ test("each kind of condition finds its records", async () => {
   await search({ Key: "o77" }, "1 hit in all 2,400 offsets");
   await search({ Header: "trace=5" }, /^3 hits in all/);
   assert.deepEqual(await keys(), ["o2005", "o1005", "o5"]);
-  await search({ Text: '"ID":2399', "Any case": true }, /^1 hit in all/);
+  await search({ Text: '"ID":2399', "Ignore case": true }, /^1 hit in all/);
   await search({ Since: "2026-12-01T21:00:10", Until: "2026-12-01T21:00:12", "Oldest first": true }, /^2 hits in all/);
   assert.deepEqual(await keys(), ["o10", "o11"]);
   await search({ "JSON field": "id>5" }, /write a field and its value/);
@@ -52,9 +52,9 @@ test("each kind of condition finds its records", async () => {
 
 test("it goes on without a gap or a repetition", async () => {
   await search({ "JSON field": "customer.id=7" }, /^50 hits in [\d,]+ of 2,400 offsets$/);
-  await tab.press("Search on");
+  await tab.press("Continue");
   await tab.sees(/^100 hits in [\d,]+ of 2,400 offsets$/);
-  await tab.press("Search on");
+  await tab.press("Continue");
   await tab.sees("120 hits in all 2,400 offsets");
   assert.deepEqual(await keys(), Array.from({ length: 120 }, (_, place) => `o${2387 - 20 * place}`));
 });

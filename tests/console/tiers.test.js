@@ -26,7 +26,7 @@ suite(async () => {
 
 test("a topic shows what is in the store, and only if it is tiered", async () => {
   await tab.visit("topic", { name: "history" });
-  await tab.sees("In the remote store", /in \d+ segments?$/, "Not copied yet", "Remote below");
+  await tab.sees("In the remote store", /in \d+ segments?$/, "Pending upload", "Remote below");
   const [labels, cells] = await Promise.all(["thead th", "tbody tr > *"].map((it) => tab.page.locator(it).allInnerTexts()));
   const shown = ["First offset", "Remote below", "Local from"].map((label) => cells[labels.findIndex((it) => it.includes(label))]);
   assert.deepEqual(shown, ["0", String(RECORDS), String(RECORDS)]);

@@ -1,5 +1,5 @@
 //! Checks the manual against the project: links resolve, the folders and files that it names exist,
-//! `docs/metrics.md` has every metric, and the log lines that `docs/troubleshooting.md` explains are in the
+//! `docs/reference/metrics.md` has every metric, and the log lines that `docs/operating/troubleshooting.md` explains are in the
 //! code.
 
 use std::collections::BTreeSet;
@@ -93,7 +93,7 @@ fn folders_and_files_of_the_code_are_where_the_manual_says() {
         .filter(|name| name != "target/")
         .collect();
     let mut missing = Vec::new();
-    for page in ["ARCHITECTURE.md", "docs/contributing.md"] {
+    for page in ["ARCHITECTURE.md", "docs/contributing/contributing.md"] {
         let text = prose(&fs::read_to_string(root.join(page)).expect("a page"));
         let named = spans(&text).filter(|span| tops.iter().any(|top| span.starts_with(top.as_str())));
         let paths = named.filter_map(|span| span.split(' ').next());
@@ -120,7 +120,7 @@ fn code() -> String {
 
 #[test]
 fn every_metric_is_explained() {
-    let page = fs::read_to_string(root().join("docs/metrics.md")).expect("the page");
+    let page = fs::read_to_string(root().join("docs/reference/metrics.md")).expect("the page");
     let is_name = |text: &&str| !text.is_empty() && text.chars().all(|c| c.is_ascii_lowercase() || c == '_');
     let names = |text: &str, quote: char| -> BTreeSet<String> {
         let beginning = format!("{quote}vltava_");
@@ -136,7 +136,7 @@ fn every_metric_is_explained() {
 #[test]
 fn explained_log_lines_exist_in_the_code() {
     let code = code();
-    let page = fs::read_to_string(root().join("docs/troubleshooting.md")).expect("the page");
+    let page = fs::read_to_string(root().join("docs/operating/troubleshooting.md")).expect("the page");
     let headings = page.lines().filter(|line| line.starts_with("### "));
     let lines: Vec<&str> = headings.map(|line| line.trim_matches(['#', ' ', '`'])).collect();
     assert!(!lines.is_empty());

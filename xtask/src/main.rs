@@ -76,11 +76,13 @@ fn write_docs(root: &Path) -> Vec<String> {
         .args(["run", "--quiet", "-p", "vltava-node", "--example", "configuration_reference"])
         .output();
     let written = match output {
-        Ok(output) if output.status.success() => fs::write(root.join("docs/configuration.md"), output.stdout),
+        Ok(output) if output.status.success() => {
+            fs::write(root.join("docs/reference/configuration.md"), output.stdout)
+        }
         Ok(output) => return vec![String::from_utf8_lossy(&output.stderr).into_owned()],
         Err(error) => Err(error),
     };
-    written.err().map(|error| format!("docs/configuration.md: {error}")).into_iter().collect()
+    written.err().map(|error| format!("docs/reference/configuration.md: {error}")).into_iter().collect()
 }
 
 /// Builds another tool and replaces this process with it. Returns only on failure, with the reason.

@@ -3,7 +3,7 @@
 use crate::tools;
 
 /// From this many seeds on, the faster binary saves more CPU time than its longer build costs: see
-/// docs/reliability.md.
+/// docs/contributing/testing.md.
 const MANY_SEEDS: u64 = 1000;
 
 /// The profile for a simulator with these arguments.

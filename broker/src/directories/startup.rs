@@ -25,7 +25,7 @@ pub enum OpenError {
     /// The message says what to do.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    #[error("{0}: restore the disk, or empty the directory and let its data be replicated anew")]
+    #[error("{0}: restore the disk, or empty the directory and let its data be replicated again")]
     Journal(#[from] RecoverError),
     #[error("no log directory works: {0}")]
     NoneWorks(String),

@@ -48,7 +48,7 @@ fn check_states(names: &[String]) -> Result<(), Refusal> {
     match names.iter().find(|name| !known.contains(name)) {
         None => Ok(()),
         Some(name) => {
-            let message = format!("'{name}' is no state of a transaction: there are {}", known.join(", "));
+            let message = format!("'{name}' is not a transaction state: choose from {}", known.join(", "));
             Err(Refusal::new(ErrorCode::InvalidRequest, message))
         }
     }

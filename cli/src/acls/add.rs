@@ -27,42 +27,43 @@ Examples:
   vltava acls add --allow CN=payments --operation all --topic payments- --prefixed
   vltava acls add --deny '*' --operation delete --topic '*' --host 10.0.0.7
 
-A producer may write, describe and create its topics; a consumer may read and describe them, and read its groups. An entry that is there \
-already is no error.
+--producer covers write, describe and create on topics. --consumer covers read and describe on topics, and \
+read on groups. Adding an ACL that already exists is not an error.
 
-With allow.everyone.if.no.acl.found everybody may use what no entry names: the command warns when an entry ends that.")]
+With allow.everyone.if.no.acl.found, a resource is open to everyone until it gets its first ACL. The \
+command warns when it adds that ACL.")]
 #[command(group = clap::ArgGroup::new("who").required(true).args(["allow", "deny"]))]
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true).args(["operations", "producer", "consumer"]))]
 #[command(group = clap::ArgGroup::new("on").required(true).multiple(true).args(["topics", "groups", "transactional_ids", "cluster"]))]
 pub struct AddArgs {
-    /// Allow it to this user, or to '*' for everybody; may be given several times
+    /// Principal to allow, or '*' for everyone (repeatable)
     #[arg(long, alias = "allow-principal", value_name = "USER", value_parser = flags::principal)]
     allow: Vec<String>,
 
-    /// Deny it to this user, whatever else allows it; may be given several times
+    /// Principal to deny; a deny overrides any allow (repeatable)
     #[arg(long, alias = "deny-principal", value_name = "USER", value_parser = flags::principal)]
     deny: Vec<String>,
 
-    /// What is done, comma-separated: read, write, create, delete, alter, describe, all and more
+    /// Operations, comma-separated: read, write, create, delete, alter, describe, all and others
     #[arg(long = "operation", value_name = "NAME", value_delimiter = ',', value_parser = flags::operation)]
     operations: Vec<AclOperation>,
 
-    /// What a producer does with topics and transactional ids
+    /// Use the operations that a producer needs on the given topics and transactional IDs
     #[arg(long, requires = "topics")]
     producer: bool,
 
-    /// What a consumer does with topics and groups
+    /// Use the operations that a consumer needs on the given topics and groups
     #[arg(long, requires = "topics", requires = "groups")]
     consumer: bool,
 
     #[command(flatten)]
     resources: Resources,
 
-    /// The names are beginnings: everything counts whose name begins so
+    /// Treat the resource names as prefixes
     #[arg(long)]
     prefixed: bool,
 
-    /// Only from this IP address
+    /// Apply only to clients at this IP address
     #[arg(long, value_name = "ADDRESS", default_value = ANY, value_parser = flags::host)]
     host: String,
 }

@@ -22,33 +22,33 @@ Examples:
   vltava acls can-i alice read --group billing --host 10.0.0.7
   vltava acls can-i CN=admin alter --cluster && echo yes
 
-Prints yes or no, and why. Exit code 0: yes. 6: no.")]
+Prints yes or no with the reason. The exit code is 0 if the operation is allowed and 6 if it is denied.")]
 #[command(group = clap::ArgGroup::new("on").required(true).args(["topic", "group", "transactional_id", "cluster"]))]
 pub struct CanIArgs {
-    /// Who
+    /// Principal to check
     #[arg(value_name = "USER", value_parser = flags::principal)]
     principal: String,
 
-    /// What is done: read, write, create, delete, alter, describe and more
+    /// Operation to check: read, write, create, delete, alter, describe and others
     #[arg(value_parser = flags::operation)]
     operation: AclOperation,
 
-    /// To which topic
+    /// Topic to check
     topic: Option<String>,
 
-    /// To a consumer group instead
+    /// Check a consumer group instead of a topic
     #[arg(long, value_name = "ID")]
     group: Option<String>,
 
-    /// To the producers with this `transactional.id` instead
+    /// Check a transactional ID instead of a topic
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
 
-    /// To the cluster as a whole instead
+    /// Check the cluster resource instead of a topic
     #[arg(long)]
     cluster: bool,
 
-    /// From this IP address
+    /// IP address of the client
     #[arg(long, value_name = "ADDRESS", value_parser = flags::host)]
     host: Option<String>,
 }

@@ -7,19 +7,19 @@ use vltava_model::access::{AclOperation, ResourceType};
 
 #[derive(Args, Debug, Default)]
 pub struct Resources {
-    /// A topic, or '*' for all; may be given several times
+    /// Topic name, or '*' for all topics (repeatable)
     #[arg(long = "topic", value_name = "NAME")]
     topics: Vec<String>,
 
-    /// A consumer group, or '*' for all; may be given several times
+    /// Group ID, or '*' for all groups (repeatable)
     #[arg(long = "group", value_name = "ID")]
     groups: Vec<String>,
 
-    /// The producers with this `transactional.id`, or '*' for all; may be given several times
+    /// Transactional ID, or '*' for all of them (repeatable)
     #[arg(long = "transactional-id", value_name = "ID")]
     transactional_ids: Vec<String>,
 
-    /// The cluster as a whole
+    /// The cluster resource
     #[arg(long)]
     cluster: bool,
 }
@@ -50,12 +50,12 @@ pub fn principal(text: &str) -> Result<String, String> {
 pub fn operation(text: &str) -> Result<AclOperation, String> {
     AclOperation::from_name(text).ok_or_else(|| {
         let known: Vec<_> = AclOperation::ALL.iter().map(|operation| operation.name()).collect();
-        format!("`{text}` is no operation: there are {}", known.join(", "))
+        format!("`{text}` is not an operation: choose from {}", known.join(", "))
     })
 }
 
 pub fn host(text: &str) -> Result<String, String> {
-    let host = canonical_host(text).ok_or_else(|| format!("`{text}` is no IP address, nor '*' for all"))?;
+    let host = canonical_host(text).ok_or_else(|| format!("`{text}` is not an IP address or '*'"))?;
     Ok(host.to_string())
 }
 

@@ -16,11 +16,11 @@ use crate::output;
 #[command(after_help = "\
 Examples:
   vltava acls list
-  vltava acls list --topic orders      all that concerns it, by its name, the beginning of its name, or '*'
+  vltava acls list --topic orders      literal, prefixed and wildcard ACLs that match it
   vltava acls list --principal alice
   vltava acls list --output json | jq -r '.acls[].principal'")]
 pub struct ListArgs {
-    /// Only what names this user
+    /// List only the ACLs of this principal
     #[arg(long, value_name = "USER", value_parser = flags::principal)]
     principal: Option<String>,
 

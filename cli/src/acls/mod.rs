@@ -23,8 +23,8 @@ Examples:
   vltava acls can-i alice write orders
   vltava acls remove --principal alice
 
-Entries count where the nodes have authorizer.class.name=StandardAuthorizer. Then those in `super.users` may do everything, and all others \
-what an entry allows them and none denies.")]
+ACLs are enforced when the nodes set authorizer.class.name=StandardAuthorizer. Principals in `super.users` \
+bypass them. Everyone else needs a matching allow ACL and no matching deny ACL.")]
 pub struct AclsArgs {
     #[command(subcommand)]
     command: AclsCommand,
@@ -32,13 +32,13 @@ pub struct AclsArgs {
 
 #[derive(Subcommand, Debug)]
 enum AclsCommand {
-    /// Allow or deny something
+    /// Add ACLs that allow or deny operations
     Add(add::AddArgs),
-    /// Take entries away, after showing them
+    /// Show matching ACLs and remove them
     Remove(remove::RemoveArgs),
-    /// List entries
+    /// List ACLs
     List(list::ListArgs),
-    /// Say whether somebody may do something, and which entry decides
+    /// Check whether an operation is allowed, and show the ACL that decides
     #[command(name = "can-i")]
     CanI(can_i::CanIArgs),
 }

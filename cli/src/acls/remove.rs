@@ -20,44 +20,44 @@ Examples:
   vltava acls remove --allow alice --operation write --topic orders
   vltava acls remove --topic payments- --prefixed --yes
 
-What is not said fits everything: without --operation all operations go. Names are compared with those of the entries, as `vltava acls \
-list` shows them.")]
+An omitted filter matches everything: without --operation, ACLs for all operations are removed. Names are \
+compared with those that `vltava acls list` shows.")]
 #[command(group = clap::ArgGroup::new("which").required(true).multiple(true).args([
     "principal", "allow", "deny", "operations", "topics", "groups", "transactional_ids", "cluster",
 ]))]
 pub struct RemoveArgs {
-    /// What names this user
+    /// Match all ACLs of this principal
     #[arg(long, value_name = "USER", value_parser = flags::principal, conflicts_with_all = ["allow", "deny"])]
     principal: Option<String>,
 
-    /// What allows this user something
+    /// Match the allow ACLs of this principal
     #[arg(long, alias = "allow-principal", value_name = "USER", value_parser = flags::principal, conflicts_with = "deny")]
     allow: Option<String>,
 
-    /// What denies this user something
+    /// Match the deny ACLs of this principal
     #[arg(long, alias = "deny-principal", value_name = "USER", value_parser = flags::principal)]
     deny: Option<String>,
 
-    /// What is done, comma-separated
+    /// Match these operations, comma-separated
     #[arg(long = "operation", value_name = "NAME", value_delimiter = ',', value_parser = flags::operation)]
     operations: Vec<AclOperation>,
 
     #[command(flatten)]
     resources: Resources,
 
-    /// The names are beginnings
+    /// Match prefixed ACLs
     #[arg(long)]
     prefixed: bool,
 
-    /// Only what names this IP address
+    /// Match only ACLs for this IP address
     #[arg(long, value_name = "ADDRESS", value_parser = flags::host)]
     host: Option<String>,
 
-    /// Show what would go, change nothing
+    /// Show what would be removed without removing it
     #[arg(long)]
     dry_run: bool,
 
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
 }

@@ -30,20 +30,20 @@ const PAUSE: Duration = Duration::from_millis(200);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  vltava brokers decommission 3 --dry-run               what goes where, and how long that takes
+  vltava brokers decommission 3 --dry-run               show the plan and its estimated duration
   vltava brokers decommission 3 --throttle 50MB
-  vltava brokers decommission 3 --cancel                it stays
+  vltava brokers decommission 3 --cancel                keep the broker in the cluster
 
-No partition has fewer replicas than before at any time. The broker may also be one that is lost: its replicas are copied from others. \
-When it holds nothing it is unregistered, and its process can be stopped.
+No partition's replica count drops at any time. If the broker is lost, its replicas are copied from other \
+brokers. Once it is empty it is unregistered, and you can stop its process.
 
-What is copied goes on by itself when this command is interrupted, whatever becomes of brokers and controllers. Run it again to wait for \
-the end, and to take the broker out of the cluster.")]
+The reassignment continues if this command is interrupted or a node fails. Run the command again to wait \
+for completion and unregister the broker.")]
 pub struct DecommissionArgs {
-    /// Its `node.id`
+    /// The broker's `node.id`
     id: u32,
 
-    /// Let it stay: replicas that have not left go back. Also takes back a broker that has left
+    /// Cancel the decommission and its unfinished moves, or readmit a decommissioned broker
     #[arg(long, conflicts_with_all = ["dry_run", "no_wait", "throttle", "allow_fewer_replicas"])]
     cancel: bool,
 

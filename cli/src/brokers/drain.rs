@@ -20,24 +20,25 @@ use crate::output;
 Examples:
   vltava brokers drain 3
   vltava brokers drain 3 --dry-run
-  vltava brokers drain 3 --undo            it leads its share again
+  vltava brokers drain 3 --undo            let it lead partitions again
 
-Nothing is copied, and producers and consumers go on. The broker stays drained, also through restarts: `vltava brokers list` shows it, and \
-it leads only what no other replica in sync can lead. Before a restart this is not needed: a broker that is stopped hands over its \
-leaderships. It is for one that is slow, or whose machine is suspect.")]
+Draining copies no data and does not interrupt clients. The broker stays drained across restarts, and \
+leads a partition only if no other in-sync replica can; `vltava brokers list` shows the state. Use it for \
+a slow or unreliable machine. A restart does not need it, because a graceful shutdown transfers \
+leadership.")]
 pub struct DrainArgs {
-    /// Its `node.id`
+    /// The broker's `node.id`
     id: u32,
 
-    /// Show who would lead instead; change nothing
+    /// Show the new leaders without changing anything
     #[arg(long)]
     dry_run: bool,
 
-    /// Begin, and do not wait until it leads nothing
+    /// Start the operation without waiting for it to complete
     #[arg(long)]
     no_wait: bool,
 
-    /// Put it back: it leads its share again
+    /// Allow the broker to lead partitions again
     #[arg(long, visible_alias = "cancel")]
     undo: bool,
 }

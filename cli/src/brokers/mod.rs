@@ -19,8 +19,8 @@ use crate::exit::CliResult;
 #[command(after_help = "\
 Examples:
   vltava brokers list
-  vltava brokers drain 3             it leads nothing until `--undo`: for maintenance
-  vltava brokers decommission 3      it holds nothing, and leaves the cluster")]
+  vltava brokers drain 3             move leadership away until `--undo`
+  vltava brokers decommission 3      move its replicas away and remove it")]
 pub struct BrokersArgs {
     #[command(subcommand)]
     command: BrokersCommand,
@@ -28,25 +28,26 @@ pub struct BrokersArgs {
 
 #[derive(Subcommand, Debug)]
 enum BrokersCommand {
-    /// List brokers, with what they lead and hold
+    /// List brokers with their leader and replica counts
     #[command(after_help = "\
 Examples:
   vltava brokers list
   vltava brokers list --output json
 
-A broker that is cordoned is given no new replicas. One that is drained leads only what no other replica in sync can lead.")]
+A cordoned broker receives no new replicas. A drained broker leads a partition only if no other in-sync \
+replica can.")]
     List,
     /// Show one broker and the partitions on it
     #[command(after_help = "Example:\n  vltava brokers describe 2")]
     Describe {
-        /// Its `node.id`
+        /// The broker's `node.id`
         id: u32,
     },
-    /// Take all leaderships from a broker until it is put back; its data stays
+    /// Move leadership off a broker, leaving its replicas in place
     Drain(drain::DrainArgs),
-    /// Move everything from a broker to others, then take it out of the cluster
+    /// Move all replicas off a broker and remove it from the cluster
     Decommission(decommission::DecommissionArgs),
-    /// Forget a broker that left for good and holds nothing
+    /// Remove the registration of an empty broker that is permanently gone
     Unregister(unregister::UnregisterArgs),
 }
 

@@ -16,15 +16,15 @@ Examples:
   vltava brokers unregister 4
   vltava brokers unregister 4 --force
 
-`vltava brokers decommission 4` moves all replicas to other brokers first, also those of a machine that is lost, and unregisters the broker \
-by itself. To replace a machine, start another one with the same node.id and an empty disk: it takes the replicas over, and nothing need \
-be unregistered.")]
+`vltava brokers decommission 4` first moves all replicas to other brokers, even if the machine is lost, \
+and then unregisters the broker. To replace a machine, do not unregister it: start the new one with the \
+same node.id and an empty disk, and it takes over the replicas.")]
 pub struct UnregisterArgs {
-    /// Its `node.id`
+    /// The broker's `node.id`
     id: u32,
 
-    /// Forget it though it holds replicas: their partitions lack one until they are reassigned, or a broker
-    /// with this id is started
+    /// Unregister even if it holds replicas. Those partitions stay under-replicated until they are reassigned
+    /// or a broker with this ID starts
     #[arg(long)]
     force: bool,
 }
@@ -66,7 +66,7 @@ fn check_is_empty(id: u32, metadata: &MetadataResponse) -> CliResult {
         "broker {id} holds replicas of {}{more}: their partitions would lack one\n  \
          to move them to other brokers and forget it then: vltava brokers decommission {id}\n  \
          to replace its machine, start another one with node.id = {id} and an empty disk: it takes the replicas over\n  \
-         to forget it all the same: --force",
+         to unregister it anyway: --force",
         topics.join(", ")
     )))
 }

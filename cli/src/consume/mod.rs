@@ -40,7 +40,7 @@ Examples:
   vltava consume orders --from-beginning --format '%T %p:%o %k=%s\\n'
   vltava consume orders --from-beginning --schema-registry http://registry:8081
 
-  as a member of a group, which reads each record once; start it several times to share the work:
+  in a consumer group; start several processes to share the partitions:
   vltava consume orders --group billing --from-beginning
 
   as a member of a share group, in which many can read the same partition:
@@ -53,80 +53,78 @@ Examples:
 #[derive(Args, Debug)]
 #[command(
     long_about = "\
-Reads all partitions of some topics, or some of them, and prints each record's value, its exact bytes and a line break. \
-Begins with records written from now on, unless told otherwise, and reads partitions that are added meanwhile, too. Ends \
-with exit code 0 when it was told to (--to-end, --to-offset, --until, --max-messages, --timeout-ms), or on Ctrl-C or \
-SIGTERM. Records of one partition come in order. A partition that can't be read now is named on standard error and \
-waited for, while the others are read.
+Consumes topics and prints the exact bytes of each value, followed by a newline. By default it starts at \
+the end of each partition, and it picks up partitions that are added later. It exits with code 0 at a stop \
+condition (--to-end, --to-offset, --until, --max-messages, --timeout-ms), on Ctrl-C and on SIGTERM. \
+Records are ordered within a partition. An unavailable partition is reported on standard error and retried \
+while the others are read.
 
-With --group, all who name the same group share the partitions, and what was printed is committed every second and at \
-the end: whoever reads on begins there. When a member is killed, the others have its partitions after 3 seconds, and \
-print again what it had not committed. --from-beginning, --offset earliest and --timestamp say then where to begin in \
-partitions of which the group has committed nothing; without them, with records written from now on.
+With --group, the members share the partitions, and commit the offsets of printed records every second and \
+on exit. Delivery is at least once: if a member is killed, the others take over after 3 seconds and repeat \
+its uncommitted records. --from-beginning, --offset earliest and --timestamp apply only to partitions \
+without a committed offset.
 
-With --share-group, each record goes to one of those who name the same group, and is accepted when it is printed. The \
-group's configs say where it begins and whether it reads committed records only; --from-beginning sets \
-share.auto.offset.reset=earliest.",
+With --share-group, each record goes to one member and is accepted once it is printed. The group's configs \
+determine the start position and isolation level; --from-beginning sets share.auto.offset.reset=earliest.",
     after_help = EXAMPLES,
     after_long_help = format!("{EXAMPLES}\n\n{}\n\n{PLACEHOLDERS}", times::FORMS)
 )]
 #[command(group = clap::ArgGroup::new("start").args(["from_beginning", "offset", "timestamp"]))]
 #[command(group = clap::ArgGroup::new("end").args(["to_end", "to_offset", "until"]))]
 pub struct ConsumeArgs {
-    /// Which topics
+    /// Topics to consume
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
 
-    /// Share the partitions with all who name the same group, and go on where it has committed
+    /// Join this consumer group and resume from its committed offsets
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["partitions", "end"])]
     group: Option<String>,
 
-    /// Take single records from a queue that all who name the same share group work on
+    /// Join this share group and consume the topics as a queue
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partitions", "end", "offset", "timestamp", "isolation"])]
     share_group: Option<String>,
 
-    /// Begin with the oldest records
+    /// Start at the earliest offset
     #[arg(long)]
     from_beginning: bool,
 
-    /// Read only this partition; may be given several times
+    /// Read only this partition (repeatable)
     #[arg(long = "partition", value_name = "P", value_delimiter = ',')]
     partitions: Vec<u32>,
 
-    /// Begin with this offset (needs --partition), or `earliest`, or `latest`
+    /// Start at this offset (requires --partition), or at `earliest` or `latest`
     #[arg(long, value_name = "OFFSET", value_parser = offset)]
     offset: Option<StartAt>,
 
-    /// Begin with the first records of this time or later, as in 2026-12-01T10:00 or -10m
+    /// Start at the first record at or after this time, such as 2026-12-01T10:00 or -10m
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     timestamp: Option<i64>,
 
-    /// End where each partition ends now; with read_committed, before the first transaction that has no marker yet
+    /// Stop at the current end of each partition (the last stable offset with read_committed)
     #[arg(long)]
     to_end: bool,
 
-    /// End before this offset (needs --partition)
+    /// Stop before this offset (requires --partition)
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(u64).range(..=Offset::MAX.get()))]
     to_offset: Option<u64>,
 
-    /// End before the first record of this time or later
+    /// Stop before the first record at or after this time
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     until: Option<i64>,
 
-    /// Which records: `read_committed` leaves out those of aborted transactions, and waits for the end of
-    /// open ones
+    /// Isolation level: `read_committed` skips aborted transactions and waits for open ones
     #[arg(long, value_name = "LEVEL", value_enum, default_value_t = IsolationArg::ReadUncommitted)]
     isolation: IsolationArg,
 
-    /// End after so many records
+    /// Stop after this many records
     #[arg(long, value_name = "N")]
     max_messages: Option<u64>,
 
-    /// End when no record came for so long
+    /// Stop if no record arrives for this many milliseconds
     #[arg(long, value_name = "MS", value_parser = parse_duration)]
     timeout_ms: Option<Duration>,
 
-    /// Print each record like this, as kcat does; --help lists the placeholders
+    /// Output template in the style of kcat; --help lists the placeholders
     #[arg(long, value_name = "FORMAT", value_parser = template)]
     format: Option<Template>,
 
@@ -150,11 +148,11 @@ pub struct ConsumeArgs {
     #[arg(long)]
     print_headers: bool,
 
-    /// What stands between these and the value
+    /// Separator between the printed fields and the value
     #[arg(long, value_name = "TEXT", default_value = "\\t", value_parser = text::separator)]
     key_separator: Separator,
 
-    /// What stands for null
+    /// Text to print for null
     #[arg(long, value_name = "TEXT", default_value = "null")]
     null_marker: String,
 
@@ -245,7 +243,7 @@ impl ConsumeArgs {
         let start = self.start();
         if matches!(start, StartAt::Offset(_)) {
             return Err(CliError::usage(
-                "--offset with a number can't be used with --group, which goes on where it has committed",
+                "--offset with a number can't be used with --group, which resumes from its committed offsets",
             ));
         }
         let limit = self.max_messages.unwrap_or(u64::MAX);

@@ -9,7 +9,7 @@ pub const PLACEHOLDERS: &str = "\
 Placeholders of --format, as in kcat:
   %s value   %S its length, -1 for null   %k key   %K its length, -1 for null   %h headers
   %t topic   %p partition   %o offset     %T timestamp, in ms since 1970        %% a percent sign
-  \\n \\t \\r \\0 \\\\ and \\xHH stand for what they do everywhere";
+  \\n \\t \\r \\0 \\\\ and \\xHH are the usual escape sequences";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Template(Vec<Piece>);
@@ -51,7 +51,7 @@ pub fn template(text: &str) -> Result<Template, String> {
                 other => {
                     let other = other.map(String::from).unwrap_or_default();
                     return Err(format!(
-                        "`%{other}` is no placeholder: there are %s %S %k %K %t %p %o %T %h, and %% for a percent sign"
+                        "`%{other}` is not a placeholder: choose from %s %S %k %K %t %p %o %T %h, and %% for a percent sign"
                     ));
                 }
             },
@@ -87,12 +87,14 @@ fn escape(rest: &mut std::str::Chars<'_>) -> Result<u8, String> {
             let is_byte = digits.len() == 2 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
             let byte = u8::from_str_radix(&digits, 16).ok().filter(|_| is_byte);
             byte.ok_or_else(|| {
-                format!("`\\x{digits}` is no byte: write two hexadecimal digits, as in \\x1f")
+                format!("`\\x{digits}` is not a valid byte: write two hexadecimal digits, as in \\x1f")
             })?
         }
         other => {
             let other = other.map(String::from).unwrap_or_default();
-            return Err(format!("`\\{other}` is no escape: there are \\n, \\t, \\r, \\0, \\\\ and \\xHH"));
+            return Err(format!(
+                "`\\{other}` is not an escape sequence: choose from \\n, \\t, \\r, \\0, \\\\ and \\xHH"
+            ));
         }
     })
 }

@@ -43,7 +43,7 @@ impl Contexts {
 
     fn read_file(path: &Path) -> CliResult<Self> {
         let wrong = |why: &dyn std::fmt::Display| {
-            CliError::usage(format!("{}: {why}\n  mend or delete the file, or use --server", path.display()))
+            CliError::usage(format!("{}: {why}\n  fix or delete the file, or use --server", path.display()))
         };
         let mut file: Self = serde_json::from_str(&files::read(path)?).map_err(|error| wrong(&error))?;
         for (name, connection) in &mut file.contexts {
@@ -91,7 +91,7 @@ pub fn parse_name(text: &str) -> Result<String, String> {
     match is_plain && text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.len() <= NAME_CHARS_MAX {
         true => Ok(text.to_owned()),
         false => Err(format!(
-            "`{}` is no name of a context: begin with a letter or digit, and use at most {NAME_CHARS_MAX} of these, `.`, `_` and `-`",
+            "`{}` is not a valid context name: begin with a letter or digit, and use at most {NAME_CHARS_MAX} of these, `.`, `_` and `-`",
             one_line(text)
         )),
     }
@@ -115,7 +115,7 @@ mod tests {
             (String::new(), "line 1"),
             (good.replace("h:1", "h"), "has no port"),
             (good.replace("\"h:1\"", ""), "has no servers"),
-            (good.replace("\"a\"", "\"../a\""), "no name of a context"),
+            (good.replace("\"a\"", "\"../a\""), "not a valid context name"),
         ] {
             let error = read(&text).unwrap_err();
             assert!(error.contains("contexts.json") && error.contains(why), "{error}");

@@ -25,10 +25,10 @@ Examples:
   vltava context list
   vltava --context staging topics list      for one command
 
-A command goes to the first of these that is given: --context, --server, VLTAVA_SERVER, VLTAVA_CONTEXT, the context in use, 127.0.0.1:7092. \
-Commands that change something name their context on standard error.
+The cluster is chosen in this order of precedence: --context, --server, VLTAVA_SERVER, VLTAVA_CONTEXT, the \
+current context, 127.0.0.1:7092. Commands that make changes print their context on standard error.
 
-Contexts are kept in ~/.config/vltava/contexts.json, or in the directory that VLTAVA_HOME names.")]
+Contexts are stored in ~/.config/vltava/contexts.json, or in VLTAVA_HOME if it is set.")]
 pub struct ContextArgs {
     #[command(subcommand)]
     command: ContextCommand,
@@ -36,49 +36,49 @@ pub struct ContextArgs {
 
 #[derive(Subcommand, Debug)]
 enum ContextCommand {
-    /// Keep --server and --command-config under a name
+    /// Save --server and --command-config as a named context
     #[command(after_help = "\
 Examples:
   vltava context add prod --server a:7092,b:7092 --command-config admin.properties
   vltava context add local --server 127.0.0.1:7092 --use
 
-The file of --command-config stays where it is: the context has its path, and no password.")]
+A context stores only the path of the --command-config file, never a password.")]
     Add {
-        /// What to call it
+        /// Context name
         #[arg(value_parser = parse_name)]
         name: String,
-        /// Use it from now on
+        /// Make it the current context
         #[arg(long = "use")]
         is_used: bool,
         /// Replace a context of this name
         #[arg(long)]
         replace: bool,
     },
-    /// Send commands to this cluster from now on, in all terminals
+    /// Set the current context for all terminals
     #[command(after_help = "\
 Examples:
   vltava context use prod
   vltava context use --none
 
-For one terminal alone: export VLTAVA_CONTEXT=prod")]
+To switch only this terminal: export VLTAVA_CONTEXT=prod")]
     Use {
-        /// Which context
+        /// Context name
         #[arg(required_unless_present = "none")]
         name: Option<String>,
-        /// Use no context any more
+        /// Unset the current context
         #[arg(long, conflicts_with = "name")]
         none: bool,
     },
-    /// List contexts, and mark the one that commands go to
+    /// List contexts and mark the current one
     #[command(after_help = "\
 Examples:
   vltava context list
   vltava context list --output json | jq -r '.in_force // empty'")]
     List,
-    /// Forget a context; its cluster is not touched
+    /// Remove a context without affecting its cluster
     #[command(after_help = "Example:\n  vltava context remove staging")]
     Remove {
-        /// Which context
+        /// Context name
         name: String,
     },
 }

@@ -32,7 +32,7 @@ pub struct ListArgs {
     #[command(flatten)]
     selection: SelectionArgs,
 
-    /// List so many; all are counted
+    /// Maximum number to list; the totals include all dead letters
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(..=100_000))]
     limit: u32,
 }

@@ -25,8 +25,9 @@ Examples:
   vltava dead-letters redrive workers --since -2h --rate 100
   vltava dead-letters discard workers --reason rejected
 
-A record gets a dead letter when a member rejects it, or its last attempt fails, if the group has the config \
-errors.deadletterqueue.topic.name. Those that are redriven or discarded stay in that topic, and are no longer shown here.")]
+If the group sets errors.deadletterqueue.topic.name, a record is dead-lettered when a member rejects it or \
+its last delivery attempt fails. Redriven and discarded dead letters stay in that topic but are no longer \
+listed.")]
 pub struct DeadLettersArgs {
     #[command(subcommand)]
     command: DeadLettersCommand,
@@ -38,9 +39,9 @@ enum DeadLettersCommand {
     List(list::ListArgs),
     /// Show dead letters with their records
     Show(show::ShowArgs),
-    /// Send their records again
+    /// Send dead-lettered records back for processing
     Redrive(redrive::RedriveArgs),
-    /// Give them up for good
+    /// Permanently mark dead letters as handled
     Discard(redrive::DiscardArgs),
 }
 

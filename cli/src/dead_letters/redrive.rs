@@ -30,8 +30,9 @@ Examples:
   vltava dead-letters redrive workers --reason limit --since -2h --rate 100
   vltava dead-letters redrive workers --id 0:17 --to jobs-manual
 
-Each record goes to the end of its own topic, with all its attempts again. Other share groups skip it there; consumer groups read it a \
-second time, and are named before it begins. If the command is stopped or fails, run it again: no record is sent twice.";
+Each record is appended to its original topic with a fresh delivery count. Other share groups skip it. \
+Consumer groups read it a second time, so the command lists them first. If the command is interrupted or \
+fails, run it again: it resumes without sending records twice.";
 
 const DISCARD_EXAMPLES: &str = "\
 Examples:
@@ -47,7 +48,7 @@ pub struct RedriveArgs {
     #[command(flatten)]
     common: CommonArgs,
 
-    /// Send them to this topic, for all its readers
+    /// Send the records to this topic instead, visible to all its consumers
     #[arg(long, value_name = "TOPIC", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     to: Option<String>,
 }
@@ -65,15 +66,15 @@ struct CommonArgs {
     #[command(flatten)]
     selection: SelectionArgs,
 
-    /// At most so many a second
+    /// Maximum records per second
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
 
-    /// Say what would be done, and change nothing
+    /// Show what would change without changing anything
     #[arg(long)]
     dry_run: bool,
 
-    /// Don't ask for a confirmation on a terminal
+    /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
 }

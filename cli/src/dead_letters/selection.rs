@@ -16,10 +16,10 @@ use crate::times::time;
 
 #[derive(Args, Debug)]
 pub struct SelectionArgs {
-    /// Which share group
+    /// Share group ID
     pub group: String,
 
-    /// Only this dead letter, as `list` names it; may be given several times
+    /// Select a dead letter by the ID that `list` shows (repeatable)
     #[arg(long = "id", value_name = "PARTITION:OFFSET", value_parser = id, value_delimiter = ',')]
     pub ids: Vec<(u32, u64)>,
 
@@ -27,7 +27,7 @@ pub struct SelectionArgs {
     #[arg(long)]
     key: Option<String>,
 
-    /// Only those whose reason has this text, such as `rejected` or `limit`
+    /// Only dead letters whose reason contains this text, such as `rejected` or `limit`
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 
@@ -35,11 +35,11 @@ pub struct SelectionArgs {
     #[arg(long)]
     topic: Option<String>,
 
-    /// Only those given up at this time or later, as in 2026-12-01T10:00 or -2h
+    /// Only records dead-lettered at or after this time, such as 2026-12-01T10:00 or -2h
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     since: Option<i64>,
 
-    /// Only those given up before this time
+    /// Only records dead-lettered before this time
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     until: Option<i64>,
 }

@@ -20,7 +20,8 @@ Examples:
   vltava dead-letters show workers --key order-42 --limit 10
   vltava dead-letters show workers --output json | jq -r '.dead_letters[0].record.value'
 
-Without a copy in the dead letter, the record is read from its own topic. JSON has its exact bytes.";
+If the dead letter has no copy of the record, the record is read from its original topic. JSON output \
+contains the exact bytes.";
 
 /// Show dead letters with their records
 #[derive(Args, Debug)]
@@ -29,7 +30,7 @@ pub struct ShowArgs {
     #[command(flatten)]
     selection: SelectionArgs,
 
-    /// Show so many [default: 1, or all that --id names]
+    /// Maximum number to show [default: 1, or all selected by --id]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     limit: Option<u32>,
 }

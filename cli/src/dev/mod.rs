@@ -28,24 +28,25 @@ const GRPC_PORT: u16 = 7092;
 #[command(arg = crate::args::hide_server_flag())]
 #[command(
     long_about = "\
-Runs a cluster in this process: each node is a controller and a broker, as `vltava server` would run it, on ports of \
-its own. Says where the nodes listen and what to try next. Ctrl-C stops it; started again, all data is there.",
+Runs a development cluster in this process. Each node is both controller and broker, and has its own \
+ports. The command prints the addresses and some commands to try. Ctrl-C stops the cluster; its data is \
+kept for the next start.",
     after_help = "\
 Examples:
   vltava dev
   vltava dev --nodes 1 --data-dir /tmp/vltava
-  vltava dev --port-offset 100 --data-dir ./second      a second cluster beside the first
+  vltava dev --port-offset 100 --data-dir ./second      a second cluster on the same machine
   vltava dev --first-port 20000 --data-dir ./third      a third, on the ports from 20000 to 20011
 
-Ports of node I, counted from 0: Kafka 9092+I, gRPC 7092+I, controllers 7193+I, HTTP 8092+I. With --first-port they follow each \
-other in this order: Kafka's of all nodes, then those of gRPC, controllers and HTTP."
+Node I, counted from 0, uses these ports: Kafka 9092+I, gRPC 7092+I, controller 7193+I, HTTP 8092+I. With \
+--first-port, the Kafka ports of all nodes come first, followed by the gRPC, controller and HTTP ports."
 )]
 pub struct DevArgs {
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
 
-    /// Where the nodes keep their data
+    /// Data directory for all nodes
     #[arg(long, default_value = "./vltava-data", value_name = "DIR")]
     data_dir: PathBuf,
 
@@ -53,11 +54,11 @@ pub struct DevArgs {
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u16).range(..=50_000))]
     port_offset: u16,
 
-    /// Take ports that follow each other from this one on, four for each node
+    /// Use consecutive ports starting at this one, four per node
     #[arg(long, value_name = "PORT", conflicts_with = "port_offset", value_parser = clap::value_parser!(u16).range(1..=65_500))]
     first_port: Option<u16>,
 
-    /// Write logs for people, or as JSON objects (VLTAVA_LOG says which; warnings by default)
+    /// Log format (VLTAVA_LOG sets the level; the default is warnings)
     #[arg(long, value_enum, default_value_t)]
     log_format: LogFormat,
 }

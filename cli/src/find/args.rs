@@ -26,62 +26,63 @@ Examples:
 #[derive(Args, Debug)]
 #[command(
     long_about = "\
-Prints the records that meet all conditions, the oldest first. The leaders of the partitions search their own logs, so only \
-hits cross the network. Records that are written after its start are not searched. It ends with what was searched and, if \
-anything is left (--max-hits, Ctrl-C, an error), with the command that goes on.",
+Prints the records that match all conditions, oldest first. Partition leaders search their own logs, so \
+only matches cross the network. Records produced after the search starts are not included. The command \
+ends with a summary. If it stopped early (--max-hits, Ctrl-C or an error), it also prints the command that \
+resumes it.",
     after_help = format!("{EXAMPLES}\n\n{}", times::FORMS)
 )]
 pub struct FindArgs {
-    /// Which topics
+    /// Topics to search
     #[arg(required = true, value_name = "TOPIC")]
     pub topics: Vec<String>,
 
-    /// Its key or its value has this text, also with JSON's escapes for non-ASCII characters; may be given several times
+    /// Match text in the key or value, including JSON-escaped non-ASCII characters (repeatable)
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     contains: Vec<String>,
 
-    /// With --contains, the letters A to Z equal a to z
+    /// Make --contains case-insensitive for ASCII letters
     #[arg(long, short, requires = "contains")]
     ignore_case: bool,
 
-    /// Its key is this; given several times, one of them
+    /// Match this key; repeat to match any of several keys
     #[arg(long = "key", value_name = "KEY", allow_hyphen_values = true)]
     keys: Vec<String>,
 
-    /// It has this header; without `=`, with any value
+    /// Match this header; without `=`, any value matches
     #[arg(long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
 
-    /// Its value is JSON with this field, as in customer.id=17 or items[0].name=tea
+    /// Match a field of a JSON value, such as customer.id=17 or items[0].name=tea
     #[arg(long = "json", value_name = "FIELD=VALUE")]
     fields: Vec<String>,
 
-    /// It is of this time or later, as in 2h or 2026-12-01T10:00
+    /// Match records at or after this time, such as 2h or 2026-12-01T10:00
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     since: Option<i64>,
 
-    /// It is from before this time
+    /// Match records before this time
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     until: Option<i64>,
 
-    /// With --until, skip batches whose newest record is later by more than this, as in 1m. Records that share a batch with
-    /// such a one are missed; without it, all later batches are read
+    /// Assume that timestamps within a batch differ by at most this much, such as 1m, so that --until can
+    /// skip later batches. Matches in batches with a wider span can be missed
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "until")]
     batch_span: Option<Duration>,
 
-    /// Begin at the end, and print the newest first
+    /// Search backwards and print the newest matches first
     #[arg(long)]
     pub newest: bool,
 
-    /// Search only this partition; may be given several times
+    /// Search only this partition (repeatable)
     #[arg(long = "partition", value_name = "P", value_delimiter = ',')]
     pub partitions: Vec<u32>,
 
-    /// End after so many hits
+    /// Stop after this many matches
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub max_hits: Option<u64>,
 
-    /// Search only these offsets, which an earlier search has left
+    /// Resume an earlier search with the offset ranges that it printed
     #[arg(long, value_name = "OFFSETS", conflicts_with = "partitions")]
     pub resume: Option<Ranges>,
 

@@ -17,13 +17,13 @@ Examples:
   vltava groups delete-offsets billing --topic orders
   vltava groups delete-offsets billing --topic orders:0,3 --topic payments
 
-The group's next consumer of these partitions starts where its own settings say, as `auto.offset.reset` of Kafka's clients. Offsets \
-of topics that the group's members subscribe to can't be deleted.")]
+The group's next consumer of these partitions starts according to its `auto.offset.reset`. Offsets cannot \
+be deleted for topics that the group's members subscribe to.")]
 pub struct DeleteOffsetsArgs {
-    /// Which group
+    /// Group ID
     group: String,
 
-    /// Which topic, or some of its partitions as in orders:0,1; may be given several times
+    /// Topic, optionally with partitions as in orders:0,1 (repeatable)
     #[arg(long = "topic", value_name = "TOPIC[:P,P]", required = true)]
     topics: Vec<PartitionSelection>,
 }
@@ -73,7 +73,7 @@ Examples:
   vltava groups delete billing
   vltava groups delete billing audit --if-exists")]
 pub struct DeleteArgs {
-    /// Which groups
+    /// Groups to delete
     #[arg(required = true)]
     groups: Vec<String>,
 

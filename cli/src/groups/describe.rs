@@ -28,16 +28,17 @@ Examples:
   vltava groups describe billing audit
   vltava groups describe billing --output json | jq '.groups[0].lag_seconds'
 
-COMMITTED is the next offset that the group reads. LAG counts the records that it has not committed, and SECONDS is how old the \
-first of them is by its timestamp. A group's lag is the sum of its partitions', and the age of the oldest record. REASON is what keeps the \
-group from reading on, where that is known: no members, an open transaction that readers of committed records wait for, a quota, or a member \
-that does not ask for records (it has paused the partition, or is busy).
+COMMITTED is the next offset that the group will read. LAG is the number of uncommitted records, and \
+SECONDS is the age of the first one by its timestamp. A group's totals are the sum of LAG and the maximum \
+of SECONDS. REASON explains the lag if the cause is known: no members, an open transaction that blocks \
+read_committed consumers, a quota, or a member that is not fetching because it is paused or busy.
 
-Of a share group, COMMITTED is the first record that is not finished, and LAG counts the unfinished ones. While members fetch, a second \
-table divides them into WAITING (DELAYED of them between two attempts), IN PROGRESS, and GIVEN UP without a dead letter yet; ATTEMPTS and \
-REJECTIONS count from when the partition's leader began to serve the members.")]
+For a share group, COMMITTED is the first unfinished record and LAG is the number of unfinished records. \
+While members are fetching, a second table splits them into WAITING (of which DELAYED are in retry \
+backoff), IN PROGRESS, and GIVEN UP (waiting to be dead-lettered). ATTEMPTS and REJECTIONS are counted \
+since the current leader began serving the group.")]
 pub struct DescribeArgs {
-    /// Which groups; all without one
+    /// Groups to describe [default: all]
     groups: Vec<String>,
 }
 

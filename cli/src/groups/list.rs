@@ -26,9 +26,9 @@ Examples:
   vltava groups list
   vltava groups list --output json | jq -r '.groups[] | select(.state == \"Empty\") | .group'
 
-A group without members is Empty. The coordinator is the broker that manages the group. LAG counts the records that it has not \
-committed, and SECONDS is how old the oldest of them is; `-` where that can't be found out. A list that lacks groups, since their \
-coordinator can't be asked, ends with exit code 5.")]
+A group without members is Empty. The coordinator is the broker that manages the group. LAG is the number \
+of uncommitted records and SECONDS is the age of the oldest; `-` means unknown. If a coordinator is \
+unreachable, the list is incomplete and the exit code is 5.")]
 pub struct ListArgs {}
 
 #[derive(Serialize)]

@@ -108,13 +108,13 @@ impl Layout {
                 Some(_) if !self.has_heading => "; four fields are group,topic,partition,offset",
                 _ => "",
             };
-            format!("field {}, `{}`, is no {what}{form}", at + 1, excerpt(&fields[at]))
+            format!("field {}, `{}`, is not a valid {what}{form}", at + 1, excerpt(&fields[at]))
         };
         if fields[self.topic].is_empty() {
             return Err(wrong(self.topic, "topic"));
         }
         let partition =
-            fields[self.partition].parse().map_err(|_| wrong(self.partition, "number of a partition"))?;
+            fields[self.partition].parse().map_err(|_| wrong(self.partition, "partition number"))?;
         let offset = match fields[self.offset].as_str() {
             "" | "-" => None,
             text => Some(
@@ -187,11 +187,11 @@ mod tests {
             ("orders,0,1\r\norders,1,1,500", "line 2: `orders,1,1,500` has 4 fields"),
             ("orders,0,1\norders,1", "line 2: `orders,1` has 2 fields"),
             ("orders,0,1,500", "none is for group 'g': the first is for 'orders'"),
-            ("orders;0;1.500", "line 1: field 3, `1.500`, is no offset"),
-            ("orders,0,1.23457E+11", "is no offset"),
-            ("orders,0,-1", "`-1`, is no offset"),
-            ("orders,,1", "is no number of a partition"),
-            (",0,1", "is no topic"),
+            ("orders;0;1.500", "line 1: field 3, `1.500`, is not a valid offset"),
+            ("orders,0,1.23457E+11", "is not a valid offset"),
+            ("orders,0,-1", "`-1`, is not a valid offset"),
+            ("orders,,1", "is not a valid partition number"),
+            (",0,1", "is not a valid topic"),
             ("orders,1,,", "four fields are group,topic,partition,offset"),
             ("orders,0,1\n\norders,0,2", "line 3: orders-0 has another offset"),
         ] {

@@ -30,11 +30,11 @@ Examples:
   vltava groups reset-offsets billing --topic orders:0 --shift-by -100
   vltava groups reset-offsets billing --from-file billing.csv
 
-Stop the group's members first: they would go on from where they are, so it is refused while there are any. Offsets that lie \
-outside of the log become its start or end. A group that does not exist yet begins with these offsets.
+Stop the group's members first: a group with active members cannot be reset. Out-of-range offsets are \
+clamped to the start or end of the log. A group that does not exist is created with these offsets.
 
 Before anything changes, the old offsets are written to a file in ~/.local/state/vltava/offsets/, which is kept for 30 days. --from-file \
-takes it back. Its lines are topic,partition,offset as in Kafka's tool; without an offset, the group has none there afterwards.
+restores them. Each line is topic,partition,offset as in Kafka's tool; an empty offset deletes the commit.
 
 {}", times::FORMS_IN_UTC))]
 #[command(group = clap::ArgGroup::new("which").required(true).multiple(true).args(["topics", "all_topics", "from_file"]))]
@@ -42,51 +42,50 @@ takes it back. Its lines are topic,partition,offset as in Kafka's tool; without 
     "to_earliest", "to_latest", "to_datetime", "to_offset", "shift_by", "by_duration", "from_file",
 ]))]
 pub struct ResetArgs {
-    /// Which group
+    /// Group ID
     group: String,
 
-    /// Which topic, or some of its partitions as in orders:0,1; may be given several times
+    /// Topic, optionally with partitions as in orders:0,1 (repeatable)
     #[arg(long = "topic", value_name = "TOPIC[:P,P]")]
     topics: Vec<PartitionSelection>,
 
-    /// All partitions that the group has committed offsets of
+    /// Reset all partitions for which the group has committed offsets
     #[arg(long, conflicts_with = "topics")]
     all_topics: bool,
 
-    /// Read everything that there is again
+    /// Reset to the earliest offset, replaying all records
     #[arg(long)]
     to_earliest: bool,
 
-    /// Skip everything that there is
+    /// Reset to the latest offset, skipping all existing records
     #[arg(long)]
     to_latest: bool,
 
-    /// Read from the first record of this time on; without a zone it is one of UTC
+    /// Reset to the first record at or after this time (UTC unless a zone is given)
     #[arg(long, value_name = "TIME", value_parser = times::flag_time_in_utc, allow_hyphen_values = true)]
     to_datetime: Option<i64>,
 
-    /// Read from this offset on
+    /// Reset to this offset
     #[arg(long, value_name = "OFFSET")]
     to_offset: Option<u64>,
 
-    /// Skip so many records; with a minus, read so many again
+    /// Move forward by this many offsets, or backward if negative
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     shift_by: Option<i64>,
 
-    /// Read again what came in this time, as in 30m, 2h or 7d
+    /// Reset to this long ago, such as 30m, 2h or 7d
     #[arg(long, value_name = "TIME", value_parser = parse_ago)]
     by_duration: Option<i64>,
 
-    /// Take the offsets from a file that an earlier reset, or Kafka's tool, has written; --topic selects among
-    /// them
+    /// Read offsets from a file saved by an earlier reset or by Kafka's tool; --topic filters them
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
 
-    /// Write the old offsets to this new file, also in a dry run; if that fails, change nothing
+    /// Save the old offsets to this new file, even in a dry run; abort if that fails
     #[arg(long, value_name = "FILE")]
     save_to: Option<PathBuf>,
 
-    /// Show what would change, change nothing
+    /// Show what would change without changing anything
     #[arg(long)]
     dry_run: bool,
 }

@@ -15,8 +15,9 @@ Examples:
   vltava inspect aborted vltava-data/node1/TOPIC_ID-0/aborted-transactions
   vltava inspect aborted vltava-data/node1/TOPIC_ID-0/aborted-transactions --output json
 
-Consumers with isolation.level=read_committed leave out what a producer wrote from the first offset to the marker. The file must lie in \
-its partition's directory. A damaged one costs a longer start, nothing else.")]
+Consumers with isolation.level=read_committed skip a producer's records from the first offset to the abort \
+marker. The file must be in its partition's directory. If it is corrupted, the only effect is a slower \
+startup.")]
 pub struct AbortedArgs {
     #[command(flatten)]
     file: super::FileArg,

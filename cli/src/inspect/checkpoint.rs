@@ -38,7 +38,7 @@ pub fn run(args: &CheckpointArgs, format: Format) -> CliResult {
     let bytes = read(path)?;
     let kind: Option<[u8; 4]> = bytes.get(KIND_AT).and_then(|kind| kind.try_into().ok());
     let kind = kind.filter(|_| bytes.starts_with(b"VLTC"));
-    let kind = kind.ok_or_else(|| CliError::failed(format!("{} is no checkpoint", path.display())))?;
+    let kind = kind.ok_or_else(|| CliError::failed(format!("{} is not a checkpoint", path.display())))?;
     let checkpoint = read_checkpoint(&RealStorage, path, CheckpointKind(kind)).map_err(CliError::failed)?;
     let checkpoint = checkpoint.ok_or_else(|| CliError::failed(format!("{} went away", path.display())))?;
     let view = CheckpointView {
@@ -258,6 +258,6 @@ mod tests {
         std::fs::write(&path, &bytes).unwrap();
         assert!(run(&args, Format::Json).unwrap_err().to_string().contains("damaged"));
         std::fs::write(&path, b"text").unwrap();
-        assert!(run(&args, Format::Json).unwrap_err().to_string().contains("no checkpoint"));
+        assert!(run(&args, Format::Json).unwrap_err().to_string().contains("not a checkpoint"));
     }
 }

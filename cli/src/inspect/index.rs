@@ -17,8 +17,8 @@ Examples:
   vltava inspect index 00000000000000000000.index
   vltava inspect index 00000000000000000000.check --output json
 
-The files must lie in their partition's directory: their checksums depend on it. A damaged .index or .timeindex costs \
-nothing: it is made anew from the .check file.")]
+The files must be in their partition's directory, because their checksums depend on it. A corrupted .index \
+or .timeindex is rebuilt automatically from the .check file.")]
 pub struct IndexArgs {
     #[command(flatten)]
     file: super::FileArg,
@@ -59,7 +59,7 @@ pub fn run(args: &IndexArgs, format: Format) -> CliResult {
         "timeindex" => sparse(path, place, "time index", place.time_index(&bytes)),
         _ => {
             return Err(CliError::usage(format!(
-                "{} is no .index, .timeindex or .check file",
+                "{} is not an .index, .timeindex or .check file",
                 path.display()
             )));
         }

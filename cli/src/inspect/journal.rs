@@ -17,7 +17,7 @@ Examples:
   vltava inspect journal vltava-data/node1
   vltava inspect journal vltava-data/node1 --frames --output json
 
-Shows what a start would apply to the segments: appends that they may lack, truncations, deletions.")]
+Shows the appends, truncations and deletions that recovery would apply to the segments.")]
 pub struct JournalArgs {
     /// One of `log.dirs`, or its journal/
     #[arg(value_name = "DIR")]
@@ -53,7 +53,7 @@ pub fn run(args: &JournalArgs, format: Format) -> CliResult {
     let inner = args.directory.join("journal");
     let directory = if inner.is_dir() { inner } else { args.directory.clone() };
     if !directory.is_dir() {
-        let message = format!("{} is no directory: name one of `log.dirs`", directory.display());
+        let message = format!("{} is not a directory: name one of `log.dirs`", directory.display());
         return Err(CliError::new(Failure::NotFound, message));
     }
     let recovered = Journal::recover(&RealStorage, &directory).map_err(CliError::failed)?;

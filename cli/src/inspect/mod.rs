@@ -24,8 +24,8 @@ use crate::output::Format;
 #[command(arg = crate::args::hide_server_flag())]
 #[command(
     long_about = "\
-Explains files of a stopped node: what is in them, and whether it is what was written. Ends with exit code 1 where \
-something is damaged, after it has shown what can be read. Nothing is changed.",
+Prints and verifies the files of a stopped node without modifying them. If a file is corrupted, the \
+command prints the readable part and exits with code 1.",
     after_help = "\
 Examples:
   vltava inspect segment data/9f…-0/00000000000000000000.log
@@ -40,23 +40,23 @@ pub struct InspectArgs {
 
 #[derive(Subcommand, Debug)]
 enum InspectCommand {
-    /// The batches of a segment (.log), checked against its side file
+    /// Show the batches of a segment (.log) and verify them against its .check file
     Segment(segment::SegmentArgs),
-    /// The entries of a segment's .index, .timeindex or .check file
+    /// Show the entries of a segment's .index, .timeindex or .check file
     Index(index::IndexArgs),
-    /// What the journal of a log directory holds
+    /// Show the contents of a log directory's journal
     Journal(journal::JournalArgs),
-    /// A checkpoint, such as vltava.meta, clean-shutdown, leader-epoch-checkpoint or log-state
+    /// Show a checkpoint, such as vltava.meta, clean-shutdown, leader-epoch-checkpoint or log-state
     Checkpoint(checkpoint::CheckpointArgs),
-    /// The producers in a partition's .snapshot file
+    /// Show the producer state in a partition's .snapshot file
     Snapshot(snapshot::SnapshotArgs),
-    /// The transactions in a partition's aborted-transactions file
+    /// Show a partition's aborted-transactions file
     Aborted(aborted::AbortedArgs),
-    /// The entries of a partition's schedule-run file
+    /// Show the entries of a partition's schedule-run file
     Schedule(schedule::ScheduleArgs),
-    /// The Raft log of a controller: vote, positions, entries, snapshots, damage
+    /// Show and verify a controller's Raft log, vote and snapshots
     Raft(raft::RaftArgs),
-    /// The cluster's metadata as a controller's disk has it
+    /// Show the cluster metadata stored on a controller's disk
     Image(raft::ImageArgs),
 }
 
@@ -101,7 +101,7 @@ fn fail_if_damaged(path: &Path, damage: Option<&str>) -> CliResult {
 
 #[derive(Args, Debug)]
 struct FileArg {
-    /// The file
+    /// File to inspect
     #[arg(value_name = "FILE")]
     path: PathBuf,
 }

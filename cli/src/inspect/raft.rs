@@ -26,7 +26,7 @@ pub struct RaftArgs {
     /// The `metadata.log.dir` of a controller that is not running
     directory: PathBuf,
 
-    /// How many of the last entries are listed
+    /// Number of most recent entries to list
     #[arg(long, default_value_t = 20, value_name = "N")]
     entries: usize,
 

@@ -26,9 +26,9 @@ Examples:
   vltava inspect segment 00000000000000000000.log
   vltava inspect segment 00000000000000000000.log --records --from-offset 100 --limit 5
 
-Every batch's checksum is verified, and its place against the .check file, where the file lies in its partition's \
-directory. `placed` is `-` where there is nothing to compare with. What stands behind the last batch of a log's last \
-segment is no damage: a crash leaves that, and a node that runs is writing there.")]
+Every batch's checksum is verified. If the file is in its partition's directory, each batch's position is \
+also compared with the .check file; otherwise `placed` is `-`. Bytes after the last batch of the active \
+segment are not corruption: they come from a crash or a write in progress.")]
 pub struct SegmentArgs {
     #[command(flatten)]
     file: super::FileArg,
@@ -37,11 +37,11 @@ pub struct SegmentArgs {
     #[arg(long)]
     records: bool,
 
-    /// List batches from this offset on
+    /// Start listing at this offset
     #[arg(long, default_value_t = 0, value_name = "OFFSET")]
     from_offset: u64,
 
-    /// List so many batches; all are verified
+    /// Maximum number of batches to list; all batches are verified
     #[arg(long, default_value_t = 1000, value_name = "N")]
     limit: usize,
 }

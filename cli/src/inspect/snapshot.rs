@@ -16,7 +16,7 @@ Examples:
   vltava inspect snapshot 00000000000000001000.snapshot
   vltava inspect snapshot 00000000000000001000.snapshot --output json
 
-The file must lie in its partition's directory. A damaged one costs a longer start, nothing else.")]
+The file must be in its partition's directory. If it is corrupted, the only effect is a slower startup.")]
 pub struct SnapshotArgs {
     #[command(flatten)]
     file: super::FileArg,

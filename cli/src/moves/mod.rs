@@ -56,19 +56,19 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The flags of commands that move replicas.
 #[derive(Args, Debug, Default)]
 pub struct MoveArgs {
-    /// Show the plan, what is copied and how long that takes; change nothing
+    /// Show the plan, the bytes to copy and the estimated duration without changing anything
     #[arg(long, alias = "validate-only")]
     pub dry_run: bool,
 
-    /// Begin, and do not wait for the end
+    /// Start the operation without waiting for it to complete
     #[arg(long)]
     pub no_wait: bool,
 
-    /// Let each broker send at most so many bytes a second to new replicas, until all is done: 50MB, say
+    /// Limit the bytes per second that each broker sends to new replicas, such as 50MB
     #[arg(long, value_name = "BYTES", value_parser = throttle)]
     pub throttle: Option<u64>,
 
-    /// Let partitions have fewer replicas than before
+    /// Allow the replication factor to decrease
     #[arg(long)]
     pub allow_fewer_replicas: bool,
 }

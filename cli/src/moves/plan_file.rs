@@ -31,7 +31,7 @@ struct FilePartition {
 /// When it has another format, or names topics that do not exist.
 pub fn goal(text: &str, input: &PlannerInput) -> CliResult<Goal> {
     let file: PlanFile = serde_json::from_str(text)
-        .map_err(|error| CliError::usage(format!("it is no plan in Kafka's format: {error}")))?;
+        .map_err(|error| CliError::usage(format!("it is not a plan in Kafka's format: {error}")))?;
     if file.version != 1 {
         return Err(CliError::usage(format!("its version is {}, and only 1 is known", file.version)));
     }
@@ -124,7 +124,7 @@ mod tests {
         assert!(read(1, one).is_ok());
         for (version, partitions, why) in [
             (2, one.to_owned(), "only 1 is known"),
-            (1, "3".to_owned(), "no plan in Kafka's format"),
+            (1, "3".to_owned(), "not a plan in Kafka's format"),
             (1, format!("{one}, {one}"), "t-0: it is named twice"),
             (1, one.replace("[2, 1]", "[2, 2]"), "t-0: broker 2 is named twice"),
             (1, one.replace("[2, 1]", "[]"), "at least one broker"),

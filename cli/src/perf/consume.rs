@@ -18,21 +18,21 @@ use crate::exit::{CliError, CliResult};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  vltava perf consume bench                         everything that is there, once
+  vltava perf consume bench                         read the whole topic once
   vltava perf consume bench --records 5000000 --consumers 2 --output json")]
 pub struct ConsumeArgs {
     #[command(flatten)]
     topic: TopicFlags,
 
-    /// End after so many records
+    /// Stop after this many records
     #[arg(long, value_name = "N")]
     records: Option<u64>,
 
-    /// How many consumers share the partitions, each with connections of its own
+    /// Number of consumers, each with its own connections
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
     consumers: u32,
 
-    /// End when no record came for so long
+    /// Stop if no record arrives for this many milliseconds
     #[arg(long, value_name = "MS", default_value = "3s", value_parser = parse_duration)]
     timeout_ms: Duration,
 }

@@ -30,28 +30,29 @@ Examples:
   vltava perf latency bench --create-partitions 1 --rate 1000 --records 30000
   vltava perf latency bench --rate 5000 --records 100000 --linger-ms 0 --output json
 
-The loop is open: latencies count from when a record was due. Records of other writers to the topic are ignored.")]
+The load is open-loop: latency is measured from each record's scheduled send time. Records from other \
+producers are ignored.")]
 pub struct LatencyArgs {
     #[command(flatten)]
     topic: TopicFlags,
 
-    /// How many records are measured
+    /// Number of records to measure
     #[arg(long, default_value_t = 10_000, value_name = "N")]
     records: u64,
 
-    /// How many go before them and are not measured
+    /// Number of warm-up records, which are not measured
     #[arg(long, default_value_t = 500, value_name = "N")]
     warmup: u64,
 
-    /// How many records a second
+    /// Records per second
     #[arg(long, default_value_t = 1000.0, value_name = "N")]
     rate: f64,
 
-    /// How large each value is; at least 24 bytes
+    /// Size of each value; at least 24 bytes
     #[arg(long, default_value = "128", value_name = "BYTES", value_parser = parse_size)]
     record_size: u64,
 
-    /// When a record counts as written
+    /// Required acknowledgements
     #[arg(long, value_enum, default_value_t)]
     acks: Acks,
 

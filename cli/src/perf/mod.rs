@@ -28,11 +28,11 @@ pub struct PerfArgs {
 
 #[derive(Subcommand, Debug)]
 enum PerfCommand {
-    /// Write as fast as can be, or at a rate; latency is that of acknowledgements
+    /// Measure produce throughput and acknowledgement latency
     Produce(produce::ProduceArgs),
-    /// Read as fast as can be
+    /// Measure consume throughput
     Consume(consume::ConsumeArgs),
-    /// Write at a rate and read at the same time; latency is that of the whole way
+    /// Measure end-to-end latency at a fixed rate
     Latency(latency::LatencyArgs),
 }
 
@@ -46,14 +46,14 @@ pub async fn run(args: PerfArgs, context: &Context) -> CliResult {
 
 #[derive(Args, Debug)]
 pub struct TopicFlags {
-    /// Which topic
+    /// Topic name
     pub topic: String,
 
-    /// Create the topic with so many partitions, unless it exists
+    /// Create the topic with this many partitions if it does not exist
     #[arg(long, value_name = "N")]
     pub create_partitions: Option<u32>,
 
-    /// and so many replicas of each
+    /// Replication factor of the created topic
     #[arg(long, value_name = "R", default_value_t = 3, requires = "create_partitions")]
     pub replication_factor: u32,
 }

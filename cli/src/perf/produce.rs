@@ -23,24 +23,25 @@ Examples:
   vltava perf produce bench --create-partitions 6 --records 1000000 --record-size 1024
   vltava perf produce bench --rate 20000 --records 600000 --producers 4 --output json
 
-With --rate the loop is open: a record's latency counts from when it was due, so a stall shows in all that it delayed.")]
+With --rate the load is open-loop: latency is measured from each record's scheduled send time, so a stall \
+counts against every record that it delays.")]
 pub struct ProduceArgs {
     #[command(flatten)]
     topic: TopicFlags,
 
-    /// How many records
+    /// Number of records
     #[arg(long, default_value_t = 1_000_000, value_name = "N")]
     records: u64,
 
-    /// How large each value is
+    /// Size of each value
     #[arg(long, default_value = "1024", value_name = "BYTES", value_parser = parse_size)]
     record_size: u64,
 
-    /// How many records a second, of all producers together; as fast as can be without it
+    /// Total records per second across all producers [default: unlimited]
     #[arg(long, alias = "throughput", value_name = "N")]
     rate: Option<f64>,
 
-    /// How many producers, each with connections of its own
+    /// Number of producers, each with its own connections
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1024))]
     producers: u64,
 
@@ -48,7 +49,7 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
 
-    /// When a record counts as written
+    /// Required acknowledgements
     #[arg(long, value_enum, default_value_t)]
     acks: Acks,
 

@@ -67,7 +67,7 @@ pub fn parse(line: &[u8]) -> Result<RecordParts, String> {
     let line: Line<'_> = serde_json::from_slice(line).map_err(|error| {
         // The parser sees one line only.
         let error = error.to_string().replace(" at line 1 column ", " at column ");
-        format!("is no record in JSON, as in {{\"key\":\"k\",\"value\":\"v\"}}: {error}")
+        format!("is not a JSON record, as in {{\"key\":\"k\",\"value\":\"v\"}}: {error}")
     })?;
     if matches!((&line.value, &line.value_base64), (Field::Missing, Field::Missing)) {
         return Err("has no `value`; a tombstone says \"value\":null".into());
@@ -133,7 +133,7 @@ mod tests {
             (r#"{"value":"v""#, "column"),
             (r#"{"value":"a","value_base64":"YQ=="}"#, "both"),
             (r#"{"value_base64":"%"}"#, "`value_base64`"),
-            ("text", "is no record in JSON"),
+            ("text", "is not a JSON record"),
         ] {
             let error = parse(line.as_bytes()).unwrap_err();
             assert!(error.contains(word), "{line}: {error}");

@@ -34,11 +34,11 @@ use crate::text::{self, Separator};
 #[derive(Args, Debug)]
 #[command(
     long_about = "\
-Writes each line of standard input as a record. Text is taken as people save it: a byte-order mark and the line ends of \
-Windows are left out, UTF-16 becomes UTF-8; all other bytes are sent as they are. Ends when the input ends and every \
-record is acknowledged, and says on standard error how many were. Ctrl-C and SIGTERM end it too, once what was read is \
-written; a second one does not wait for that. When a record cannot be written, it stops reading, waits for those under \
-way, and ends with exit code 1.",
+Produces one record per line of standard input. Byte order marks and Windows line endings are removed, \
+UTF-16 is converted to UTF-8, and all other bytes are sent unchanged. At the end of the input, the command \
+waits for all acknowledgements and prints the record count on standard error. Ctrl-C or SIGTERM flushes \
+the records already read and exits; a second signal exits immediately. If a record cannot be written, the \
+command stops reading, waits for in-flight records and exits with code 1.",
     after_help = "\
 Examples:
   echo 'hello' | vltava produce orders
@@ -55,26 +55,26 @@ Examples:
   vltava consume orders --from-beginning --to-end --output json | vltava produce copy --input json"
 )]
 pub struct ProduceArgs {
-    /// Which topic
+    /// Topic name
     topic: String,
 
     /// Read this file instead of standard input
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 
-    /// What a line is
+    /// Input format
     #[arg(long, value_enum, default_value_t, value_name = "KIND")]
     input: InputKind,
 
-    /// Write to this partition; keys, or turns, choose one without it
+    /// Write to this partition instead of partitioning by key or in rotation
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
 
-    /// Write to the partition that each line of JSON names
+    /// Write to the partition given in each JSON line
     #[arg(long, conflicts_with = "partition")]
     keep_partitions: bool,
 
-    /// When a record counts as written: by all in-sync replicas, by the leader, or at once
+    /// Required acknowledgements
     #[arg(long, value_enum, default_value_t)]
     acks: Acks,
 
@@ -82,19 +82,19 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "TEXT", conflicts_with = "key_separator")]
     key: Option<String>,
 
-    /// What stands between key and value; without it a line is all value
+    /// Separator between key and value; by default the whole line is the value
     #[arg(long, value_name = "TEXT", value_parser = text::separator)]
     key_separator: Option<Separator>,
 
-    /// What stands between headers (KEY:VALUE,KEY:VALUE) and the rest of the line
+    /// Separator between the headers (KEY:VALUE,KEY:VALUE) and the rest of the line
     #[arg(long, value_name = "TEXT", value_parser = text::separator)]
     headers_separator: Option<Separator>,
 
-    /// Give every record this header; may be given several times
+    /// Add this header to every record (repeatable)
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = text::header)]
     headers: Vec<(String, String)>,
 
-    /// A key, value or header value that is this text is null; '' makes empty ones null
+    /// Treat keys, values and header values equal to this text as null; '' matches empty ones
     #[arg(long, value_name = "TEXT")]
     null_marker: Option<String>,
 
@@ -104,10 +104,10 @@ pub struct ProduceArgs {
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
 pub enum InputKind {
-    /// Text, however it was saved
+    /// Lines of text, with encoding and line endings normalized
     #[default]
     Text,
-    /// All bytes up to a line feed, as they are
+    /// The exact bytes of each line
     Bytes,
     /// A record in JSON, as `vltava consume --output json` writes it
     Json,

@@ -9,27 +9,27 @@ use vltava_node::config::{parse_duration, parse_size};
 
 #[derive(Args, Clone, Debug)]
 pub struct ProducerArgs {
-    /// Send a batch when it has this size
+    /// Send a batch when it reaches this size
     #[arg(long, value_name = "BYTES", default_value = "64KiB", value_parser = parse_size)]
     pub batch_size: u64,
 
-    /// or when its first record has waited this long
+    /// Maximum time to wait for a batch to fill, in milliseconds
     #[arg(long, value_name = "MS", default_value = "5", value_parser = parse_duration)]
     pub linger_ms: Duration,
 
-    /// How batches are compressed
+    /// Compression codec
     #[arg(long, alias = "compression-codec", value_enum, default_value_t)]
     pub compression: Compression,
 
-    /// The largest record that is sent
+    /// Maximum size of a record
     #[arg(long, value_name = "BYTES", default_value = "1MiB", value_parser = parse_size)]
     pub max_request_size: u64,
 
-    /// How long a record may take, retries among it
+    /// Maximum time to deliver a record including retries, in milliseconds
     #[arg(long, value_name = "MS", default_value = "120s", value_parser = parse_duration)]
     pub delivery_timeout_ms: Duration,
 
-    /// Let a retried batch be written twice
+    /// Disable idempotence, so that retries can create duplicates
     #[arg(long)]
     pub no_idempotence: bool,
 }
@@ -37,14 +37,14 @@ pub struct ProducerArgs {
 /// When a record counts as written.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
 pub enum Acks {
-    /// When every in-sync replica has it on stable storage
+    /// Wait until every in-sync replica has the record on stable storage
     #[default]
     #[value(alias = "-1")]
     All,
-    /// When the leader has it
+    /// Wait for the leader only
     #[value(name = "1", alias = "leader")]
     Leader,
-    /// At once: it may be lost
+    /// Do not wait; records can be lost
     #[value(name = "0", alias = "none")]
     None,
 }

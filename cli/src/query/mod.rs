@@ -46,11 +46,11 @@ Timestamps are in UTC, and are compared with times such as '2026-12-01', '2026-1
     after_help = EXAMPLES
 )]
 pub struct QueryArgs {
-    /// The statements; without them, standard input or a prompt
+    /// SQL statements [default: read from standard input or an interactive prompt]
     #[arg(value_name = "SQL")]
     sql: Option<String>,
 
-    /// How much of the topics that are joined to the first may be kept in memory
+    /// Memory limit for the topics that a join holds in memory
     #[arg(long, value_name = "SIZE", default_value = "512MiB", value_parser = parse_size)]
     join_memory: u64,
 

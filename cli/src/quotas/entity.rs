@@ -12,7 +12,7 @@ use crate::text::one_line;
 #[derive(Args, Debug, Default)]
 #[group(required = true, multiple = true)]
 pub struct EntityArgs {
-    /// A user; with a client id, only what calls itself so
+    /// User name; combine with a client ID to select only that client of the user
     #[arg(long, value_name = "USER", conflicts_with = "user_defaults")]
     user: Option<String>,
 
@@ -20,7 +20,7 @@ pub struct EntityArgs {
     #[arg(long)]
     user_defaults: bool,
 
-    /// Whatever calls itself so: the `client.id` of Kafka's clients
+    /// Client ID (`client.id` in Kafka clients)
     #[arg(long, value_name = "ID", conflicts_with = "client_defaults")]
     client_id: Option<String>,
 

@@ -20,7 +20,7 @@ Examples:
   vltava quotas list
   vltava quotas list --output json | jq '.quotas[] | select(.user == \"alice\")'
 
-<default> holds for all without a quota of their own.")]
+<default> applies to every entity without its own quota.")]
 pub struct ListArgs {}
 
 #[derive(Serialize)]

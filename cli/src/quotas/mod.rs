@@ -26,12 +26,12 @@ pub struct QuotasArgs {
 }
 
 const QUOTAS: &str = "\
-Quotas, each for one broker, and for all connections of a user or client together:
+Quotas apply per broker, to all connections of a user or client combined:
   producer_byte_rate, consumer_byte_rate   bytes a second, or a size as in 10MiB
   request_percentage                       time of request handlers, in percent of one thread
   controller_mutation_rate                 partitions that are created or deleted a second
   connection_creation_rate                 connections a second; for IP addresses only
-A client that uses more is slowed down, not refused.";
+A client that exceeds its quota is throttled, not rejected.";
 
 #[derive(Subcommand, Debug)]
 enum QuotasCommand {
@@ -39,7 +39,7 @@ enum QuotasCommand {
     Set(set::SetArgs),
     /// List quotas
     List(list::ListArgs),
-    /// Take limits away
+    /// Remove quotas
     Remove(remove::RemoveArgs),
 }
 

@@ -15,20 +15,20 @@ use crate::output;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  vltava quotas remove --user alice                       all that is set for alice
+  vltava quotas remove --user alice                       all of alice's quotas
   vltava quotas remove --user alice consumer_byte_rate
   vltava quotas remove --user-defaults
 
-What is removed for a user or a client id leaves the defaults, if there are any.")]
+After a quota is removed, the default quota applies, if there is one.")]
 pub struct RemoveArgs {
     #[command(flatten)]
     entity: EntityArgs,
 
-    /// Which ones; all without any
+    /// Quotas to remove [default: all]
     #[arg(value_name = "QUOTA", value_parser = super::set::key)]
     quotas: Vec<QuotaKey>,
 
-    /// Show what would be removed, change nothing
+    /// Show what would be removed without removing it
     #[arg(long)]
     dry_run: bool,
 }

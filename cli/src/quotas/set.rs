@@ -25,11 +25,11 @@ pub struct SetArgs {
     #[command(flatten)]
     entity: EntityArgs,
 
-    /// What is limited, and to how much
+    /// Quota names and their limits
     #[arg(required = true, value_name = "QUOTA=VALUE", value_parser = quota)]
     quotas: Vec<(QuotaKey, f64)>,
 
-    /// Check everything, change nothing
+    /// Validate the request without applying it
     #[arg(long)]
     validate_only: bool,
 }
@@ -45,7 +45,7 @@ struct SetReport {
 pub fn key(text: &str) -> Result<QuotaKey, String> {
     QuotaKey::from_name(&text.replace('-', "_")).ok_or_else(|| {
         let known: Vec<_> = QuotaKey::ALL.iter().map(|key| key.name()).collect();
-        format!("`{text}` is no quota: there are {}", known.join(", "))
+        format!("`{text}` is not a quota: choose from {}", known.join(", "))
     })
 }
 

@@ -17,18 +17,18 @@ Examples:
   vltava security init --hosts a.example,b.example,c.example
   vltava security init --hosts 10.0.0.1 --dir /root/vltava-security --days 365
 
-Nothing is overwritten: run it again with more hosts, and it makes certificates for those, signed by the same authority. Before they end \
-`vltava security renew` makes new ones.")]
+Existing files are never overwritten. Run the command again with more hosts to issue their certificates \
+from the same CA. Use `vltava security renew` before the certificates expire.")]
 pub struct InitArgs {
-    /// The nodes as others reach them: host names or IP addresses, comma-separated
+    /// Advertised host names or IP addresses of the nodes, comma-separated
     #[arg(long, required = true, value_name = "HOST", value_delimiter = ',', value_parser = super::host)]
     hosts: Vec<String>,
 
-    /// Where the files go
+    /// Output directory
     #[arg(long, value_name = "DIR", default_value = "vltava-security")]
     dir: PathBuf,
 
-    /// How long certificates hold; the authority's own holds for ten years
+    /// Certificate validity in days; the CA certificate is valid for ten years
     #[arg(long, value_name = "N", default_value_t = super::DAYS, value_parser = super::days())]
     days: u32,
 }

@@ -38,11 +38,11 @@ pub struct SecurityArgs {
 
 #[derive(Subcommand, Debug)]
 enum SecurityCommand {
-    /// Make certificates for nodes and an administrator, and config lines for nodes and clients
+    /// Generate a CA, node and admin certificates, and node and client configs
     Init(init::InitArgs),
-    /// Make new certificates in place of those that end
+    /// Renew certificates
     Renew(renew::RenewArgs),
-    /// Show what certificates say: whose they are, for which hosts, until when
+    /// Show the subject, host names and expiry of certificates
     Show(show::ShowArgs),
 }
 
@@ -75,7 +75,7 @@ fn host(text: &str) -> Result<String, String> {
     };
     match text.len() <= 253 && text.split('.').all(is_name) {
         true => Ok(text.to_ascii_lowercase()),
-        false => Err(format!("`{text}` is no host: write its name or address, without a port")),
+        false => Err(format!("`{text}` is not a valid host: write its name or address, without a port")),
     }
 }
 

@@ -20,18 +20,18 @@ Examples:
   vltava security renew a.example --days 365
   vltava security renew admin --dir /root/vltava-security
 
-The new ones have the same names and are signed by the same authority. Copy them over the old ones: nodes and clients read them again \
-without a restart.")]
+The new certificates have the same names and CA. Copy them over the old files: nodes and clients reload \
+them without a restart.")]
 pub struct RenewArgs {
-    /// Whose: hosts of nodes, and admin; all without any
+    /// Certificates to renew: node hosts, or admin [default: all]
     #[arg(value_name = "HOST", value_parser = super::host)]
     hosts: Vec<String>,
 
-    /// Where `vltava security init` has put them
+    /// Directory created by `vltava security init`
     #[arg(long, value_name = "DIR", default_value = "vltava-security")]
     dir: PathBuf,
 
-    /// How long the new ones hold
+    /// Validity of the new certificates in days
     #[arg(long, value_name = "N", default_value_t = super::DAYS, value_parser = super::days())]
     days: u32,
 }

@@ -19,9 +19,9 @@ Examples:
   vltava security show vltava-security/ca.pem /etc/vltava/node-a.pem
   vltava security show /etc/vltava/*.pem --output json | jq -r '.certificates[].ends'
 
-The subject is the name by which `vltava acls` and `super.users` know whoever shows the certificate.")]
+The certificate's subject is the principal name used in `vltava acls` and `super.users`.")]
 pub struct ShowArgs {
-    /// Files in PEM
+    /// PEM files
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
 }

@@ -34,10 +34,12 @@ use crate::{output, text};
 #[command(arg = crate::args::hide_server_flag())]
 #[command(
     long_about = "\
-Runs one node until SIGTERM or SIGINT, which hand its leaderships over first; a second signal ends it at once.
+Runs one node. SIGTERM or SIGINT transfers its partition leadership and shuts it down; a second signal \
+exits immediately.
 
-The config file is TOML with Kafka's property names; docs/configuration.md lists them all, and deploy/examples/ has \
-the files of a cluster of three. The first start of all voters forms the cluster: there is no format step.",
+The config file is TOML with Kafka's property names. See docs/reference/configuration.md for all \
+properties and deploy/examples/ for a three-node cluster. There is no format step: the cluster forms when \
+all voters first start.",
     after_help = "\
 Examples:
   vltava server --config deploy/examples/node1.toml
@@ -50,25 +52,25 @@ pub struct ServerArgs {
     #[arg(long, short, value_name = "FILE")]
     config: PathBuf,
 
-    /// Let a value win over the config file; may be given several times
+    /// Override a property of the config file (repeatable)
     #[arg(long = "override", value_name = "NAME=VALUE", value_parser = text::pair)]
     overrides: Vec<(String, String)>,
 
-    /// Write logs for people, or as JSON objects
+    /// Log format
     #[arg(long, value_enum, default_value_t)]
     log_format: LogFormat,
 
-    /// Check the config file and its certificates, print warnings, and end
+    /// Validate the config file and its certificates, print warnings and exit
     #[arg(long)]
     check: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
 pub enum LogFormat {
-    /// Lines for people
+    /// Human-readable lines
     #[default]
     Human,
-    /// An object a line
+    /// One JSON object per line
     Json,
 }
 

@@ -33,12 +33,14 @@ Examples:
   vltava support-bundle --file case-17.tar.gz
   kubectl exec vltava-1 -- vltava support-bundle --file - > bundle.tar.gz
 
-It has no passwords, keys or records. It does have addresses, and the names of topics, groups and users.
+The bundle contains no passwords, keys or records. It does contain addresses and the names of topics, \
+groups and users.
 
-What can't be had is listed, here and in its README.txt, and the exit code is 0 all the same; only if nothing can be had, there is no file. \
-For all of it a user needs `alter` (logs) and `describe-configs` on the cluster, and `describe` on topics and groups.")]
+Anything that cannot be collected is listed in the output and in the bundle's README.txt, and the exit \
+code is still 0. The command fails only if nothing can be collected. A complete bundle requires `alter` \
+(for logs) and `describe-configs` on the cluster, and `describe` on topics and groups.")]
 pub struct SupportBundleArgs {
-    /// The new file, or - for standard output [default: vltava-support-TIME.tar.gz]
+    /// Output file, or - for standard output [default: vltava-support-TIME.tar.gz]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 }

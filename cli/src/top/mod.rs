@@ -34,7 +34,7 @@ const ROWS_DEFAULT: usize = 20;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  vltava top                               renews itself; q ends it
+  vltava top                               refresh continuously; q quits
   vltava top --show clients --sort read
   vltava top --once                        print once, as in a pipe
   vltava top --output json | jq -r '.topics[0].topic'
@@ -44,23 +44,23 @@ Keys: b, t, c, g show brokers, topics, clients or groups alone, a shows all; s c
 Rates are per second, over the last ten seconds; the bars show up to ten minutes. Lag is measured every ten seconds. Only what the \
 user may describe is shown.")]
 pub struct TopArgs {
-    /// Which tables to show
+    /// Tables to show
     #[arg(long, value_enum, default_value_t)]
     show: View,
 
-    /// What comes first; groups come by their lag unless this is `name`
+    /// Sort order; groups are sorted by lag unless this is `name`
     #[arg(long, value_enum, default_value_t)]
     sort: Sort,
 
-    /// Rows of each table [default: what fits the terminal, else 20]
+    /// Rows per table [default: fit the terminal, otherwise 20]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=ROWS_MAX as i64))]
     limit: Option<u16>,
 
-    /// The time between two updates
+    /// Refresh interval
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = seconds)]
     interval: Duration,
 
-    /// Print once and end, also on a terminal
+    /// Print once and exit, even on a terminal
     #[arg(long)]
     once: bool,
 }

@@ -22,33 +22,33 @@ Examples:
   vltava topics alter orders --partitions 12
   vltava topics alter orders --config retention.ms=7d --delete-config segment.bytes
   vltava topics alter orders --replication-factor 3 --throttle 50MB
-  vltava topics alter orders --cancel                          partitions that lack new replicas yet have as many as before
+  vltava topics alter orders --cancel                          unfinished partitions keep their old replicas
 
-The number of partitions can grow and never shrink; records with keys may go to other partitions then. New replicas are copied; that goes \
-on by itself when this command is interrupted.")]
+The partition count can only increase, and increasing it changes which partition a key maps to. Copying to \
+new replicas continues if this command is interrupted.")]
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true)
     .args(["partitions", "configs", "delete_configs", "replication_factor", "cancel"]))]
 pub struct AlterArgs {
-    /// Which topic
+    /// Topic name
     name: String,
 
-    /// How many partitions it has from now on
+    /// New partition count
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     partitions: Option<u32>,
 
-    /// Set a config; may be given several times
+    /// Config to set (repeatable)
     #[arg(long = "config", value_name = "NAME=VALUE", value_parser = text::config)]
     configs: Vec<(String, String)>,
 
-    /// Clear a config; may be given several times
+    /// Config to reset to its default (repeatable)
     #[arg(long = "delete-config", value_name = "NAME")]
     delete_configs: Vec<String>,
 
-    /// How many replicas each partition has from now on
+    /// New replication factor
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u32).range(1..))]
     replication_factor: Option<u32>,
 
-    /// Cancel a change of replicas that is under way
+    /// Cancel a replication factor change in progress
     #[arg(long, conflicts_with_all = ["partitions", "configs", "delete_configs", "replication_factor", "dry_run", "no_wait", "throttle"])]
     cancel: bool,
 

@@ -18,18 +18,18 @@ Examples:
   vltava topics create orders --partitions 6 --replication-factor 3 --config retention.ms=7d
   vltava topics create orders --replica-assignment 1:2:3,2:3:1    two partitions on brokers of your choice")]
 pub struct CreateArgs {
-    /// Its name: 1 to 249 of letters, digits, '.', '_' and '-'
+    /// Topic name: 1 to 249 letters, digits, '.', '_' and '-'
     name: String,
 
-    /// How many partitions; the cluster's `num.partitions` without it
+    /// Number of partitions [default: the cluster's `num.partitions`]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "replica_assignment")]
     partitions: Option<u32>,
 
-    /// How many replicas of each; the cluster's `default.replication.factor` without it
+    /// Replicas per partition [default: the cluster's `default.replication.factor`]
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "replica_assignment")]
     replication_factor: Option<u32>,
 
-    /// Set a config of the topic; may be given several times
+    /// Topic config to set (repeatable)
     #[arg(long = "config", value_name = "NAME=VALUE", value_parser = text::config)]
     configs: Vec<(String, String)>,
 
@@ -41,7 +41,7 @@ pub struct CreateArgs {
     #[arg(long)]
     if_not_exists: bool,
 
-    /// Check everything, create nothing
+    /// Validate the request without applying it
     #[arg(long)]
     validate_only: bool,
 }

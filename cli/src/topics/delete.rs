@@ -27,12 +27,12 @@ Examples:
   vltava topics delete benchmark --now
 
 A deleted topic stays on the disks for deleted.topic.retention.ms, a day by default: `vltava topics undelete` restores it.
-After a deletion on a terminal, clients don't create the name by first use for an hour.
+After a deletion on a terminal, the topic is not auto-created for an hour.
 
-On a terminal it shows who writes and reads the topics now, and asks. A topic can be protected against deletion by everybody:
+On a terminal it lists active clients and asks for confirmation. A topic can be protected against deletion by everybody:
   vltava configs alter --topic orders --add-config delete.protection=true")]
 pub struct DeleteArgs {
-    /// Which topics
+    /// Topics to delete
     #[arg(required = true)]
     names: Vec<String>,
 
@@ -40,11 +40,11 @@ pub struct DeleteArgs {
     #[arg(long)]
     if_exists: bool,
 
-    /// Free the disk space at once: the topics can't be restored
+    /// Delete permanently and free the disk space immediately
     #[arg(long)]
     now: bool,
 
-    /// Don't ask; without a terminal nobody is asked anyway
+    /// Skip the confirmation prompt, which appears only on a terminal
     #[arg(long, short)]
     yes: bool,
 }

@@ -27,16 +27,17 @@ const MOVES_TIMEOUT: Duration = Duration::from_secs(2);
 Examples:
   vltava topics describe                      all topics
   vltava topics describe orders payments
-  vltava topics describe --only-problems      partitions without a leader, or with replicas that are behind or damaged
+  vltava topics describe --only-problems      offline, under-replicated or corrupted partitions
   vltava topics describe orders --output json | jq '.topics[0].partitions[0].leader'
 
-ISR are the replicas in sync; ELR those that may lead although they are not (KIP-966). A damaged replica is not served; \
-it is copied anew as soon as another one leads.")]
+ISR lists the in-sync replicas. ELR lists the eligible leader replicas, which are outside the ISR but have \
+all committed records (KIP-966). A damaged (corrupted) replica is not served, and is rebuilt as soon as \
+another replica leads.")]
 pub struct DescribeArgs {
-    /// Which topics; all without one
+    /// Topics to describe [default: all]
     names: Vec<String>,
 
-    /// Show only partitions without a leader, or with replicas that are not in sync or damaged
+    /// Show only partitions that are offline, under-replicated or have corrupted replicas
     #[arg(long)]
     only_problems: bool,
 }

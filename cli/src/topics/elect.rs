@@ -22,25 +22,25 @@ Examples:
 An unclean election lets a replica lead that lacks committed records: THEY ARE LOST. It is for partitions whose other \
 replicas will never come back.")]
 pub struct ElectArgs {
-    /// Which topic; all without one
+    /// Topic name [default: all topics]
     #[arg(required_if_eq("election_type", "unclean"))]
     name: Option<String>,
 
-    /// Which partition; all of the topic without one
+    /// Partition number [default: all partitions]
     #[arg(long, value_name = "P", requires = "name", required_if_eq("election_type", "unclean"))]
     partition: Option<u32>,
 
-    /// Which replica is to lead
+    /// Election type
     #[arg(long, value_enum, default_value_t)]
     election_type: Election,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
 enum Election {
-    /// The first one of the replicas, if it is in sync
+    /// Elect the first replica in the assignment, if it is in sync
     #[default]
     Preferred,
-    /// Any living one, even if committed records are lost
+    /// Elect any live replica, even if committed records are lost
     Unclean,
 }
 

@@ -19,9 +19,9 @@ Examples:
   vltava topics list --output json
   vltava topics list --deleted
 
-The size is that of the records, each counted once: on the disks they take as much for each replica.")]
+The size is that of one replica. Multiply it by the replication factor for total disk usage.")]
 pub struct ListArgs {
-    /// List the deleted topics that can be restored, with the time that is left
+    /// List restorable deleted topics and their remaining time
     #[arg(long)]
     pub(super) deleted: bool,
 }

@@ -47,13 +47,13 @@ enum TopicsCommand {
     Delete(delete::DeleteArgs),
     /// Restore a deleted topic
     Undelete(undelete::UndeleteArgs),
-    /// Free the disk space of a deleted topic: it can't be restored any more
+    /// Permanently remove a deleted topic and free its disk space
     Purge(purge::PurgeArgs),
     /// Delete the oldest records of a partition
     DeleteRecords(records::DeleteRecordsArgs),
-    /// Move leaderships, to the preferred replica for one
+    /// Run a preferred or unclean leader election
     ElectLeaders(elect::ElectArgs),
-    /// Move partitions to brokers of your choice; show and cancel what is under way
+    /// Start, list or cancel partition reassignments
     Reassign(reassign::ReassignArgs),
 }
 

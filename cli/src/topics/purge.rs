@@ -17,16 +17,17 @@ Examples:
   vltava topics list --deleted
   vltava topics purge orders
 
-It never touches a topic that is in use, also if that has the same name. To empty such a topic: vltava topics delete-records")]
+A live topic with the same name is not affected. To empty a live topic, use `vltava topics \
+delete-records`.")]
 pub struct PurgeArgs {
-    /// The name that it had
+    /// Name of the deleted topic
     name: String,
 
-    /// Which of several deleted topics of that name [default: all of them]
+    /// Topic ID, if several deleted topics have this name [default: all of them]
     #[arg(long, value_parser = deleted::parse_id)]
     id: Option<TopicId>,
 
-    /// Don't ask; without a terminal nobody is asked anyway
+    /// Skip the confirmation prompt, which appears only on a terminal
     #[arg(long, short)]
     yes: bool,
 }

@@ -30,29 +30,29 @@ const ROWS_MAX: usize = 50;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  vltava topics reassign --list                            what is under way, and what it waits for
-  vltava topics reassign --list --wait                     until all of it has arrived
+  vltava topics reassign --list                            show progress
+  vltava topics reassign --list --wait                     wait for completion
   vltava topics reassign orders --to 4,5,6                 the whole topic, spread over these brokers
   vltava topics reassign orders --partition 0 --to 4,5     exactly these replicas; the first one leads
   vltava topics reassign --file plan.json --throttle 50MB
-  vltava topics reassign --cancel                          all partitions that have not arrived go back
+  vltava topics reassign --cancel                          revert all unfinished partitions
 
 A plan is a file in Kafka's format. `vltava rebalance --dry-run --output json > plan.json` writes one, to be looked through and changed; \
 so does `kafka-reassign-partitions.sh --generate`:
   {\"version\": 1, \"partitions\": [{\"topic\": \"orders\", \"partition\": 0, \"replicas\": [4, 5]}]}
 
-It goes on by itself when this command is interrupted, whatever becomes of brokers and controllers.")]
+The reassignment continues if this command is interrupted or a node fails.")]
 #[command(group = clap::ArgGroup::new("what").required(true).args(["to", "file", "list", "cancel"]))]
 pub struct ReassignArgs {
-    /// Which topic
+    /// Topic name
     #[arg(required_unless_present_any = ["file", "list", "cancel"], conflicts_with = "file")]
     name: Option<String>,
 
-    /// Which partition; all of the topic without one
+    /// Partition number [default: all partitions]
     #[arg(long, value_name = "P", requires = "name")]
     partition: Option<u32>,
 
-    /// Which brokers
+    /// Target brokers
     #[arg(long, value_name = "BROKERS", value_delimiter = ',', requires = "name")]
     to: Vec<u32>,
 
@@ -60,15 +60,15 @@ pub struct ReassignArgs {
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 
-    /// Show what is under way, how far it is, and what it waits for
+    /// Show the progress of reassignments and anything that blocks them
     #[arg(long, conflicts_with_all = ["dry_run", "no_wait"])]
     list: bool,
 
-    /// Wait until it has arrived. With --throttle also bound it, and remove the bound at the end
+    /// Wait for completion. With --throttle, apply the limit and remove it afterwards
     #[arg(long, requires = "list", conflicts_with_all = ["to", "file", "cancel"])]
     wait: bool,
 
-    /// Cancel what is under way: partitions that have not arrived go back to the brokers that they had
+    /// Cancel the reassignment in progress; unfinished partitions keep their original replicas
     #[arg(long, conflicts_with_all = ["dry_run", "no_wait", "throttle"])]
     cancel: bool,
 
@@ -156,7 +156,9 @@ struct ReassignmentView {
 
 async fn list(args: &ReassignArgs, context: &Context) -> CliResult {
     if args.moves.throttle.is_some() && !args.wait {
-        return Err(CliError::usage("--throttle holds until the end: add --wait, which removes it then"));
+        return Err(CliError::usage(
+            "--throttle stays in effect until it is removed: add --wait, which removes it on completion",
+        ));
     }
     let mover = Mover::new(context, &args.moves, "vltava topics reassign --cancel")?;
     let input = mover.load_cluster().await?;

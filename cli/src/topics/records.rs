@@ -16,10 +16,10 @@ Examples:
   vltava topics delete-records orders --partition 0 --all")]
 #[command(group = clap::ArgGroup::new("which").required(true).args(["before_offset", "all"]))]
 pub struct DeleteRecordsArgs {
-    /// Which topic
+    /// Topic name
     name: String,
 
-    /// Which partition
+    /// Partition number
     #[arg(long, value_name = "P")]
     partition: u32,
 

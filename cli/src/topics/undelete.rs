@@ -22,14 +22,14 @@ Examples:
 The topic comes back with its id, configs and records, and the offsets of its groups. Its retention applies again at once.
 Deleted topics are kept for deleted.topic.retention.ms, a day by default, unless a disk runs short.")]
 pub struct UndeleteArgs {
-    /// The name that it had
+    /// Name of the deleted topic
     name: String,
 
     /// Restore it under this name, if another topic has taken the old one
     #[arg(long = "as", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     new_name: Option<String>,
 
-    /// Which of several deleted topics of that name [default: the one that was deleted last]
+    /// Topic ID, if several deleted topics have this name [default: the most recently deleted]
     #[arg(long, value_parser = deleted::parse_id)]
     id: Option<TopicId>,
 }

@@ -20,23 +20,23 @@ Examples:
   vltava transactions abort billing
   vltava transactions abort --topic orders:0 --producer-id 4000
 
-None of the transaction's records hold, in any partition, and readers of committed records go on. Its producer is fenced: a program that \
-still runs gets an error with its next request, and has to begin anew.
+The transaction is aborted in all partitions, which unblocks read_committed consumers. Its producer is \
+fenced: the next request fails, and the application must create a new producer.
 
-With --topic, it ends a hanging transaction: one that is open in a partition though no coordinator knows of it. `vltava transactions \
-describe --topic` finds those. It is refused while a coordinator may still commit the transaction.")]
+With --topic, the command aborts a hanging transaction, which is open in a partition but unknown to any \
+coordinator. `vltava transactions describe --topic` finds them. The abort is refused while a coordinator \
+could still commit the transaction.")]
 #[command(group = ArgGroup::new("which").required(true).args(["transactions", "topics"]))]
 pub struct AbortArgs {
-    /// Which transactional ids
+    /// Transactional IDs to abort
     #[arg(value_name = "TRANSACTIONAL_ID")]
     transactions: Vec<String>,
 
-    /// Where a transaction hangs: a topic, or some of its partitions as in orders:0,1; may be given several
-    /// times
+    /// Topic with a hanging transaction, optionally with partitions as in orders:0,1 (repeatable)
     #[arg(long = "topic", value_name = "TOPIC[:P,P]", requires = "producer_id")]
     topics: Vec<PartitionSelection>,
 
-    /// Whose transaction hangs
+    /// Producer ID of the hanging transaction
     #[arg(long, value_name = "ID", requires = "topics")]
     producer_id: Option<u64>,
 }

@@ -28,21 +28,22 @@ const CONCURRENCY: usize = 16;
 Examples:
   vltava transactions describe                       all open transactions
   vltava transactions describe billing
-  vltava transactions describe --topic orders        who holds up readers of committed records?
+  vltava transactions describe --topic orders        find what blocks read_committed consumers
   vltava transactions describe --topic orders:0,3 --output json
 
-Readers of committed records stop at a partition's last stable offset: the first record of the first open transaction. With --topic, \
-WAITING is how far behind the high watermark that is, and HELD BY the transactional id whose transaction is the reason. Without, READERS \
-WAIT AT is the offset where this transaction holds them up; and MARKER shows which partitions still lack the marker that ends it.
+read_committed consumers stop at the last stable offset, the first record of the oldest open transaction. \
+With --topic, WAITING is its distance from the high watermark and HELD BY is the responsible transactional \
+ID. Without --topic, READERS WAIT AT is the offset where this transaction blocks consumers, and MARKER \
+shows which partitions still lack its end marker.
 
-A producer that is gone holds up readers until its transaction.timeout.ms is over. `vltava transactions abort` ends its transaction now.")]
+A producer that has died blocks consumers until its transaction.timeout.ms expires. `vltava transactions \
+abort` aborts its transaction immediately.")]
 pub struct DescribeArgs {
-    /// Which transactional ids; all with an open transaction without one
+    /// Transactional IDs [default: all with an open transaction]
     #[arg(value_name = "TRANSACTIONAL_ID")]
     transactions: Vec<String>,
 
-    /// Show the open transactions of this topic, or of some of its partitions as in orders:0,1; may be given
-    /// several times
+    /// Show the open transactions of this topic, optionally with partitions as in orders:0,1 (repeatable)
     #[arg(long = "topic", value_name = "TOPIC[:P,P]", conflicts_with = "transactions")]
     topics: Vec<PartitionSelection>,
 }

@@ -25,14 +25,15 @@ Examples:
   vltava transactions list --open-for 5m --output json | jq -r '.transactions[].transactional_id'
   vltava transactions list --state PrepareCommit,PrepareAbort
 
-A transaction is open while its producer writes (Ongoing), and until all its partitions have the marker that ends it (PrepareCommit, \
-PrepareAbort). SECONDS is for how long. A list that lacks some, since their coordinator can't be asked, ends with exit code 5.")]
+A transaction is open while its producer writes (Ongoing) and until all its partitions have the end marker \
+(PrepareCommit, PrepareAbort). SECONDS is its age. If a coordinator is unreachable, the list is incomplete \
+and the exit code is 5.")]
 pub struct ListArgs {
-    /// Only transactions that have been open for at least so long: seconds, or with a unit as in 500ms or 2m
+    /// Only transactions open for at least this long, in seconds or with a unit (500ms, 2m)
     #[arg(long, value_name = "TIME", value_parser = args::seconds)]
     open_for: Option<Duration>,
 
-    /// Only those in this state; may be several, comma-separated
+    /// Only transactions in these states, comma-separated
     #[arg(long = "state", value_name = "STATE", value_delimiter = ',', value_parser = STATES)]
     states: Vec<String>,
 }

@@ -15,7 +15,7 @@ use crate::exit::CliResult;
 #[command(after_help = "\
 Examples:
   vltava transactions list --open-for 1m
-  vltava transactions describe --topic orders     who holds up readers of committed records?
+  vltava transactions describe --topic orders     find what blocks read_committed consumers
   vltava transactions abort billing")]
 pub struct TransactionsArgs {
     #[command(subcommand)]
@@ -26,7 +26,7 @@ pub struct TransactionsArgs {
 enum TransactionsCommand {
     /// List transactional ids and their transactions
     List(list::ListArgs),
-    /// Show open transactions, or what holds up the readers of a topic
+    /// Show open transactions, or those that block a topic's consumers
     Describe(describe::DescribeArgs),
     /// Abort open transactions, and fence their producers
     Abort(abort::AbortArgs),

@@ -28,8 +28,8 @@ Examples:
   vltava users create alice --password-file alice.txt --mechanism SCRAM-SHA-512 --iterations 8192
   vltava users create alice --replace < alice.txt
 
-Asks for the password on a terminal, and else takes the first line of standard input. It stays on this machine: the cluster gets keys \
-that are made of it, with which it can be checked.")]
+Prompts for the password on a terminal, and otherwise reads the first line of standard input. Only derived \
+SCRAM keys are sent to the cluster, never the password.")]
 pub struct CreateArgs {
     /// The user's name
     name: String,
@@ -38,20 +38,19 @@ pub struct CreateArgs {
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 
-    /// Make a password by chance, and show it once
+    /// Generate a random password and print it once
     #[arg(long, conflicts_with = "password_file")]
     generate: bool,
 
-    /// By which mechanism the user logs in; by both without it, and by PLAIN in any case
+    /// SCRAM mechanism to create credentials for [default: both]; PLAIN works with either
     #[arg(long = "mechanism", value_name = "NAME", value_delimiter = ',', ignore_case = true, value_parser = mechanisms())]
     mechanisms: Vec<ScramMechanism>,
 
-    /// How often the password is hashed: more takes those longer who guess, and each login
+    /// SCRAM iteration count; higher values slow down both password guessing and authentication
     #[arg(long, value_name = "N", default_value_t = scram::ITERATIONS, value_parser = iterations())]
     iterations: u32,
 
-    /// Give a user that exists another password: nobody logs in with the old one any more, but open
-    /// connections go on
+    /// Change an existing user's password; open connections stay authenticated
     #[arg(long)]
     replace: bool,
 
@@ -174,7 +173,7 @@ fn table(view: &CreateReport) -> String {
                 None => "Connections may still use the old one".to_owned(),
             };
             format!(
-                "User {user} has another password. {open}: they go on until they log in again (connections.max.reauth.ms). \
+                "User {user} has another password. {open}: they stay open until they reauthenticate (connections.max.reauth.ms). \
                  To end them at once, delete the user, and then create it again."
             )
         }

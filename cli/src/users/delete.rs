@@ -19,9 +19,10 @@ Examples:
   vltava users delete alice
   vltava users delete alice bob --if-exists
 
-What a user was allowed stays, and holds for the next one of that name. The command says what that is, and how to remove it.")]
+The user's ACLs and quotas remain, and apply to any future user with that name. The command lists them and \
+shows how to remove them.")]
 pub struct DeleteArgs {
-    /// Which users
+    /// Users to delete
     #[arg(required = true)]
     names: Vec<String>,
 

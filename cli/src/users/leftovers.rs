@@ -34,7 +34,7 @@ pub async fn describe(admin: &Admin, name: &str) -> Vec<String> {
 fn acls_message(name: &str, count: usize) -> String {
     let what = if count == 1 { "entry names" } else { "entries name" };
     format!(
-        "{count} access control {what} {}, and will hold for the next user of that name. To remove: vltava acls remove --principal {}",
+        "{count} access control {what} {}, and will apply to the next user of that name. To remove: vltava acls remove --principal {}",
         one_line(name),
         shell_word(name)
     )
@@ -52,7 +52,7 @@ fn quota_messages(name: &str, entities: BTreeSet<QuotaEntity>) -> Vec<String> {
             Some(Some(id)) => format!(" --client-id {}", shell_word(&id)),
         };
         Some(format!(
-            "a quota of {} stays, and will hold for the next user of that name. To remove: vltava quotas remove --user {}{client}",
+            "a quota of {} stays, and will apply to the next user of that name. To remove: vltava quotas remove --user {}{client}",
             one_line(name),
             shell_word(name)
         ))

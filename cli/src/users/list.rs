@@ -17,7 +17,7 @@ Examples:
   vltava users list
   vltava users list --output json | jq -r '.users[].user'
 
-Whoever logs in with a certificate or a token is not among them.")]
+Principals that authenticate with a certificate or token are not listed.")]
 pub struct ListArgs {}
 
 #[derive(Serialize)]

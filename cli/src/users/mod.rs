@@ -22,8 +22,8 @@ Examples:
   vltava users list
   vltava users delete alice
 
-A user may do nothing before `vltava acls add` allows it. Whoever shows a certificate needs no user: its name is the certificate's \
-subject, as in CN=alice.")]
+With an authorizer, a new user has no permissions until you run `vltava acls add`. Clients that use mTLS \
+need no user: their principal is the certificate's subject, such as CN=alice.")]
 pub struct UsersArgs {
     #[command(subcommand)]
     command: UsersCommand,
@@ -31,11 +31,11 @@ pub struct UsersArgs {
 
 #[derive(Subcommand, Debug)]
 enum UsersCommand {
-    /// Create a user, or give one another password
+    /// Create a user or change a password
     Create(create::CreateArgs),
-    /// List users, and how they can log in
+    /// List users and their SASL mechanisms
     List(list::ListArgs),
-    /// Delete users: nobody logs in with their passwords any more, and their open connections are closed
+    /// Delete users and close their connections
     Delete(delete::DeleteArgs),
 }
 

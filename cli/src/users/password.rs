@@ -36,7 +36,7 @@ pub fn ask(user: &str) -> CliResult<Zeroizing<String>> {
     }
     let terminal = Term::stderr();
     if !terminal.is_term() {
-        let message = "standard error is no terminal, so nobody can be asked for a password: see --password-file and --generate";
+        let message = "cannot prompt for a password because standard error is not a terminal: see --password-file and --generate";
         return Err(CliError::usage(message));
     }
     let prompt = |text: String| {

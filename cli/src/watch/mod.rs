@@ -42,30 +42,31 @@ Examples:
   vltava cluster watch -- sh -c 'echo \"$VLTAVA_TEXT\" | mail -s Vltava ops@example.com'
   vltava cluster watch --test --url https://chat.example.com/hooks/abc
 
-Runs until it is stopped, and reports all that `vltava cluster health` finds, and a cluster that does not answer. Run it on a machine \
-that is no node.
+Runs until it is stopped. It reports everything that `vltava cluster health` detects, including an \
+unreachable cluster, so run it on a machine outside the cluster.
 
-A URL gets a POST with JSON: event (begins, changes, ends), severity (problem, warning), kind, cluster, time, text, problems. A \
-command gets the same on standard input, and VLTAVA_EVENT, VLTAVA_SEVERITY, VLTAVA_KIND, VLTAVA_CLUSTER and VLTAVA_TEXT. What fails is \
-tried again for some minutes.")]
+A URL receives a JSON POST with the fields event (begins, changes, ends), severity (problem, warning), \
+kind, cluster, time, text and problems. A command receives the same JSON on standard input, and the \
+variables VLTAVA_EVENT, VLTAVA_SEVERITY, VLTAVA_KIND, VLTAVA_CLUSTER and VLTAVA_TEXT. Failed notifications \
+are retried for several minutes.")]
 pub struct WatchArgs {
-    /// Post each event to this URL; may be repeated
+    /// POST each event to this webhook URL (repeatable)
     #[arg(long, value_name = "URL", env = "VLTAVA_WATCH_URL", hide_env_values = true)]
     url: Vec<WebAddress>,
 
-    /// What events call the cluster [default: the context's name, else the first address of --server]
+    /// Cluster name in events [default: the context's name, otherwise the first address of --server]
     #[arg(long)]
     name: Option<String>,
 
-    /// Report only what has lasted, or been gone, for so long: a restart of a node is not worth a message
+    /// Report a change only after it has lasted this long, so that restarts are ignored
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = seconds)]
     after: Duration,
 
-    /// The pause between two looks at the cluster
+    /// Interval between health checks
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = seconds)]
     interval: Duration,
 
-    /// Send one event of the kind `test` to the URLs and the command, and end
+    /// Send one `test` event to the URLs and the command, then exit
     #[arg(long)]
     test: bool,
 

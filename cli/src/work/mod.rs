@@ -38,10 +38,11 @@ _OFFSET, _TIMESTAMP, _ATTEMPT, and VLTAVA_RECORD_HEADER_TRACE_ID for a header tr
   0         the record is done
   65        it is rejected, with the last line of standard error as the reason
   126, 127  the program can't be started: the worker stops, and the attempt does not count
-  other     it is tried again; after the last attempt it gets a dead letter with that reason
+  other     it is retried, and dead-lettered with that reason after the last attempt
 
-Any number of workers can share a group. A new group begins with the oldest record, and has the dead-letter topic \
-dlq.GROUP: see `vltava dead-letters`. Ctrl-C waits for the programs that run; a second one kills them.")]
+Many workers can share a group, and delivery is at least once. A new group starts at the earliest record \
+and uses the dead-letter topic dlq.GROUP: see `vltava dead-letters`. Ctrl-C waits for running jobs; a \
+second Ctrl-C kills them.")]
 pub struct WorkArgs {
     /// The topics to read
     #[arg(required = true, value_name = "TOPIC")]
@@ -51,11 +52,11 @@ pub struct WorkArgs {
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     group: String,
 
-    /// How many programs run at once
+    /// Number of jobs to run concurrently
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     parallel: u32,
 
-    /// Kill a program that takes longer, and try its record again: seconds, or with a unit [default: 10m]
+    /// Kill and retry a job that runs longer than this, in seconds or with a unit [default: 10m]
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     timeout: Option<Duration>,
 

@@ -8,7 +8,7 @@ import { withQuery } from "../route.js";
 import { configsPage } from "./configs.js";
 
 /** @returns {Tab[]} */
-export const brokersTabs = () => [["brokers", "Brokers"], ["moves", "Moves"]];
+export const brokersTabs = () => [["brokers", "Brokers"], ["moves", "Reassignments"]];
 
 /** @type {Omit<Frame, "title">} */
 const BROKER = {
@@ -20,8 +20,8 @@ const BROKER = {
 /** @param {BrokerRow} of */
 const brokerState = (of) => [
   state(of.state),
-  of.cordoned && h("small", { title: "It gets no new replicas." }, "cordoned"),
-  of.drained && h("small", { class: "warn", title: "It leads only what no other replica in sync can lead." }, "drained"),
+  of.cordoned && h("small", { title: "This broker receives no new replicas." }, "cordoned"),
+  of.drained && h("small", { class: "warn", title: "This broker leads a partition only if no other in-sync replica can." }, "drained"),
 ];
 
 export const brokers = listPage(/** @type {List<BrokerRow>} */ ({
@@ -38,9 +38,9 @@ export const brokers = listPage(/** @type {List<BrokerRow>} */ ({
     WRITTEN,
     { ...READ, wide: 2 },
     { name: "free_bytes", label: "Fullest disk", width: "room", wide: 1, show: (row) => (row.disk ? room(row.disk) : none()) },
-    { name: "leaders", label: "Leads", show: (row) => number(row.leaders), number: true, width: "short", wide: 2 },
+    { name: "leaders", label: "Leaders", show: (row) => number(row.leaders), number: true, width: "short", wide: 2 },
     { name: "replicas", label: "Replicas", show: (row) => number(row.replicas), number: true, width: "short", wide: 2 },
-    { name: "not_in_sync", label: "Not in sync", show: (row) => (row.not_in_sync ? warned(number(row.not_in_sync), "warn") : moving(row.arriving)), number: true },
+    { name: "not_in_sync", label: "Out of sync", show: (row) => (row.not_in_sync ? warned(number(row.not_in_sync), "warn") : moving(row.arriving)), number: true },
   ],
 }));
 
@@ -59,13 +59,13 @@ export const broker = listPage(/** @type {List<ReplicaRow, BrokerAbout>} */ ({
   from: (params) => withQuery("api/broker", { id: params.get("id") }),
   filter: "Filter by topic",
   thing: "replica",
-  empty: () => "It has no replicas.",
+  empty: () => "This broker has no replicas.",
   facts: (about) => [
     ["State", state(about.state)],
     about.cordoned && ["New replicas", "none: it is cordoned"],
     about.drained && ["New leaderships", warned("none: it is drained", "warn")],
     ...rateFacts(about),
-    ["Leads", count(about.leaders, "partition")],
+    ["Leaders", count(about.leaders, "partition")],
     ["Rack", about.rack ?? NONE],
     ...about.endpoints.map(({ name, address }) => /** @type {Fact} */ ([name, address])),
     ...about.remote_requests.map(remoteRequests),

@@ -29,7 +29,7 @@ export const configsPage = (frame, owner) => listPage(/** @type {List<ConfigRow>
   from: (params) => withQuery("api/configs", owner(params)),
   filter: "Filter configs",
   thing: "config",
-  empty: () => "It has no configs.",
+  empty: () => "There are no configs.",
   key: (row) => row.name,
   columns: [
     { name: "name", label: "Config", width: "long", show: (row) => [h("span", { title: row.documentation }, row.name), row.without_effect && h("small", {}, "without effect")] },

@@ -21,6 +21,6 @@ export const controllers = listPage(/** @type {List<ControllerRow, QuorumAbout>}
     { name: "log_end_offset", label: "Entries", show: (row) => number(row.log_end_offset), number: true },
     { name: "lag", label: "Lag", show: (row) => number(row.lag), number: true },
     { name: "address", label: "Address", show: (row) => row.address, width: "middle", wide: 1 },
-    { name: "silence", label: "Why it is silent", show: (row) => row.silence ?? NONE, width: "long", wide: 2 },
+    { name: "silence", label: "Last error", show: (row) => row.silence ?? NONE, width: "long", wide: 2 },
   ],
 }));

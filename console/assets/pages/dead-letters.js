@@ -28,11 +28,11 @@ export const deadLetters = listPage(/** @type {List<DeadLetterRow, {dead_letter_
   filter: "Filter by key, reason or topic",
   thing: "dead letter",
   empty: () => "There are no dead letters, or all were redriven or discarded.",
-  facts: ({ dead_letter_topic: topic }) => [["Dead-letter topic", topic ? toTopic(topic) : warned("None: the group skips what it gives up", "warn")]],
+  facts: ({ dead_letter_topic: topic }) => [["Dead-letter topic", topic ? toTopic(topic) : warned("None: failed records are skipped", "warn")]],
   key: (row) => row.id,
   columns: [
     { name: "id", label: "Id", show: (row, params) => to("dead-letter", { name: nameIn(params), id: row.id }, row.id) },
-    { name: "timestamp_ms", label: "Given up", show: (row) => time(row.timestamp_ms), width: "middle", wide: 1 },
+    { name: "timestamp_ms", label: "Dead-lettered", show: (row) => time(row.timestamp_ms), width: "middle", wide: 1 },
     { name: "topic", label: "Topic", show: (row) => toTopic(row.topic), width: "middle", wide: 2 },
     { name: "key", label: "Key", show: (row) => row.key ?? NONE, width: "long" },
     { name: "attempts", label: "Attempts", show: (row) => number(row.attempts), number: true, wide: 2 },
@@ -48,7 +48,7 @@ export const deadLetter = {
   view: (data, { params }) => data && [
     facts([
       ["Id", to("dead-letters", { name: nameIn(params) }, data.id)],
-      ["Given up", time(data.timestamp_ms)],
+      ["Dead-lettered", time(data.timestamp_ms)],
       ["Reason", data.reason],
       ["Attempts", number(data.attempts)],
       ["Record", [toTopic(data.topic), `, partition ${data.partition}, offset ${number(data.offset)}`]],

@@ -18,9 +18,9 @@ const GROUP = {
   facts: (about) => [
     ["State", state(about.state)],
     ["Lag", `${count(about.lag, "record")}, ${duration(about.lag_ms)}`],
-    Boolean(about.lag_reason ?? about.trend) && ["Why", heldUpBy(about)],
+    Boolean(about.lag_reason ?? about.trend) && ["Reason", heldUpBy(about)],
     ...queueFacts(about),
-    about.type === "share" && ["Given up", to("dead-letters", { name: about.group }, "Dead letters")],
+    about.type === "share" && ["Failed records", to("dead-letters", { name: about.group }, "Dead letters")],
     ["Members", number(about.members)],
     ["Assignor", about.protocol || NONE],
     ["Type", about.type],
@@ -35,7 +35,7 @@ const queueFacts = ({ lag, queue }) => (queue ? [
   ["Attempts", number(queue.attempts)],
   ["Rejections", number(queue.rejections)],
   queue.expiries > 0 && ["Expired", number(queue.expiries)],
-  queue.blocked !== null && ["Waits for", warned(queue.blocked, "warn")],
+  queue.blocked !== null && ["Waiting for", warned(queue.blocked, "warn")],
 ] : []);
 
 /** What holds a group up, and where its lag goes. @param {Pick<Lag, "lag_reason" | "trend">} row */
@@ -44,8 +44,8 @@ export const heldUpBy = ({ lag_reason: reason, trend }) => (reason ? [warned(rea
 /** @type {Column<Lag>[]} */
 const LAG = [
   { name: "lag", label: "Lag", show: (row) => number(row.lag), number: true },
-  { name: "lag_ms", label: "Lag in time", show: (row) => duration(row.lag_ms), number: true, wide: 1 },
-  { name: "lag_reason", label: "Why", show: heldUpBy, width: "why" },
+  { name: "lag_ms", label: "Time lag", show: (row) => duration(row.lag_ms), number: true, wide: 1 },
+  { name: "lag_reason", label: "Reason", show: heldUpBy, width: "why" },
 ];
 
 /** @type {Pick<List<GroupRow>, "filter" | "thing" | "key" | "columns">} */
@@ -61,7 +61,7 @@ const GROUPS = {
   ],
 };
 
-export const groups = listPage({ ...GROUPS, title: "Groups", from: () => "api/groups", empty: () => "There are no consumer groups yet. A consumer with a group.id begins one." });
+export const groups = listPage({ ...GROUPS, title: "Groups", from: () => "api/groups", empty: () => "There are no consumer groups yet. A consumer with a group.id creates one." });
 
 export const readers = listPage({ ...TOPIC, ...GROUPS, title: "Groups", from: (params) => withQuery("api/groups", { topic: nameIn(params) }), empty: () => "No group reads this topic." });
 
@@ -71,7 +71,7 @@ export const group = listPage(/** @type {List<GroupPartitionRow, GroupAbout>} */
   from: (params) => withQuery("api/group", { name: nameIn(params) }),
   filter: "Filter by topic or member",
   thing: "partition",
-  empty: () => "It has committed no offsets, and reads nothing.",
+  empty: () => "This group has no committed offsets or assigned partitions.",
   key: (row) => `${row.topic}/${row.partition}`,
   columns: [
     { name: "topic", label: "Topic", width: "long", show: (row) => toTopic(row.topic) },
@@ -89,7 +89,7 @@ export const members = listPage(/** @type {List<MemberRow, GroupAbout>} */ ({
   from: (params) => withQuery("api/members", { name: nameIn(params) }),
   filter: "Filter members",
   thing: "member",
-  empty: () => "Nobody reads in this group now.",
+  empty: () => "This group has no active members.",
   key: (row) => row.member,
   columns: [
     { name: "client", label: "Client", show: (row) => row.client, width: "long" },

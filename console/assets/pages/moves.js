@@ -7,15 +7,15 @@ import { brokersTabs } from "./brokers.js";
 
 export const moves = listPage(/** @type {List<MoveRow, MovesAbout>} */ ({
   within: "brokers",
-  title: "Moves",
+  title: "Reassignments",
   tabs: brokersTabs,
   from: () => "api/moves",
-  filter: "Filter by topic or obstacle",
+  filter: "Filter by topic or blocker",
   thing: "partition",
-  empty: () => "No partition is on its way to other brokers.",
+  empty: () => "No reassignment is in progress.",
   facts: (about) => [
     about.left_bytes > 0 && ["Left to copy", bytes(about.left_bytes)],
-    about.held_up > 0 && ["Held up", warned(count(about.held_up, "partition"), "warn")],
+    about.held_up > 0 && ["Blocked", warned(count(about.held_up, "partition"), "warn")],
   ],
   key: (row) => `${row.topic}/${row.partition}`,
   columns: [
@@ -24,7 +24,7 @@ export const moves = listPage(/** @type {List<MoveRow, MovesAbout>} */ ({
     { label: "From brokers", show: (row) => row.from.join(", "), wide: 1 },
     { label: "To brokers", show: (row) => row.to.join(", ") },
     { name: "left_bytes", label: "Left to copy", show: (row) => bytes(row.left_bytes), number: true, wide: 2 },
-    { name: "obstacles", label: "Waits for", width: "long", show: (row) => (row.obstacles ? warned(row.obstacles, "warn") : progress(row)) },
+    { name: "obstacles", label: "Waiting for", width: "long", show: (row) => (row.obstacles ? warned(row.obstacles, "warn") : progress(row)) },
   ],
 }));
 

@@ -31,15 +31,15 @@ export const overview = {
         tile("Controllers", health?.controllers, "controllers"),
         tile("Partitions", health?.partitions, "topics?sort=-not_in_sync")),
       data && gaps(data),
-      data ? panels(data, context) : error && h("p", { class: "quiet" }, `Rates and disks are not known: ${error.message}`),
+      data ? panels(data, context) : error && h("p", { class: "quiet" }, `Throughput and disk usage are unavailable: ${error.message}`),
     ];
   },
 };
 
 /** @param {OverviewData} data */
 function gaps({ missing_brokers: missing, is_partial: isPartial }) {
-  if (missing.length) return h("p", { class: "warning gaps" }, `Rates and groups are without broker${missing.length > 1 ? "s" : ""} ${missing.join(", ")}.`);
-  return isPartial && h("p", { class: "warning gaps" }, "More is active than brokers keep rates for: the lists may lack something.");
+  if (missing.length) return h("p", { class: "warning gaps" }, `Throughput and groups exclude broker${missing.length > 1 ? "s" : ""} ${missing.join(", ")}.`);
+  return isPartial && h("p", { class: "warning gaps" }, "The brokers have reached their tracking limit, so these lists may be incomplete.");
 }
 
 function verdict() {
@@ -47,10 +47,10 @@ function verdict() {
   /** @type {(level: Level | null, first: string, second: Child) => Described} */
   const say = (level, first, second) => h("div", { class: "verdict", key: "verdict", "data-level": level }, h("h2", {}, first), h("p", {}, second));
   // The health from before would say that all is well.
-  if (cluster.noController && health?.state !== "requests-refused") return say("bad", "There is no active controller.", "Asking the nodes what still works…");
+  if (cluster.noController && health?.state !== "requests-refused") return say("bad", "There is no active controller.", "Checking which nodes are available…");
   if (healthError && !cluster.isLost) return say("plain", "It is not known whether clients can work.", healthError.message);
-  if (!health) return say(null, "Asking the cluster…", "\u00a0");
-  const moves = health.moving_partitions > 0 && [" ", h("a", { href: link("moves") }, `${count(health.moving_partitions, "partition")} on the way to other brokers`)];
+  if (!health) return say(null, "Checking cluster health…", "\u00a0");
+  const moves = health.moving_partitions > 0 && [" ", h("a", { href: link("moves") }, `${count(health.moving_partitions, "partition")} being reassigned`)];
   return say(levelOf(health), sentence(health.clients), [sentence(health.redundancy), moves]);
 }
 
@@ -91,7 +91,7 @@ function panels(data, context) {
   // A few stay in their places; of many, the lost and the busiest come first.
   if (brokers.length > 5) brokers.sort((a, b) => busyness(b) - busyness(a) || 0);
   return h("div", { class: "panels", key: "panels" },
-    panel("Busiest topics", "topics?sort=-written", data.topics.map((row) => ({ ...row, traffic: row })), "Nothing is written or read now.", (row) => row.topic, [
+    panel("Busiest topics", "topics?sort=-written", data.topics.map((row) => ({ ...row, traffic: row })), "There is no traffic.", (row) => row.topic, [
       { label: "Topic", width: "long", show: (row) => toTopic(row.topic) },
       ...RATES,
     ]),
@@ -99,18 +99,18 @@ function panels(data, context) {
       { label: "Broker", width: "long", show: (row) => [toBroker(row.id), !row.traffic && h("small", { class: "bad" }, row.lost ? "lost" : "no answer"), row.drained && h("small", { class: "warn" }, "drained")] },
       ...RATES,
     ]),
-    panel("Groups that fall behind", "groups?sort=-lag_ms", data.groups.filter((row) => row.trend !== "keeps-up"), "None does.", (row) => row.group, [
+    panel("Lagging groups", "groups?sort=-lag_ms", data.groups.filter((row) => row.trend !== "keeps-up"), "No group is lagging.", (row) => row.group, [
       { label: "Group", width: "long", show: (row) => to("group", { name: row.group }, row.group) },
       { label: "Lag", number: true, width: "short", wide: 1, show: (row) => number(row.lag) },
-      { label: "In time", number: true, show: (row) => duration(row.lag_ms) },
-      { label: "Why", width: "why", show: (row) => heldUpBy({ lag_reason: row.reason, trend: row.trend_text }) },
+      { label: "Time lag", number: true, show: (row) => duration(row.lag_ms) },
+      { label: "Reason", width: "why", show: (row) => heldUpBy({ lag_reason: row.reason, trend: row.trend_text }) },
     ]),
-    panel("Fullest disks", "brokers?sort=free_bytes", data.disks?.slice(0, DISKS_MAX) ?? [], "Not known now.", (row) => `${row.broker}${row.path}`, [
+    panel("Fullest disks", "brokers?sort=free_bytes", data.disks?.slice(0, DISKS_MAX) ?? [], "Currently unavailable.", (row) => `${row.broker}${row.path}`, [
       { label: "Broker", width: "long", show: (row) => h("span", { title: row.path }, toBroker(row.broker)) },
       { label: "Space", width: "room", show: (row) => room({ failed: row.has_failed, free_bytes: row.free_bytes, disk_bytes: row.total_bytes, min_free_bytes: 0 }) },
       { label: "Full in", number: true, show: (row) => (row.full_in_seconds === null ? none() : warned(duration(row.full_in_seconds * 1000), row.full_in_seconds < DAY_SECONDS ? "warn" : "plain")) },
     ]),
-    panel("Busiest clients", null, data.clients.map((row) => ({ ...row, traffic: row })), "No client writes or reads now.", (row) => JSON.stringify([row.principal, row.client_id, row.host]), [
+    panel("Busiest clients", null, data.clients.map((row) => ({ ...row, traffic: row })), "No client is producing or consuming.", (row) => JSON.stringify([row.principal, row.client_id, row.host]), [
       { label: "Client", width: "long", show: (row) => h("span", { title: `${row.client_id} of ${row.principal} at ${row.host}` }, row.client_id || "without an id", h("small", {}, row.host)) },
       ...RATES,
     ]),

@@ -23,7 +23,7 @@ const ROWS = 50;
 /** An input hides the member of its form that has its name, such as `contains`. */
 const TEXTS = [["text", "Text", "in key or value"], ["key", "Key", "any"], ["header", "Header", "name=value"], ["json", "JSON field", "customer.id=17"], ["also", "Also in", "other topics"]];
 const TIMES = [["since", "Since"], ["until", "Until"]];
-const SWITCHES = [["any_case", "Any case"], ["oldest", "Oldest first"], ["committed", "Only committed"]];
+const SWITCHES = [["any_case", "Ignore case"], ["oldest", "Oldest first"], ["committed", "Committed only"]];
 const CONDITIONS = ["text", "key", "header", "json", "since", "until"];
 
 /** @type {OwnPage} */
@@ -76,7 +76,7 @@ function open({ params, signal, redraw, change }) {
     form(params, submit),
     h("p", { class: "status", role: "status" }, isAsked ? status(page, run, stop) : "A record is found if it meets all conditions."),
     isAsked && table(),
-    !page.busy && !page.error && page.last?.more && h("p", { class: "foot" }, h("button", { onclick: run }, "Search on")),
+    !page.busy && !page.error && page.last?.more && h("p", { class: "foot" }, h("button", { onclick: run }, "Continue")),
     page.remarks.size > 0 && h("p", { class: "foot quiet" }, [...page.remarks].join(" ")),
   ];
 }

@@ -42,7 +42,7 @@ const scheduleFacts = (schedule) => (schedule ? [
 /** @type {(remote: RemoteTotals | null) => Fact[]} */
 const remoteFacts = (remote) => (remote ? [
   ["In the remote store", `${bytes(remote.bytes)} in ${count(remote.segments, "segment")}`],
-  ["Not copied yet", remote.unsaved_bytes ? `${bytes(remote.unsaved_bytes)}, for ${duration(remote.unsaved_age_ms)}` : "nothing"],
+  ["Pending upload", remote.unsaved_bytes ? `${bytes(remote.unsaved_bytes)}, for ${duration(remote.unsaved_age_ms)}` : "nothing"],
 ] : []);
 
 /** @param {PartitionRow} row */
@@ -65,7 +65,7 @@ export const topics = listPage(/** @type {List<TopicRow>} */ ({
     { name: "replication_factor", label: "Replicas", show: (row) => number(row.replication_factor), number: true, wide: 2 },
     { name: "size_bytes", label: "Size", show: (row) => bytes(row.size_bytes), number: true, wide: 1 },
     {
-      name: "not_in_sync", label: "Not in sync", number: true,
+      name: "not_in_sync", label: "Out of sync", number: true,
       show: (row) => (row.not_in_sync ? warned(`${number(row.not_in_sync)} of ${number(row.partition_count)}`, row.leaderless ? "bad" : "warn") : moving(row.arriving)),
     },
   ],
@@ -78,7 +78,7 @@ export const deleted = listPage(/** @type {List<DeletedRow>} */ ({
   from: () => "api/deleted-topics",
   filter: "Filter deleted topics",
   thing: "topic",
-  empty: () => "No deleted topic is kept.",
+  empty: () => "There are no restorable topics.",
   key: (row) => row.topic_id,
   columns: [
     { name: "name", label: "Topic", width: "long", show: (row) => [row.name, row.is_name_taken && h("small", {}, "name taken")] },
@@ -87,7 +87,7 @@ export const deleted = listPage(/** @type {List<DeletedRow>} */ ({
       name: "deleted_at_ms", label: `Deleted (${ZONE})`, width: "room", number: true, wide: 1,
       show: (row) => moment(row.deleted_at_ms),
     },
-    { name: "time_left_ms", label: "Kept for", show: (row) => duration(row.time_left_ms), number: true },
+    { name: "time_left_ms", label: "Purged in", show: (row) => duration(row.time_left_ms), number: true },
     { label: "", number: true, show: (row) => mayChange() && changeButton("Restore", () => restoreTopic(row), { class: "small", "aria-label": `Restore ${row.name}` }) },
   ],
 }));
@@ -97,7 +97,7 @@ export const topic = listPage(/** @type {List<PartitionRow, TopicAbout>} */ ({
   title: "Partitions",
   from: (params) => withQuery("api/topic", { name: nameIn(params) }),
   thing: "partition",
-  empty: () => "It has no partitions.",
+  empty: () => "This topic has no partitions.",
   facts: (about) => [
     ...rateFacts(about),
     ...scheduleFacts(about.schedule),
@@ -105,7 +105,7 @@ export const topic = listPage(/** @type {List<PartitionRow, TopicAbout>} */ ({
     ["Size", bytes(about.size_bytes)],
     ...remoteFacts(about.remote),
     ["Replicas", number(about.replication_factor)],
-    ["In-sync replicas needed", number(about.min_insync_replicas)],
+    ["Minimum in-sync replicas", number(about.min_insync_replicas)],
     ...Object.entries(about.configs).map(([name, value]) => /** @type {Fact} */ ([name, configValue(name, value)])),
   ],
   key: (row) => row.partition,
@@ -113,7 +113,7 @@ export const topic = listPage(/** @type {List<PartitionRow, TopicAbout>} */ ({
     { name: "partition", label: "Partition", show: (row) => number(row.partition), number: true },
     { name: "leader", label: "Leader", show: (row) => (row.leader === null ? warned("none") : toBroker(row.leader)) },
     { label: "Replicas", show: (row) => row.replicas.join(", "), wide: 1 },
-    { name: "not_in_sync", label: "Not in sync", number: true, show: behind },
+    { name: "not_in_sync", label: "Out of sync", number: true, show: behind },
     { name: "log_start_offset", label: "First offset", show: (row) => number(row.log_start_offset), number: true, wide: 2 },
     { label: "Remote below", has: isTiered, show: (row) => number(row.remote_end_offset), number: true, wide: 2 },
     { label: "Local from", has: isTiered, show: (row) => number(row.local_log_start_offset), number: true, wide: 2 },

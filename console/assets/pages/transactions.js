@@ -10,7 +10,7 @@ export const transactions = listPage(/** @type {List<TransactionRow>} */ ({
   from: () => "api/transactions",
   filter: "Filter by id or state",
   thing: "transactional id",
-  empty: () => "There are no transactional ids yet. A producer with a transactional.id begins one.",
+  empty: () => "There are no transactional ids yet. A producer with a transactional.id creates one.",
   key: (row) => row.id,
   columns: [
     { name: "id", label: "Transactional id", width: "long", show: (row) => to("transaction", { name: row.id }, row.id) },
@@ -33,7 +33,7 @@ export const transaction = listPage(/** @type {List<TransactionPartitionRow, Tra
   facts: (about) => [
     ["State", state(about.state)],
     ["Open for", duration(about.open_ms)],
-    ["Aborted after", duration(about.timeout_ms)],
+    ["Timeout", duration(about.timeout_ms)],
     ["Producer id", String(about.producer_id)],
     ["Epoch", number(about.producer_epoch)],
     ["Coordinator", toBroker(about.coordinator)],
@@ -43,6 +43,6 @@ export const transaction = listPage(/** @type {List<TransactionPartitionRow, Tra
     { name: "topic", label: "Topic", width: "long", show: (row) => toTopic(row.topic) },
     { name: "partition", label: "Partition", show: (row) => number(row.partition), number: true },
     { name: "marker", label: "End marker", show: (row) => row.marker ?? NONE, wide: 1 },
-    { name: "readers_wait_at", label: "Readers wait at", number: true, width: "middle", show: (row) => (row.readers_wait_at === null ? none() : warned(number(row.readers_wait_at), "warn")) },
+    { name: "readers_wait_at", label: "Blocks consumers at", number: true, width: "middle", show: (row) => (row.readers_wait_at === null ? none() : warned(number(row.readers_wait_at), "warn")) },
   ],
 }));

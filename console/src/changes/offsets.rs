@@ -85,7 +85,7 @@ pub(super) async fn reset(
 
 pub(super) fn in_utc(ms: i64) -> Result<String, ApiError> {
     let time = DateTime::from_timestamp_millis(ms).filter(|_| ms >= 0);
-    let time = time.ok_or_else(|| ApiError::InvalidRequest(format!("{ms} is no time since 1970")))?;
+    let time = time.ok_or_else(|| ApiError::InvalidRequest(format!("{ms} is not a valid Unix timestamp")))?;
     Ok(time.to_rfc3339_opts(SecondsFormat::AutoSi, true))
 }
 

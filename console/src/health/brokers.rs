@@ -78,7 +78,7 @@ pub(super) fn check_directories(
             if directory.has_failed {
                 let what = format!("log directory {path} of broker {id} failed");
                 let remedy =
-                    "see the broker's log there; replace the disk or mend it, then restart the broker";
+                    "see the broker's log there; replace or repair the disk, then restart the broker";
                 problems.push(Problem::new("failed-directory", what, remedy));
             } else if directory.free_bytes < directory.min_free_bytes.max(1) {
                 let (free, least) = (size(directory.free_bytes), size(directory.min_free_bytes));

@@ -131,7 +131,7 @@ impl<'a> Partitions<'a> {
         if !damaged.is_empty() {
             let what =
                 format!("partitions have damaged replicas: {}", Cause::of(&damaged, unavailable).names);
-            let remedy = "they are copied anew by themselves where another replica is whole: see docs/troubleshooting.md";
+            let remedy = "they are rebuilt automatically if another replica is intact: see docs/operating/troubleshooting.md";
             problems.push(Problem::new("damaged", what, remedy));
         }
         problems

@@ -106,7 +106,7 @@ impl Quorum {
             );
             let remedy = match problems.is_empty() {
                 true => "see the controllers' logs: they say why they do not reach one another",
-                false => "start the controllers that do not answer, or mend what keeps them from voting",
+                false => "start the controllers that do not answer, or fix what keeps them from voting",
             };
             problems.push(Problem::refusing(NO_LEADER, what, remedy));
         }

@@ -124,7 +124,7 @@ fn quorum_obstacle(quorum: &Quorum, node: u32) -> Option<Obstacle> {
     let is_complete = count.healthy == count.all;
     let remedy = match is_complete {
         true => "have three controllers or more: `vltava quorum add ID@HOST:PORT`",
-        false => "start the others first, or mend what keeps them from voting: `vltava cluster health`",
+        false => "start the others first, or fix what keeps them from voting: `vltava cluster health`",
     };
     Some(Obstacle { problem: Problem::refusing("quorum", what, remedy), passes: !is_complete })
 }

@@ -144,7 +144,7 @@ mod tests {
         for (wrong, cause) in [
             (long, "has more than 1048576 bytes"),
             ("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{".into(), "breaks off"),
-            ("SSH-2.0\r\n".into(), "no HTTP"),
+            ("SSH-2.0\r\n".into(), "not HTTP"),
             ("HTTP/1.1 200 OK\r\n\r\n{}".into(), "not a JSON Web Key Set"),
         ] {
             let error = read(wrong).await.unwrap_err();

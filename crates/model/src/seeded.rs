@@ -1,5 +1,5 @@
 //! Known bugs that can be put back in, one at a time, to see whether the tests find them:
-//! `docs/reliability.md`.
+//! `docs/contributing/testing.md`.
 //!
 //! Without the feature `seeded-bugs` every site is `if false` and leaves no trace in the binary. With it, one
 //! build contains all bugs, and the process's entry point enables at most one by name. This module does not

@@ -96,7 +96,7 @@ fn explain(address: &Address, error: &io::Error) -> String {
             format!("port {port} may not be opened by this user; take one above 1023 in `listeners`")
         }
         io::ErrorKind::AddrNotAvailable => {
-            format!("{} is no address of this machine; correct `listeners`", address.host)
+            format!("{} is not an address of this machine; correct `listeners`", address.host)
         }
         _ => format!("{error}; correct `listeners`"),
     }
@@ -138,6 +138,6 @@ mod tests {
     #[tokio::test]
     async fn an_address_of_another_machine_is_explained() {
         let error = bind(&ListenerName::Grpc, &Address::new("192.0.2.1", 0)).await.unwrap_err().to_string();
-        assert!(error.contains("no address of this machine"), "{error}");
+        assert!(error.contains("not an address of this machine"), "{error}");
     }
 }

@@ -67,9 +67,7 @@ impl Fatal {
         match self {
             Self::MetadataReplay => "keep the data as it is and report this with the log",
             Self::MetadataStorage => "check the disk of `metadata.log.dir`",
-            Self::Raft | Self::Controller | Self::Broker => {
-                "put right what it names, then start the node again"
-            }
+            Self::Raft | Self::Controller | Self::Broker => "fix that cause, then restart the node",
             Self::LogDirs => "check the disks of `log.dirs`",
             Self::ForeignData => "correct `log.dirs`, `metadata.log.dir`, `node.id` or `cluster.id`",
             Self::DuplicateNode => "give each node its own `node.id`",
@@ -83,14 +81,14 @@ impl fmt::Display for Fatal {
         f.write_str(match self {
             Self::MetadataReplay => "a metadata record could not be applied",
             Self::MetadataStorage => "the metadata log failed",
-            Self::Raft => "the controller quorum's machine stopped",
+            Self::Raft => "the controller's Raft state machine stopped",
             Self::LogDirs => "no log directory is usable any more",
             Self::ForeignData => "the data belongs to another cluster or node",
-            Self::DuplicateNode => "another process runs with this node's number",
+            Self::DuplicateNode => "another process runs with this node's `node.id`",
             Self::LostTask => "a part of the process ended unexpectedly",
             Self::Bug => "an invariant is broken",
-            Self::Controller => "the controller cannot go on",
-            Self::Broker => "the broker cannot go on",
+            Self::Controller => "the controller cannot continue",
+            Self::Broker => "the broker cannot continue",
         })
     }
 }

@@ -74,7 +74,7 @@ fn path(path: ValueRef<'_>) -> Result<Vec<String>, String> {
         other => String::from_utf8_lossy(other.as_bytes().unwrap_or(b"$?")).into_owned(),
     };
     parse_path(&text).ok_or_else(|| {
-        format!("`{text}` is no path: write a name, a place from 0, or as in $.items[0].price")
+        format!("`{text}` is not a valid path: write a name, a place from 0, or as in $.items[0].price")
     })
 }
 

@@ -77,7 +77,7 @@ fn parse_time(text: &str) -> Result<i64, String> {
     let time = chrono::NaiveDateTime::parse_from_str(text, "%F %T%.f").ok().or_else(date);
     time.map(|time| time.and_utc().timestamp_millis())
         .or(text.parse().ok())
-        .ok_or(format!("`{text}` is no time"))
+        .ok_or(format!("`{text}` is not a valid time"))
 }
 
 /// Record `n` is in partition `n % 3`, and a day after the one before.
@@ -390,9 +390,12 @@ fn errors_say_what_to_write() {
         ("select timestmap from orders", "did you mean timestamp?"),
         ("select 1 from orders where key = \"something\"", "single quotes"),
         ("select discount from orders", "value->>'discount'"),
-        ("select 1 from \"a.b\" where timestamp > 'yesterday'", "`yesterday` is no time"),
-        ("select count(*) from orders where id = 1 or timestamp != 'yesterday'", "`yesterday` is no time"),
-        ("select value->>'$..a' from orders", "is no path"),
+        ("select 1 from \"a.b\" where timestamp > 'yesterday'", "`yesterday` is not a valid time"),
+        (
+            "select count(*) from orders where id = 1 or timestamp != 'yesterday'",
+            "`yesterday` is not a valid time",
+        ),
+        ("select value->>'$..a' from orders", "is not a valid path"),
     ] {
         assert!(shop.error(sql).contains(expected), "{sql}: {}", shop.error(sql));
     }

@@ -129,7 +129,7 @@ impl Registry {
             {
                 Ok(json) => {
                     return serde_json::from_slice(&json)
-                        .map_err(|_| unavailable(&"its answer is no schema"));
+                        .map_err(|_| unavailable(&"its response is not a schema"));
                 }
                 Err(WebError::Status(status)) if status.as_u16() == 404 => return Err(FetchError::Missing),
                 Err(WebError::Status(status)) if status.is_client_error() && status.as_u16() != 429 => {

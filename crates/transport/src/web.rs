@@ -33,7 +33,7 @@ pub struct InvalidWebAddress;
 pub enum WebError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("the server's answer is no HTTP: {0}")]
+    #[error("the server's response is not HTTP: {0}")]
     Http(#[from] hyper::Error),
     #[error("the server answers {0}")]
     Status(StatusCode),

@@ -1,6 +1,6 @@
 """Moves from Apache Kafka to Vltava while both are in use: migrate.py BOOTSTRAP DIR.
 
-MirrorMaker copies topics, configs and the offsets of groups, with the very configuration that docs/migrate.md shows. One program
+MirrorMaker copies topics, configs and the offsets of groups, with the very configuration that docs/operating/migrate.md shows. One program
 writes all the time, and another reads. The reader changes over first, then the writer, and the reader must miss nothing.
 """
 import json
@@ -58,7 +58,7 @@ def mirror() -> Program:
     """MirrorMaker with the file that the page shows, for these clusters."""
     here = {"kafka.bootstrap.servers": KAFKA, "vltava.bootstrap.servers": VLTAVA}
     config = FOLDER / "mirror.properties"
-    config.write_text(shown("migrate.md", "clusters = kafka, vltava", here) + HURRY)
+    config.write_text(shown("operating/migrate.md", "clusters = kafka, vltava", here) + HURRY)
     return Program.java(FOLDER / "mirror.log", CONNECT, "org.apache.kafka.connect.mirror.MirrorMaker", config)
 
 

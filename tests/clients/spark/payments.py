@@ -1,6 +1,6 @@
 """Spark copies a topic into another one and into files: payments.py BOOTSTRAP DIR.
 
-The program is the one that docs/ecosystem.md shows. It is killed again and again, and a broker once, while transactions are written,
+The program is the one that docs/developing/ecosystem.md shows. It is killed again and again, and a broker once, while transactions are written,
 of which every third is aborted. What was committed must be once in the files, and at least once in the other topic.
 """
 import json
@@ -66,7 +66,7 @@ class Transactions:
 def spark() -> Program:
     program = FOLDER / "payments.py"
     here = {"SERVERS": repr(BOOTSTRAP), "CHECKPOINTS": repr(str(CHECKPOINTS)), "FILES": repr(str(FILES))}
-    program.write_text(shown("ecosystem.md", "SparkSession", here))
+    program.write_text(shown("developing/ecosystem.md", "SparkSession", here))
     jars = ",".join(map(str, (TARGET / "spark/jars").glob("*.jar")))
     bin_ = TARGET / "spark/venv/bin"
     command = [bin_ / "spark-submit", "--master", "local[2]", "--jars", jars, "--conf", "spark.ui.enabled=false", program]

@@ -20,7 +20,7 @@ const allPages = ({ topic, group, transaction }) => [
   ["moves", {}, /^\d+ partitions?$/],
   ["controllers", {}, /^\d+ controllers?$/],
   ["transactions", {}, /^\d+ transactional ids?$/],
-  ...(transaction ? [["transaction", { name: transaction }, "Aborted after"]] : []),
+  ...(transaction ? [["transaction", { name: transaction }, "Timeout"]] : []),
 ];
 
 module.exports = { allPages };

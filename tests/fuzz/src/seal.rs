@@ -1,4 +1,4 @@
-//! Recomputes the checksums of changed files: an independent implementation of `docs/formats.md`.
+//! Recomputes the checksums of changed files: an independent implementation of `docs/reference/formats.md`.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

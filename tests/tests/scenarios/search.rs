@@ -407,7 +407,7 @@ fn a_partition_without_a_leader_is_an_error_and_not_an_empty_result() {
 
 #[test]
 fn the_manual_runs_as_printed() {
-    let (cluster, page) = (single(""), include_str!("../../../docs/search.md"));
+    let (cluster, page) = (single(""), include_str!("../../../docs/developing/search.md"));
     let (mut printed, mut compared) = (String::new(), 0);
     for block in page.split("```").skip(1).step_by(2) {
         match block.split_once('\n').expect("it names its kind") {
@@ -421,9 +421,9 @@ fn the_manual_runs_as_printed() {
     assert_eq!(compared, 4);
     for (arguments, code, words) in [
         (&["query", "select amout from orders"][..], 2, "did you mean amount?"),
-        (&["query", "select * from orders where timestamp > '2026-13-01'"], 2, "is no time"),
+        (&["query", "select * from orders where timestamp > '2026-13-01'"], 2, "is not a valid time"),
         (&["query", "select 1; attach 'x' as x"], 2, "only `select`"),
-        (&["find", ORDERS, "--since", "yesterday"], 2, "is no time"),
+        (&["find", ORDERS, "--since", "yesterday"], 2, "is not a valid time"),
         (&["find", ORDERS, "--partition", "1"], 3, "there is no partition 1"),
         (&["find", "none"], 3, "none"),
         (&["topics", "list", "--output", "csv"], 2, "only `vltava query`"),

@@ -291,9 +291,9 @@ fn silence_harms_nobody(cluster: &Cluster) {
     assert!(took < Duration::from_secs(8), "it took {took:?}, as long as handshakes may\n{}", cluster.logs());
 }
 
-/// The config block of docs/security.md that contains this property.
+/// The config block of docs/operating/security.md that contains this property.
 fn documented_config(property: &str) -> String {
-    let page = include_str!("../../../docs/security.md").replace("10.0.0.1", "127.0.0.1");
+    let page = include_str!("../../../docs/operating/security.md").replace("10.0.0.1", "127.0.0.1");
     let blocks = page.split("```toml\n").skip(1).filter_map(|rest| Some(rest.split_once("```")?.0));
     let mut found = blocks.filter(|block| block.contains(property));
     let (Some(lines), None) = (found.next(), found.next()) else { panic!("{property} is not in one block") };

@@ -47,7 +47,7 @@ pub enum DirectoryError {
     OtherCluster { path: PathBuf, expected: ClusterId, found: ClusterId },
     #[error(
         "{} holds data ({entry}) but no vltava.meta, so nothing says whose it is: restore that file, or empty the \
-         directory and let the data be replicated anew",
+         directory and let the data be replicated again",
         path.display()
     )]
     MissingIdentity {
@@ -55,7 +55,7 @@ pub enum DirectoryError {
         /// An example of the data.
         entry: String,
     },
-    #[error("{reason}: restore the file, or empty the directory and let its data be replicated anew")]
+    #[error("{reason}: restore the file, or empty the directory and let its data be replicated again")]
     Damaged { reason: String },
     #[error(
         "{} has format version {version}, which this release does not know: start a newer one",

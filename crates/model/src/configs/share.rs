@@ -13,47 +13,50 @@ keys! {
     /// are the widest that Kafka's brokers can be set to allow.
     KEYS:
     SESSION_TIMEOUT_MS = group("share.session.timeout.ms", integer(1_000, HOUR_MS), "45000", "45s",
-        "How long a member may send no heartbeat before it is removed from the group, in milliseconds.");
+        "The time without a heartbeat after which a member is removed from the group, in milliseconds.");
     HEARTBEAT_INTERVAL_MS = group("share.heartbeat.interval.ms", integer(100, HOUR_MS), "5000", "5s",
-        "How often a member sends heartbeats at the least, in milliseconds. Brokers ask for more while they \
-         have few members.");
+        "The maximum interval between a member's heartbeats, in milliseconds. Brokers with few members \
+         request a shorter one.");
     AUTO_OFFSET_RESET = group("share.auto.offset.reset", ConfigKind::OffsetReset, "latest", "earliest",
-        "Where the group begins in a partition that it has not read before: behind the newest record, with \
-         the oldest, or with those of a given age.");
+        "Where the group starts in a partition that it has not read before: after the newest record, at the \
+         oldest record, or at records of a given age.");
     ISOLATION_LEVEL = group("share.isolation.level", ConfigKind::Word(&["read_uncommitted", READ_COMMITTED]),
         "read_uncommitted", READ_COMMITTED,
         "With read_committed, records of a transaction are delivered once it is committed, and never if it \
          is aborted.");
     RECORD_LOCK_DURATION_MS = group("share.record.lock.duration.ms", integer(1_000, HOUR_MS), "30000", "5m",
-        "How long a member may hold a record without acknowledging it or renewing its lock, in \
-         milliseconds. Then it is delivered again.");
+        "The time that a member can hold a record without acknowledging it or renewing its lock, in \
+         milliseconds. The record is then redelivered.");
     RENEW_ACKNOWLEDGE_ENABLE = group("share.renew.acknowledge.enable", ConfigKind::Boolean, "true", "false",
         "Whether members may renew their locks.");
     DELIVERY_COUNT_LIMIT = group("share.delivery.count.limit", integer(2, 25), "5", "10",
-        "How often a record is delivered before the group gives it up.");
+        "The maximum number of delivery attempts before a record is dead-lettered, or skipped if the group \
+         has no dead-letter topic.");
     PARTITION_MAX_RECORD_LOCKS = group("share.partition.max.record.locks", integer(100, 10_000), "2000", "4000",
-        "How many records of a partition may be begun and not finished. Unlike in Kafka, finished ones \
-         between them do not count.");
+        "The maximum number of in-flight records per partition. Unlike in Kafka, finished records between \
+         them do not count.");
     KEY_ORDER = group("share.key.order", ConfigKind::Boolean, "false", "true",
         "Whether a record is delivered only when all earlier ones with its key are finished. Kafka has no \
          such config.");
     RELEASE_BACKOFF_MODE = group("share.release.backoff.mode", ConfigKind::Word(&["off", FIXED, EXPONENTIAL]),
         "off", EXPONENTIAL,
-        "Whether a released record waits before its next delivery: not at all, always equally long, or \
-         twice as long after each attempt.");
+        "The retry backoff for released records: none, a fixed delay, or a delay that doubles after each \
+         attempt.");
     RELEASE_BACKOFF_MS = group("share.release.backoff.ms", integer(0, HOUR_MS), "2000", "10s",
-        "How long it waits, or waits after its first attempt, in milliseconds.");
+        "The fixed retry delay, or the initial delay of exponential backoff, in milliseconds.");
     RELEASE_BACKOFF_MAX_MS = group("share.release.backoff.max.ms", integer(0, HOUR_MS), "60000", "10m",
-        "The longest wait with the mode exponential, in milliseconds.");
+        "The maximum retry delay of exponential backoff, in milliseconds.");
     RECORD_TTL_MS = group("share.record.ttl.ms", ConfigKind::Limit { min: 1 }, "-1", "1h",
-        "The age from which a record is given up instead of delivered, in milliseconds since its timestamp; \
-         -1 means no limit. While it is set, a record's header ttl can shorten it. Kafka has no such config.");
+        "The time to live of a record, in milliseconds since its timestamp; -1 means no limit. An older \
+         record expires instead of being delivered. While this is set, a record's ttl header can shorten \
+         it. Kafka has no such config.");
     DEAD_LETTER_TOPIC = group("errors.deadletterqueue.topic.name", ConfigKind::TopicName, "", "dlq.billing",
         "The topic that gets a dead letter for each record that is rejected, expires or reaches the delivery \
          limit. Without one, such records are skipped.");
     DEAD_LETTER_COPY_RECORD = group("errors.deadletterqueue.copy.record.enable", ConfigKind::Boolean, "false",
         "true",
-        "Whether a dead letter has the record's key, value and headers, and not only where it is.");
+        "Whether a dead letter includes the original key, value and headers in addition to the record's \
+         location.");
 }
 
 const READ_COMMITTED: &str = "read_committed";

@@ -134,12 +134,12 @@ keys! {
          deleted; -1 keeps them for ever. Unlike in Kafka, a producer's timestamp can't shorten it.");
     LOCAL_RETENTION_MS = per_broker_default("local.retention.ms", "log.local.retention.ms",
         integer(-2, i64::MAX), "-2", "1d",
-        "With remote.storage.enable: how long records that are in the remote store also stay on the brokers' \
-         disks, in milliseconds; -2 means as long as retention.ms, -1 for ever.");
+        "The time that uploaded records of a tiered topic also stay on local disk, in milliseconds; -2 \
+         means the same as retention.ms, and -1 means no limit.");
     LOCAL_RETENTION_BYTES = per_broker_default("local.retention.bytes", "log.local.retention.bytes",
         integer(-2, i64::MAX), "-2", "10GiB",
-        "With remote.storage.enable: how many bytes of a partition stay on the brokers' disks once they are \
-         in the remote store; -2 means as many as retention.bytes, -1 all.");
+        "The number of bytes per partition that a tiered topic keeps on local disk after upload; -2 means \
+         the same as retention.bytes, and -1 means no limit.");
     RETENTION_BYTES = per_broker_default("retention.bytes", "log.retention.bytes",
         ConfigKind::Limit { min: 0 }, "-1", "100GiB",
         "The minimum number of bytes that a partition keeps. The oldest segments beyond that are deleted; \
@@ -178,31 +178,34 @@ keys! {
          before records are accepted.");
     MAX_MESSAGE_BYTES = cluster_wide_default("max.message.bytes", "message.max.bytes", integer(0, INT),
         "1048588", "8MiB",
-        "The largest record batch that is accepted, in bytes after compression. Batches must stay below 64 \
-         MiB, whatever this says.");
+        "The maximum size of a record batch, in bytes after compression. Batches must stay below 64 MiB \
+         regardless of this value.");
     MIN_INSYNC_REPLICAS = cluster_wide_default("min.insync.replicas", "min.insync.replicas",
         integer(1, 32_767), "2", "2",
-        "How many replicas must be in sync for a write with acks=all; with fewer it is refused. Capped at \
-         the partition's number of replicas. Unlike Kafka's 1, the default of 2 lets every such write \
-         survive the loss of one node.");
+        "The minimum number of in-sync replicas required to accept a write with acks=all, capped at the \
+         replication factor. Unlike Kafka's 1, the default of 2 lets every such write survive the loss of \
+         one node.");
     FLUSH_MESSAGES = cluster_wide_default("flush.messages", "log.flush.interval.messages",
         integer(1, i64::MAX), "1", "1",
-        "After how many records a log is synced to disk. Unlike in Kafka the default is 1: an acknowledged \
-         record is on stable storage. With more, and within flush.ms, a power cut may cost records.");
+        "The number of records after which a log is fsynced. Unlike in Kafka the default is 1, so an \
+         acknowledged record is on stable storage. With a higher value, a power failure can lose records \
+         written within flush.ms.");
     FLUSH_MS = cluster_wide_default("flush.ms", "log.flush.interval.ms", integer(0, i64::MAX), NEVER_MS, "1s",
-        "How long a record may wait to be synced to disk, in milliseconds, where flush.messages is larger \
-         than 1. All logs are synced every 5 seconds, whatever this says.");
+        "The maximum time before a record is fsynced when flush.messages is greater than 1, in \
+         milliseconds. All logs are fsynced every 5 seconds regardless of this value.");
     MESSAGE_TIMESTAMP_TYPE = cluster_wide_default("message.timestamp.type", "log.message.timestamp.type",
         ConfigKind::Word(&["CreateTime", "LogAppendTime"]), "CreateTime", "LogAppendTime",
-        "Whether a record has the time that its producer set, or the time at which the leader appends it.");
+        "Whether a record's timestamp is set by the producer (CreateTime) or by the leader (LogAppendTime).");
     MESSAGE_TIMESTAMP_BEFORE_MAX_MS = cluster_wide_default("message.timestamp.before.max.ms",
         "log.message.timestamp.before.max.ms",
         integer(0, i64::MAX), NEVER_MS, "7d",
-        "How far a producer's timestamp may lie before the broker's clock, in milliseconds.");
+        "The maximum amount by which a record's timestamp can be earlier than the broker's time, in \
+         milliseconds.");
     MESSAGE_TIMESTAMP_AFTER_MAX_MS = cluster_wide_default("message.timestamp.after.max.ms",
         "log.message.timestamp.after.max.ms",
         integer(0, i64::MAX), "3600000", "10m",
-        "How far a producer's timestamp may lie after the broker's clock, in milliseconds.");
+        "The maximum amount by which a record's timestamp can be later than the broker's time, in \
+         milliseconds.");
     COMPRESSION_TYPE = cluster_wide_default("compression.type", "compression.type",
         ConfigKind::Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]), "producer", "zstd",
         "How batches are compressed on disk: producer keeps the producer's codec. With any other value the \
@@ -231,8 +234,8 @@ keys! {
     UNCLEAN_LEADER_ELECTION_ENABLE = cluster_wide_default("unclean.leader.election.enable",
         "unclean.leader.election.enable",
         ConfigKind::Boolean, "false", "false",
-        "Whether a replica that may lack acknowledged records can lead when no other is left. Those records \
-         are lost then.");
+        "Whether an out-of-sync replica can become leader when no other is available. Acknowledged records \
+         that it lacks are lost.");
 
     NUM_PARTITIONS = cluster("num.partitions", integer(1, 100_000), "1", "6",
         "The default number of partitions of a new topic.");
@@ -246,8 +249,8 @@ keys! {
         "Whether the dead-letter topic of a share group is created with its first dead letter, if its name \
          begins with `dlq.`.");
     DELETED_TOPIC_RETENTION_MS = cluster("deleted.topic.retention.ms", integer(0, i64::MAX), "86400000", "3d",
-        "How long a deleted topic stays on the disks and can be restored, in milliseconds; 0 keeps none. A \
-         change also applies to topics that are deleted already. Kafka has no such config.");
+        "The time that a deleted topic stays on disk and can be restored, in milliseconds; 0 makes deletion \
+         immediate. A change also applies to topics that are already deleted. Kafka has no such config.");
     AUTO_LEADER_REBALANCE_ENABLE = cluster("auto.leader.rebalance.enable", ConfigKind::Boolean, "true",
         "true",
         "Whether leadership returns to the preferred replica automatically once that is in sync again.");
@@ -292,11 +295,11 @@ keys! {
     /// Dynamic configs of single brokers.
     BROKER_KEYS:
     CORDONED_LOG_DIRS = broker("cordoned.log.dirs", ConfigKind::Word(&["*", ""]), "", "*",
-        "With * a broker is given no new replicas, and keeps those that it has. Kafka also takes the names \
-         of single directories.");
+        "Set to * to keep new replicas off a broker without moving its existing ones. Kafka also accepts \
+         individual directories.");
     DRAINED = broker("drained", ConfigKind::Boolean, "false", "true",
-        "With true a broker leads only partitions that no other replica in sync can lead. `vltava brokers \
-         drain` sets it, and moves the leaderships that the broker has. Kafka has no such config.");
+        "Whether the broker leads a partition only if no other in-sync replica can. `vltava brokers drain` \
+         sets this and also moves current leadership away. Kafka has no such config.");
 }
 
 keys! {
@@ -308,48 +311,47 @@ keys! {
          still be deleted, by retention or on request. Kafka has no such config.");
     DEAD_LETTER_GROUP_ENABLE = cluster_wide_default("errors.deadletterqueue.group.enable",
         "errors.deadletterqueue.group.enable", ConfigKind::Boolean, "false", "true",
-        "Whether share groups may write their dead letters to this topic. Whoever may alter the configs of \
-         any group can then have records written to it.");
+        "Whether share groups can use this topic as a dead-letter queue. Anyone who can alter any group's \
+         configs can then cause records to be written to it.");
     DELIVER_TO = cluster_wide_default("deliver.to", "deliver.to", ConfigKind::TopicName, "", "orders",
-        "The topic into which each record is copied when it is due: at the time of its header deliver-at, \
-         after that of deliver-after, or else after deliver.after.ms. It applies to records that are \
-         appended while it is set, and needs the permission to write there. Kafka has no such config.");
+        "The target topic for scheduled delivery. Each record is copied there at the time given by its \
+         deliver-at or deliver-after header, or else after deliver.after.ms. It applies to records appended \
+         while it is set. Setting it requires Write on the target. Kafka has no such config.");
     DELIVER_AFTER_MS = cluster_wide_default("deliver.after.ms", "deliver.after.ms", integer(0, CENTURY_MS),
         "0", "5m",
-        "With deliver.to: how long a record waits that has neither header, in milliseconds since its \
-         append. A change applies to later records.");
+        "The delivery delay for records without a deliver-at or deliver-after header, in milliseconds since \
+         their append. A change applies only to later records.");
     DELIVER_SET_BY = cluster_wide_default("deliver.set.by", "deliver.set.by", ConfigKind::Text, "",
         "User:alice@10.0.0.7",
-        "Who has set deliver.to, and from which address. Records are held back while that user may not \
-         write to the target. The cluster sets it, and ignores requests to change it.");
+        "The principal and address that set deliver.to. Delivery pauses while that principal lacks Write on \
+         the target. The cluster maintains this value and ignores requests to change it.");
     REMOTE_STORAGE_ENABLE = cluster_wide_default("remote.storage.enable", "remote.storage.enable",
         ConfigKind::Boolean, "false", "true",
-        "Whether records are copied to the store that remote.log.storage.url names, so that the brokers' \
-         disks need to keep only what local.retention.ms and local.retention.bytes say.");
+        "Enables tiered storage. Records are uploaded to remote.log.storage.url, and local.retention.ms and \
+         local.retention.bytes limit the data on local disk.");
     REMOTE_LOG_COPY_DISABLE = cluster_wide_default("remote.log.copy.disable", "remote.log.copy.disable",
         ConfigKind::Boolean, "false", "true",
-        "With remote.storage.enable: no more records are copied, and those in the store are served until \
-         they expire.");
+        "Stops uploads for a tiered topic. Records already in the store are served until they expire.");
     REMOTE_LOG_DELETE_ON_DISABLE = cluster_wide_default("remote.log.delete.on.disable",
         "remote.log.delete.on.disable", ConfigKind::Boolean, "false", "true",
         "Allows remote.storage.enable to be turned off, which deletes the topic's records in the store.");
     REMOTE_COPY_LAG_MS = cluster_wide_default("remote.copy.lag.ms", "remote.copy.lag.ms",
         ConfigKind::Limit { min: 0 }, "0", "1h",
-        "With remote.storage.enable: how long a full segment waits before it is copied, in milliseconds, \
-         unless remote.copy.lag.bytes is reached first; -1 means as long as local.retention.ms.");
+        "The delay before a sealed segment is uploaded, in milliseconds, unless remote.copy.lag.bytes is \
+         reached first; -1 means the same as local.retention.ms.");
     REMOTE_COPY_LAG_BYTES = cluster_wide_default("remote.copy.lag.bytes", "remote.copy.lag.bytes",
         ConfigKind::Limit { min: 0 }, "-1", "1GiB",
-        "With remote.storage.enable: how many bytes may follow a full segment before it is copied, unless \
-         remote.copy.lag.ms is over first; -1 means as many as local.retention.bytes.");
+        "The number of bytes appended after a sealed segment before it is uploaded, unless \
+         remote.copy.lag.ms expires first; -1 means the same as local.retention.bytes.");
     RESTORE_IN_PROGRESS = cluster_wide_default("restore.in.progress", "restore.in.progress",
         ConfigKind::Boolean, "false", "true",
-        "Whether `vltava backup restore` is still filling the topic. Until it is done, producers and \
-         consumers get an error on which they retry, and nothing is deleted, compacted or delivered. Kafka \
-         has no such config.");
+        "Whether `vltava backup restore` is still writing the topic. Until it finishes, clients get a \
+         retriable error, and retention, compaction and scheduled delivery are paused. Kafka has no such \
+         config.");
     RESTORE_SOURCE = cluster_wide_default("restore.source", "restore.source", ConfigKind::Text, "",
         "backup-7:5b1c0e9ad2f34c7e8a6b3d9f01c2e4a7",
-        "Where a restored topic has come from: the backup, and the ids that the topic has had. `vltava backup \
-         restore` sets it, and knows by it what it has done. Kafka has no such config.");
+        "The backup that a topic was restored from, and its previous topic IDs. `vltava backup restore` \
+         sets this and uses it to resume. Kafka has no such config.");
     LEADER_REPLICATION_THROTTLED_REPLICAS = ignored("leader.replication.throttled.replicas", "0:1,1:2",
         "Has no effect: leader.replication.throttled.rate applies to all replicas that a reassignment adds, \
          and to no others. Kafka's tools set and clear it.");
@@ -369,8 +371,7 @@ pub static SESSION_TIMEOUT_MS: ConfigKey = cluster(
     integer(1, INT),
     "45000",
     "45s",
-    "How long a member whose partitions the broker assigns may be silent before others get them, in \
-         milliseconds.",
+    "The time without a heartbeat after which a member is removed from the group, in milliseconds.",
 );
 /// The longest heartbeat interval of members whose partitions the broker assigns.
 pub static HEARTBEAT_INTERVAL_MS: ConfigKey = cluster(
@@ -378,8 +379,8 @@ pub static HEARTBEAT_INTERVAL_MS: ConfigKey = cluster(
     integer(1, INT),
     "5000",
     "5s",
-    "How often such a member sends heartbeats at the least, in milliseconds. Brokers ask for more while \
-         they have few members.",
+    "The maximum interval between a member's heartbeats, in milliseconds. Brokers with few members \
+     request a shorter one.",
 );
 /// The shortest time between two assignments of a group.
 pub static ASSIGNMENT_INTERVAL_MS: ConfigKey = cluster(
@@ -387,6 +388,6 @@ pub static ASSIGNMENT_INTERVAL_MS: ConfigKey = cluster(
     integer(0, INT),
     "1000",
     "1s",
-    "How long partitions stay assigned as they are, at least, in milliseconds, so that many changes \
-         need one rebalance.",
+    "The minimum interval between two assignments, in milliseconds, so that several changes share one \
+     rebalance.",
 );

@@ -51,7 +51,7 @@ impl ListenerName {
         let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
         if text.is_empty() || text.len() > NAME_MAX || !text.chars().all(is_legal) {
             return Err(format!(
-                "`{text}` is no listener's name: write up to {NAME_MAX} letters, digits, `_`, `-` and `.`"
+                "`{text}` is not a valid listener name: write up to {NAME_MAX} letters, digits, `_`, `-` and `.`"
             ));
         }
         let name = text.to_ascii_uppercase();
@@ -120,7 +120,7 @@ impl ProtocolMapping {
             .ok_or_else(|| format!("`{text}` is not of the form NAME:PROTOCOL, as in EXTERNAL:PLAINTEXT"))?;
         let protocol = SecurityProtocol::parse(protocol.trim()).ok_or_else(|| {
             let all = SecurityProtocol::ALL.map(SecurityProtocol::as_str).join(", ");
-            format!("`{protocol}` in `{text}` is no security protocol: there are {all}")
+            format!("`{protocol}` in `{text}` is not a security protocol: choose from {all}")
         })?;
         Ok(Self { name: ListenerName::parse(name.trim())?, protocol })
     }
@@ -250,7 +250,7 @@ mod tests {
         assert_eq!(grpc.to_string(), "GRPC://h:1");
         assert_eq!(Listener::parse("kafka://h:1").unwrap().name, ListenerName::KAFKA);
         assert_eq!(Listener::parse("inside://h:1").unwrap().to_string(), "INSIDE://h:1");
-        assert!(Listener::parse("in side://h:1").unwrap_err().contains("is no listener's name"));
+        assert!(Listener::parse("in side://h:1").unwrap_err().contains("is not a valid listener name"));
         assert!(Listener::parse("h:1").unwrap_err().contains("NAME://HOST:PORT"));
         let twice = Listeners::new(vec![grpc.clone(), Listener::parse("GRPC://h:2").unwrap()]).unwrap_err();
         assert!(twice.contains("GRPC is there twice"), "{twice}");

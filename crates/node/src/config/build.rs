@@ -201,7 +201,7 @@ impl ConfigBuilder {
         let mut advertised = self.advertised(&listeners);
         if !roles.broker() {
             for name in listeners.kafka().cloned().collect::<Vec<_>>() {
-                warnings.push(format!("this node is no broker, so nothing listens at {name}"));
+                warnings.push(format!("this node is not a broker, so nothing listens at {name}"));
                 listeners.remove(&name);
                 advertised.remove(&name);
             }
@@ -331,7 +331,7 @@ impl ConfigBuilder {
             self.reject(
                 "controller.quorum.heartbeat.interval.ms",
                 format!(
-                    "{} ms is more than a third of the election timeout ({} ms): one lost message would elect anew",
+                    "{} ms is more than a third of the election timeout ({} ms): one lost message would trigger an election",
                     config.heartbeat_interval.as_millis(),
                     config.election_timeout.as_millis()
                 ),

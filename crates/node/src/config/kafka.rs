@@ -223,7 +223,7 @@ pub(super) fn advice(name: &str, value: &Setting) -> String {
     match (kafka_property_advice(name), nearest(name, names)) {
         (Some(advice), _) => advice,
         (None, Some(name)) => format!("did you mean `{name}`?"),
-        (None, None) => "docs/configuration.md lists all names".into(),
+        (None, None) => "docs/reference/configuration.md lists all names".into(),
     }
 }
 
@@ -250,12 +250,12 @@ fn for_one_listener(listener: &str, name: &str) -> String {
     match (table::find(name), kafka_property_advice(name), nearest(name, names.map(|property| property.name)))
     {
         (Some(property), ..) if property.per_listener => {
-            format!("write `listener.name.{listener}.{name}`: it holds for all mechanisms")
+            format!("write `listener.name.{listener}.{name}`: it applies to all mechanisms")
         }
-        (Some(_), ..) => format!("write `{name}`: it holds for all listeners"),
+        (Some(_), ..) => format!("write `{name}`: it applies to all listeners"),
         (None, Some(advice), _) => advice,
         (None, None, Some(name)) => format!("did you mean `listener.name.{listener}.{name}`?"),
-        (None, None, None) => "docs/configuration.md lists all names".into(),
+        (None, None, None) => "docs/reference/configuration.md lists all names".into(),
     }
 }
 
@@ -289,7 +289,7 @@ mod tests {
         assert!(advised("ssl.keystore.password").contains("`chmod 600`"));
         assert_eq!(advised("ssl.keystore.locatoin"), "did you mean `ssl.keystore.location`?");
         assert_eq!(advised("log.retentoin.ms"), "did you mean `log.retention.ms`?");
-        assert!(advised("colour").contains("docs/configuration.md"));
+        assert!(advised("colour").contains("docs/reference/configuration.md"));
     }
 
     #[test]
@@ -303,9 +303,9 @@ mod tests {
             ),
             (
                 "external.oauthbearer.connections.max.reauth.ms",
-                "write `connections.max.reauth.ms`: it holds for all",
+                "write `connections.max.reauth.ms`: it applies to all",
             ),
-            ("external.tea", "docs/configuration.md"),
+            ("external.tea", "docs/reference/configuration.md"),
         ] {
             let advised = advised(&format!("listener.name.{name}"));
             assert!(advised.starts_with(advice), "{name}: {advised}");

@@ -13,7 +13,7 @@
 //! | `names` | properties of single listeners |
 //! | `effective` | effective values with their sources |
 //! | `kafka` | advice for Kafka's properties that do not exist here |
-//! | `reference` | the generator of `docs/configuration.md` |
+//! | `reference` | the generator of `docs/reference/configuration.md` |
 
 mod address;
 mod budgets;

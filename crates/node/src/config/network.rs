@@ -37,7 +37,7 @@ impl ConfigBuilder {
                 ),
                 (Some(_), false) => self.reject(
                     "listeners",
-                    format!("names a {name} listener, and this node is no {role}"),
+                    format!("names a {name} listener, and this node is not a {role}"),
                     format!("leave it out, or add \"{role}\" to `process.roles`"),
                 ),
                 _ => {}
@@ -101,7 +101,7 @@ impl ConfigBuilder {
                 self.reject("advertised.listeners", problem, "add it there, or leave it out here");
             }
             if listener.address.is_wildcard() || listener.address.port == 0 {
-                let problem = format!("{listener} is no address that others could connect to");
+                let problem = format!("{listener} is not an address that others could connect to");
                 self.reject("advertised.listeners", problem, "name a host and a port");
             }
         }
@@ -204,7 +204,7 @@ impl ConfigBuilder {
         match (me, roles.controller(), advertised.get(&ListenerName::Controller)) {
             (Some(_), false, _) if self.values.contains_key("node.id") => self.reject(
                 KEY,
-                format!("names this node ({node}), which is no controller"),
+                format!("names this node ({node}), which is not a controller"),
                 "add \"controller\" to `process.roles`, or correct `node.id`",
             ),
             (Some(me), true, Some(address)) if me.address.port != address.port && address.port != 0 => self

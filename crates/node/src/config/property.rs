@@ -33,16 +33,16 @@ impl Property {
     /// How the value can be changed, in words.
     pub(crate) fn change(&self) -> String {
         let PropertyKind::Shared(key) = self.kind else {
-            return "in the file, with a restart".into();
+            return "static; requires a restart".into();
         };
         match (key.topic_name, key.per_broker) {
             (Some(topic), true) => {
-                format!("while the cluster runs, for all brokers, one broker, or one topic (as `{topic}`)")
+                format!("dynamic, for all brokers, one broker, or one topic (as `{topic}`)")
             }
             (Some(topic), false) => {
-                format!("while the cluster runs, for all brokers or one topic (as `{topic}`)")
+                format!("dynamic, for all brokers or one topic (as `{topic}`)")
             }
-            (None, _) => "while the cluster runs, for all brokers".into(),
+            (None, _) => "dynamic, for all brokers".into(),
         }
     }
 }
@@ -81,17 +81,17 @@ impl PropertyGroup {
 
     pub const fn title(self) -> &'static str {
         match self {
-            Self::Node => "The node",
-            Self::Network => "Addresses",
+            Self::Node => "Node",
+            Self::Network => "Listeners and console",
             Self::Security => "Security",
             Self::Storage => "Storage",
             Self::Controllers => "Controllers",
             Self::Brokers => "Brokers",
             Self::Replication => "Replication",
-            Self::Groups => "Consumer groups",
+            Self::Groups => "Group coordinator",
             Self::Transactions => "Transactions",
             Self::Limits => "Threads, queues and limits",
-            Self::Topics => "Defaults of topics",
+            Self::Topics => "Topic defaults",
         }
     }
 }
@@ -189,7 +189,7 @@ impl PropertyKind {
             Self::Bytes { min, max } => format!("bytes from {}, or a size as in \"64MiB\"", range(min, max)),
             Self::Boolean => "true or false".into(),
             Self::Text => "text".into(),
-            Self::Texts => "a list of texts".into(),
+            Self::Texts => "a list of strings".into(),
             Self::Secret => "text, which is never shown".into(),
             Self::Pem => "text in PEM, which is never shown".into(),
             Self::Identity => "32 hexadecimal digits".into(),
@@ -221,12 +221,12 @@ impl PropertyKind {
             Self::Secret => self
                 .text(setting)
                 .map(Value::Text)
-                .map_err(|_| ValueError::new("is no text", format!("write {}", self.describe()))),
+                .map_err(|_| ValueError::new("is not a string", format!("write {}", self.describe()))),
             // It has several lines, and the message must not show it, either.
             Self::Pem => match setting {
                 Setting::Text(text) if text.contains("-----BEGIN ") => Ok(Value::Text(text.clone())),
                 _ => Err(ValueError::new(
-                    "is no text in PEM",
+                    "is not PEM text",
                     "write all of it between \"\"\" and \"\"\", from -----BEGIN on, or name its file by the property that ends \
                      with `.location`",
                 )),
@@ -243,7 +243,7 @@ impl PropertyKind {
                 let id = text.parse::<vltava_model::ClusterId>();
                 let advice = "write 32 hexadecimal digits, as in `openssl rand -hex 16`";
                 id.map(|id| Value::Text(id.to_string()))
-                    .map_err(|_| ValueError::new(format!("\"{text}\" is no id"), advice))
+                    .map_err(|_| ValueError::new(format!("\"{text}\" is not a valid ID"), advice))
             }
             Self::Directories => {
                 let items = self.list(setting)?;

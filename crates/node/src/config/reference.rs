@@ -1,59 +1,107 @@
-//! Generates `docs/configuration.md` from the table of properties.
+//! Generates `docs/reference/configuration.md` from the table of properties.
 
 use std::fmt::Write;
 
-use vltava_model::configs::{ConfigKey, table};
+use vltava_model::configs::{ConfigKey, share, table};
 
 use super::address::ListenerName;
 use super::property::{Fallback, Property, PropertyGroup};
 use super::table::properties;
 use super::{names, shared};
 
+/// A section of configs that are set with `vltava configs alter` and never in a config file.
+struct DynamicSection {
+    title: &'static str,
+    introduction: &'static str,
+    /// The flag that selects the resource in the examples.
+    target: &'static str,
+    keys: &'static [&'static ConfigKey],
+}
+
+fn dynamic_sections() -> [DynamicSection; 5] {
+    [
+        DynamicSection {
+            title: "Topic-only configs",
+            introduction: "These configs are set per topic and have no cluster-wide default.",
+            target: "--topic orders",
+            keys: table::TOPIC_KEYS,
+        },
+        DynamicSection {
+            title: "Consumer group configs",
+            introduction: "These configs apply to groups with `group.protocol=consumer`. The node property with \
+                           the prefix `group.` sets each default.",
+            target: "--group billing",
+            keys: table::GROUP_KEYS,
+        },
+        DynamicSection {
+            title: "Share group configs",
+            introduction: "These configs are set per [share group](../developing/queues.md). Where a node \
+                           property with the prefix `group.` exists, it sets the default.",
+            target: "--group workers",
+            keys: share::KEYS,
+        },
+        DynamicSection {
+            title: "Broker state",
+            introduction: "These configs are set per broker at run time.",
+            target: "--broker 3",
+            keys: table::BROKER_KEYS,
+        },
+        DynamicSection {
+            title: "Reassignment throttles",
+            introduction: "These configs are set at run time, for all brokers (`--cluster`) or one (`--broker 3`).",
+            target: "--cluster",
+            keys: table::COPY_KEYS,
+        },
+    ]
+}
+
 pub fn reference_markdown() -> String {
     let mut page = String::from(INTRODUCTION);
-    for group in PropertyGroup::ALL {
-        let properties: Vec<_> = properties().iter().filter(|property| property.group == group).collect();
-        if properties.is_empty() {
-            continue;
-        }
-        let _ = write!(page, "\n## {}\n", group.title());
-        properties.into_iter().for_each(|property| describe(&mut page, property));
+    let sections = dynamic_sections();
+    let group_titles = PropertyGroup::ALL.iter().map(|group| group.title());
+    // Writing to a String cannot fail.
+    for title in group_titles.chain(sections.iter().map(|section| section.title)) {
+        let anchor = title.to_lowercase().replace(',', "").replace(' ', "-");
+        let _ = writeln!(page, "- [{title}](#{anchor})");
     }
-    page.push_str(DYNAMIC_ONLY_SECTION);
-    let tables = [
-        ("cluster", table::COPY_KEYS),
-        ("broker 3", table::BROKER_KEYS),
-        ("topic orders", table::TOPIC_KEYS),
-    ];
-    for (target, keys) in tables {
-        keys.iter().for_each(|key| describe_dynamic_only(&mut page, target, key));
+    for group in PropertyGroup::ALL {
+        let _ = write!(page, "\n## {}\n", group.title());
+        for property in properties().iter().filter(|property| property.group == group) {
+            describe(&mut page, property);
+        }
+    }
+    for section in sections {
+        let _ = write!(page, "\n## {}\n{}\n", section.title, section.introduction);
+        for key in section.keys {
+            describe_dynamic_only(&mut page, section.target, key);
+        }
     }
     page
 }
 
-/// Describes a config that can only be set while the cluster runs.
 fn describe_dynamic_only(page: &mut String, target: &str, key: &ConfigKey) {
-    let default = if key.default.is_empty() { "nothing".to_owned() } else { format!("`{}`", key.default) };
-    let (name, example) = (key.name(), key.example);
+    let default = if key.default.is_empty() { "none".to_owned() } else { format!("`{}`", key.default) };
+    let name = key.name();
     // Writing to a String cannot fail.
     let _ = write!(
         page,
-        "\n### `{name}`\n{}\n- takes: {}\n- default: {default}\n- example: `vltava configs alter --{target} --add-config '{name}={example}'`\n",
+        "\n### `{name}`\n{}\n- Values: {}\n- Default: {default}\n- Example: `vltava configs alter {target} --add-config '{name}={}'`\n",
         key.doc,
         shared::describe(key),
+        key.example,
     );
 }
 
 fn describe(page: &mut String, property: &Property) {
     let default = match property.default {
-        Fallback::Required => "none: it must be set".to_owned(),
+        Fallback::Required => "none (required)".to_owned(),
         Fallback::Value(text) => format!("`{}`", as_written(text)),
         Fallback::Words(words) => words.to_owned(),
     };
     // Writing to a String cannot fail.
     let _ = write!(
         page,
-        "\n### `{}`\n{}\n- takes: {}\n- default: {}\n- changed: {}\n- example: `{} = {}`\n",
+        "\n### `{}`\n{}\n- Values: {}\n- Default: {}\n- Update: {}\n- Example: `{} = {}`\n",
         property.name,
         property.doc,
         property.kind.describe(),
@@ -63,11 +111,8 @@ fn describe(page: &mut String, property: &Property) {
         as_written(property.example),
     );
     if property.per_listener {
-        let _ = writeln!(
-            page,
-            "- for one listener: `{}`",
-            names::for_listener(&ListenerName::KAFKA, property.name)
-        );
+        let _ =
+            writeln!(page, "- Per listener: `{}`", names::for_listener(&ListenerName::KAFKA, property.name));
     }
 }
 
@@ -79,40 +124,14 @@ fn as_written(text: &str) -> String {
     }
 }
 
-const DYNAMIC_ONLY_SECTION: &str = "
-## Moves of replicas
-These are set while the cluster runs, and stand in no file. The first ones hold for all brokers (`--cluster`) or for one
-(`--broker 3`).
-";
-
 const INTRODUCTION: &str = "\
-<!-- Made from the code by `cargo xtask docs`; edit crates/node/src/config/table.rs and crates/model/src/configs/table.rs instead. -->
-# Configuration of a node
+<!-- Generated by `cargo xtask docs`. Edit crates/node/src/config/table.rs and crates/model/src/configs/ instead. -->
+# Configuration reference
 
-`vltava server --config FILE` reads one TOML file. Names are Kafka's wherever Kafka has the property. They may be
-written with dots (`node.id = 1`), in quotes (`\"node.id\" = 1`) or under a heading (`[node]`, then `id = 1`).
+`vltava server --config FILE` reads one TOML file. A property that also exists in Kafka has Kafka's name. Names can be
+dotted (`node.id = 1`), quoted (`\"node.id\" = 1`) or nested in a table (`[node]`, then `id = 1`).
 
-- Durations (`….ms`) are milliseconds, or text with a unit: `\"500ms\"`, `\"30s\"`, `\"5m\"`, `\"2h\"`, `\"7d\"`.
-- Sizes (`….bytes`) are bytes, or text with a unit: `\"64KiB\"`, `\"1GiB\"`, or `\"1GB\"` for a thousand million.
-- Relative files and directories are relative to the config file.
-- Where it says *for one listener*, a value by that name goes before the one for all listeners.
-- An unknown name or an illegal value is an error; all errors of a file are shown at once, each with its line.
-- `vltava server --config FILE --override NAME=VALUE` lets one value win over the file.
-- What neither sets can be set by environment variables, by the names that Kafka's container images give them:
-  `KAFKA_LOG_RETENTION_MS` (or `KAFKA_CFG_LOG_RETENTION_MS`) is `log.retention.ms`. The log says at the start which ones
-  are in force. It also names those that are ignored, with the reason.
-
-Some properties can be changed while the cluster runs, as each of them says below. Such a value wins over the config files
-of all nodes, and takes effect at once:
-
-```bash
-vltava configs alter --cluster --add-config log.retention.ms=30d      # all brokers
-vltava configs alter --broker 1 --add-config log.retention.ms=10d     # one broker
-vltava configs alter --topic orders --add-config retention.ms=1d      # one topic
-vltava configs describe --broker 1 --all                              # what holds on a broker, and where it comes from
-```
-
-The smallest file for a cluster of one node:
+This is the smallest file for a single-node cluster. `deploy/examples/` has the files for three nodes.
 
 ```toml
 node.id = 1
@@ -120,6 +139,39 @@ log.dirs = [\"data\"]
 controller.quorum.voters = [\"1@127.0.0.1:7093\"]
 ```
 
-`deploy/examples/` has the files of a cluster of three. Logs are configured by flags and the environment, not here:
-`--log-format human|json`, `VLTAVA_LOG=info` (or `VLTAVA_LOG=info,vltava_broker=debug`).
+- Durations (`*.ms`) are milliseconds, or strings with a unit: `\"500ms\"`, `\"30s\"`, `\"5m\"`, `\"2h\"`, `\"7d\"`.
+- Sizes (`*.bytes`) are bytes, or strings with a binary or decimal unit: `\"64KiB\"`, `\"1GiB\"`, `\"1GB\"`.
+- Relative paths are resolved against the config file's directory.
+- A per-listener value overrides the general value.
+- Unknown names and invalid values are errors. All errors in a file are reported together, with line numbers.
+- `--override NAME=VALUE` takes precedence over the file.
+- Environment variables have the lowest precedence, and are named as in Kafka's container images:
+  `KAFKA_LOG_RETENTION_MS` or `KAFKA_CFG_LOG_RETENTION_MS` sets `log.retention.ms`. At startup the node logs which
+  variables it applied, and why it ignored any others.
+- Logging is configured with `--log-format human|json` and `VLTAVA_LOG`, such as `VLTAVA_LOG=info,vltava_broker=debug`.
+
+A *dynamic* property can also be [changed at run time](../operating/changing-configs.md). A dynamic value takes effect
+immediately and overrides the config files of all nodes.
+
+## Contents
 ";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn configs_are_listed_under_the_resource_that_they_are_set_on() {
+        let page = reference_markdown();
+        for (name, title) in [
+            ("deliver.to", "Topic-only configs"),
+            ("share.key.order", "Share group configs"),
+            ("consumer.session.timeout.ms", "Consumer group configs"),
+            ("drained", "Broker state"),
+            ("leader.replication.throttled.rate", "Reassignment throttles"),
+        ] {
+            let section = page.split("\n## ").find(|section| section.contains(&format!("### `{name}`")));
+            assert_eq!(section.and_then(|section| section.lines().next()), Some(title), "{name}");
+        }
+    }
+}

@@ -29,7 +29,8 @@ impl ConfigBuilder {
         let url = self.text(URL).filter(|text| !text.is_empty())?.parse();
         let advice =
             format!("write one address, as https://HOST:PORT; a user and a password go into `{USER_INFO}`");
-        let url = url.inspect_err(|_| self.reject(URL, "is no URL, or has a user", advice)).ok()?;
+        let url =
+            url.inspect_err(|_| self.reject(URL, "is not a URL, or contains credentials", advice)).ok()?;
         Some(SchemaRegistryConfig { url, user_info })
     }
 }

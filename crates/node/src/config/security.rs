@@ -195,7 +195,7 @@ impl ConfigBuilder {
             None if !keys.is_empty() => self.path(JWKS_URL)?.display().to_string(),
             _ => {
                 let advice = "write one that begins with https://, or name a file";
-                self.reject(JWKS_URL, format!("\"{keys}\" is no address of a key set"), advice);
+                self.reject(JWKS_URL, format!("\"{keys}\" is not a valid JWKS address"), advice);
                 return None;
             }
         };

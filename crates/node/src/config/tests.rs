@@ -105,7 +105,7 @@ fn all_errors_are_reported_with_line_and_advice() {
 #[test]
 fn parts_that_do_not_fit_together_are_errors() {
     let cases = [
-        ("process.roles = [\"broker\"]", "names this node (1), which is no controller"),
+        ("process.roles = [\"broker\"]", "names this node (1), which is not a controller"),
         ("process.roles = []", "names no role"),
         ("listeners = [\"GRPC://h:1\"]", "names no CONTROLLER listener, which a controller needs"),
         (
@@ -118,7 +118,7 @@ fn parts_that_do_not_fit_together_are_errors() {
             "listeners = [\"GRPC://h:1\", \"CONTROLLER://127.0.0.1:7093\"]\nadvertised.listeners = [\"KAFKA://h:1\"]",
             "advertises KAFKA",
         ),
-        ("advertised.listeners = [\"GRPC://0.0.0.0:1\"]", "no address that others could connect to"),
+        ("advertised.listeners = [\"GRPC://0.0.0.0:1\"]", "not an address that others could connect to"),
         ("metadata.log.dir = \"data\"", "is one of `log.dirs`"),
         (
             "queued.max.request.bytes = \"10MiB\"\nsocket.request.max.bytes = \"20MiB\"",
@@ -126,18 +126,18 @@ fn parts_that_do_not_fit_together_are_errors() {
         ),
         ("broker.session.timeout.ms = 600", "leaves no room"),
         ("controller.quorum.election.timeout.ms = 300", "more than a third"),
-        ("cluster.id = \"my cluster\"", "is no id"),
+        ("cluster.id = \"my cluster\"", "is not a valid ID"),
         ("metadata.log.engine = \"rocks\"", "write wal or sled"),
         ("\"node.id\" = 2", "keep one of the two"),
-        ("listeners = [\"IN SIDE://h:1\"]", "is no listener's name"),
+        ("listeners = [\"IN SIDE://h:1\"]", "is not a valid listener name"),
         ("listeners = [\"INSIDE://h:1\"]", "INSIDE is missing in `listener.security.protocol.map`"),
         ("listeners = [\"GRCP://h:1\"]", "did you mean GRPC?"),
         ("listener.security.protocol.map = [\"IN:PLAINTEXT\", \"in:SSL\"]", "has IN twice"),
-        ("listener.security.protocol.map = [\"IN:TLS\"]", "is no security protocol"),
+        ("listener.security.protocol.map = [\"IN:TLS\"]", "is not a security protocol"),
         ("listeners = [\"KAFKA://h:1\", \"PLAINTEXT://:1\"]", "PLAINTEXT://:1 and KAFKA://h:1 share a port"),
         ("listeners = [\"KAFKA://h:1\", \"PLAINTEXT://:2\"]", "PLAINTEXT://:2 means every interface"),
         ("zookeeper.connect = \"h:2181\"", "leave it out: there is no ZooKeeper"),
-        ("cup.of.tea = 1", "docs/configuration.md lists all names"),
+        ("cup.of.tea = 1", "docs/reference/configuration.md lists all names"),
         ("log.retention.ms = 1.5", "is a fraction"),
         (
             "log.retention.ms = \"7 weeks\"",
@@ -316,7 +316,10 @@ fn random_text_never_panics() {
 
 #[test]
 fn the_printed_reference_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
     let printed = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(printed == reference_markdown(), "docs/configuration.md is out of date: run `cargo xtask docs`");
+    assert!(
+        printed == reference_markdown(),
+        "docs/reference/configuration.md is out of date: run `cargo xtask docs`"
+    );
 }

@@ -23,7 +23,9 @@ pub struct MappingRules(Vec<Rule>);
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum RulesError {
     /// Not in the form of a rule.
-    #[error("`{0}` is no rule: write DEFAULT, or RULE:pattern/replacement/ and an L or a U if wanted")]
+    #[error(
+        "`{0}` is not a valid rule: write DEFAULT, or RULE:pattern/replacement/ and an L or a U if wanted"
+    )]
     Form(String),
     /// The pattern is invalid, or has another meaning in Java.
     #[error("the pattern `{pattern}` can't be used: {reason}")]

@@ -24,7 +24,7 @@ pub struct Principal(Arc<str>);
 
 /// A text without a type before a colon.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[error("`{0}` is no principal: write its type and its name, such as User:alice")]
+#[error("`{0}` is not a valid principal: write its type and its name, such as User:alice")]
 pub struct InvalidPrincipal(String);
 
 impl Principal {
@@ -112,7 +112,7 @@ mod tests {
         assert_eq!(read("User:CN=a,O=b;User:c").unwrap(), "{User:CN=a,O=b, User:c}");
         assert_eq!(
             read("User:alice;bob").unwrap_err().to_string(),
-            "`bob` is no principal: write its type and its name, such as User:alice"
+            "`bob` is not a valid principal: write its type and its name, such as User:alice"
         );
     }
 }

@@ -199,7 +199,7 @@ impl Pool {
                 return Err(error);
             }
             if pauses % RETRIES_PER_WARNING == 0 {
-                tracing::warn!(%error, open = self.open().count, "no file can be opened: waiting for a descriptor; see 'File descriptors' in docs/operations.md");
+                tracing::warn!(%error, open = self.open().count, "no file can be opened: waiting for a descriptor; see 'File descriptors' in docs/operating/sizing.md");
             }
             pauses += 1;
             (self.pause)(RETRY_BACKOFF);

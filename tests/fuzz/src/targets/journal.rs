@@ -42,7 +42,7 @@ static GOOD: LazyLock<Files> = LazyLock::new(|| {
     files
 });
 
-/// A frame as in `docs/formats.md`.
+/// A frame as in `docs/reference/formats.md`.
 fn frame(kind: u8, epoch: u32, base: u64, end: u64, batches: &[u8]) -> Vec<u8> {
     let mut bytes = vec![kind, 0, 0, 0];
     bytes.extend(epoch.to_be_bytes());

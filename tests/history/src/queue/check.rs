@@ -1,4 +1,4 @@
-//! Checks the history of a queue against what `docs/queues.md` promises.
+//! Checks the history of a queue against what `docs/developing/queues.md` promises.
 
 use std::collections::BTreeMap;
 use std::fmt;

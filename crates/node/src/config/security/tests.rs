@@ -189,10 +189,10 @@ fn invalid_security_settings_are_errors() {
         ("sasl.enabled.mechanisms = \"GSSAPI\"\n".into(), "there is no Kerberos"),
         ("security.inter.broker.protocol = \"SASL_SSL\"\n".into(), "write SSL"),
         ("inter.broker.listener.name = \"INSIDE\"\n".into(), "by the listener GRPC only"),
-        ("super.users = \"admin\"\n".into(), "`admin` is no principal"),
-        ("ssl.principal.mapping.rules = \"RULE:x\"\n".into(), "`RULE:x` is no rule"),
+        ("super.users = \"admin\"\n".into(), "`admin` is not a valid principal"),
+        ("ssl.principal.mapping.rules = \"RULE:x\"\n".into(), "`RULE:x` is not a valid rule"),
         ("first.user.name = \"admin\"\n".into(), "has no password; add `first.user.password`"),
-        ("sasl.oauthbearer.jwks.endpoint.url = \"ftp://h/k\"\n".into(), "is no address of a key set"),
+        ("sasl.oauthbearer.jwks.endpoint.url = \"ftp://h/k\"\n".into(), "is not a valid JWKS address"),
         ("listener.name.kafak.ssl.client.auth = \"none\"\n".into(), "there is no listener KAFAK; did you mean `listener.name.kafka.…`?"),
         ("listener.name.kafka.ssl.client.atuh = \"none\"\n".into(), "did you mean `listener.name.kafka.ssl.client.auth`?"),
         (
