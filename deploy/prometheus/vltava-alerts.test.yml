@@ -238,3 +238,69 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="VltavaGroupLags", alertstate="firing", group="billing", severity="warning", topic="orders"}', value: 1}
           - {labels: 'ALERTS{alertname="VltavaTransactionHangs", alertstate="firing", severity="warning"}', value: 1}
+
+  - name: permanent job failures alert, even in a new series, but retries do not
+    interval: 1m
+    input_series:
+      - {series: 'vltava_share_group_records_total{group="old", event="delivery-limit"}', values: "0x20 1x40"}
+      - {series: 'vltava_share_group_records_total{group="new", event="rejected"}', values: "_x20 1x40"}
+      - {series: 'vltava_share_group_records_total{group="retries", event="released"}', values: "0+5x60"}
+      - {series: 'vltava_share_group_records{group="blocked", state="given-up"}', values: "0x15 3x20 0x25"}
+      - {series: 'vltava_share_group_records{group="retries", state="delayed"}', values: "9x60"}
+    promql_expr_test:
+      - {eval_time: 18m, expr: 'ALERTS{alertstate="firing"}'}
+      - eval_time: 30m
+        expr: ALERTS
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaJobsFailing", alertstate="firing", severity="warning", group="old"}', value: 1}
+          - {labels: 'ALERTS{alertname="VltavaJobsFailing", alertstate="firing", severity="warning", group="new"}', value: 1}
+          - {labels: 'ALERTS{alertname="VltavaDeadLettersBlocked", alertstate="firing", severity="warning", group="blocked"}', value: 1}
+      - {eval_time: 50m, expr: ALERTS}
+
+  - name: scheduled records are late or rejected
+    interval: 1m
+    input_series:
+      - {series: 'vltava_schedule_overdue_seconds{topic="late"}', values: "0+60x20"}
+      - {series: 'vltava_schedule_overdue_seconds{topic="busy"}', values: "2x20"}
+      - {series: 'vltava_schedule_refused_records{topic="large"}', values: "0 2x20"}
+    promql_expr_test:
+      - {eval_time: 4m, expr: 'ALERTS{alertstate="firing"}'}
+      - eval_time: 15m
+        expr: ALERTS
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaScheduledDeliveryLate", alertstate="firing", severity="warning", topic="late"}', value: 1}
+          - {labels: 'ALERTS{alertname="VltavaScheduledRecordsRefused", alertstate="firing", severity="warning", topic="large"}', value: 1}
+
+  - name: the store fails, while rare errors and a partly filled segment are normal
+    interval: 1m
+    input_series:
+      - {series: 'vltava_remote_requests_total{kind="put"}', values: "0+10x60"}
+      - {series: 'vltava_remote_request_errors_total{kind="put"}', values: "0+10x60"}
+      - {series: 'vltava_remote_requests_total{kind="get"}', values: "0+100x60"}
+      - {series: 'vltava_remote_request_errors_total{kind="get"}', values: "0+1x60"}
+      - {series: 'vltava_remote_unsaved_bytes{topic="stuck"}', values: "4000000000x60"}
+      - {series: 'vltava_remote_unsaved_bytes{topic="quiet"}', values: "1000000000x60"}
+      - {series: 'vltava_remote_unsaved_age_seconds{topic="stuck"}', values: "700000x60"}
+      - {series: 'vltava_remote_unsaved_age_seconds{topic="quiet"}', values: "600000x60"}
+      - {series: 'vltava_remote_catalog_age_seconds{cluster="main"}', values: "0+60x60"}
+    promql_expr_test:
+      - {eval_time: 8m, expr: 'ALERTS{alertstate="firing"}'}
+      - eval_time: 45m
+        expr: ALERTS
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaRemoteStoreErrors", alertstate="firing", severity="warning", kind="put"}', value: 1}
+          - {labels: 'ALERTS{alertname="VltavaRemoteUploadsBehind", alertstate="firing", severity="warning", topic="stuck"}', value: 1}
+          - {labels: 'ALERTS{alertname="VltavaRemoteRecordsUnsaved", alertstate="firing", severity="warning", topic="stuck"}', value: 1}
+          - {labels: 'ALERTS{alertname="VltavaRemoteCatalogStale", alertstate="firing", severity="warning", cluster="main"}', value: 1}
+
+  - name: a backup is overdue although its exporter has disappeared
+    interval: 1h
+    input_series:
+      - {series: 'vltava_backup_last_success_timestamp_seconds{cluster="missed"}', values: "0x3 stale"}
+      - {series: 'vltava_backup_last_success_timestamp_seconds{cluster="daily"}', values: "0x23 86400x6"}
+    promql_expr_test:
+      - {eval_time: 25h, expr: 'ALERTS{alertstate="firing"}'}
+      - eval_time: 27h
+        expr: ALERTS
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaBackupOverdue", alertstate="firing", severity="warning", cluster="missed"}', value: 1}

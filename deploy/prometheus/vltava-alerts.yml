@@ -1,10 +1,10 @@
-# Alerts for a cluster of Vltava. `critical`: clients are refused, or data has fewer copies than it may; look at once.
-# `warning`: it will come to that, or something does not get its work done; look today.
+# Alert rules for Vltava; see docs/operating/alerts.md. `critical` means that clients are failing or data is at risk, and
+# needs immediate attention. `warning` needs attention within a day.
 #
-# A threshold that depends on your work has a comment. vltava-alerts.test.yml has a test of each alert:
+# Thresholds that depend on your workload have a comment. To test the rules:
 #   promtool test rules vltava-alerts.test.yml
 groups:
-  # Controllers all show the whole cluster. What the active one says counts.
+  # Every controller reports the whole cluster, but only the active one's values are current.
   - name: vltava-cluster
     rules:
       - alert: VltavaNoActiveController
@@ -14,30 +14,29 @@ groups:
         annotations:
           summary: "Active controllers: {{ $value }} instead of 1"
           description: >-
-            Without an active controller leaders go on serving, but none is replaced when it fails, and nothing can be
-            created or changed. `vltava quorum describe` shows which controllers do not answer: start them. If all of
-            them run, their logs say why they do not reach each other.
+            Existing leaders keep serving, but failover and metadata changes are impossible. Start the controllers that
+            `vltava quorum describe` shows as unreachable. If all are running, check their logs.
 
       - alert: VltavaPartitionsWithoutLeader
         expr: max by (cluster) (vltava_controller_leaderless_partitions * vltava_controller_active) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Partitions without a leader, which nobody can write or read: {{ $value }}"
+          summary: "Offline partitions: {{ $value }}"
           description: >-
-            All replicas that have every acknowledged record are down or damaged. `vltava cluster health` names the
-            partitions, `vltava topics describe` their replicas: start these brokers. If none of them comes back, see
-            "Damaged replicas" in docs/operating/troubleshooting.md before you give up records.
+            Every replica with all acknowledged records is down or corrupted. Start the brokers shown by `vltava topics
+            describe --only-problems`. If they are lost, read "Damaged replicas" in docs/operating/troubleshooting.md
+            before you accept data loss.
 
       - alert: VltavaPartitionsUnderReplicated
         expr: max by (cluster) (vltava_controller_under_replicated_partitions * vltava_controller_active) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Partitions with replicas that are not in sync: {{ $value }}"
+          summary: "Under-replicated partitions: {{ $value }}"
           description: >-
-            One more loss can make them refuse writes. `vltava cluster health` says which broker is missing. If all of
-            them run, one does not keep up: look for a slow or full disk, and at its log.
+            Another failure can block writes. `vltava cluster health` shows which broker is missing. If all are running,
+            look for a slow or full disk and check the logs.
 
       - alert: VltavaBrokerFenced
         expr: >-
@@ -47,11 +46,10 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Brokers that do not run, or do not reach the active controller: {{ $value }}"
+          summary: "Brokers that are down or cannot reach the active controller: {{ $value }}"
           description: >-
-            They lead no partition and count for no acknowledgement. `vltava brokers list` shows which: start them, or
-            see why they do not reach the controllers. If a machine is lost, `vltava brokers decommission` gives its
-            replicas to others.
+            Find them with `vltava brokers list`, then start them or restore their network. If a machine is lost,
+            `vltava brokers decommission` moves its replicas to other brokers.
 
       - alert: VltavaMovesStall
         expr: >-
@@ -60,10 +58,10 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "Partitions that should have other replicas, while nothing is copied: {{ $value }}"
+          summary: "Partitions whose reassignment is stalled: {{ $value }}"
           description: >-
-            They keep their old replicas until the new ones are in sync. `vltava topics reassign --list` says what each of
-            them waits for: mostly a broker that does not run, or a full disk.
+            They keep their old replicas in the meantime. `vltava topics reassign --list` shows the cause, which is
+            usually a stopped broker or a full disk.
 
   - name: vltava-nodes
     rules:
@@ -72,10 +70,10 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not show its metrics"
+          summary: "{{ $labels.instance }} cannot be scraped"
           description: >-
-            The node or its machine does not run: `systemctl status vltava` says why. If it runs, Prometheus is refused:
-            its page /targets has the reason, such as a wrong password or certificate.
+            Check `systemctl status vltava`. If the node is running, Prometheus's /targets page shows the error, such as
+            a wrong password or certificate.
 
       - alert: VltavaLogDirectoryFailed
         expr: vltava_broker_failed_directories > 0
@@ -83,30 +81,30 @@ groups:
         annotations:
           summary: "Failed log directories on {{ $labels.instance }}: {{ $value }}"
           description: >-
-            Its replicas are offline, and stay so until the node is restarted. `vltava cluster health` names the
-            directory, the node's log the error. Replace the disk: see "Failed disks" in docs/operating/troubleshooting.md.
+            Their replicas stay offline until the node restarts. `vltava cluster health` names the directory, and the
+            log has the error. See "Failed disks" in docs/operating/troubleshooting.md.
 
       - alert: VltavaDiskFull
         expr: increase(vltava_broker_refused_full_disk_total[5m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses records, as a disk is full"
+          summary: "{{ $labels.instance }} rejects writes because a disk is full"
           description: >-
-            Producers try again until there is room. Shorten `retention.ms` or `retention.bytes`, delete records or
-            topics, or enlarge the disk: see "Full disks" in docs/operating/troubleshooting.md.
+            Producers retry until there is space. Lower `retention.ms` or `retention.bytes`, delete data, or enlarge the
+            disk. See "Full disks" in docs/operating/troubleshooting.md.
 
-      # Of a disk that is larger than 1 TB, less is still much.
+      # Consider a lower fraction for disks over 1 TB.
       - alert: VltavaDiskLow
         expr: vltava_directory_free_bytes / vltava_directory_disk_bytes < 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the disk of {{ $labels.directory }} left"
+          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} free on {{ $labels.directory }}"
           description: >-
-            Below `log.dir.free.bytes.min` the broker refuses records. `vltava topics list` shows the largest topics:
-            shorten their `retention.ms` or `retention.bytes`, or enlarge the disk.
+            The broker rejects writes below `log.dir.free.bytes.min`. Find the largest topics with `vltava topics list`
+            and lower their retention, or enlarge the disk.
 
-      # Six hours, and not less of a new node, so that neither a segment that retention deletes nor a first load is a trend.
+      # Require six hours of history, so that an initial load or a deleted segment is not mistaken for a trend.
       - alert: VltavaDiskFillsUp
         expr: >-
           predict_linear(vltava_directory_free_bytes[6h], 24 * 3600) < 0
@@ -117,9 +115,8 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.directory }} on {{ $labels.instance }} will be full within a day"
           description: >-
-            That is so if it goes on as in the last six hours. `vltava topics list` shows the largest topics. Look for
-            one that grows more than usual, for a consumer group that holds back retention, and for other programs on
-            that disk.
+            This extrapolates the last six hours. Look for unusual growth in `vltava topics list`, a group that blocks
+            retention, failing tiered storage uploads, or other programs on that disk.
 
       - alert: VltavaDiskTooSlow
         expr: >-
@@ -128,21 +125,20 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The disks of {{ $labels.instance }} do not keep up with what is written"
+          summary: "The disks of {{ $labels.instance }} cannot keep up with writes"
           description: >-
-            Producers wait, and some are refused for a while. If a sync takes much longer than usual, the disk or
-            another program on it is the cause. If not, there is more load than this broker can take: add brokers or
-            disks.
+            Produce requests are delayed or rejected. If fsync latency is unusually high, check the disk and other
+            programs that use it. Otherwise add brokers or disks.
 
       - alert: VltavaThreadsStall
         expr: increase(vltava_runtime_stalls_total[15m]) > 10
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} let its connections wait {{ $value | humanize }} times in 15 minutes"
+          summary: "Network threads on {{ $labels.instance }} stalled {{ $value | humanize }} times in 15 minutes"
           description: >-
-            Each time a thread that serves connections was busy for more than 50 ms. Mostly the machine has too little
-            processor time: look for other programs, and for time that the hypervisor takes.
+            A stall is one task that blocks a thread for more than 50 ms. The usual cause is a CPU shortage, so check
+            for other programs and CPU steal.
 
       - alert: VltavaFewDescriptors
         expr: process_open_fds{job=~"vltava.*"} / process_max_fds{job=~"vltava.*"} > 0.75
@@ -151,48 +147,47 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
           description: >-
-            Without one left, writes and connections are refused. Raise `LimitNOFILE` of the systemd unit
-            (`systemctl edit vltava`) and restart the node.
+            Writes and connections fail when none are left. Raise `LimitNOFILE` with `systemctl edit vltava` and restart
+            the node.
 
       - alert: VltavaRetentionOnHold
         expr: vltava_broker_retention_on_hold == 1
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} deletes no records by age"
+          summary: "Time-based retention is paused on {{ $labels.instance }}"
           description: >-
-            It does not know the time for certain, and its disks fill up meanwhile. Compare the clocks of the brokers'
-            machines (`timedatectl`); the log says why under `retention by time is on hold`. See "Clocks" in
-            docs/operations.md.
+            The broker does not trust its clock, so its disks are filling up. Compare the clocks with `timedatectl`, and
+            search the log for `retention by time is on hold`. See "Clocks" in docs/concepts/retention.md.
 
-      # Nodes warn in their logs from the same day on.
+      # Nodes start logging a warning at the same time.
       - alert: VltavaCertificateExpires
         expr: min by (cluster, instance) (vltava_certificate_expiry_seconds) - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} holds for another {{ $value | humanizeDuration }}"
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: >-
-            From then on clients and other nodes refuse this one. `vltava security renew` makes new certificates: copy
-            them over the old ones. Nodes take them up without a restart.
+            Clients and other nodes will then reject this node. Run `vltava security renew` and copy the new files over
+            the old ones. Nodes reload them without a restart.
 
       - alert: VltavaCertificateExpiresNow
         expr: min by (cluster, instance) (vltava_certificate_expiry_seconds) - time() < 2 * 86400
         labels: {severity: critical}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} holds for another {{ $value | humanizeDuration }}"
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: >-
-            From then on clients and other nodes refuse this one. `vltava security renew` makes new certificates: copy
-            them over the old ones. Nodes take them up without a restart.
+            Clients and other nodes will then reject this node. Run `vltava security renew` and copy the new files over
+            the old ones. Nodes reload them without a restart.
 
-      # A few are typing errors.
+      # Tolerate occasional typing errors.
       - alert: VltavaLoginsRefused
         expr: increase(vltava_refused_logins_total[10m]) > 30
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refused {{ $value | humanize }} logins in 10 minutes"
+          summary: "{{ $labels.instance }} had {{ $value | humanize }} authentication failures in 10 minutes"
           description: >-
-            A program has a wrong password, or somebody guesses. `journalctl -u vltava | grep 'login refused'` shows
-            from which address and as which user.
+            An application has a wrong password, or someone is guessing passwords. `journalctl -u vltava | grep 'login
+            refused'` shows the addresses and users.
 
   - name: vltava-data
     rules:
@@ -201,42 +196,40 @@ groups:
         for: 1h
         labels: {severity: critical}
         annotations:
-          summary: "Damaged replicas on {{ $labels.instance }} that are not repaired: {{ $value }}"
+          summary: "Corrupted replicas on {{ $labels.instance }} that have not been repaired: {{ $value }}"
           description: >-
-            They are copied anew from another replica that has everything, and there is none. Start the other brokers of
-            these partitions, which `vltava cluster health` names: see "Damaged replicas" in
-            docs/operating/troubleshooting.md.
+            No complete replica is available to rebuild them from. Start the other brokers of the partitions that
+            `vltava cluster health` lists. See "Damaged replicas" in docs/operating/troubleshooting.md.
 
       - alert: VltavaDamageLeft
         expr: increase(vltava_scrubber_left_total[1d]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} found damage in the only replica that is in sync"
+          summary: "{{ $labels.instance }} found corruption in the only in-sync replica"
           description: >-
-            It goes on serving what is intact. Bring another replica back, and the next round of the scrubber repairs
-            this one; or restore the file that the node's log names.
+            The intact data is still served. Bring another replica back so that the next scrubber pass can repair it, or
+            restore the file named in the log.
 
       - alert: VltavaReplicasContradict
         expr: increase(vltava_broker_replication_alarms_total[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} found replicas that contradict each other"
+          summary: "{{ $labels.instance }} found inconsistent replicas"
           description: >-
-            That never happens unless there is a bug, or a disk went back to an older state. Keep the node's directories
-            and its log, and report it.
+            This indicates a bug or a disk that was rolled back. Preserve the node's data and log, and report it.
 
   - name: vltava-clients
     rules:
-      # How late a group may be depends on its work. For one with a limit of its own, copy the rule with {group="..."}.
+      # To give a group its own threshold, copy this rule and add {group="..."}.
       - alert: VltavaGroupLags
         expr: max by (cluster, group, topic) (vltava_group_lag_seconds) > 600
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on {{ $labels.topic }}"
           description: >-
-            Its members are too slow, or none runs: `vltava groups describe` shows them and the partitions that lag.
-            Delete the group if nobody needs it any more.
+            Its consumers are too slow or not running. `vltava groups describe` shows the members and the lagging
+            partitions. Delete the group if it is no longer needed.
 
       # Above `transaction.max.timeout.ms`, which is 15 minutes unless it was changed.
       - alert: VltavaTransactionHangs
@@ -246,6 +239,106 @@ groups:
         annotations:
           summary: "A transaction has been open for {{ $value | humanizeDuration }}"
           description: >-
-            Readers of committed records wait for it. `vltava transactions list --open-for 15m` names it,
-            `vltava transactions describe` the partitions in which it cannot end: these need a leader and enough in-sync
-            replicas.
+            It blocks read_committed consumers. Find it with `vltava transactions list --open-for 15m`. `vltava
+            transactions describe` shows the partitions that need a leader or more in-sync replicas.
+
+  - name: vltava-queues
+    rules:
+      # Raise the threshold if some failures are normal. The second term catches failures before the first scrape of a series.
+      - alert: VltavaJobsFailing
+        expr: >-
+          sum by (cluster, group, topic) (
+            increase(vltava_share_group_records_total{event=~"rejected|delivery-limit|expired"}[15m]) > 0
+            or (vltava_share_group_records_total{event=~"rejected|delivery-limit|expired"}
+              unless last_over_time(vltava_share_group_records_total[1h] offset 15m))
+          ) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs of group {{ $labels.group }} from {{ $labels.topic }} have failed permanently"
+          description: >-
+            Records were rejected, expired or ran out of attempts. Inspect them with `vltava dead-letters list`, fix the
+            cause, and redrive them before retention deletes them. A group without a dead-letter topic skips them.
+
+      - alert: VltavaDeadLettersBlocked
+        expr: sum by (cluster, group, topic) (vltava_share_group_records{state="given-up"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} cannot write {{ $value }} dead letters"
+          description: >-
+            The partition stops when they fill `share.partition.max.record.locks`. `vltava cluster health` shows the
+            cause. See "Queues and dead letters" in docs/operating/troubleshooting.md.
+
+      - alert: VltavaScheduledDeliveryLate
+        expr: max by (cluster, topic) (vltava_schedule_overdue_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Scheduled records in {{ $labels.topic }} are {{ $value | humanizeDuration }} overdue"
+          description: >-
+            `vltava topics describe` shows what blocks them. See "Scheduled delivery" in
+            docs/operating/troubleshooting.md.
+
+      - alert: VltavaScheduledRecordsRefused
+        expr: sum by (cluster, topic) (vltava_schedule_refused_records) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The target of {{ $labels.topic }} rejects {{ $value }} scheduled records"
+          description: >-
+            They are too large, or lack a key for a compacted target. They are retried when you change the target's
+            configs or `deliver.to`.
+
+  - name: vltava-remote-storage
+    rules:
+      - alert: VltavaRemoteStoreErrors
+        expr: rate(vltava_remote_request_errors_total[5m]) / rate(vltava_remote_requests_total[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of {{ $labels.kind }} requests to the store fail"
+          description: >-
+            Records accumulate on local disks, and old records may be unreadable. `vltava cluster health` shows the
+            error. See "Tiered storage" in docs/operating/troubleshooting.md.
+
+      # Three segments of the default size. Exclude topics that delay or disable uploads on purpose.
+      - alert: VltavaRemoteUploadsBehind
+        expr: max by (cluster, topic) (vltava_remote_unsaved_bytes) > 3 * 1024 ^ 3
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "A partition of {{ $labels.topic }} has {{ $value | humanize1024 }}B awaiting upload"
+          description: >-
+            Check `vltava cluster health`, the bandwidth to the store, and
+            `remote.log.manager.copy.max.bytes.per.second`.
+
+      # A healthy topic can wait for `segment.ms` or `local.retention.ms`, seven days by default. Lower this to match yours.
+      - alert: VltavaRemoteRecordsUnsaved
+        expr: max by (cluster, topic) (vltava_remote_unsaved_age_seconds) > 8 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Records in {{ $labels.topic }} have been awaiting upload for {{ $value | humanizeDuration }}"
+          description: >-
+            A restore from the store would lack them. See "Tiered storage" in docs/operating/troubleshooting.md.
+
+      # Keep this well above `remote.log.catalog.interval.ms`.
+      - alert: VltavaRemoteCatalogStale
+        expr: max by (cluster) (vltava_remote_catalog_age_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The catalog in the remote store is {{ $value | humanizeDuration }} out of date"
+          description: >-
+            A restore from the store would use old topics, ACLs and group offsets. `vltava cluster health` shows the
+            error.
+
+      # For daily backups. Your backup job exports this metric: see "Alert on backups" in docs/operating/alerts.md.
+      - alert: VltavaBackupOverdue
+        expr: time() - max by (cluster) (last_over_time(vltava_backup_last_success_timestamp_seconds[7d])) > 26 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The last successful backup is {{ $value | humanizeDuration }} old"
+          description: >-
+            Check the log of the backup job and `vltava backup list`. See "Backups" in
+            docs/operating/troubleshooting.md.
