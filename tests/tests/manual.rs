@@ -1,6 +1,5 @@
-//! Checks the manual against the project: links resolve, the folders and files that it names exist,
-//! `docs/reference/metrics.md` has every metric, and the log lines that `docs/operating/troubleshooting.md` explains are in the
-//! code.
+//! Checks the manual against the project: links and paths resolve, every page, metric and alert is listed, and
+//! the log lines that the troubleshooting page explains are in the code.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -143,4 +142,47 @@ fn explained_log_lines_exist_in_the_code() {
     let is_printed = |line: &&&str| line.split('…').all(|part| code.contains(part.trim()));
     let unknown: Vec<_> = lines.iter().filter(|line| !is_printed(line)).collect();
     assert!(unknown.is_empty(), "no such line is in the code: {unknown:#?}");
+}
+
+fn alert_rules() -> String {
+    fs::read_to_string(root().join("deploy/prometheus/vltava-alerts.yml")).expect("the rules")
+}
+
+#[test]
+fn pages_named_in_messages_and_alerts_exist() {
+    let printed_by_earlier_releases = "docs/backups.md docs/configuration.md docs/console.md docs/deploy.md \
+                                       docs/operations.md docs/security.md docs/troubleshooting.md";
+    let text = [code(), alert_rules(), printed_by_earlier_releases.to_owned()].join("\n");
+    let missing: BTreeSet<&str> = text
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("//"))
+        .flat_map(|line| line.split(|c: char| !c.is_ascii_alphanumeric() && !"/-.".contains(c)))
+        .map(|word| word.trim_end_matches('.'))
+        .filter(|word| word.starts_with("docs/") && !root().join(word).exists())
+        .collect();
+    assert!(missing.is_empty(), "{missing:#?}");
+}
+
+#[test]
+fn the_readme_links_to_every_page() {
+    let root = root();
+    let readme = fs::read_to_string(root.join("README.md")).expect("the README");
+    let sections = ["getting-started", "concepts", "developing", "operating", "reference", "contributing"];
+    let unlisted: Vec<String> = sections
+        .iter()
+        .flat_map(|section| files_below(&root.join("docs").join(section), "md"))
+        .map(|page| format!("({})", page.strip_prefix(&root).expect("a page below the root").display()))
+        .filter(|link| !readme.contains(link))
+        .collect();
+    assert!(unlisted.is_empty(), "{unlisted:#?}");
+}
+
+#[test]
+fn every_alert_is_explained() {
+    let rules = alert_rules();
+    let page = prose(&fs::read_to_string(root().join("docs/operating/alerts.md")).expect("the page"));
+    let defined: BTreeSet<&str> =
+        rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
+    let explained: BTreeSet<&str> = spans(&page).filter(|span| span.starts_with("Vltava")).collect();
+    assert_eq!(defined, explained);
 }
