@@ -293,6 +293,17 @@ tests:
           - {labels: 'ALERTS{alertname="VltavaRemoteRecordsUnsaved", alertstate="firing", severity="warning", topic="stuck"}', value: 1}
           - {labels: 'ALERTS{alertname="VltavaRemoteCatalogStale", alertstate="firing", severity="warning", cluster="main"}', value: 1}
 
+  - name: a rejected store alerts unless it recovers quickly
+    interval: 1m
+    input_series:
+      - {series: 'vltava_remote_store_rejected{instance="a"}', values: "1x10"}
+      - {series: 'vltava_remote_store_rejected{instance="b"}', values: "0x7 1 0"}
+    promql_expr_test:
+      - eval_time: 8m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaRemoteStoreRejected", alertstate="firing", instance="a", severity="critical"}', value: 1}
+
   - name: a backup is overdue although its exporter has disappeared
     interval: 1h
     input_series:

@@ -291,6 +291,16 @@ groups:
 
   - name: vltava-remote-storage
     rules:
+      - alert: VltavaRemoteStoreRejected
+        expr: vltava_remote_store_rejected == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot confirm that the remote store belongs to this cluster"
+          description: >-
+            Uploads have stopped and old records are unreadable. The store may be unmounted, rolled back or misconfigured.
+            Run `vltava store check`, and see docs/operating/store-recovery.md.
+
       - alert: VltavaRemoteStoreErrors
         expr: rate(vltava_remote_request_errors_total[5m]) / rate(vltava_remote_requests_total[5m]) > 0.1
         for: 10m

@@ -1,5 +1,5 @@
 //! The segments of a partition in an object store, laid out so that the store can be read without the cluster that wrote
-//! it. Formats: `docs/formats.md`.
+//! it. Formats: `docs/reference/formats.md`.
 //!
 //! | module | contents |
 //! |---|---|

@@ -233,7 +233,7 @@ fn only_stable_records_are_uploaded_and_those_of_an_idle_topic_too() {
 
 #[tokio::test]
 async fn the_manifests_of_a_log_share_their_pages() {
-    assert_eq!(size_of::<RemoteSegment>(), 64, "docs/tiered-storage.md says so");
+    assert_eq!(size_of::<RemoteSegment>(), 64, "a leader keeps one in memory for each segment");
     let writer = filled(&memory_store(), 8, 5).await;
     let before = writer.manifest().clone();
     let after = writer.delete_below(at(1)).await.unwrap().manifest().clone();
