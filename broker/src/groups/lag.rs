@@ -127,7 +127,7 @@ async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
     for ((group, key), (Position { committed: OffsetAndMetadata { offset, .. }, finished }, reader)) in all {
         let Some(topic) = image.topic_named(&key.topic) else { continue };
         let partition = topic.topic_partition(key.partition);
-        let before = known.get(&(partition, offset)).filter(is_final).copied();
+        let before = known.get(&(partition, offset)).filter(|before| is_final(before, offset)).copied();
         let from = if before.is_some() { None } else { Some(offset) };
         queries.push(Query { partition, from, client_id: reader.client_id() });
         lags.push((group, key, partition, (offset, finished), reader, before));
@@ -139,7 +139,10 @@ async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
         // Reuse the cached lookup, unless the record was deleted meanwhile.
         let before =
             before.filter(|before| before.log_start == backlog.log_start || backlog.log_start <= offset);
-        if let Some(before) = before {
+        // A lookup that found no record holds only until the next append.
+        if let Some(before) =
+            before.filter(|before| before.first_record.is_some() || before.end == backlog.end)
+        {
             backlog.add(before.unread());
         }
         let committed_rate = last.committed_rate(&group, &key, offset, now).unwrap_or(0.0);
@@ -154,9 +157,10 @@ async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
 }
 
 /// A record's timestamp never changes, so it is looked up once, unless its transaction was open and
-/// may have been aborted since, or the timestamp was only estimated.
-fn is_final(before: &&Backlog) -> bool {
-    before.timestamp_ms.is_some() && before.first_record.is_some() && before.last_stable.is_none()
+/// may have been aborted since. An estimate for remote offsets is final only if they were found to hold no record.
+fn is_final(before: &Backlog, offset: Offset) -> bool {
+    let is_complete = before.first_record.is_some() || before.records(offset) == 0;
+    is_complete && before.timestamp_ms.is_some() && before.last_stable.is_none()
 }
 
 impl Lag {

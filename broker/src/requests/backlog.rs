@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use vltava_commitlog::log::{LogReader, ReadError};
 use vltava_model::{NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -153,6 +154,7 @@ pub async fn measure_local(state: &Arc<BrokerState>, queries: Vec<Query>) -> Vec
     let mut responses = Vec::with_capacity(queries.len());
     let mut lookups = Vec::new();
     let mut downloads = JoinSet::new();
+    let download_slots = Arc::new(Semaphore::new(DOWNLOADS_MAX));
     let throttled: BTreeSet<String> =
         state.access().throttled_clients().into_iter().map(|client| client.client_id).collect();
     for (at, query) in queries.into_iter().enumerate() {
@@ -165,8 +167,8 @@ pub async fn measure_local(state: &Arc<BrokerState>, queries: Vec<Query>) -> Vec
             && backlog.offsets(from) > 0
         {
             let from = from.max(backlog.log_start);
-            if remote::is_remote(handle.shared(), from) && downloads.len() < DOWNLOADS_MAX {
-                let scan = scan_remote(state.clone(), handle.clone(), from);
+            if remote::is_remote(handle.shared(), from) {
+                let scan = scan_remote(state.clone(), handle.clone(), from, download_slots.clone());
                 downloads.spawn(async move { Some((at, scan.await?)) });
             }
             lookups.push((at, handle, reader, from, backlog.end));
@@ -215,8 +217,21 @@ fn leader_backlog(handle: &PartitionHandle) -> Option<(Backlog, LogReader)> {
 }
 
 /// `None` if the store is slow or fails. The read itself reports a failure to the log and to `cluster health`.
-async fn scan_remote(state: Arc<BrokerState>, handle: PartitionHandle, from: Offset) -> Option<Unread> {
-    tokio::time::timeout(LOOKUP_TIMEOUT, Unread::scan_remote(&state, handle, from)).await.ok()?.ok()
+async fn scan_remote(
+    state: Arc<BrokerState>,
+    handle: PartitionHandle,
+    from: Offset,
+    slots: Arc<Semaphore>,
+) -> Option<Unread> {
+    let scan = async {
+        let slot = slots.acquire().await.ok()?;
+        // A download outlives the timeout, so only a scan that succeeds frees its slot.
+        slot.forget();
+        let unread = Unread::scan_remote(&state, handle, from).await.ok()?;
+        slots.add_permits(1);
+        Some(unread)
+    };
+    tokio::time::timeout(LOOKUP_TIMEOUT, scan).await.ok()?
 }
 
 fn scan_unread(handle: &PartitionHandle, reader: &LogReader, from: Offset, end: Offset) -> Unread {

@@ -13,6 +13,7 @@ use crate::share_groups::{self, JOBS, WORKERS, configure};
 use crate::share_member::{ACCEPT, ShareMember};
 use crate::support::create;
 use crate::tiered_storage::{TIERED, TOPIC, alter, directory, produce, segments, wait_remote};
+use crate::transactional_producer::{Producer, Protocol};
 use crate::warnings::wait_warned;
 
 const DAY_SECONDS: f64 = 86_400.0;
@@ -59,6 +60,32 @@ fn the_age_of_remote_records_is_exact_and_a_lower_bound_while_the_store_hangs() 
     assert_days_behind(&cluster, "25", 2);
     wait_warned(&cluster, "abandoned-group", "audit");
     assert_days_behind(&cluster, "5", 3);
+}
+
+#[test]
+fn remote_transaction_markers_are_no_lag() {
+    // More than are downloaded at once.
+    const PARTITIONS: u32 = 12;
+    let (_store, config) = directory();
+    let cluster = single(&config);
+    create(&cluster, TOPIC, PARTITIONS, 1, TIERED);
+    let mut producer = Producer::begin(&cluster, Protocol::V2, "writer", TOPIC);
+    producer.write(&cluster, PARTITIONS as i32, "committed");
+    producer.end(&cluster, true);
+    for partition in 0..PARTITIONS as usize {
+        cluster.wait_partition(TOPIC, partition, "the upload", |it| {
+            (it["remote"]["local_log_start_offset"] == 2).then_some(())
+        });
+    }
+    cluster.cli(&["groups", "reset-offsets", "audit", "--topic", TOPIC, "--to-offset", "1"]).ok();
+    eventually(&cluster, "no lag", || {
+        let page = cluster.page(1, "/metrics")?;
+        let is_zero = |line: &&str| line.starts_with("vltava_group_lag_seconds{") && line.ends_with(" 0");
+        let described = cluster.cli(&["groups", "describe", "audit", "--output", "json"]).json();
+        let has_no_lag =
+            page.lines().filter(is_zero).count() == PARTITIONS as usize && described["groups"][0]["lag"] == 0;
+        if has_no_lag { Ok(()) } else { Err(described.to_string()) }
+    });
 }
 
 #[test]
