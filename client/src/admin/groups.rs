@@ -10,6 +10,7 @@ use vltava_proto::v1::*;
 use super::{Admin, CallKind, call};
 use crate::channel::MAX_MESSAGE_BYTES;
 use crate::error::{Certainty, ClientError};
+use crate::leader_timeout::SLOW_RESPONSE;
 
 impl Admin {
     /// The address of the coordinator, if the error from `address` names it.
@@ -19,7 +20,7 @@ impl Admin {
         if known.is_some() {
             return known;
         }
-        self.discover_brokers(address).await;
+        self.discover_brokers(address, SLOW_RESPONSE).await;
         self.client.broker_address(coordinator)
     }
 

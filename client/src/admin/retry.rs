@@ -24,6 +24,9 @@ pub(super) const SHORT_RETRY_TIMEOUT: Duration = Duration::from_secs(6);
 /// The minimum timeout of an attempt, even past the call's deadline.
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// How long a busy server may take to name the brokers for a failover.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// One attempt of a call. Boxed, so that admin futures are `Send` and can be spawned.
 type Attempt<'a, T> = dyn Fn(SecuredChannel, Duration) -> ResponseFuture<T> + Send + Sync + 'a;
 type ResponseFuture<T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send>>;
@@ -89,7 +92,7 @@ impl Admin {
             let mut redirected = false;
             while let Some(address) = servers.pop_front() {
                 if self.has_failover && !self.client.knows_brokers() {
-                    self.discover_brokers(&address).await;
+                    self.discover_brokers(&address, DISCOVERY_TIMEOUT.min(self.timeout / 4)).await;
                 }
                 let until = (started_at + self.timeout).max(Instant::now() + MIN_ATTEMPT_TIMEOUT);
                 // The server gets a later deadline, so that the client reports the timeout, with its reason.
@@ -199,10 +202,10 @@ impl Admin {
     }
 
     /// Learns the addresses of all brokers from one server. If that fails, the call that follows finds out why.
-    pub(super) async fn discover_brokers(&self, address: &str) {
+    pub(super) async fn discover_brokers(&self, address: &str, timeout: Duration) {
         let request = MetadataRequest { topics: Vec::new(), brokers_only: true };
         if let Ok(mut log) = self.client.secured_log(address)
-            && let Ok(Ok(brokers)) = tokio::time::timeout(SLOW_RESPONSE, log.metadata(request)).await
+            && let Ok(Ok(brokers)) = tokio::time::timeout(timeout, log.metadata(request)).await
         {
             self.client.update_metadata(brokers.get_ref());
         }

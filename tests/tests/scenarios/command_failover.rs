@@ -5,7 +5,7 @@ use vltava_tests::cli::{self, CommandOutput};
 use vltava_tests::dying_server::DyingServer;
 use vltava_tests::{Cluster, Role};
 
-use crate::scheduled_delivery::eventually;
+use crate::scheduled_delivery::{eventually, single};
 use crate::support::{create, three};
 
 const TOPIC: &str = "orders";
@@ -17,7 +17,10 @@ fn run_losing_server(cluster: &Cluster, command: &str, method: &str, call: usize
     let server = DyingServer::start(cluster.node(1).grpc, method, call);
     let ran = cli::run(&server.address, &command.split(' ').collect::<Vec<_>>(), b"");
     assert_eq!(ran.code, Some(0), "`{command}` at call {call} of {method}: {ran:?}");
-    assert!(server.has_died(), "`{command}` makes no call {call} of {method}: {ran:?}");
+    // Metadata requests are hedged, so the command may end before the proxy has seen its last one.
+    eventually(cluster, &format!("call {call} of {method}"), || {
+        server.has_died().then_some(()).ok_or_else(|| format!("{ran:?}"))
+    });
     ran.out
 }
 
@@ -115,4 +118,23 @@ fn a_move_completes_when_its_server_is_the_active_controller_and_is_killed() {
     run(&cluster, "topics reassign --list --wait --throttle 1GB").ok();
     CommandOutput::from(child.expect("it starts").wait_with_output().expect("it ends")).ok();
     wait_replicas(&cluster, &json!([target]));
+}
+
+#[test]
+fn a_backup_and_a_restore_complete_when_a_response_is_lost() {
+    let cluster = single("");
+    create(&cluster, TOPIC, 1, 1, &[]);
+    cluster.cli_with(&["produce", TOPIC], b"a\nb\n").ok();
+    let directory = tempfile::tempdir().expect("there is room");
+    let store = directory.path().display();
+    run_losing_server(&cluster, &format!("backup create --to {store}"), "ExportCatalog", 1);
+    for (method, call) in [("CreateTopics", 1), ("ImportBatches", 2), ("AlterConfigs", 1)] {
+        run_losing_server(
+            &cluster,
+            &format!("backup restore --from {store} --topic {TOPIC} --as {method}"),
+            method,
+            call,
+        );
+        assert_eq!(run(&cluster, &format!("consume {method} --from-beginning --to-end")).ok(), "a\nb\n");
+    }
 }
