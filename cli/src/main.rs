@@ -139,7 +139,7 @@ fn dispatch(cli: Cli, context: &Context, on_wait: impl FnMut(&str)) -> CliResult
         Command::Backup(args) => block_on(run_with_timeout(
             &context.without_timeout(),
             Stream,
-            exit_on_signal(Box::pin(backup::run(args, context))),
+            Box::pin(backup::run(args, context)),
             on_wait,
         )),
         Command::Transactions(args) => block_on(run_with_timeout(

@@ -6,14 +6,16 @@ use std::collections::{BTreeSet, HashMap};
 use vltava_metadata::access::{acl_to_proto, credential_to_proto, quota_to_proto};
 use vltava_metadata::{ConfigTarget, Image, TopicImage};
 use vltava_model::configs::TopicConfig;
-use vltava_model::configs::table::{CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS};
+use vltava_model::configs::table::{CLEANUP_POLICY, KEYS, RETENTION_BYTES, RETENTION_MS};
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::{
     Catalog, CatalogPartition, CatalogTopic, ConfigRecord, ExportCatalogRequest, ExportCatalogResponse,
 };
 
 use super::{check_level, invalid};
+use crate::configs;
 use crate::groups::topic::OFFSETS;
+use crate::options::BrokerOptions;
 use crate::requests::{Caller, Operation, Resource, TopicRef, authorise, target};
 use crate::schedules::{Schedules, records, state_host, state_requests};
 
@@ -56,11 +58,23 @@ pub async fn export(
         }
         catalog.topics.push(describe(schedules, &image, topic).await?);
     }
+    catalog.topic_defaults = topic_defaults(&image, &state.options);
     Ok(ExportCatalogResponse {
         cluster_id: state.cluster_id().to_bytes().to_vec().into(),
         catalog: Some(catalog),
         group_partitions: OFFSETS.find(&image).map_or(0, |topic| topic.partition_count()),
     })
+}
+
+/// Includes the values from this broker's config file, which is not part of a backup.
+fn topic_defaults(image: &Image, options: &BrokerOptions) -> HashMap<String, String> {
+    let effective = configs::effective(image, options, &ConfigTarget::Broker(options.node_id));
+    KEYS.iter()
+        .filter_map(|key| {
+            let config = effective.iter().find(|config| config.name == key.cluster_name)?;
+            Some((key.topic_name?.to_owned(), config.active_layer().value.clone()?))
+        })
+        .collect()
 }
 
 /// The configs of single brokers are left out: other brokers may have their ids.

@@ -31,7 +31,10 @@ pub async fn export(
     let Some(offset) = request.offset.map(Offset::new) else {
         let log_start = find(state, &handle, OffsetSpec::Earliest).await?;
         let last_stable = find(state, &handle, OffsetSpec::Latest).await?.max(log_start);
+        let latest =
+            offsets::find(state, &handle, None, OffsetSpec::Latest, Isolation::ReadUncommitted).await?;
         return Ok(ExportBatchesResponse {
+            high_watermark: latest.offset.map(Offset::get),
             log_start_offset: log_start.get(),
             last_stable_offset: last_stable.get(),
             ..ExportBatchesResponse::default()

@@ -101,6 +101,7 @@ async fn save(
             topics: catalog.topics.len() as u64,
             groups: catalog.groups.len() as u64,
             bytes: None,
+            omissions: Default::default(),
         };
         let catalogs = Catalogs::of_cluster(remote.store.clone(), cluster);
         catalogs.add(&summary, catalog.encode_to_vec().into()).await?;

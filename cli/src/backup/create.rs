@@ -9,7 +9,7 @@ use indicatif::DecimalBytes;
 use vltava_backup::create::{CreateOptions, CreateReport, create};
 use vltava_model::store_url::StoreUrl;
 
-use super::job::{self, RateArgs, notes_text, with_progress};
+use super::job::{self, RateArgs, gaps_text, notes_text, with_lock_release};
 use crate::args::Context;
 use crate::exit::{CliError, CliResult};
 use crate::output::counted;
@@ -22,9 +22,10 @@ Examples:
   vltava backup create --to s3://backups/vltava --with-passwords
   vltava backup create --to ./backups --topic orders,payments --rate 20MiB
 
-A backup has the topics with their configs and committed records, and the positions of groups; one of the whole cluster also \
-has its configs, permissions and quotas. Each can be restored by itself, though it shares records with those before it. \
-If the command is stopped or fails, run it again: it keeps what it has copied.")]
+A backup has the topics with their configs and committed records, and the positions of groups; a backup of the whole \
+cluster also has its configs, ACLs and quotas. It holds every record that was committed before the positions were read, \
+so it waits for open transactions: for two minutes, or for --timeout. If the command is stopped or fails, run it again: \
+it keeps what it has copied.")]
 pub struct CreateArgs {
     /// The store: s3://BUCKET/PREFIX, gs://…, az://…, or a directory
     #[arg(long, value_name = "STORE")]
@@ -33,6 +34,14 @@ pub struct CreateArgs {
     /// Only these topics, comma-separated [default: the whole cluster]
     #[arg(long = "topic", value_name = "NAME", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
     topics: Vec<String>,
+
+    /// Leave these topics out of a backup of the whole cluster, comma-separated
+    #[arg(long = "exclude-topic", value_name = "NAME", value_delimiter = ',', conflicts_with = "topics", value_parser = NonEmptyStringValueParser::new())]
+    excluded_topics: Vec<String>,
+
+    /// Save a partial backup if topics are unavailable or transactions stay open until --timeout
+    #[arg(long)]
+    allow_partial: bool,
 
     /// Also save the hashes of users' passwords
     #[arg(long, conflicts_with = "topics")]
@@ -61,10 +70,15 @@ pub async fn run(args: CreateArgs, context: &Context) -> CliResult {
     if let StoreUrl::Directory(path) = &url {
         create_directory(path)?;
     }
-    let (job, admin) = (job::open(&url, args.rate.rate, context)?, client::admin(context)?);
-    let options =
-        CreateOptions { topics: args.topics, with_passwords: args.with_passwords, is_full: args.full };
-    let report = with_progress(&job, "copying", create(&job, &admin, &options)).await?;
+    let (job, admin) = (job::open(&url, args.rate.rate, context)?, client::admin(context)?.with_failover());
+    let options = CreateOptions {
+        topics: args.topics,
+        with_passwords: args.with_passwords,
+        is_full: args.full,
+        excluded_topics: args.excluded_topics.into_iter().collect(),
+        allows_partial: args.allow_partial,
+    };
+    let report = with_lock_release(&job, "copying", create(&job, &admin, &options)).await?;
     output::print(context.format, &report, |report| text(report, &url))
 }
 
@@ -84,5 +98,5 @@ fn text(report: &CreateReport, url: &StoreUrl) -> String {
             counted(report.users_without_password, "user")
         );
     }
-    text + &notes_text(&report.notes)
+    text + &gaps_text("The backup", &report.omissions.gaps) + &notes_text(&report.notes)
 }

@@ -15,6 +15,7 @@ use crate::args::Context;
 use crate::exit::{CliError, CliResult, Failure};
 use crate::output::grouped;
 use crate::progress_line::ProgressLine;
+use crate::signals::Signals;
 use crate::text::one_line;
 
 /// Longer than the restart of a broker, and any election.
@@ -83,6 +84,30 @@ pub async fn with_progress<T>(
     }
 }
 
+/// As [`with_progress`], for work that locks the store. The first signal lets it save its progress and release the lock,
+/// and the second ends the process at once.
+pub async fn with_lock_release<T>(
+    job: &Job,
+    doing: &str,
+    work: impl Future<Output = Result<T, BackupError>>,
+) -> CliResult<T> {
+    let signals = Signals::handle()?;
+    let mut work = Box::pin(with_progress(job, doing, work));
+    let signal = tokio::select! {
+        result = &mut work => return result,
+        signal = signals.first() => signal,
+    };
+    job.interrupt();
+    job.progress().waiting_for = Some("stopping; press Ctrl-C again to exit at once".to_owned());
+    tokio::select! {
+        result = work => result.map_err(|error| {
+            eprintln!("{error}");
+            signal.exit()
+        }),
+        signal = signals.second() => signal.exit(),
+    }
+}
+
 fn progress_text(doing: &str, progress: &Progress, elapsed: Duration) -> String {
     let mut text = doing.to_owned();
     if progress.partitions > 0 {
@@ -103,12 +128,23 @@ fn progress_text(doing: &str, progress: &Progress, elapsed: Duration) -> String 
         .map_or_else(|| text.clone(), |why| format!("{text}; waiting: {}", one_line(why)))
 }
 
+pub fn gaps_text(subject: &str, gaps: &[String]) -> String {
+    match gaps {
+        [] => String::new(),
+        _ => format!("{subject} is partial:\n{}", lines_text("  ", gaps)),
+    }
+}
+
 pub fn notes_text(notes: &[String]) -> String {
+    lines_text("Note: ", notes)
+}
+
+fn lines_text(prefix: &str, lines: &[String]) -> String {
     /// `--output json` has all.
-    const NOTES_MAX: usize = 20;
+    const LINES_MAX: usize = 20;
     let text: String =
-        notes.iter().take(NOTES_MAX).map(|note| format!("Note: {}.\n", one_line(note))).collect();
-    match notes.len().saturating_sub(NOTES_MAX) {
+        lines.iter().take(LINES_MAX).map(|line| format!("{prefix}{}.\n", one_line(line))).collect();
+    match lines.len().saturating_sub(LINES_MAX) {
         0 => text,
         more => format!("{text}And {more} more: see --output json.\n"),
     }

@@ -4,6 +4,7 @@ use clap::Args;
 use indicatif::DecimalBytes;
 use serde::Serialize;
 use vltava_backup::backup::{self, BackupId, ListedBackup};
+use vltava_remote_log::catalog::Omissions;
 
 use super::job::{FromArgs, with_progress};
 use crate::args::Context;
@@ -35,6 +36,8 @@ struct BackupView {
     topics: Option<u64>,
     groups: Option<u64>,
     bytes: Option<u64>,
+    #[serde(flatten)]
+    omissions: Omissions,
     error: Option<String>,
 }
 
@@ -48,6 +51,7 @@ fn view(ListedBackup { id, summary }: ListedBackup) -> BackupView {
         topics: summary.map(|it| it.topics),
         groups: summary.map(|it| it.groups),
         bytes: summary.and_then(|it| it.bytes),
+        omissions: summary.map(|it| it.omissions.clone()).unwrap_or_default(),
         error,
     }
 }
@@ -69,13 +73,21 @@ fn text(backups: &[BackupView]) -> String {
     }
     let mut rows = Rows::new(&["BACKUP", "CREATED", "OF", "TOPICS", "GROUPS", "SIZE", "CLUSTER"]);
     for backup in backups {
-        let of = match (backup.backup, &backup.selection[..]) {
+        let mut of = match (backup.backup, &backup.selection[..]) {
             _ if backup.error.is_some() => "unreadable".to_owned(),
             (BackupId::Cluster(_), _) => "tiered storage".to_owned(),
             (_, []) => "whole cluster".to_owned(),
             (_, [a, b, c, more @ ..]) if !more.is_empty() => format!("{a},{b},{c},…"),
             (_, names) => names.join(","),
         };
+        match &backup.omissions.excluded_topics[..] {
+            [] => {}
+            [name] => of += &format!(" except {name}"),
+            names => of += &format!(" except {} topics", names.len()),
+        }
+        if !backup.omissions.gaps.is_empty() {
+            of += " (partial)";
+        }
         rows.add([
             backup.backup.to_string(),
             or_dash(backup.created_ms.map(|ms| times::time_text(ms / 1000 * 1000))),

@@ -17,6 +17,7 @@ use clap::{Args, Subcommand};
 
 use crate::args::Context;
 use crate::exit::CliResult;
+use crate::signals::exit_on_signal;
 
 /// Save topics or the whole cluster while it runs, and restore them
 #[derive(Args, Debug)]
@@ -59,9 +60,9 @@ impl BackupArgs {
 pub async fn run(args: BackupArgs, context: &Context) -> CliResult {
     match args.command {
         BackupCommand::Create(args) => create::run(args, context).await,
-        BackupCommand::List(args) => list::run(args, context).await,
-        BackupCommand::Verify(args) => verify::run(args, context).await,
+        BackupCommand::List(args) => exit_on_signal(Box::pin(list::run(args, context))).await,
+        BackupCommand::Verify(args) => exit_on_signal(Box::pin(verify::run(args, context))).await,
         BackupCommand::Prune(args) => prune::run(args, context).await,
-        BackupCommand::Restore(args) => restore::run(args, context).await,
+        BackupCommand::Restore(args) => exit_on_signal(Box::pin(restore::run(args, context))).await,
     }
 }

@@ -7,11 +7,12 @@ use indicatif::DecimalBytes;
 use vltava_backup::backup::BackupId;
 use vltava_backup::prune::{PruneReport, PruneRule, prune};
 
-use super::job::{FromArgs, with_progress};
+use super::job::{FromArgs, with_lock_release, with_progress};
 use crate::args::Context;
 use crate::exit::CliResult;
 use crate::output;
 use crate::output::counted;
+use crate::signals::exit_on_signal;
 
 /// Delete old backups
 #[derive(Args, Debug)]
@@ -51,7 +52,13 @@ pub async fn run(args: PruneArgs, context: &Context) -> CliResult {
     let rule = args
         .keep
         .map_or_else(|| PruneRule::Delete(args.backups.into_iter().collect()), PruneRule::KeepNewest);
-    let report = with_progress(&job, "pruning", prune(&job, &rule, args.dry_run)).await?;
+    let work = prune(&job, &rule, args.dry_run);
+    if args.dry_run {
+        let plan =
+            async { output::print(context.format, &with_progress(&job, "pruning", work).await?, text) };
+        return exit_on_signal(plan).await;
+    }
+    let report = with_lock_release(&job, "pruning", work).await?;
     output::print(context.format, &report, text)
 }
 

@@ -98,7 +98,7 @@ impl From<Skipped> for Part {
 }
 
 pub async fn run(args: RestoreArgs, context: &Context) -> CliResult {
-    let (job, admin) = (args.store.open(args.rate.rate, context)?, client::admin(context)?);
+    let (job, admin) = (args.store.open(args.rate.rate, context)?, client::admin(context)?.with_failover());
     let options = RestoreOptions {
         backup: args.backup,
         topics: args.topics,

@@ -6,6 +6,19 @@ use vltava_model::batch::BatchError;
 use vltava_proto::v1::ErrorDetail;
 use vltava_remote_log::{RemoteReadError, StoreError, UploadError};
 
+/// How many names a message lists.
+const NAMES_MAX: usize = 10;
+
+/// Lists the first few names for a message.
+pub(crate) fn some_of(names: impl IntoIterator<Item = impl ToString>) -> String {
+    let mut names = names.into_iter();
+    let first = Vec::from_iter(names.by_ref().take(NAMES_MAX).map(|name| name.to_string())).join(", ");
+    match names.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BackupError {
     #[error(transparent)]
@@ -25,6 +38,11 @@ pub enum BackupError {
     Usage(String),
     #[error("{0}")]
     Locked(String),
+    /// The result would be partial, or the store is only partly there.
+    #[error("{0}")]
+    Incomplete(String),
+    #[error("the command was interrupted: run it again to resume")]
+    Interrupted,
     #[error(
         "the cluster deletes or compacts the records faster than they are copied: raise --rate, or the topic's retention"
     )]
@@ -65,6 +83,16 @@ impl BackupError {
             Self::In { cause, .. } => cause.may_pass(),
             _ => false,
         }
+    }
+
+    /// Whether the store responds, but an object in it is missing or unreadable.
+    pub(crate) fn is_corruption(&self) -> bool {
+        matches!(
+            self.root(),
+            Self::Store(StoreError::Missing(_) | StoreError::Damaged { .. } | StoreError::NewerFormat(_))
+                | Self::Batch(_)
+                | Self::Gap(_)
+        )
     }
 
     /// Of one item of a response.

@@ -1,10 +1,14 @@
-//! What all parts of one command share: the store, retries, the rate limit, and progress.
+//! What all parts of one command share: the store, retries, the rate limit, progress, interruption, time and
+//! randomness.
 
 use std::num::NonZeroU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use vltava_remote_log::Store;
 
@@ -15,15 +19,23 @@ pub(crate) const PARTITIONS_AT_ONCE: usize = 8;
 pub(crate) const REQUESTS_AT_ONCE: usize = 32;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// How long an interrupted command may take to save its progress.
+const INTERRUPT_GRACE: Duration = Duration::from_secs(20);
 
 pub struct Job {
     pub(crate) store: Store,
     /// For so long a step is tried again.
-    retry_timeout: Duration,
+    pub(crate) retry_timeout: Duration,
     bytes_per_second: Option<NonZeroU64>,
     /// When the bytes so far are paid for at that rate.
     busy_until: Mutex<Instant>,
     progress: Mutex<Progress>,
+    is_interrupted: watch::Sender<bool>,
+    /// Each receiver stands for a step that an interruption waits for.
+    deferrals: watch::Sender<()>,
+    /// In milliseconds since 1970.
+    clock: Box<dyn Fn() -> i64 + Send + Sync>,
+    rng: Mutex<StdRng>,
 }
 
 #[derive(Clone, Default, Debug)]
@@ -46,7 +58,61 @@ impl Job {
             bytes_per_second,
             busy_until: Mutex::new(Instant::now()),
             progress: Mutex::default(),
+            is_interrupted: watch::Sender::new(false),
+            deferrals: watch::Sender::new(()),
+            clock: Box::new(now_ms),
+            rng: Mutex::new(StdRng::from_seed(rand::random())),
         }
+    }
+
+    /// Takes its time from the runtime's clock and its randomness from the seed.
+    #[cfg(test)]
+    pub(crate) fn simulated(self, seed: u64) -> Self {
+        let began_at = Instant::now();
+        let clock = Box::new(move || began_at.elapsed().as_millis() as i64);
+        Self { clock, rng: Mutex::new(StdRng::seed_from_u64(seed)), ..self }
+    }
+
+    pub(crate) fn now_ms(&self) -> i64 {
+        (self.clock)()
+    }
+
+    pub(crate) fn random(&self) -> u64 {
+        self.rng().random()
+    }
+
+    fn rng(&self) -> MutexGuard<'_, StdRng> {
+        self.rng.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes a command that holds a lock save its progress, release the lock and fail with
+    /// [`BackupError::Interrupted`].
+    pub fn interrupt(&self) {
+        self.is_interrupted.send_replace(true);
+    }
+
+    pub(crate) fn is_interrupted(&self) -> bool {
+        *self.is_interrupted.borrow()
+    }
+
+    async fn interrupted(&self) {
+        // Cannot fail: `self` owns the sender.
+        let _ = self.is_interrupted.subscribe().wait_for(|is_set| *is_set).await;
+    }
+
+    /// Delays an interruption until the guard is dropped. Never returns once the command is interrupted.
+    pub(crate) async fn defer_interrupt(&self) -> watch::Receiver<()> {
+        if self.is_interrupted() {
+            std::future::pending::<()>().await;
+        }
+        self.deferrals.subscribe()
+    }
+
+    /// Returns when the command is interrupted and its work can be dropped.
+    pub(crate) async fn stopped(&self) {
+        self.interrupted().await;
+        // The next run repeats a step that does not finish in time.
+        let _ = tokio::time::timeout(INTERRUPT_GRACE, self.deferrals.closed()).await;
     }
 
     pub fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -63,7 +129,10 @@ impl Job {
                 (*busy_until).max(Instant::now()) + Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
             *busy_until
         };
-        tokio::time::sleep_until(resume_at).await;
+        tokio::select! {
+            () = tokio::time::sleep_until(resume_at) => {}
+            () = self.interrupted() => {}
+        }
     }
 
     /// Repeats a step while its error may pass.
@@ -87,10 +156,8 @@ impl Job {
                 return Err(BackupError::GaveUp { seconds: waited.as_secs(), last: error.into() });
             }
             self.progress().waiting_for = Some(error.to_string());
-            tokio::time::sleep(
-                pause.mul_f64(0.8 + 0.4 * rand::random::<f64>()).min(self.retry_timeout - waited),
-            )
-            .await;
+            let jitter = self.rng().random_range(0.8..1.2);
+            tokio::time::sleep(pause.mul_f64(jitter).min(self.retry_timeout - waited)).await;
             pause = (2 * pause).min(BACKOFF_MAX);
         }
     }

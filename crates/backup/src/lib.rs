@@ -8,6 +8,7 @@
 //! | [`verify`], [`prune`] | read all of a backup; delete old ones |
 //! | [`backup`] | finds and opens backups |
 //! | `lock` | keeps `prune` from deleting what `create` relies on |
+//! | `positions` | compares the positions of groups from different times |
 //! | `job` | retries, the rate limit and progress of one command |
 
 pub mod backup;
@@ -15,6 +16,7 @@ pub mod create;
 mod error;
 mod job;
 mod lock;
+mod positions;
 pub mod prune;
 pub mod restore;
 #[cfg(test)]

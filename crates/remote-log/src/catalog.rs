@@ -1,13 +1,15 @@
 //! Numbered objects with all that is saved of a cluster besides records. Each begins with a summary, which can be read
 //! without the rest. The rest is opaque here.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use vltava_model::ClusterId;
 
 use crate::checked_json::{self, FORMAT, FormatError, MALFORMED};
 use crate::layout;
-use crate::store::{Store, StoreError};
+use crate::store::{ObjectInfo, Store, StoreError};
 
 /// Some twenty million positions of groups.
 const OBJECT_BYTES_MAX: u64 = 1 << 30;
@@ -27,6 +29,19 @@ pub struct CatalogSummary {
     pub groups: u64,
     /// The size of a backup's records.
     pub bytes: Option<u64>,
+    pub omissions: Omissions,
+}
+
+/// What a backup lacks of the cluster or of the selected topics.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Omissions {
+    /// The topics that the user excluded, sorted.
+    pub excluded_topics: Vec<String>,
+    /// The topics that could not be copied, sorted.
+    pub missing_topics: Vec<String>,
+    /// Describes everything that could not be copied. A backup with gaps is partial.
+    pub gaps: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -38,6 +53,8 @@ struct StoredSummary {
     topics: u64,
     groups: u64,
     bytes: Option<u64>,
+    #[serde(default)]
+    omissions: Omissions,
     content_crc32c: u32,
 }
 
@@ -57,7 +74,8 @@ pub struct Catalogs {
 }
 
 fn encode_summary(summary: &CatalogSummary, content: &[u8]) -> Bytes {
-    let CatalogSummary { cluster_id, created_ms, selection, topics, groups, bytes } = summary.clone();
+    let CatalogSummary { cluster_id, created_ms, selection, topics, groups, bytes, omissions } =
+        summary.clone();
     let (cluster_id, content_crc32c) = (cluster_id.to_string(), crc32c::crc32c(content));
     checked_json::seal(&StoredSummary {
         format: FORMAT,
@@ -67,6 +85,7 @@ fn encode_summary(summary: &CatalogSummary, content: &[u8]) -> Bytes {
         topics,
         groups,
         bytes,
+        omissions,
         content_crc32c,
     })
 }
@@ -78,10 +97,32 @@ fn summary_end(object: &[u8]) -> Option<usize> {
 
 /// With the checksum of the content.
 fn decode_summary(object: &[u8]) -> Result<(CatalogSummary, u32), FormatError> {
-    let StoredSummary { format: _, cluster_id, created_ms, selection, topics, groups, bytes, content_crc32c } =
-        checked_json::open(&object[..summary_end(object).unwrap_or(0)])?;
+    let StoredSummary {
+        format: _,
+        cluster_id,
+        created_ms,
+        selection,
+        topics,
+        groups,
+        bytes,
+        omissions,
+        content_crc32c,
+    } = checked_json::open(&object[..summary_end(object).unwrap_or(0)])?;
     let cluster_id = cluster_id.parse().map_err(|_| MALFORMED)?;
-    Ok((CatalogSummary { cluster_id, created_ms, selection, topics, groups, bytes }, content_crc32c))
+    Ok((
+        CatalogSummary { cluster_id, created_ms, selection, topics, groups, bytes, omissions },
+        content_crc32c,
+    ))
+}
+
+fn parse_entry(object: &ObjectInfo) -> Option<CatalogEntry> {
+    let number = object.name.strip_suffix(".catalog").filter(|digits| digits.len() == 20)?.parse().ok()?;
+    (number < u64::MAX).then_some(CatalogEntry { number, written_ms: object.written_ms, bytes: object.bytes })
+}
+
+fn parse_prune_marker(object: &ObjectInfo) -> Option<RangeInclusive<u64>> {
+    let (first, last) = object.name.strip_prefix("pruned-")?.split_once('-')?;
+    Some(first.parse().ok()?..=last.parse().ok().filter(|last| *last < u64::MAX)?)
 }
 
 impl Catalogs {
@@ -99,21 +140,36 @@ impl Catalogs {
         format!("{}/{number:020}.catalog", self.folder)
     }
 
+    async fn objects(&self) -> Result<Vec<ObjectInfo>, StoreError> {
+        self.store.check_exists().await?;
+        self.store.list(&self.folder).await
+    }
+
     /// The oldest first.
     pub async fn entries(&self) -> Result<Vec<CatalogEntry>, StoreError> {
-        self.store.check_exists().await?;
-        let entry = |object: &crate::ObjectInfo| {
-            let number =
-                object.name.strip_suffix(".catalog").filter(|digits| digits.len() == 20)?.parse().ok()?;
-            (number < u64::MAX).then_some(CatalogEntry {
-                number,
-                written_ms: object.written_ms,
-                bytes: object.bytes,
-            })
-        };
-        let mut entries: Vec<_> = self.store.list(&self.folder).await?.iter().filter_map(entry).collect();
+        let mut entries: Vec<_> = self.objects().await?.iter().filter_map(parse_entry).collect();
         entries.sort_unstable_by_key(|entry| entry.number);
         Ok(entries)
+    }
+
+    /// The numbers of the catalogs that were deleted on purpose.
+    pub async fn pruned(&self) -> Result<Vec<RangeInclusive<u64>>, StoreError> {
+        Ok(self.objects().await?.iter().filter_map(parse_prune_marker).collect())
+    }
+
+    /// Records that these catalogs are deleted on purpose. A marker is removed only when a wider one exists, so a
+    /// request that arrives late cannot lose information.
+    pub async fn mark_pruned(&self, ranges: &[RangeInclusive<u64>]) -> Result<(), StoreError> {
+        let name =
+            |range: &RangeInclusive<u64>| format!("{}/pruned-{}-{}", self.folder, range.start(), range.end());
+        let mut markers = self.pruned().await?;
+        for range in ranges.iter().filter(|range| !markers.contains(range)) {
+            self.store.put(&name(range), "These backups were pruned.\n".into()).await?;
+        }
+        markers.retain(|old| {
+            ranges.iter().any(|new| new != old && new.contains(old.start()) && new.contains(old.end()))
+        });
+        self.store.delete(&Vec::from_iter(markers.iter().map(name))).await
     }
 
     /// Ascending.
@@ -127,13 +183,16 @@ impl Catalogs {
         let object = Bytes::from([&front[..], &content].concat());
         let mut attempts = 0;
         loop {
-            let newest = self.entries().await?.pop();
+            let objects = self.objects().await?;
+            let newest = objects.iter().filter_map(parse_entry).max_by_key(|entry| entry.number);
             let last = newest.map_or(0, |entry| entry.number);
             if newest.is_some_and(|entry| entry.bytes == object.len() as u64)
                 && self.store.get_range(&self.name(last), 0..front.len() as u64).await? == front
             {
                 return Ok(last);
             }
+            // A pruned number is never reused: the request to delete it may still be in flight.
+            let last = objects.iter().filter_map(parse_prune_marker).map(|it| *it.end()).fold(last, u64::max);
             attempts += 1;
             match self.store.create(&self.name(last + 1), object.clone()).await {
                 Err(StoreError::Exists(_)) if attempts < ATTEMPTS_MAX => {}

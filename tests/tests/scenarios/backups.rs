@@ -339,7 +339,11 @@ fn transactions_compaction_and_deleted_records_keep_their_offsets() {
     let mut open = runtime.block_on(producer.begin()).expect("the last one has ended");
     runtime.block_on(open.send(Record::new(ORDERS).partition(1).value("open"))).expect("there is room");
     old.wait_partition(ORDERS, 1, "the record", |it| (it["high_watermark"] == end + 5).then_some(()));
-    backup(&old, "create", &url, &[]).ok();
+    let refused = backup(&old, "create", &url, &["--timeout", "2s"]);
+    let blocker = format!("orders-1 at offset {} (transactional id 'writer')", end + 4);
+    assert!(refused.code == Some(1) && refused.err.contains(&blocker), "{refused:?}");
+    let partial = backup(&old, "create", &url, &["--timeout", "2s", "--allow-partial"]).ok();
+    assert!(partial.contains("Created backup 1") && partial.contains(&blocker), "{partial}");
     old.assert_healthy();
 
     let mut new = single("");

@@ -31,6 +31,7 @@ pub(super) async fn open(job: &Job, cluster: ClusterId) -> Result<Backup, Backup
                 topics: 0,
                 groups: 0,
                 bytes: None,
+                omissions: Default::default(),
             };
             (empty, Catalog::default())
         }

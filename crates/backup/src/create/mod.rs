@@ -1,27 +1,37 @@
-//! Creates a backup. The catalog is read before the records, so that no group's position lies beyond them, and is written
-//! after them, so that a backup that is listed is whole.
+//! Creates a backup as a consistent cut: progress is read first, and the records include all of its results. The catalog
+//! is written last, so a listed backup has all its objects.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `snapshot` | reads topics, settings and progress |
+//! | `cut` | chooses the end offsets, and waits for open transactions |
+//! | `topics` | copies all partitions, and tracks the topics that are left out |
+//! | `partition` | copies what earlier backups lack of one partition |
 
+mod cut;
 pub(crate) mod partition;
+mod snapshot;
+mod topics;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use prost::Message;
 use serde::Serialize;
-use vltava_client::{Admin, ClientError};
-use vltava_model::configs::table::DELIVER_TO;
-use vltava_model::{ClusterId, ErrorCode, TopicPartition};
-use vltava_proto::v1::{
-    Catalog, CatalogTopic, ExportBatchesRequest, ExportBatchesResponse, ExportCatalogRequest,
-    ExportGroupsRequest,
-};
-use vltava_remote_log::catalog::{CatalogSummary, Catalogs};
+use vltava_client::Admin;
+use vltava_proto::v1::Catalog;
+use vltava_remote_log::catalog::{CatalogSummary, Catalogs, Omissions};
 use vltava_remote_log::layout::BACKUP_CONDITIONS_CHECK;
 
-use self::partition::{LogSource, PartitionCopy};
-use crate::backup::{BackupId, id_of, partition_of};
-use crate::job::{PARTITIONS_AT_ONCE, REQUESTS_AT_ONCE, now_ms, try_each};
+use self::snapshot::Snapshot;
+use self::topics::{CopiedPartitions, TopicCopies};
+use crate::backup::BackupId;
+use crate::error::some_of;
 use crate::lock::{Lock, LockKind};
+use crate::positions::{self, first_unfinished};
 use crate::{BackupError, Job};
+
+/// Each pass is incremental, and so shorter than the one before.
+const PASSES_MAX: usize = 8;
 
 #[derive(Clone, Default, Debug)]
 pub struct CreateOptions {
@@ -30,6 +40,16 @@ pub struct CreateOptions {
     pub with_passwords: bool,
     /// Whether records are copied again that earlier backups have.
     pub is_full: bool,
+    pub excluded_topics: BTreeSet<String>,
+    /// Whether the backup is saved without what the cluster cannot provide.
+    pub allows_partial: bool,
+}
+
+impl CreateOptions {
+    /// A failure of the store is never tolerated: it affects every topic.
+    fn tolerates(&self, error: &BackupError) -> bool {
+        self.allows_partial && !matches!(error.root(), BackupError::Store(_))
+    }
 }
 
 #[derive(Serialize, Debug)]
@@ -43,24 +63,9 @@ pub struct CreateReport {
     /// Of those that this run has read from the cluster.
     pub copied_bytes: u64,
     pub users_without_password: u64,
+    #[serde(flatten)]
+    pub omissions: Omissions,
     pub notes: Vec<String>,
-}
-
-struct Leader {
-    admin: Admin,
-    partition: TopicPartition,
-}
-
-impl LogSource for Leader {
-    async fn export(
-        &self,
-        offset: Option<u64>,
-        max_bytes: u32,
-    ) -> Result<ExportBatchesResponse, ClientError> {
-        let (topic_id, partition) =
-            (self.partition.topic.to_bytes().to_vec().into(), self.partition.partition.get());
-        self.admin.export_batches(ExportBatchesRequest { topic_id, partition, offset, max_bytes }).await
-    }
 }
 
 pub async fn create(job: &Job, admin: &Admin, options: &CreateOptions) -> Result<CreateReport, BackupError> {
@@ -68,15 +73,27 @@ pub async fn create(job: &Job, admin: &Admin, options: &CreateOptions) -> Result
     admin.known_brokers().await?;
     job.store.check_conditions(BACKUP_CONDITIONS_CHECK).await?;
     Lock::hold(job, LockKind::Create, async |lock| {
-        let created_ms = now_ms();
-        let (cluster_id, mut catalog) = export_catalog(job, admin, options).await?;
-        job.progress().partitions = catalog.topics.iter().map(|it| it.partitions.len() as u64).sum();
         let mut notes = Vec::new();
-        let bytes = copy_topics(job, admin, options, &mut catalog, &mut notes).await?;
+        if !options.excluded_topics.is_empty() {
+            let topics = job.retry(async || admin.survey_topics().await).await?;
+            let unknown =
+                options.excluded_topics.iter().filter(|name| topics.iter().all(|it| it.name != **name));
+            notes.extend(unknown.map(|name| format!("the excluded topic {name} does not exist")));
+        }
+        let (snapshot, copied) = Box::pin(copy_cluster(job, admin, options.clone(), &mut notes)).await?;
+        let Snapshot { cluster_id, created_ms, catalog, omissions } = snapshot;
+        let bytes = copied.values().map(|it| it.bytes).sum();
         let selection = BTreeSet::from_iter(options.topics.iter().cloned()).into_iter().collect();
         let (topics, groups) = (catalog.topics.len() as u64, catalog.groups.len() as u64);
-        let summary =
-            CatalogSummary { cluster_id, created_ms, selection, topics, groups, bytes: Some(bytes) };
+        let summary = CatalogSummary {
+            cluster_id,
+            created_ms,
+            selection,
+            topics,
+            groups,
+            bytes: Some(bytes),
+            omissions,
+        };
         let number = save(job, lock, &summary, &catalog).await?;
         Ok(CreateReport {
             backup: BackupId::Number(number),
@@ -86,6 +103,7 @@ pub async fn create(job: &Job, admin: &Admin, options: &CreateOptions) -> Result
             bytes,
             copied_bytes: job.progress().bytes_done,
             users_without_password: if options.with_passwords { 0 } else { catalog.users.len() as u64 },
+            omissions: summary.omissions,
             notes,
         })
     })
@@ -107,120 +125,45 @@ pub(crate) async fn save(
     job.retry(add).await
 }
 
-async fn export_catalog(
+/// Input can be consumed and deleted before it is copied, as in the repartition topics of Kafka Streams. The backup would
+/// then have neither that input nor its results, so it takes another pass with newer positions.
+async fn copy_cluster(
     job: &Job,
     admin: &Admin,
-    options: &CreateOptions,
-) -> Result<(ClusterId, Catalog), BackupError> {
-    let request =
-        ExportCatalogRequest { topics: options.topics.clone(), with_passwords: options.with_passwords };
-    let export = async || match admin.export_catalog(request.clone()).await {
-        Err(error) if error.code() == ErrorCode::UnknownTopicOrPartition => {
-            Err(BackupError::NotFound(error.message().to_owned()))
-        }
-        result => Ok(result?),
-    };
-    let exported = job.retry(export).await?;
-    let mut catalog = exported.catalog.unwrap_or_default();
-    let named = catalog.topics.iter().filter(|_| !options.topics.is_empty());
-    let topic_ids: Vec<_> = named.map(|topic| topic.topic_id.clone()).collect();
-    let groups = try_each(0..exported.group_partitions, REQUESTS_AT_ONCE, async |partition| {
-        let request = ExportGroupsRequest { partition, topic_ids: topic_ids.clone() };
-        job.retry(async || admin.export_groups(request.clone()).await).await
-    });
-    catalog.groups = groups.await?.into_iter().flat_map(|it| it.groups).collect();
-    Ok((ClusterId::from_slice(&exported.cluster_id).unwrap_or_default(), catalog))
-}
-
-/// The places of the topics, in rounds. A scheduled topic comes before its target: the cleaner removes delivered records
-/// from it, and those then have to be in the target's copy.
-fn rounds(topics: &[CatalogTopic]) -> Vec<Vec<usize>> {
-    let by_name: BTreeMap<&str, &CatalogTopic> = topics.iter().map(|it| (it.name.as_str(), it)).collect();
-    let mut rounds: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    for (place, topic) in topics.iter().enumerate() {
-        let chain = std::iter::successors(Some(topic), |it| {
-            by_name.get(it.configs.get(DELIVER_TO.name())?.trim()).copied()
-        });
-        rounds.entry(chain.take(topics.len()).count()).or_default().push(place);
-    }
-    rounds.into_values().rev().collect()
-}
-
-/// Gives the catalog its manifests. Returns the size of all records.
-async fn copy_topics(
-    job: &Job,
-    admin: &Admin,
-    options: &CreateOptions,
-    catalog: &mut Catalog,
+    mut options: CreateOptions,
     notes: &mut Vec<String>,
-) -> Result<u64, BackupError> {
-    let (mut sizes, mut deleted) = (vec![0; catalog.topics.len()], BTreeSet::new());
-    for round in rounds(&catalog.topics) {
-        let topics = &catalog.topics;
-        let partitions =
-            round.iter().flat_map(|place| (0..topics[*place].partitions.len()).map(|index| (*place, index)));
-        let copy_of = |(place, index): (usize, usize)| {
-            let (topic, partition) = (&topics[place], partition_of(&topics[place], index));
-            PartitionCopy { job, source: Leader { admin: admin.sticky(), partition }, topic, partition }
-        };
-        // A topic that was named has to be in the backup.
-        let unless_deleted = |(place, index): (usize, usize), error: BackupError| match error.code() {
-            Some(ErrorCode::UnknownTopicId) if options.topics.is_empty() => Ok(()),
-            _ => Err(error.within(format!("{}-{index}", topics[place].name))),
-        };
-        // All ends first, so that they are of nearly one moment.
-        let ends = try_each(partitions, REQUESTS_AT_ONCE, async |at| match copy_of(at).bounds().await {
-            Ok(bounds) => Ok((at, bounds.end)),
-            Err(error) => unless_deleted(at, error).map(|()| (at, Default::default())),
+) -> Result<(Snapshot, CopiedPartitions), BackupError> {
+    let mut snapshot = Snapshot::read(job, admin, &options).await?;
+    let mut passes = 0;
+    loop {
+        let copied = TopicCopies::new(job, &options).run(admin, &mut snapshot, notes).await?;
+        passes += 1;
+        let mut overtaken = positions::by_key(&snapshot.catalog.groups);
+        overtaken.retain(|key, position| {
+            copied.get(&key.partition).is_some_and(|copy| first_unfinished(position) < copy.log_start.get())
         });
-        let copies = try_each(ends.await?, PARTITIONS_AT_ONCE, async |(at, end)| {
-            let copied = copy_of(at).run(end, options.is_full).await;
-            job.progress().partitions_done += 1;
-            Ok((at, copied.map(Some).or_else(|error| unless_deleted(at, error).map(|()| None))?))
-        });
-        for ((place, index), copied) in copies.await? {
-            let topic = &mut catalog.topics[place];
-            let Some(copied) = copied else {
-                deleted.insert(id_of(topic));
-                continue;
-            };
-            topic.partitions[index].manifest = copied.manifest;
-            sizes[place] += copied.bytes;
-            let note = |damage| {
-                format!(
-                    "{}-{index} was copied whole, since an earlier backup of it is damaged: {damage}",
-                    topic.name
-                )
-            };
-            notes.extend(copied.damage.map(note));
+        if overtaken.is_empty() {
+            return Ok((snapshot, copied));
         }
-    }
-    let bytes = catalog
-        .topics
-        .iter()
-        .zip(sizes)
-        .filter(|(it, _)| !deleted.contains(&id_of(it)))
-        .map(|(_, size)| size)
-        .sum();
-    for topic in catalog.topics.extract_if(.., |topic| deleted.contains(&id_of(topic))) {
-        notes.push(format!("topic {} was deleted meanwhile, and is not in the backup", topic.name));
-    }
-    Ok(bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn scheduled_topics_come_before_their_targets() {
-        let topic = |(name, target): (&str, Option<&str>)| CatalogTopic {
-            name: name.to_owned(),
-            configs: target.map(|it| (DELIVER_TO.name().to_owned(), it.to_owned())).into_iter().collect(),
-            ..CatalogTopic::default()
-        };
-        let topics =
-            [("jobs", None), ("later", Some("soon")), ("soon", Some("jobs")), ("other", Some("missing"))];
-        assert_eq!(rounds(&topics.map(topic)), [vec![1], vec![2], vec![0, 3]]);
+        let next = Snapshot::read(job, admin, &options).await?;
+        let current = positions::by_key(&next.catalog.groups);
+        // A group that has not advanced has missed those records in the cluster, too.
+        overtaken.retain(|key, saved| {
+            current.get(key).is_some_and(|now| first_unfinished(now) > first_unfinished(saved))
+        });
+        if overtaken.is_empty() {
+            return Ok((snapshot, copied));
+        }
+        if passes == PASSES_MAX {
+            let groups = some_of(BTreeSet::from_iter(overtaken.keys().map(|key| key.group)));
+            let gap = format!("input of the groups {groups} was deleted before it was copied");
+            if !options.allows_partial {
+                return Err(BackupError::TooSlow.within(gap));
+            }
+            snapshot.omissions.gaps.push(gap);
+            return Ok((snapshot, copied));
+        }
+        snapshot = next;
+        options.is_full = false;
     }
 }

@@ -14,9 +14,8 @@ use vltava_model::{ErrorCode, LeaderEpoch, Offset, ProducerId, TopicPartition};
 use vltava_proto::v1::{AbortedRecords, CatalogTopic, ExportBatchesResponse};
 use vltava_remote_log::backup_log::BackupLog;
 use vltava_remote_log::layout::{LogFolder, ObjectId};
-use vltava_remote_log::{Manifest, SegmentUpload, StoreError, TopicInfo, UploadedSegment};
+use vltava_remote_log::{Manifest, RemoteReader, SegmentUpload, TopicInfo, UploadedSegment};
 
-use crate::job::now_ms;
 use crate::{BackupError, Job};
 
 const READ_BYTES: u32 = if cfg!(test) { 300 } else { 2 << 20 };
@@ -24,6 +23,8 @@ const READ_BYTES: u32 = if cfg!(test) { 300 } else { 2 << 20 };
 const SEGMENT_BYTES: usize = if cfg!(test) { 1_000 } else { 128 << 20 };
 /// A copy that gains on the log needs three or four.
 const ROUNDS_MAX: usize = 20;
+/// Enough for the index and the last block of one segment.
+const READER_BYTES: u64 = 4 << 20;
 
 /// The leader of a partition.
 pub(crate) trait LogSource {
@@ -41,8 +42,19 @@ pub(crate) struct PartitionCopy<'a, S> {
 pub(crate) struct CopiedPartition {
     pub manifest: u64,
     pub bytes: u64,
-    /// Why earlier backups were of no use.
-    pub damage: Option<StoreError>,
+    pub log_start: Offset,
+    /// Why the previous copy was not continued, if the user should know.
+    pub full_copy_reason: Option<String>,
+}
+
+/// How the log relates to its previous copy.
+enum Continuity {
+    Continues,
+    /// There is no copy, or retention or compaction has made it useless.
+    Outdated,
+    /// The log has other records at the same offsets.
+    Diverged,
+    Corrupted(BackupError),
 }
 
 /// Why a stretch of the log was not copied to its end.
@@ -72,6 +84,19 @@ fn has_doubled(manifest: &Manifest) -> bool {
     manifest.bytes() > 2 * whole
 }
 
+/// Compares the headers, which include the checksum and the leader epoch.
+fn is_same_first_batch(saved: Bytes, live: Bytes) -> Result<bool, BackupError> {
+    let saved = Batch::split(saved, usize::MAX)?;
+    let live = Batch::split(live, usize::MAX)?;
+    let Some((saved, live)) = saved.first().zip(live.first()) else { return Ok(false) };
+    let base = saved.header().base_offset;
+    // A copy trims the batch that contains the log start.
+    if (live.header().base_offset.next()..live.header().end_offset()).contains(&base) {
+        return Ok(live.from_offset(base)?.header() == saved.header());
+    }
+    Ok(live.header() == saved.header())
+}
+
 fn aborted(it: &AbortedRecords) -> AbortedTransaction {
     let (first, marker) = (Offset::new(it.first_offset), Offset::new(it.marker_offset));
     AbortedTransaction { producer: ProducerId::new(it.producer_id), first, marker }
@@ -94,16 +119,31 @@ impl<S: LogSource> PartitionCopy<'_, S> {
             end = bounds.end;
         }
         log.advance_start(bounds.start);
-        let mut is_increment = !is_full && self.can_continue(log.manifest(), &bounds).await?;
+        let continuity = match damage {
+            Some(error) => Continuity::Corrupted(error.into()),
+            None if is_full => Continuity::Outdated,
+            None => self.continuity(&log, &bounds).await?,
+        };
+        let mut is_increment = matches!(continuity, Continuity::Continues);
+        let full_copy_reason = match continuity {
+            Continuity::Continues | Continuity::Outdated => None,
+            Continuity::Diverged => Some("its history has changed since the previous backup".to_owned()),
+            Continuity::Corrupted(error) => Some(format!("an earlier backup of it is corrupted: {error}")),
+        };
         if !is_increment {
             log.restart_at(bounds.start);
         }
-        let run = rand::random();
+        let run = job.random() as u32;
         for _ in 0..ROUNDS_MAX {
             let is_obsolete = match self.copy(&mut log, (end, run), is_increment).await {
                 Ok(has_all_records) if has_all_records => {
                     let manifest = self.save(&mut log).await?;
-                    return Ok(CopiedPartition { manifest, bytes: log.manifest().bytes(), damage });
+                    return Ok(CopiedPartition {
+                        manifest,
+                        bytes: log.manifest().bytes(),
+                        log_start: log.manifest().log_start(),
+                        full_copy_reason,
+                    });
                 }
                 Ok(_) => false,
                 Err(Interruption::Obsolete) => true,
@@ -118,22 +158,46 @@ impl<S: LogSource> PartitionCopy<'_, S> {
         Err(BackupError::TooSlow)
     }
 
-    /// Whether the log goes on from an earlier copy. After an unclean election it has other records at the same offsets.
-    async fn can_continue(&self, earlier: &Manifest, bounds: &Range<Offset>) -> Result<bool, BackupError> {
-        if earlier.is_empty() || earlier.log_start() != bounds.start || earlier.end() > bounds.end {
-            return Ok(false);
+    /// Compares the copy's last batch with the log's. Offsets and leader epochs are not enough: both repeat after a
+    /// rollback of the data directory.
+    async fn continuity(&self, log: &BackupLog, bounds: &Range<Offset>) -> Result<Continuity, BackupError> {
+        let earlier = log.manifest();
+        if earlier.end() > bounds.end {
+            return Ok(Continuity::Diverged);
         }
-        if self.topic.is_cleaned && has_doubled(earlier) {
-            return Ok(false);
+        if earlier.is_empty()
+            || earlier.log_start() != bounds.start
+            || (self.topic.is_cleaned && has_doubled(earlier))
+        {
+            return Ok(Continuity::Outdated);
         }
         let last = Offset::new(earlier.end().get() - 1);
-        match self.read(last, 1).await.map_err(Interruption::from) {
-            Ok(read) => {
-                Ok(BatchHeader::peek(&read.batches)?
-                    .is_some_and(|it| it.leader_epoch == earlier.epoch_of(last)))
-            }
-            Err(Interruption::Obsolete) => Ok(false),
-            Err(Interruption::Failed(error)) => Err(error),
+        let live = match self.read(last, 1).await.map_err(Interruption::from) {
+            Ok(read) => read.batches,
+            Err(Interruption::Obsolete) => return Ok(Continuity::Outdated),
+            Err(Interruption::Failed(error)) => return Err(error),
+        };
+        let reader = RemoteReader::new(self.job.store.clone(), READER_BYTES, None);
+        let read = async || reader.read((log.folder(), earlier), last..earlier.end(), 1).await;
+        let saved = match self.job.retry(read).await {
+            Err(error) if error.is_corruption() => return Ok(Continuity::Corrupted(error)),
+            read => read?.bytes,
+        };
+        Ok(match is_same_first_batch(saved, live)? {
+            true => Continuity::Continues,
+            // The cleaner rewrites batches.
+            false if self.topic.is_cleaned => Continuity::Outdated,
+            false => Continuity::Diverged,
+        })
+    }
+
+    /// Checks that a new leader has what was copied so far, which ends at `end` with a batch of `epoch`. After an
+    /// unclean election it may not.
+    async fn check_epoch(&self, end: Offset, epoch: LeaderEpoch) -> Result<(), Interruption> {
+        let read = self.read(Offset::new(end.get() - 1), 1).await?;
+        match BatchHeader::peek(&read.batches)?.is_some_and(|it| it.leader_epoch == Some(epoch)) {
+            true => Ok(()),
+            false => Err(Interruption::Obsolete),
         }
     }
 
@@ -153,7 +217,7 @@ impl<S: LogSource> PartitionCopy<'_, S> {
         let CatalogTopic { name, replication_factor, configs, .. } = self.topic;
         let configs = configs.clone().into_iter().collect();
         let topic = TopicInfo { name: name.clone(), replication_factor: *replication_factor, configs };
-        self.job.retry(async || log.save(&topic, now_ms().cast_unsigned()).await).await
+        self.job.retry(async || log.save(&topic, self.job.now_ms().cast_unsigned()).await).await
     }
 
     /// Returns whether the stretch has a record for each of its offsets.
@@ -165,11 +229,16 @@ impl<S: LogSource> PartitionCopy<'_, S> {
     ) -> Result<bool, Interruption> {
         let mut has_all_records = true;
         while log.manifest().end() < end {
+            let _until_saved = self.job.defer_interrupt().await;
+            let last_epoch = match log.manifest() {
+                copied if copied.is_empty() => None,
+                copied => copied.epoch_of(Offset::new(copied.end().get() - 1)),
+            };
             let attempt = async || {
-                let random = u64::from(run) << 32 | u64::from(rand::random::<u32>());
+                let random = u64::from(run) << 32 | self.job.random() >> 32;
                 let id = ObjectId { base: log.manifest().end(), epoch: LeaderEpoch::ZERO, random };
                 let mut upload = SegmentUpload::new(self.job.store.clone(), log.folder(), id);
-                let uploaded = self.upload(&mut upload, end, is_increment).await;
+                let uploaded = self.upload(&mut upload, end, last_epoch, is_increment).await;
                 if uploaded.is_err() {
                     upload.abort().await;
                 }
@@ -180,7 +249,7 @@ impl<S: LogSource> PartitionCopy<'_, S> {
             };
             let (uploaded, is_whole) = self.job.retry(attempt).await??;
             has_all_records &= is_whole;
-            log.append(&uploaded, rand::random());
+            log.append(&uploaded, self.job.random());
             self.save(log).await?;
         }
         Ok(has_all_records)
@@ -190,6 +259,7 @@ impl<S: LogSource> PartitionCopy<'_, S> {
         &self,
         upload: &mut SegmentUpload,
         end: Offset,
+        mut last_epoch: Option<LeaderEpoch>,
         is_increment: bool,
     ) -> Result<(UploadedSegment, bool), Interruption> {
         let (mut bytes, mut has_all_records) = (0, true);
@@ -212,6 +282,10 @@ impl<S: LogSource> PartitionCopy<'_, S> {
             if batches.is_empty() {
                 return Err(BackupError::Gap(from.get()).into());
             }
+            if let Some(epoch) = last_epoch.filter(|it| Some(*it) != batches[0].header().leader_epoch) {
+                self.check_epoch(from, epoch).await?;
+            }
+            last_epoch = batches.last().and_then(|batch| batch.header().leader_epoch);
             has_all_records &=
                 batches.iter().map(Batch::header).all(|it| it.record_count == it.written_count());
             if is_increment && !has_all_records {
@@ -221,7 +295,10 @@ impl<S: LogSource> PartitionCopy<'_, S> {
             upload.push(kept, &Vec::from_iter(read.aborted.iter().map(aborted))).await?;
             self.job.transferred(size).await;
             bytes += size;
+            if self.job.is_interrupted() {
+                break;
+            }
         }
-        Ok((upload.finish(now_ms()).await?, has_all_records))
+        Ok((upload.finish(self.job.now_ms()).await?, has_all_records))
     }
 }

@@ -11,6 +11,7 @@ use object_store::memory::InMemory;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use vltava_proto::v1::{Catalog, CatalogPartition, CatalogTopic};
+use vltava_remote_log::catalog::CatalogSummary;
 use vltava_remote_log::faulty_store::faulty_store;
 use vltava_remote_log::layout::{BACKUP_LOCKS, BACKUP_TOPICS};
 use vltava_remote_log::{RemoteReader, Store};
@@ -42,11 +43,11 @@ async fn create(job: &Job, log: &RefCell<Partition>, is_full: bool) -> Result<(B
         ..CatalogTopic::default()
     };
     let number = Lock::hold(job, LockKind::Create, async |lock| {
+        let summary = CatalogSummary { created_ms: job.now_ms(), ..summary(1, &[]) };
         let copy = PartitionCopy { job, source: log, topic: &topic, partition: partition_of(&topic, 0) };
         let copied = copy.run(copy.bounds().await?.end, is_full).await?;
-        topic.partitions.push(CatalogPartition { manifest: copied.manifest, schedule: None });
-        save(job, lock, &summary(1, &[]), &Catalog { topics: vec![topic.clone()], ..Catalog::default() })
-            .await
+        topic.partitions.push(CatalogPartition { manifest: copied.manifest, ..CatalogPartition::default() });
+        save(job, lock, &summary, &Catalog { topics: vec![topic.clone()], ..Catalog::default() }).await
     });
     Ok((BackupId::Number(number.await?), job.progress().bytes_done - before))
 }
@@ -92,9 +93,10 @@ struct Expected {
     greatest_start: u64,
 }
 
-async fn simulate(seed: u64) {
+/// Returns a fingerprint of the run: its duration, and the objects that it left.
+async fn simulate(seed: u64) -> (i64, Vec<String>) {
     let (memory, mut rng) = (Arc::new(InMemory::new()), StdRng::seed_from_u64(seed));
-    let (sound, faulty) = (Store::in_memory(memory.clone()), job(faulty_store(memory, seed)));
+    let (sound, faulty) = (Store::in_memory(memory.clone()), job(faulty_store(memory, seed)).simulated(seed));
     let log = filled(seed, seed.is_multiple_of(2), [0, 17, 5 << 31][seed as usize % 3]);
     log.borrow_mut().is_busy = true;
     let mut backups = BTreeMap::new();
@@ -134,6 +136,8 @@ async fn simulate(seed: u64) {
             );
         }
     }
+    // A deletion by a prune that was killed or failed may still be in flight, and would remove a listed backup.
+    tokio::time::sleep(Duration::from_secs(3_600)).await;
     let sound = job(sound);
     let listed: Vec<_> = list(&sound).await.unwrap().iter().map(|it| it.id).collect();
     assert!(backups.keys().next_back().is_none_or(|newest| listed.contains(newest)));
@@ -160,6 +164,21 @@ async fn simulate(seed: u64) {
             assert!(records.iter().eq(expected.committed.range(start..end)), "backup {id}");
         }
     }
+    (faulty.now_ms(), objects(&sound.store, "backups").await)
+}
+
+fn run_simulation(seed: u64) -> (i64, Vec<String>) {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runtime.block_on(simulate(seed))))
+        .unwrap_or_else(|_| panic!("VLTAVA_SEED={seed}"))
+}
+
+#[test]
+fn a_seed_determines_the_whole_simulation() {
+    for seed in 0..10 {
+        assert_eq!(run_simulation(seed), run_simulation(seed), "seed {seed}");
+    }
 }
 
 #[test]
@@ -167,11 +186,7 @@ fn every_backup_that_is_listed_gives_back_one_state_of_the_log() {
     let seeds =
         std::env::var("VLTAVA_SEED").map_or(0..120, |seed| seed.parse().map(|seed| seed..seed + 1).unwrap());
     for seed in seeds {
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-        let result =
-            std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runtime.block_on(simulate(seed))));
-        assert!(result.is_ok(), "VLTAVA_SEED={seed}");
+        run_simulation(seed);
     }
 }
 

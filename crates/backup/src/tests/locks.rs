@@ -46,7 +46,7 @@ async fn prune_gives_way_until_a_lock_expires_and_its_holder_then_stops() {
         lock.renew().await
     })
     .await;
-    assert!(held.unwrap_err().to_string().contains("lost its lock"));
+    assert!(held.unwrap_err().to_string().contains("lock expired"));
     assert_eq!(open(dir).store.list("").await.unwrap(), []);
 }
 

@@ -20,7 +20,7 @@ fn job(store: Store) -> Job {
 }
 
 fn memory_job() -> Job {
-    job(Store::in_memory(Arc::new(InMemory::new())))
+    job(Store::in_memory(Arc::new(InMemory::new()))).simulated(0)
 }
 
 fn summary(cluster: u128, selection: &[&str]) -> CatalogSummary {
@@ -34,5 +34,6 @@ fn summary(cluster: u128, selection: &[&str]) -> CatalogSummary {
         topics: 1,
         groups: 0,
         bytes: Some(0),
+        omissions: Default::default(),
     }
 }
