@@ -31,6 +31,8 @@ pub enum S3Fault {
     /// Refuses writes, and serves all else.
     NoSpace,
     ReadOnly,
+    /// The credentials may do everything except delete.
+    DeniesDeletes,
     /// Refuses writes without a checksum.
     ObjectLock,
     /// Objects are listed, but cannot be read.
@@ -179,6 +181,11 @@ impl Bucket {
             S3Fault::NoBucket => error(StatusCode::NOT_FOUND, "NoSuchBucket"),
             S3Fault::NoSpace if is_put => error(StatusCode::INSUFFICIENT_STORAGE, "StorageFull"),
             S3Fault::ReadOnly if !head.method.is_safe() => error(StatusCode::FORBIDDEN, "AccessDenied"),
+            S3Fault::DeniesDeletes
+                if head.method == Method::DELETE || (head.method == Method::POST && key.is_empty()) =>
+            {
+                error(StatusCode::FORBIDDEN, "AccessDenied")
+            }
             S3Fault::ObjectLock if is_put && !head.headers.contains_key("x-amz-checksum-sha256") => {
                 let body = "<Error><Code>InvalidRequest</Code><Message>Object Lock needs Content-MD5</Message></Error>";
                 (StatusCode::BAD_REQUEST, body).into_response()

@@ -124,6 +124,10 @@ async fn describe(schedules: &Schedules, image: &Image, topic: &TopicImage) -> R
     let mut partitions = Vec::new();
     for (index, _) in topic.partitions() {
         let mut partition = CatalogPartition::default();
+        if let Some(progress) = image.tiers().progress(topic.topic_partition(index)) {
+            partition.tier_manifest = progress.manifest.number;
+            partition.tier_end_offset = progress.manifest.end.get();
+        }
         if has_schedule {
             let (_, state) = state_requests::load(schedules, topic.topic_partition(index), None).await?;
             partition.schedule = Some(records::to_proto(&state));

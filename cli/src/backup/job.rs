@@ -53,13 +53,20 @@ pub fn parse_url(flag: &str, text: &str) -> CliResult<StoreUrl> {
         .map_err(|error| CliError::usage(format!("{flag} {error}: {}", error.advice())))
 }
 
-pub fn open(url: &StoreUrl, rate: Option<NonZeroU64>, context: &Context) -> CliResult<Job> {
+pub fn open_store(url: &StoreUrl) -> CliResult<Store> {
     if let StoreUrl::Directory(path) = url
         && !path.is_dir()
     {
-        return Err(CliError::new(Failure::NotFound, format!("there is no directory {url}")));
+        return Err(CliError::new(
+            Failure::NotFound,
+            format!("there is no directory {url}: check the path, and that the disk is mounted"),
+        ));
     }
-    Ok(Job::new(Store::open(url).map_err(CliError::usage)?, context.timeout.unwrap_or(RETRY_TIMEOUT), rate))
+    Store::open(url).map_err(CliError::usage)
+}
+
+pub fn open(url: &StoreUrl, rate: Option<NonZeroU64>, context: &Context) -> CliResult<Job> {
+    Ok(Job::new(open_store(url)?, context.timeout.unwrap_or(RETRY_TIMEOUT), rate))
 }
 
 impl FromArgs {
@@ -79,7 +86,11 @@ pub async fn with_progress<T>(
         if let Ok(result) = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
             return Ok(result?);
         }
-        let progress = job.progress().clone();
+        let mut progress = job.progress().clone();
+        // On a slow link, reading from the cluster runs far ahead of the uploads.
+        if let uploaded @ 1.. = job.uploaded_bytes() {
+            progress.bytes_done = uploaded;
+        }
         line.show(began_at.elapsed(), &progress_text(doing, &progress, began_at.elapsed()));
     }
 }

@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use clap::{ArgGroup, Args};
 use indicatif::DecimalBytes;
 use vltava_backup::backup::BackupId;
-use vltava_backup::prune::{PruneReport, PruneRule, prune};
+use vltava_backup::prune::{PruneOptions, PruneReport, PruneRule, prune};
 
 use super::job::{FromArgs, with_lock_release, with_progress};
 use crate::args::Context;
@@ -24,7 +24,7 @@ Examples:
   vltava backup prune --from ./backups --backup 3,4 --dry-run
 
 It needs no cluster, and leaves tiered storage alone. Records that other backups need stay. It refuses to run while a backup \
-is being created."
+is being created, and deletes nothing if a backup that it would keep lacks objects."
 )]
 pub struct PruneArgs {
     #[command(flatten)]
@@ -37,6 +37,10 @@ pub struct PruneArgs {
     /// Delete these, by their numbers, comma-separated
     #[arg(long = "backup", value_name = "BACKUP", value_delimiter = ',')]
     backups: Vec<u64>,
+
+    /// Also delete all objects that no backup lists; use it only if no catalog is missing from the store
+    #[arg(long)]
+    delete_orphans: bool,
 
     /// Say what would be deleted, and change nothing
     #[arg(long)]
@@ -52,7 +56,8 @@ pub async fn run(args: PruneArgs, context: &Context) -> CliResult {
     let rule = args
         .keep
         .map_or_else(|| PruneRule::Delete(args.backups.into_iter().collect()), PruneRule::KeepNewest);
-    let work = prune(&job, &rule, args.dry_run);
+    let work =
+        prune(&job, &rule, PruneOptions { is_dry_run: args.dry_run, deletes_orphans: args.delete_orphans });
     if args.dry_run {
         let plan =
             async { output::print(context.format, &with_progress(&job, "pruning", work).await?, text) };
@@ -67,8 +72,15 @@ fn text(report: &PruneReport) -> String {
         if report.dry_run { ("Would delete", "free", "keep") } else { ("Deleted", "freed", "kept") };
     let numbers = Vec::from_iter(report.deleted.iter().map(BackupId::to_string));
     let numbers = if numbers.is_empty() { String::new() } else { format!(" ({})", numbers.join(", ")) };
+    let orphans = match report.orphaned_bytes {
+        0 => String::new(),
+        bytes => format!(
+            "{} that no backup lists may still be needed: --delete-orphans deletes them.\n",
+            DecimalBytes(bytes)
+        ),
+    };
     format!(
-        "{deleted} {}{numbers}, {freed} {}, and {stay} {}.\n",
+        "{deleted} {}{numbers}, {freed} {}, and {stay} {}.\n{orphans}",
         counted(report.deleted.len() as u64, "backup"),
         DecimalBytes(report.freed_bytes),
         report.kept.len()

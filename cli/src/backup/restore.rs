@@ -8,7 +8,7 @@ use vltava_backup::restore::{
     MovedPosition, Outcome, Part, RestoreOptions, RestoreReport, RestoredTopic, restore,
 };
 
-use super::job::{FromArgs, RateArgs, notes_text, with_progress};
+use super::job::{self, FromArgs, RateArgs, gaps_text, notes_text, with_progress};
 use crate::args::Context;
 use crate::exit::{CliError, CliResult};
 use crate::output::{self, Rows, counted, grouped};
@@ -22,11 +22,13 @@ const EXAMPLES: &str = "\
 Examples:
   vltava backup restore --from s3://backups/vltava --dry-run
   vltava backup restore --from s3://backups/vltava
+  vltava backup restore --from s3://backups/vltava --tier s3://logs/vltava
   vltava backup restore --from ./backups --backup 17 --topic orders --as orders-old --until '2026-12-01 10:00'
 
 Records keep their offsets and timestamps, and groups their positions. Nothing that the cluster has is replaced. Clients wait \
 for a topic until the command has ended; if it is stopped or fails, run it again. The remote.log.storage.url of a lost cluster \
-can be restored like a backup.";
+can be restored like a backup, or together with one by --tier. If the result is partial, the command says what is missing \
+and exits with 1, unless --allow-partial is given.";
 
 /// Bring back topics, or a whole cluster
 #[derive(Args, Debug)]
@@ -35,9 +37,17 @@ pub struct RestoreArgs {
     #[command(flatten)]
     store: FromArgs,
 
-    /// As `vltava backup list` shows it [default: the newest]
+    /// As `vltava backup list` shows it [default: the first after --until, or else the newest]
     #[arg(long)]
     backup: Option<BackupId>,
+
+    /// Also read the lost cluster's remote.log.storage.url, for records and settings that are newer than the backup
+    #[arg(long, value_name = "STORE")]
+    tier: Option<String>,
+
+    /// Accept a partial backup, or tiered storage that lacks records
+    #[arg(long)]
+    allow_partial: bool,
 
     /// Only these topics, comma-separated, without the cluster's configs and permissions
     #[arg(long = "topic", value_name = "NAME", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
@@ -46,6 +56,10 @@ pub struct RestoreArgs {
     /// Give the one topic this name
     #[arg(long = "as", value_name = "NAME", requires = "topics", value_parser = NonEmptyStringValueParser::new())]
     new_name: Option<String>,
+
+    /// Give groups their positions in the copy even though the original topic exists
+    #[arg(long, requires = "new_name")]
+    with_groups: bool,
 
     /// End each partition before its first record with a later timestamp
     #[arg(long, value_name = "TIME", value_parser = times::time, allow_hyphen_values = true)]
@@ -108,13 +122,20 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CliResult {
         configs: args.configs,
         skipped: args.skip.into_iter().map(Part::from).collect(),
         is_dry_run: args.dry_run,
+        tier: args.tier.map(|text| job::open_store(&job::parse_url("--tier", &text)?)).transpose()?,
+        allows_partial: args.allow_partial,
+        copies_groups: args.with_groups,
     };
     let report = with_progress(&job, "restoring", restore(&job, &admin, &options)).await?;
-    output::print(context.format, &report, |report| report_text(report, args.until))?;
+    output::print(context.format, &report, |report| report_text(report, &options))?;
     match report.topics.iter().filter(|topic| topic.outcome == Outcome::Failed).count() as u64 {
-        0 => Ok(()),
+        0 if report.gaps.is_empty() || args.allow_partial => Ok(()),
+        0 => Err(CliError::failed(format!(
+            "the restore is partial ({}): use --allow-partial to accept this, or restore a backup together with --tier",
+            one_line(&report.gaps[0])
+        ))),
         count => Err(CliError::failed(format!(
-            "{} could not be restored: mend the cause and run this again, or see docs/backups.md, Damage",
+            "{} could not be restored: fix the cause and run this again",
             counted(count, "topic")
         ))),
     }
@@ -124,7 +145,7 @@ fn row(topic: &RestoredTopic, is_dry_run: bool) -> [String; 5] {
     let result = match topic.outcome {
         Outcome::Restored if is_dry_run => "to be restored",
         Outcome::Restored => "restored",
-        Outcome::Empty => "empty: it was not tiered",
+        Outcome::Empty => "empty: no records in the store",
         Outcome::AlreadyRestored => "restored before",
         Outcome::Skipped => "skipped: it exists",
         Outcome::Failed => "FAILED",
@@ -140,13 +161,17 @@ fn row(topic: &RestoredTopic, is_dry_run: bool) -> [String; 5] {
     ]
 }
 
-fn report_text(report: &RestoreReport, until_ms: Option<i64>) -> String {
+fn report_text(report: &RestoreReport, options: &RestoreOptions) -> String {
     let source = match report.backup {
         BackupId::Number(number) => format!("backup {number} of {}", times::time_text(report.created_ms)),
         BackupId::Cluster(cluster) => format!("the tiered storage of cluster {cluster}"),
     };
-    let until = until_ms.map_or_else(String::new, |ms| format!(", until {}", times::time_text(ms)));
-    let mut text = format!("From {source}{until}{}:\n", if report.dry_run { " (dry run)" } else { "" });
+    let tier = options
+        .tier
+        .as_ref()
+        .map_or_else(String::new, |store| format!(" and the tiered storage in {}", store.url()));
+    let until = options.until_ms.map_or_else(String::new, |ms| format!(", until {}", times::time_text(ms)));
+    let mut text = format!("From {source}{tier}{until}{}:\n", if report.dry_run { " (dry run)" } else { "" });
     let mut rows = Rows::new(&["TOPIC", "PARTITIONS", "OFFSETS", "SIZE", "RESULT"]);
     report.topics.iter().for_each(|topic| rows.add(row(topic, report.dry_run)));
     text += &rows.render();
@@ -179,6 +204,17 @@ fn report_text(report: &RestoreReport, until_ms: Option<i64>) -> String {
         text +=
             &format!("The backup has no password of {count}, which `vltava users create` sets: {names}\n");
     }
+    if !report.unverified_groups.is_empty() {
+        let names =
+            Vec::from_iter(report.unverified_groups.iter().take(LISTED_MAX).map(|name| one_line(name)));
+        text += &format!(
+            "Warning: the positions of {} may be newer than the restored records, so input may count as processed although \
+             its results are missing. Rewind them with `vltava groups reset-offsets` if needed: {}\n",
+            counted(report.unverified_groups.len() as u64, "group"),
+            names.join(", ")
+        );
+    }
+    text += &gaps_text("The restore", &report.gaps);
     text += &notes_text(&report.notes);
     for (name, error) in report.topics.iter().filter_map(|topic| Some((&topic.name, topic.error.as_ref()?))) {
         text += &format!("{}\n", one_line(&format!("Topic {name} has failed: {error}")));

@@ -5,7 +5,7 @@ use indicatif::DecimalBytes;
 use vltava_backup::backup::BackupId;
 use vltava_backup::verify::{VerifiedBackup, verify};
 
-use super::job::{FromArgs, RateArgs, with_progress};
+use super::job::{FromArgs, RateArgs, gaps_text, with_progress};
 use crate::args::Context;
 use crate::exit::{CliError, CliResult};
 use crate::output;
@@ -49,7 +49,10 @@ pub async fn run(args: VerifyArgs, context: &Context) -> CliResult {
 }
 
 fn text(verified: &VerifiedBackup) -> String {
-    let VerifiedBackup { backup, partitions, segments, bytes, problems } = verified;
+    let VerifiedBackup { backup, partitions, segments, bytes, problems, gaps } = verified;
+    if problems.is_empty() && !gaps.is_empty() {
+        return gaps_text(&format!("Backup {backup} has all its objects, but"), gaps);
+    }
     if problems.is_empty() {
         let (partitions, segments) = (counted(*partitions, "partition"), counted(*segments, "segment"));
         return format!("Backup {backup} is whole: {partitions}, {segments}, {}.\n", DecimalBytes(*bytes));

@@ -8,12 +8,14 @@
 //! | `quorum` | which controllers can vote |
 //! | `brokers` | which brokers and log directories serve |
 //! | `partitions` | which partitions take reads and writes, and how many replicas they have to tolerance |
+//! | `restores` | which topics are closed by an unfinished restore |
 //! | `warnings` | what will become a problem |
 //! | [`stop`] | whether one node may stop now |
 
 mod brokers;
 mod partitions;
 mod quorum;
+mod restores;
 mod snapshot;
 pub mod stop;
 mod warnings;
@@ -26,6 +28,7 @@ use vltava_model::ErrorCode;
 
 use crate::response::is_forbidden;
 
+pub use restores::is_restoring;
 pub use snapshot::ClusterSnapshot;
 pub(crate) use warnings::CERTIFICATE_WARNING_MS;
 pub use warnings::duration_text;
@@ -164,6 +167,7 @@ impl Health {
         let partitions = value_or_problem(&snapshot.topics, "partitions", &mut others)
             .map(|topics| partitions::Partitions::of(topics, &snapshot.moves));
         others.extend(partitions.iter().flat_map(|partitions| partitions.problems(&unavailable)));
+        others.extend(snapshot.topics.as_ref().ok().and_then(|topics| restores::problem(topics)));
         // Without an active controller other requests fail as well: its absence is reported already.
         problems.extend(others.into_iter().filter(|it| active_controller.is_some() || it.kind != UNKNOWN));
         let tolerance = quorum.as_ref().zip(partitions.as_ref()).map(|(quorum, partitions)| {
@@ -231,6 +235,9 @@ fn clients(partitions: Option<&partitions::Partitions<'_>>, problems: &[Problem]
     }
     if is_refused(brokers::FULL_DISK) {
         refused.push("a full disk takes no records".to_owned());
+    }
+    if is_refused(restores::UNFINISHED_RESTORE) {
+        refused.push("topics that are being restored are closed to clients".to_owned());
     }
     if is_refused(quorum::NO_LEADER) {
         refused.push("nothing can be created or changed without an active controller".to_owned());

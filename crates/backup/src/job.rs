@@ -44,6 +44,8 @@ pub struct Progress {
     pub partitions: u64,
     /// Of records.
     pub bytes_done: u64,
+    /// Of the segments that `create` has completed. A retried upload counts once.
+    pub bytes_saved: u64,
     /// If it is known.
     pub bytes: Option<u64>,
     /// Why the last step that had to wait did so, until a step succeeds.
@@ -117,6 +119,11 @@ impl Job {
 
     pub fn progress(&self) -> MutexGuard<'_, Progress> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The bytes of segments that the store has confirmed.
+    pub fn uploaded_bytes(&self) -> u64 {
+        self.store.uploaded_bytes()
     }
 
     /// Counts bytes of records, and waits as long as the rate limit says.

@@ -1,4 +1,4 @@
-//! Backups of a running cluster, in the format of tiered storage: `docs/backups.md`, `docs/formats.md`. All of it runs
+//! Backups of a running cluster, in the format of tiered storage: `docs/operating/backups.md`, `docs/reference/formats.md`. All of it runs
 //! in the command's process, which is a client of the cluster and of the store.
 //!
 //! | module | contents |

@@ -12,24 +12,19 @@ pub(crate) struct PositionKey<'a> {
     pub partition: TopicPartition,
 }
 
-fn partition(position: &GroupPosition) -> TopicPartition {
-    let topic = TopicId::from_slice(&position.topic_id).unwrap_or_default();
-    TopicPartition::new(topic, PartitionIndex::new(position.partition))
+impl<'a> PositionKey<'a> {
+    pub fn of(group: &'a CatalogGroup, position: &GroupPosition) -> Self {
+        let topic = TopicId::from_slice(&position.topic_id).unwrap_or_default();
+        let partition = TopicPartition::new(topic, PartitionIndex::new(position.partition));
+        Self { group: &group.group_id, is_share_group: group.is_share_group, partition }
+    }
 }
 
 pub(crate) fn by_key(groups: &[CatalogGroup]) -> BTreeMap<PositionKey<'_>, &GroupPosition> {
-    let mut positions = BTreeMap::new();
-    for CatalogGroup { group_id, is_share_group, positions: own } in groups {
-        for position in own {
-            let key = PositionKey {
-                group: group_id,
-                is_share_group: *is_share_group,
-                partition: partition(position),
-            };
-            positions.insert(key, position);
-        }
-    }
-    positions
+    groups
+        .iter()
+        .flat_map(|group| group.positions.iter().map(move |it| (PositionKey::of(group, it), it)))
+        .collect()
 }
 
 /// The first offset that the group has yet to process.

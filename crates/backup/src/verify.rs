@@ -8,7 +8,7 @@ use vltava_model::Offset;
 use vltava_model::batch::Batch;
 use vltava_proto::v1::CatalogTopic;
 use vltava_remote_log::layout::{LogFolder, ObjectId};
-use vltava_remote_log::{Manifest, RemoteReader, StoreError};
+use vltava_remote_log::{Manifest, RemoteReader};
 
 use crate::backup::{self, Backup, BackupId};
 use crate::job::{PARTITIONS_AT_ONCE, try_each};
@@ -25,6 +25,8 @@ pub struct VerifiedBackup {
     pub bytes: u64,
     /// Each names an object, or the offsets that are missing.
     pub problems: Vec<String>,
+    /// What a backup lacks that was created as a partial one.
+    pub gaps: Vec<String>,
 }
 
 struct Verifier<'a> {
@@ -36,14 +38,7 @@ struct Verifier<'a> {
 
 /// The error as the description of damage; else the store can't be used, and nothing is known.
 fn damage(error: BackupError) -> Result<String, BackupError> {
-    match error {
-        BackupError::Store(
-            StoreError::Missing(_) | StoreError::Damaged { .. } | StoreError::NewerFormat(_),
-        )
-        | BackupError::Batch(_)
-        | BackupError::Gap(_) => Ok(error.to_string()),
-        error => Err(error),
-    }
+    if error.is_corruption() { Ok(error.to_string()) } else { Err(error) }
 }
 
 /// All backups if none is named.
@@ -52,7 +47,7 @@ pub async fn verify(job: &Job, mut ids: Vec<BackupId>) -> Result<Vec<VerifiedBac
         ids = backup::list(job).await?.iter().map(|it| it.id).collect();
     }
     if ids.is_empty() {
-        return Err(BackupError::NotFound(format!("{} has no backup", job.store.url())));
+        return Err(backup::no_backups(&job.store).await);
     }
     // An older backup needs at least as much of a shared segment.
     ids.sort_unstable();
@@ -64,8 +59,14 @@ pub async fn verify(job: &Job, mut ids: Vec<BackupId>) -> Result<Vec<VerifiedBac
     };
     let mut verified = Vec::new();
     for id in ids {
-        let mut result =
-            VerifiedBackup { backup: id, partitions: 0, segments: 0, bytes: 0, problems: Vec::new() };
+        let mut result = VerifiedBackup {
+            backup: id,
+            partitions: 0,
+            segments: 0,
+            bytes: 0,
+            problems: Vec::new(),
+            gaps: Vec::new(),
+        };
         match Backup::open(job, id).await {
             Ok(backup) => verifier.backup(&backup, &mut result).await?,
             Err(error) => result.problems.push(damage(error)?),
@@ -77,6 +78,8 @@ pub async fn verify(job: &Job, mut ids: Vec<BackupId>) -> Result<Vec<VerifiedBac
 
 impl Verifier<'_> {
     async fn backup(&self, backup: &Backup, result: &mut VerifiedBackup) -> Result<(), BackupError> {
+        result.problems.clone_from(&backup.defects);
+        result.gaps.clone_from(&backup.summary.omissions.gaps);
         let topics = backup.catalog.topics.iter();
         let partitions: Vec<_> =
             topics.flat_map(|topic| (0..topic.partitions.len()).map(move |index| (topic, index))).collect();
@@ -85,10 +88,12 @@ impl Verifier<'_> {
         let logs =
             try_each(partitions, PARTITIONS_AT_ONCE, async |(topic, index): (&CatalogTopic, usize)| {
                 let (size, problems) = match backup.log(self.job, topic, index).await {
-                    Ok((folder, manifest)) => (
-                        (manifest.segments().count() as u64, manifest.bytes()),
-                        self.log(&folder, &manifest).await?,
-                    ),
+                    Ok((folder, manifest)) => {
+                        let mut problems =
+                            Vec::from_iter(backup.manifest_defect(self.job, topic, index).await?);
+                        problems.extend(self.log(&folder, &manifest).await?);
+                        ((manifest.segments().count() as u64, manifest.bytes()), problems)
+                    }
                     Err(error) => ((0, 0), vec![damage(error)?]),
                 };
                 self.job.progress().partitions_done += 1;

@@ -1,7 +1,7 @@
 //! The copies that backups have of one partition. Each backup names a manifest, and manifests share segments. A writer
 //! deletes nothing, and any number of them may work at once: each manifest is whole by itself, so any free number will do.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use vltava_model::Offset;
 
@@ -26,24 +26,15 @@ impl BackupLog {
     /// Goes on from the newest manifest, whether or not its backup was finished. Begins anew if that is damaged, or an
     /// object of it is missing or too short, and returns that error, too.
     pub async fn open(store: Store, folder: LogFolder) -> Result<(Self, Option<StoreError>), StoreError> {
-        let objects = store.list(folder.name()).await?;
+        let objects = list_objects(&store, &folder).await?;
         let number = manifests(&objects)
             .map(|(number, _)| number)
             .filter(|it| *it < u64::MAX - ATTEMPTS_MAX)
             .max()
             .unwrap_or(0);
-        let sizes: BTreeMap<&str, u64> = objects.iter().map(|it| (it.name.as_str(), it.bytes)).collect();
-        let found = Manifest::load_numbered(&store, &folder, number).await.and_then(|manifest| {
-            for segment in manifest.segments() {
-                let name = folder.segment(segment.id);
-                match sizes.get(&name[folder.name().len() + 1..]) {
-                    Some(bytes) if *bytes == segment.index_range().end => {}
-                    Some(_) => return Err(store.damaged(&name, "it has another size than its manifest says")),
-                    None => return Err(StoreError::Missing(store.address(&name))),
-                }
-            }
-            Ok(manifest)
-        });
+        let found = Manifest::load_numbered(&store, &folder, number)
+            .await
+            .and_then(|manifest| check_segments(&store, &folder, &manifest, &objects).map(|()| manifest));
         let (mut manifest, damage) = match found {
             Ok(manifest) => (manifest, None),
             Err(error @ (StoreError::Missing(_) | StoreError::Damaged { .. })) => {
@@ -114,12 +105,46 @@ impl BackupLog {
     }
 }
 
+/// All objects in a log's folder.
+pub async fn list_objects(store: &Store, folder: &LogFolder) -> Result<Vec<ObjectInfo>, StoreError> {
+    store.list(folder.name()).await
+}
+
+/// Checks that the objects of a log's folder include every segment of a manifest, with the right size.
+pub fn check_segments(
+    store: &Store,
+    folder: &LogFolder,
+    manifest: &Manifest,
+    objects: &[ObjectInfo],
+) -> Result<(), StoreError> {
+    let sizes: BTreeMap<&str, u64> = objects.iter().map(|it| (it.name.as_str(), it.bytes)).collect();
+    for segment in manifest.segments() {
+        let name = folder.segment(segment.id);
+        match sizes.get(&name[folder.name().len() + 1..]) {
+            Some(bytes) if *bytes == segment.index_range().end => {}
+            Some(_) => return Err(store.damaged(&name, "it has another size than its manifest says")),
+            None => return Err(StoreError::Missing(store.address(&name))),
+        }
+    }
+    Ok(())
+}
+
+/// The segments and pages among the objects of a log's folder.
+pub fn data_objects(objects: &[ObjectInfo]) -> impl Iterator<Item = (ObjectId, &ObjectInfo)> {
+    objects.iter().filter_map(|it| Some((ObjectId::parse(it.name.strip_prefix("data/")?)?, it)))
+}
+
+/// The segments and pages that a manifest refers to.
+pub fn referenced_objects(manifest: &Manifest) -> impl Iterator<Item = ObjectId> {
+    manifest.segments().map(|it| it.id).chain(manifest.pages.iter().map(|it| it.id))
+}
+
 /// The manifests among the objects of a log's folder, with their numbers.
 pub fn manifests(objects: &[ObjectInfo]) -> impl Iterator<Item = (u64, &ObjectInfo)> {
     objects.iter().filter_map(|it| Some((layout::manifest_number(it.name.strip_prefix("manifests/")?)?, it)))
 }
 
-/// What only other manifests than the kept ones need, of the objects of one log's folder.
+/// The objects to delete from one log's folder.
 #[derive(Default, Debug)]
 pub struct Garbage {
     manifests: Vec<String>,
@@ -128,32 +153,15 @@ pub struct Garbage {
 }
 
 impl Garbage {
-    /// Fails if a kept manifest can't be read: nobody knows then what it needs.
-    pub async fn find(
-        store: &Store,
-        folder: &LogFolder,
-        objects: &[ObjectInfo],
-        kept: &BTreeSet<u64>,
-    ) -> Result<Self, StoreError> {
-        let mut needed = BTreeSet::new();
-        for number in kept {
-            let manifest = Manifest::load_numbered(store, folder, *number).await?;
-            needed.extend(manifest.segments().map(|it| it.id).chain(manifest.pages.iter().map(|it| it.id)));
-        }
-        let is_garbage = |it: &&ObjectInfo| {
-            it.name.strip_prefix("data/").and_then(ObjectId::parse).is_some_and(|id| !needed.contains(&id))
-        };
-        let data: Vec<_> = objects.iter().filter(is_garbage).collect();
-        let manifests: Vec<_> =
-            manifests(objects).filter(|(number, _)| !kept.contains(number)).map(|(_, it)| it).collect();
+    pub fn new(folder: &LogFolder, manifests: &[&ObjectInfo], data: &[&ObjectInfo]) -> Self {
         let names = |objects: &[&ObjectInfo]| {
             objects.iter().map(|it| format!("{}/{}", folder.name(), it.name)).collect()
         };
-        Ok(Self {
-            manifests: names(&manifests),
-            data: names(&data),
-            bytes: data.iter().chain(&manifests).map(|it| it.bytes).sum(),
-        })
+        Self {
+            manifests: names(manifests),
+            data: names(data),
+            bytes: data.iter().chain(manifests).map(|it| it.bytes).sum(),
+        }
     }
 
     /// No writer may be at work. `now_ms` is the time of the store.

@@ -29,7 +29,7 @@ use crate::warnings::{wait_cleared, wait_warned};
 
 const FEW_GROUP_PARTITIONS: &str = "offsets.topic.num.partitions = 3\n";
 
-fn directory() -> (TempDir, String) {
+pub fn directory() -> (TempDir, String) {
     let dir = tempfile::tempdir().expect("there is a place for temporary files");
     let url = dir.path().display().to_string();
     (dir, url)
@@ -45,21 +45,31 @@ fn any_store() -> (TempDir, String) {
     )
 }
 
-fn arguments<'a>(verb: &'a str, url: &'a str, flags: &[&'a str]) -> Vec<&'a str> {
+pub fn arguments<'a>(verb: &'a str, url: &'a str, flags: &[&'a str]) -> Vec<&'a str> {
     [&["backup", verb, if verb == "create" { "--to" } else { "--from" }, url], flags].concat()
 }
 
-fn backup(cluster: &Cluster, verb: &str, url: &str, flags: &[&str]) -> CommandOutput {
+pub fn backup(cluster: &Cluster, verb: &str, url: &str, flags: &[&str]) -> CommandOutput {
     cluster.cli(&arguments(verb, url, flags))
 }
 
 #[track_caller]
-fn report(cluster: &Cluster, verb: &str, url: &str, flags: &[&str]) -> Value {
+pub fn report(cluster: &Cluster, verb: &str, url: &str, flags: &[&str]) -> Value {
     backup(cluster, verb, url, &[flags, &["--output", "json"]].concat()).json()
 }
 
+/// Asserts that the command exits with `code` and prints `text`.
+#[track_caller]
+pub fn assert_fails(ran: CommandOutput, code: i32, text: &str) {
+    assert!(ran.code == Some(code) && (ran.err.contains(text) || ran.out.contains(text)), "{text}: {ran:?}");
+}
+
+pub fn copy_folder(from: &Path, to: &Path) {
+    assert!(std::process::Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs").success());
+}
+
 /// At about 65 kB a second.
-fn spawn_slow(cluster: &Cluster, verb: &str, url: &str) -> Child {
+pub fn spawn_slow(cluster: &Cluster, verb: &str, url: &str) -> Child {
     cli::command(&cluster.servers(), &arguments(verb, url, &["--rate", "64KiB"]))
         .spawn()
         .expect("the binary runs")
@@ -67,7 +77,7 @@ fn spawn_slow(cluster: &Cluster, verb: &str, url: &str) -> Child {
 
 /// All that a reader of committed records gets, by partition and offset.
 #[track_caller]
-fn records(cluster: &Cluster, topic: &str) -> Vec<Value> {
+pub fn records(cluster: &Cluster, topic: &str) -> Vec<Value> {
     let flags = ["--from-beginning", "--to-end", "--isolation", "read_committed", "--output", "json"];
     let read = cluster.cli(&[&["consume", topic][..], &flags].concat()).ok();
     let mut records: Vec<Value> = read.lines().map(|line| line.parse().expect("it is JSON")).collect();
@@ -90,7 +100,7 @@ fn shape(cluster: &Cluster, topic: &str) -> Value {
 }
 
 #[track_caller]
-fn positions(cluster: &Cluster, group: &str) -> Vec<(String, u64, u64)> {
+pub fn positions(cluster: &Cluster, group: &str) -> Vec<(String, u64, u64)> {
     let described = cluster.cli(&["groups", "describe", group, "--output", "json"]).json();
     let position = |it: &Value| {
         Some((it["topic"].as_str()?.to_owned(), it["partition"].as_u64()?, it["committed_offset"].as_u64()?))
@@ -103,18 +113,18 @@ fn positions(cluster: &Cluster, group: &str) -> Vec<(String, u64, u64)> {
         .collect()
 }
 
-fn produce(cluster: &Cluster, topic: &str, lines: impl IntoIterator<Item = String>) {
+pub fn produce(cluster: &Cluster, topic: &str, lines: impl IntoIterator<Item = String>) {
     let lines: String = lines.into_iter().map(|line| line + "\n").collect();
     cluster
         .cli_with(&["produce", topic, "--key-separator", ":", "--header", "trace=7"], lines.as_bytes())
         .ok();
 }
 
-fn numbered(numbers: std::ops::Range<u32>) -> impl Iterator<Item = String> {
+pub fn numbered(numbers: std::ops::Range<u32>) -> impl Iterator<Item = String> {
     numbers.map(|number| format!("k{}:{number:0500}", number % 7))
 }
 
-fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+pub fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut found: Vec<_> = entries
         .flat_map(|path| {
@@ -262,7 +272,9 @@ fn a_lost_cluster_is_rebuilt_from_its_remote_store() {
         let listed = backup(&new, "list", &url, &[]).ok();
         if listed.matches("tiered storage").count() == 2 { Ok(()) } else { Err(listed) }
     });
-    let restored = report(&new, "restore", &url, &[]);
+    assert_fails(backup(&new, "restore", &url, &["--dry-run"]), 1, "topic local has no records");
+    let restored = report(&new, "restore", &url, &["--allow-partial"]);
+    assert_eq!(restored["unverified_groups"], json!(["audit", "billing"]));
     let outcomes = restored["topics"].as_array().unwrap().iter().map(|it| json!([it["name"], it["outcome"]]));
     assert_eq!(Value::from_iter(outcomes), json!([["local", "empty"], [ORDERS, "restored"]]));
     assert_eq!(
@@ -347,7 +359,8 @@ fn transactions_compaction_and_deleted_records_keep_their_offsets() {
     old.assert_healthy();
 
     let mut new = single("");
-    let restored = backup(&new, "restore", &url, &[]).ok();
+    assert_fails(backup(&new, "restore", &url, &[]), 1, "backup 1 is partial");
+    let restored = backup(&new, "restore", &url, &["--allow-partial"]).ok();
     assert!(
         restored
             .contains("table keeps the defaults of its old cluster: cleanup.policy=compact retention.ms=-1."),
@@ -537,7 +550,13 @@ fn mistakes_and_damage_are_named_and_cost_no_other_topic() {
         "see --replication-factor",
     );
     failure("prune", &url, &["--keep", "0"], 2, "--keep");
-    let early = backup(&cluster, "restore", &url, &["--topic", ORDERS, "--as", "early", "--until", "4"]).ok();
+    let early = backup(
+        &cluster,
+        "restore",
+        &url,
+        &["--topic", ORDERS, "--as", "early", "--until", "4", "--with-groups"],
+    )
+    .ok();
     assert!(early.contains("billing in early-0: 7 -> 4"), "{early}");
     assert_eq!(records(&cluster, "early"), records(&cluster, ORDERS)[..4]);
 

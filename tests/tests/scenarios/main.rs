@@ -17,6 +17,10 @@
 //! | `topics` | topics deleted and recreated, records deleted, retention, leaders moved |
 //! | `deleted_topics` | deleted topics that are restored, expire, or make way on a full disk |
 //! | `backups` | backups and restores under load and kills; a cluster that is rebuilt from its remote store |
+//! | `backup_consistency` | backups during open transactions and deletions, after a rollback, and with other defaults |
+//! | `backup_omissions` | partial and interrupted backups and restores; stores that refuse requests |
+//! | `point_in_time` | `vltava backup restore --until` |
+//! | `disaster_recovery` | restores from tiered storage that is shared, incomplete, or combined with a backup |
 //! | `compaction` | a topic that keeps the last record of each key |
 //! | `clocks` | wall clocks that are wrong by a month; retention by time |
 //! | `configs` | dynamic configs, and the configs that a node reports |
@@ -74,6 +78,8 @@ mod activity;
 mod addresses;
 mod affected_clients;
 mod api;
+mod backup_consistency;
+mod backup_omissions;
 mod backups;
 mod clocks;
 mod command_failover;
@@ -87,6 +93,7 @@ mod damage;
 mod dead_letters;
 mod deleted_topics;
 mod descriptors;
+mod disaster_recovery;
 mod disks;
 mod groups;
 mod grpc_transactions;
@@ -110,6 +117,7 @@ mod object_stores;
 mod operator_commands;
 mod pauses;
 mod pipes;
+mod point_in_time;
 mod quick_start;
 mod quorum;
 mod replicas;

@@ -1,5 +1,6 @@
 //! Finds and opens what can be restored: backups, and the remote stores of clusters with tiered storage.
 
+mod deleted;
 mod tiered;
 
 use std::collections::BTreeSet;
@@ -10,9 +11,10 @@ use prost::Message;
 use vltava_model::{ClusterId, PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::{Catalog, CatalogTopic};
 use vltava_remote_log::catalog::{CatalogSummary, Catalogs};
-use vltava_remote_log::layout::LogFolder;
-use vltava_remote_log::{Manifest, StoreError};
+use vltava_remote_log::layout::{self, LogFolder};
+use vltava_remote_log::{Manifest, Store, StoreError};
 
+pub(crate) use self::tiered::is_tiered;
 use crate::job::{REQUESTS_AT_ONCE, try_each};
 use crate::{BackupError, Job};
 
@@ -32,6 +34,7 @@ pub struct ListedBackup {
 }
 
 pub(crate) struct Backup {
+    pub store: Store,
     pub id: BackupId,
     pub summary: CatalogSummary,
     /// Its topics have valid ids.
@@ -40,6 +43,17 @@ pub(crate) struct Backup {
     tiered: BTreeSet<TopicId>,
     /// Topics in a cluster's store that had gone from the cluster, as it seems. They are restored only if they are named.
     pub leftovers: Vec<CatalogTopic>,
+    /// Of a cluster's store: the evidence that objects are missing, apart from that in single partitions.
+    pub defects: Vec<String>,
+}
+
+impl BackupId {
+    pub(crate) const fn number(self) -> Option<u64> {
+        match self {
+            Self::Number(number) => Some(number),
+            Self::Cluster(_) => None,
+        }
+    }
 }
 
 impl fmt::Display for BackupId {
@@ -121,56 +135,39 @@ pub async fn list(job: &Job) -> Result<Vec<ListedBackup>, BackupError> {
     Ok(all)
 }
 
-/// The newest backup that was made of these topics or of the whole cluster, if there is no doubt whose it has to be.
-/// `own` is the cluster that is to be filled: it may have begun to write to the same store.
-pub(crate) fn choose(
-    listed: &[ListedBackup],
-    topics: &[String],
-    own: ClusterId,
-    url: &str,
-) -> Result<BackupId, BackupError> {
-    let mut all: Vec<_> = listed.iter().filter(|it| it.id != BackupId::Cluster(own)).collect();
-    if all.is_empty() {
-        all.extend(listed);
-    }
-    let ambiguous = |why: &str| {
-        BackupError::Usage(format!("{url} has {why}: choose one of `vltava backup list` with --backup"))
-    };
-    // A damaged one may be the newest.
-    let is_wanted = |it: &&ListedBackup| {
-        it.summary.as_ref().map_or(true, |summary| {
-            summary.selection.is_empty()
-                || (!topics.is_empty() && topics.iter().all(|name| summary.selection.contains(name)))
-        })
-    };
-    let wanted: Vec<_> = all.iter().copied().filter(is_wanted).collect();
-    let origin = |it: &&ListedBackup| {
-        Some((matches!(it.id, BackupId::Number(_)), it.summary.as_ref().ok()?.cluster_id))
-    };
-    let selection = |it: &&ListedBackup| Some(it.summary.as_ref().ok()?.selection.clone());
-    let candidates = match wanted.is_empty() {
-        false => wanted,
-        true if all.is_empty() => return Err(BackupError::NotFound(format!("{url} has no backup"))),
-        true if !topics.is_empty() => {
-            return Err(BackupError::NotFound(format!(
-                "no backup in {url} has {}: see `vltava backup list`",
-                topics.join(" and ")
+/// Explains why a store lists no backup.
+pub(crate) async fn no_backups(store: &Store) -> BackupError {
+    let url = store.url();
+    let explain = async {
+        if !store.folders(layout::BACKUP_TOPICS).await?.is_empty() {
+            return Ok(BackupError::Incomplete(format!(
+                "{url} has records of backups, but no catalog: finish copying the store, or complete the first `vltava \
+                 backup create`; `vltava backup prune --delete-orphans` deletes the records"
             )));
         }
-        true if all.iter().filter_map(selection).collect::<BTreeSet<_>>().len() > 1 => {
-            return Err(ambiguous("backups of different topics, and none of the whole cluster"));
+        let folders = store.folders("").await?;
+        for cluster in folders.iter().filter_map(|name| name.parse::<ClusterId>().ok()) {
+            if Catalogs::of_cluster(store.clone(), cluster).numbers().await?.is_empty()
+                && !store.folders(&layout::topics(cluster)).await?.is_empty()
+            {
+                return Ok(BackupError::Incomplete(format!(
+                    "{url} has tiered records of cluster {cluster}, but no catalog: finish copying the store, or restore \
+                     only the records with --backup {cluster} --allow-partial"
+                )));
+            }
         }
-        true => all,
+        let remedy = match folders.iter().any(|name| name == "catalogs") {
+            true => "it is a folder inside a store, so use its parent",
+            false => "check the address, and that the disk is mounted",
+        };
+        Ok::<_, StoreError>(BackupError::NotFound(format!("{url} has no backup: {remedy}")))
     };
-    let origins: BTreeSet<_> = candidates.iter().filter_map(origin).collect();
-    match candidates.last() {
-        Some(newest) if origins.len() <= 1 => Ok(newest.id),
-        _ => Err(ambiguous("backups or tiered storage of several clusters, or both of one")),
-    }
+    explain.await.unwrap_or_else(BackupError::Store)
 }
 
 async fn load_catalog(
     job: &Job,
+    store: &Store,
     catalogs: &Catalogs,
     number: u64,
 ) -> Result<(CatalogSummary, Catalog), BackupError> {
@@ -182,10 +179,7 @@ async fn load_catalog(
             .all(|it| TopicId::from_slice(&it.topic_id).is_some() && !it.partitions.is_empty())
     };
     let catalog = Catalog::decode(content).ok().filter(is_valid);
-    Ok((
-        summary,
-        catalog.ok_or_else(|| job.store.damaged(&catalogs.name(number), "its content is malformed"))?,
-    ))
+    Ok((summary, catalog.ok_or_else(|| store.damaged(&catalogs.name(number), "its content is malformed"))?))
 }
 
 impl Backup {
@@ -193,14 +187,49 @@ impl Backup {
         job.store.check_exists().await?;
         let number = match id {
             BackupId::Number(number) => number,
-            BackupId::Cluster(cluster) => return tiered::open(job, cluster).await,
+            BackupId::Cluster(cluster) => return Self::open_tier(job, &job.store, cluster).await,
         };
-        match load_catalog(job, &Catalogs::of_backups(job.store.clone()), number).await {
-            Ok((summary, catalog)) => {
-                Ok(Self { id, summary, catalog, tiered: BTreeSet::new(), leftovers: Vec::new() })
-            }
-            Err(BackupError::Store(StoreError::Missing(_))) => Err(not_found(job, id)),
+        match load_catalog(job, &job.store, &Catalogs::of_backups(job.store.clone()), number).await {
+            Ok((summary, catalog)) => Ok(Self {
+                store: job.store.clone(),
+                defects: Vec::new(),
+                id,
+                summary,
+                catalog,
+                tiered: BTreeSet::new(),
+                leftovers: Vec::new(),
+            }),
+            Err(BackupError::Store(StoreError::Missing(_))) => Err(not_found(&job.store, id)),
             Err(error) => Err(error),
+        }
+    }
+
+    pub async fn open_tier(job: &Job, store: &Store, cluster: ClusterId) -> Result<Self, BackupError> {
+        Box::pin(tiered::open(job, store, cluster)).await
+    }
+
+    /// By name or id. A topic in the catalog comes before the newest deleted one of that name.
+    pub fn topic(&self, name: &str) -> Option<&CatalogTopic> {
+        let id = name.parse().ok();
+        self.catalog
+            .topics
+            .iter()
+            .chain(self.leftovers.iter().rev())
+            .find(|it| it.name == name || Some(id_of(it)) == id)
+    }
+
+    /// The evidence that a cluster's store lacks the newest manifest of a partition.
+    pub async fn manifest_defect(
+        &self,
+        job: &Job,
+        topic: &CatalogTopic,
+        index: usize,
+    ) -> Result<Option<String>, BackupError> {
+        match self.id {
+            BackupId::Cluster(cluster) if is_tiered(&topic.configs) => {
+                tiered::manifest_defect(job, &self.store, cluster, topic, index).await
+            }
+            _ => Ok(None),
         }
     }
 
@@ -215,7 +244,7 @@ impl Backup {
         topic: &CatalogTopic,
         index: usize,
     ) -> Result<(LogFolder, Manifest), BackupError> {
-        let (store, partition) = (&job.store, partition_of(topic, index));
+        let (store, partition) = (&self.store, partition_of(topic, index));
         let (folder, number) = match self.id {
             BackupId::Number(_) => (LogFolder::of_backups(partition), Some(topic.partitions[index].manifest)),
             BackupId::Cluster(cluster) => {
@@ -231,6 +260,6 @@ impl Backup {
     }
 }
 
-pub(crate) fn not_found(job: &Job, id: BackupId) -> BackupError {
-    BackupError::NotFound(format!("{} has no backup {id}: see `vltava backup list`", job.store.url()))
+pub(crate) fn not_found(store: &Store, id: BackupId) -> BackupError {
+    BackupError::NotFound(format!("{} has no backup {id}: see `vltava backup list`", store.url()))
 }

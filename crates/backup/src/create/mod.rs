@@ -101,7 +101,7 @@ pub async fn create(job: &Job, admin: &Admin, options: &CreateOptions) -> Result
             partitions: catalog.topics.iter().map(|it| it.partitions.len() as u64).sum(),
             groups,
             bytes,
-            copied_bytes: job.progress().bytes_done,
+            copied_bytes: job.progress().bytes_saved,
             users_without_password: if options.with_passwords { 0 } else { catalog.users.len() as u64 },
             omissions: summary.omissions,
             notes,

@@ -249,6 +249,7 @@ impl<S: LogSource> PartitionCopy<'_, S> {
             };
             let (uploaded, is_whole) = self.job.retry(attempt).await??;
             has_all_records &= is_whole;
+            self.job.progress().bytes_saved += uploaded.segment.bytes;
             log.append(&uploaded, self.job.random());
             self.save(log).await?;
         }

@@ -1,6 +1,6 @@
 //! The positions of groups in the restored topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::Serialize;
@@ -8,9 +8,10 @@ use vltava_client::Admin;
 use vltava_model::{Offset, OffsetRanges};
 use vltava_proto::v1::{CatalogGroup, GroupPosition};
 
-use super::Target;
-use super::plan::some_of;
+use super::targets::Target;
+use crate::error::some_of;
 use crate::job::{REQUESTS_AT_ONCE, try_each};
+use crate::positions::{PositionKey, by_key, first_unfinished};
 use crate::{BackupError, Job};
 
 /// With the longest texts, about 4 MB.
@@ -45,11 +46,28 @@ fn truncate(position: &mut GroupPosition, end: u64) -> Option<u64> {
     (read_to > end).then_some(read_to)
 }
 
-/// The groups that have positions in the targets, with those only.
+/// The groups that have positions in the targets, with those positions only.
+pub(super) struct RestoredGroups {
+    pub groups: Vec<CatalogGroup>,
+    pub moved: Vec<MovedPosition>,
+    /// The groups that may have processed input whose results are not restored.
+    pub unverified: BTreeSet<String>,
+}
+
+/// Adds the groups that only `others` has.
+pub(super) fn add_missing(groups: &mut Vec<CatalogGroup>, others: &[CatalogGroup]) {
+    let known: BTreeSet<_> = groups.iter().map(|group| group.group_id.clone()).collect();
+    groups.extend(others.iter().filter(|group| !known.contains(&group.group_id)).cloned());
+}
+
+/// Moves each position back to the one in `consistent`, whose results are all restored.
 pub(super) fn positions(
     groups: &[CatalogGroup],
+    consistent: &[CatalogGroup],
     targets: &[Target<'_>],
-) -> (Vec<CatalogGroup>, Vec<MovedPosition>) {
+) -> RestoredGroups {
+    let consistent = by_key(consistent);
+    let mut unverified = BTreeSet::new();
     let by_old_id: BTreeMap<_, _> =
         targets.iter().map(|target| (&target.plan.source.topic_id, target)).collect();
     let (mut restored, mut moved) = (Vec::new(), Vec::new());
@@ -57,10 +75,17 @@ pub(super) fn positions(
         let mut positions = Vec::new();
         for old in &group.positions {
             let Some(target) = by_old_id.get(&old.topic_id) else { continue };
-            let Some(Range { end, .. }) = target.logs.get(old.partition as usize).map(|log| &log.offsets)
+            let Some(Range { start, end }) =
+                target.logs.get(old.partition as usize).map(|log| &log.stored.offsets)
             else {
                 continue;
             };
+            let safe = consistent.get(&PositionKey::of(group, old)).copied();
+            // Input that was consumed and then deleted cannot be processed again.
+            if safe.is_none_or(|safe| first_unfinished(safe) < first_unfinished(old).min(start.get())) {
+                unverified.insert(group.group_id.clone());
+            }
+            let old = safe.filter(|safe| first_unfinished(safe) <= first_unfinished(old)).unwrap_or(old);
             let mut position =
                 GroupPosition { topic_id: target.id.to_bytes().to_vec().into(), ..old.clone() };
             moved.extend(truncate(&mut position, end.get()).map(|from| MovedPosition {
@@ -80,7 +105,7 @@ pub(super) fn positions(
             });
         }
     }
-    (restored, moved)
+    RestoredGroups { groups: restored, moved, unverified }
 }
 
 /// Returns a note on groups whose members have come too early.

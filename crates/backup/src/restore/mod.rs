@@ -3,38 +3,53 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | `choice`, `source` | which backup is read |
+//! | `merge` | combines a backup with tiered storage |
+//! | `until`, `cursor` | point-in-time restore, and the record reader that it needs |
+//! | `defaults` | the old cluster's defaults that topics keep |
+//! | `targets` | the stored logs and the outcome of each topic |
 //! | `plan` | which topics are restored, under which names and configs |
 //! | `topics` | creates them, and opens them to clients |
 //! | `records` | the batches of one partition |
 //! | `groups` | the positions of groups |
 //! | `settings` | configs of the cluster and of groups, users, permissions and quotas |
 
+pub(crate) mod choice;
+mod cursor;
+mod defaults;
 mod groups;
+mod merge;
 mod plan;
 pub(crate) mod records;
 mod settings;
+mod source;
+mod targets;
 mod topics;
+mod until;
 
 use std::collections::BTreeSet;
 
 use serde::Serialize;
 use vltava_client::Admin;
-use vltava_model::{ClusterId, TopicId};
-use vltava_proto::v1::{ConfigResource, ImportScheduleRequest};
-use vltava_remote_log::RemoteReader;
+use vltava_model::ClusterId;
+use vltava_proto::v1::{CatalogGroup, ConfigResource, ImportScheduleRequest, TopicDescription};
+use vltava_remote_log::Store;
 
+use self::defaults::{ConfigValues, Defaults};
 pub use self::groups::MovedPosition;
-use self::plan::{PlannedTopic, TopicState};
-use self::records::{Leader, StoredLog};
+use self::plan::TopicState;
+use self::records::Leader;
 pub use self::settings::RestoredSettings;
-use crate::backup::{self, Backup, BackupId};
+use self::source::Source;
+use self::targets::{Target, unless_fatal};
+use crate::backup::{BackupId, is_tiered};
+use crate::error::some_of;
 use crate::job::{PARTITIONS_AT_ONCE, REQUESTS_AT_ONCE, try_each};
-use crate::verify::READER_BYTES;
 use crate::{BackupError, Job};
 
 #[derive(Clone, Default, Debug)]
 pub struct RestoreOptions {
-    /// `None` for the newest.
+    /// `None` for the first after `until_ms`, or else the newest.
     pub backup: Option<BackupId>,
     /// None for all, with the cluster's settings.
     pub topics: Vec<String>,
@@ -47,6 +62,12 @@ pub struct RestoreOptions {
     pub configs: Vec<(String, String)>,
     pub skipped: BTreeSet<Part>,
     pub is_dry_run: bool,
+    /// The tiered storage of the backup's cluster, for newer records and settings.
+    pub tier: Option<Store>,
+    /// Whether a partial backup or an incomplete tier may be restored.
+    pub allows_partial: bool,
+    /// Whether groups get positions in a copy whose original still exists.
+    pub copies_groups: bool,
 }
 
 /// What a restore can leave out.
@@ -69,6 +90,10 @@ pub struct RestoreReport {
     pub topics: Vec<RestoredTopic>,
     pub groups: u64,
     pub moved_positions: Vec<MovedPosition>,
+    /// The groups that may have processed input whose results are not restored.
+    pub unverified_groups: BTreeSet<String>,
+    /// What the source lacks. A restore with gaps is partial.
+    pub gaps: Vec<String>,
     #[serde(flatten)]
     pub settings: RestoredSettings,
     pub notes: Vec<String>,
@@ -90,7 +115,7 @@ pub struct RestoredTopic {
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Restored,
-    /// Without records: it was not tiered.
+    /// Without records: the tiered storage has none.
     Empty,
     /// By an earlier run.
     AlreadyRestored,
@@ -99,12 +124,11 @@ pub enum Outcome {
     Failed,
 }
 
-/// A topic that this run fills.
-struct Target<'a> {
-    plan: &'a PlannedTopic<'a>,
-    /// In the cluster, once it exists.
-    id: TopicId,
-    logs: Vec<StoredLog>,
+impl RestoredTopic {
+    fn fail(&mut self, error: &BackupError) {
+        self.outcome = Outcome::Failed;
+        self.error = Some(error.to_string());
+    }
 }
 
 pub async fn restore(
@@ -114,113 +138,120 @@ pub async fn restore(
 ) -> Result<RestoreReport, BackupError> {
     // Not tried again: a wrong address is to fail at once.
     let own = ClusterId::from_slice(&admin.known_brokers().await?.cluster_id).unwrap_or_default();
-    let id = match options.backup {
-        Some(id) => id,
-        None => backup::choose(&backup::list(job).await?, &options.topics, own, job.store.url())?,
-    };
-    let backup = Backup::open(job, id).await?;
+    let existing = job.retry(async || admin.survey_topics().await).await?;
+    let mut notes = Vec::new();
+    let source = Box::pin(Source::open(job, options, own, &existing, &mut notes)).await?;
+    let backup = &source.backup;
+    let missing = settings::Missing::find(job, admin, &backup.catalog, options).await?;
+    let defaults = Defaults::read(job, admin, &backup.catalog, &missing).await?;
+    notes.extend(defaults.note(&backup.catalog));
+    let planned =
+        plan::plan(backup, &source.label(options.until_ms), &defaults, options, &existing, &mut notes)?;
     let mut report = RestoreReport {
-        backup: id,
+        backup: backup.id,
         created_ms: backup.summary.created_ms,
         dry_run: options.is_dry_run,
         topics: Vec::new(),
         groups: 0,
         moved_positions: Vec::new(),
-        settings: RestoredSettings::default(),
-        notes: Vec::new(),
+        unverified_groups: BTreeSet::new(),
+        gaps: source.gaps(options),
+        settings: missing.report(),
+        notes,
     };
-    let existing = job.retry(async || admin.survey_topics().await).await?;
-    let planned = plan::plan(&backup, options, &existing, &mut report.notes)?;
-    let reader = RemoteReader::new(job.store.clone(), READER_BYTES, None);
-    let mut targets = open_logs((job, &reader), &backup, &planned, options, &mut report).await?;
-    let missing = settings::Missing::find(job, admin, &backup.catalog, options).await?;
-    report.settings = missing.report();
+    let mut targets = Box::pin(targets::open(job, admin, &source, &planned, options, &mut report)).await?;
+    let consistent = match options.until_ms {
+        Some(until_ms) => {
+            Box::pin(until::rewind(job, &source, &mut targets, until_ms, &mut report.notes)).await?
+        }
+        None => &source.consistent_groups,
+    };
+    let saved_groups = wanted_groups(&source, &targets, options, &existing, &mut report.notes);
+    // Includes the topics of earlier runs, so that a repeated restore reports the same risks.
+    let all = groups::positions(&saved_groups, consistent, &targets);
+    report.unverified_groups = all.unverified;
+    if backup.id.number().is_none() && options.until_ms.is_none() && !all.moved.is_empty() {
+        let topics = some_of(BTreeSet::from_iter(all.moved.iter().map(|it| &it.topic)));
+        report.gaps.push(format!("groups had read records of {topics} that are not in the tiered storage"));
+    }
+    targets.retain(|target| target.plan.state != TopicState::Restored);
+    report.notes.extend(targets.iter().filter_map(|target| disk_note(target, &defaults)));
 
+    missing.set_configs(job, admin, ConfigResource::Cluster, true).await?;
+    topics::validate(job, admin, &mut targets, &defaults.restored).await?;
     if !options.is_dry_run {
-        // Topics are checked against the cluster's defaults.
-        missing.set_configs(job, admin, ConfigResource::Cluster).await?;
-    }
-    topics::create(job, admin, &mut targets, options.is_dry_run).await?;
-    let positions = |targets: &[Target<'_>]| match options.skipped.contains(&Part::Groups) {
-        true => Default::default(),
-        false => groups::positions(&backup.catalog.groups, targets),
-    };
-    if !options.is_dry_run {
+        missing.set_configs(job, admin, ConfigResource::Cluster, false).await?;
+        topics::create(job, admin, &mut targets).await?;
         // First, so that members who join meanwhile find their positions.
-        groups::import(job, admin, &positions(&targets).0).await?;
-        import_records((job, &reader), admin, &mut targets, &mut report).await?;
+        groups::import(job, admin, &groups::positions(&saved_groups, consistent, &targets).groups).await?;
+        import_records(job, admin, &mut targets, &mut report).await?;
     }
-    let (groups, moved_positions) = positions(&targets);
-    (report.groups, report.moved_positions) = (groups.len() as u64, moved_positions);
-    if !options.is_dry_run {
+    let restored = groups::positions(&saved_groups, consistent, &targets);
+    report.groups = restored.groups.len() as u64;
+    report.moved_positions = restored.moved;
+    let pinned = if options.is_dry_run {
+        targets.iter().map(|target| target.plan.pinned.clone()).collect()
+    } else {
         // Again, since members who came even earlier may have committed others.
-        report.notes.extend(groups::import(job, admin, &groups).await?);
-        missing.set_configs(job, admin, ConfigResource::Group).await?;
+        report.notes.extend(groups::import(job, admin, &restored.groups).await?);
+        missing.set_configs(job, admin, ConfigResource::Group, false).await?;
         missing.set_access(job, admin).await?;
-        let pinned =
-            try_each(&targets, REQUESTS_AT_ONCE, async |target| topics::open(job, admin, target).await);
-        report.notes.extend(pinned.await?.into_iter().flatten());
-    }
+        try_each(&targets, REQUESTS_AT_ONCE, async |target| topics::open(job, admin, target).await).await?
+    };
+    report
+        .notes
+        .extend(targets.iter().zip(&pinned).filter_map(|(target, pinned)| pinned_note(target, pinned)));
     Ok(report)
 }
 
-/// Reads the manifests, and reports each topic. One whose manifests can't be read has failed.
-async fn open_logs<'a>(
-    (job, reader): (&Job, &RemoteReader),
-    backup: &Backup,
-    planned: &'a [PlannedTopic<'a>],
+fn wanted_groups(
+    source: &Source,
+    targets: &[Target<'_>],
     options: &RestoreOptions,
-    report: &mut RestoreReport,
-) -> Result<Vec<Target<'a>>, BackupError> {
-    let is_filled =
-        |plan: &PlannedTopic<'_>| matches!(plan.state, TopicState::New | TopicState::Restoring(_));
-    let wanted = planned.iter().filter(|plan| is_filled(plan));
-    let partitions =
-        wanted.flat_map(|plan| (0..plan.source.partitions.len()).map(move |index| (plan.source, index)));
-    let logs = try_each(partitions, REQUESTS_AT_ONCE, async |(topic, index)| {
-        let open = async {
-            StoredLog::open((job, reader), backup.log(job, topic, index).await?, options.until_ms).await
-        };
-        unless_fatal(open.await.map_err(|error| error.within(format!("partition {index}"))))
-    });
-    let (mut logs, mut targets) = (logs.await?.into_iter(), Vec::new());
-    for plan in planned {
-        let outcome = match plan.state {
-            TopicState::Restored => Outcome::AlreadyRestored,
-            TopicState::Taken => Outcome::Skipped,
-            TopicState::New | TopicState::Restoring(_) if backup.lacks_records(plan.source) => Outcome::Empty,
-            TopicState::New | TopicState::Restoring(_) => Outcome::Restored,
-        };
-        let mut topic =
-            RestoredTopic { name: plan.name.clone(), outcome, offsets: Vec::new(), bytes: 0, error: None };
-        if is_filled(plan) {
-            let own: Vec<_> = logs.by_ref().take(plan.source.partitions.len()).collect();
-            match own.into_iter().collect::<Result<Vec<_>, _>>() {
-                Ok(logs) => {
-                    topic.offsets =
-                        logs.iter().map(|log| (log.offsets.start.get(), log.offsets.end.get())).collect();
-                    topic.bytes = logs.iter().map(StoredLog::bytes).sum();
-                    targets.push(Target { plan, id: TopicId::default(), logs });
-                }
-                Err(error) => (topic.outcome, topic.error) = (Outcome::Failed, Some(error.to_string())),
-            }
-        }
-        report.topics.push(topic);
+    existing: &[TopicDescription],
+    notes: &mut Vec<String>,
+) -> Vec<CatalogGroup> {
+    if options.skipped.contains(&Part::Groups) {
+        return Vec::new();
     }
-    Ok(targets)
+    let mut saved = source.backup.catalog.groups.clone();
+    if let Some(earlier) = &source.earlier {
+        groups::add_missing(&mut saved, &earlier.catalog.groups);
+    }
+    let is_copy = targets.iter().map(|target| target.plan).any(|plan| {
+        plan.name != plan.source.name && existing.iter().any(|topic| topic.name == plan.source.name)
+    });
+    if !is_copy || options.copies_groups {
+        return saved;
+    }
+    let names = some_of(groups::positions(&saved, &[], targets).groups.iter().map(|it| &it.group_id));
+    if !names.is_empty() {
+        notes.push(format!("without --with-groups, these groups get no positions in the copy, which would add to their lag: {names}"));
+    }
+    Vec::new()
 }
 
-/// Damage fails its topic, and the others go on. If the cluster or the store does not answer, all would wait in vain.
-fn unless_fatal<T>(result: Result<T, BackupError>) -> Result<Result<T, BackupError>, BackupError> {
-    match result {
-        Err(error) if error.root().may_pass() => Err(error),
-        result => Ok(result),
-    }
+fn disk_note(target: &Target<'_>, defaults: &Defaults) -> Option<String> {
+    let plan = target.plan;
+    (is_tiered(&plan.source.configs) && !defaults.frees_disks(&plan.configs) && target.bytes() > 0).then(|| {
+        format!(
+            "{} needs {} MB of disk space for each replica: to keep less on the disks, restore it with uploads enabled and \
+             with local.retention.ms or local.retention.bytes",
+            plan.name,
+            target.bytes().div_ceil(1_000_000)
+        )
+    })
+}
+
+fn pinned_note(target: &Target<'_>, pinned: &ConfigValues) -> Option<String> {
+    let values = Vec::from_iter(pinned.iter().map(|(name, value)| format!("{name}={value}"))).join(" ");
+    (!pinned.is_empty())
+        .then(|| format!("{} keeps the defaults of its old cluster: {values}", target.plan.name))
 }
 
 /// Takes the topics that have failed from `targets`.
 async fn import_records(
-    (job, reader): (&Job, &RemoteReader),
+    job: &Job,
     admin: &Admin,
     targets: &mut Vec<Target<'_>>,
     report: &mut RestoreReport,
@@ -228,7 +259,8 @@ async fn import_records(
     let partitions: Vec<_> =
         targets.iter().flat_map(|target| (0..target.logs.len()).map(move |index| (target, index))).collect();
     job.progress().partitions = partitions.len() as u64;
-    job.progress().bytes = Some(targets.iter().flat_map(|target| &target.logs).map(StoredLog::bytes).sum());
+    job.progress().bytes = Some(targets.iter().map(Target::bytes).sum());
+    job.progress().bytes_done = 0;
     let failures = try_each(partitions, PARTITIONS_AT_ONCE, async |(target, index)| {
         let leader = Leader {
             admin: admin.sticky(),
@@ -236,8 +268,9 @@ async fn import_records(
             partition: index as u32,
         };
         let import = async {
-            target.logs[index].import((job, reader), &leader).await?;
-            if let Some(progress) = &target.plan.source.partitions[index].schedule {
+            let log = &target.logs[index];
+            log.stored.import((job, log.reader), &leader).await?;
+            if let Some(progress) = &log.schedule {
                 let (topic_id, progress) = (leader.topic_id.clone(), Some(progress.clone()));
                 let request = ImportScheduleRequest { topic_id, partition: leader.partition, progress };
                 job.retry(async || leader.admin.import_schedule(request.clone()).await).await?;
@@ -248,14 +281,14 @@ async fn import_records(
             import.await.map_err(|error| error.within(format!("{}-{index}", target.plan.name))),
         )?;
         job.progress().partitions_done += 1;
-        Ok(imported.err().map(|error| (target.plan.name.clone(), error.to_string())))
+        Ok(imported.err().map(|error| (target.plan.name.clone(), error)))
     });
     let mut failures: std::collections::BTreeMap<_, _> =
         failures.await?.into_iter().flatten().rev().collect();
     targets.retain(|target| !failures.contains_key(&target.plan.name));
     for topic in &mut report.topics {
         if let Some(error) = failures.remove(&topic.name) {
-            (topic.outcome, topic.error) = (Outcome::Failed, Some(error));
+            topic.fail(&error);
         }
     }
     Ok(())

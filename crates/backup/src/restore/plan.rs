@@ -1,6 +1,6 @@
 //! Which topics are restored, under which names and configs. Does no I/O.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
 use vltava_model::TopicId;
 use vltava_model::configs::RestoreSource;
@@ -9,12 +9,11 @@ use vltava_model::configs::table::{
 };
 use vltava_proto::v1::{CatalogTopic, NewTopic, TopicDescription};
 
+use super::defaults::{ConfigValues, Defaults};
 use super::{Part, RestoreOptions};
 use crate::BackupError;
-use crate::backup::{Backup, BackupId, id_of};
-
-/// In a message.
-const NAMES_MAX: usize = 10;
+use crate::backup::{Backup, id_of};
+use crate::error::some_of;
 
 pub(super) struct PlannedTopic<'a> {
     pub source: &'a CatalogTopic,
@@ -23,6 +22,10 @@ pub(super) struct PlannedTopic<'a> {
     replication_factor: u32,
     /// Those that it is to have in the end.
     pub configs: HashMap<String, String>,
+    /// The old cluster's defaults that must still apply.
+    pub inherited: ConfigValues,
+    /// The values that were added to `configs` because this cluster has other defaults.
+    pub pinned: ConfigValues,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,8 +39,10 @@ pub(super) enum TopicState {
 }
 
 impl PlannedTopic<'_> {
-    pub fn new_topic(&self) -> NewTopic {
-        let mut configs = self.configs.clone();
+    /// `pending_defaults` stand in for cluster configs that are not set yet.
+    pub fn new_topic(&self, pending_defaults: Option<&ConfigValues>) -> NewTopic {
+        let mut configs = HashMap::from_iter(pending_defaults.cloned().unwrap_or_default());
+        configs.extend(self.configs.clone());
         // Not before the end: it has to be possible to give a restore up.
         configs.remove(DELETE_PROTECTION.name());
         configs.insert(RESTORE_IN_PROGRESS.name().to_owned(), "true".to_owned());
@@ -69,50 +74,41 @@ fn is_restoring(topic: &TopicDescription) -> bool {
         .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
-pub(super) fn some_of(names: &[&str]) -> String {
-    match names.len().checked_sub(NAMES_MAX).filter(|more| *more > 0) {
-        Some(more) => format!("{} and {more} more", names[..NAMES_MAX].join(", ")),
-        None => names.join(", "),
-    }
-}
-
-/// Two restores with the same label give a topic the same records, but for those that a cluster has uploaded meanwhile.
-fn label(backup: &Backup, until_ms: Option<i64>) -> String {
-    let until = until_ms.map_or_else(String::new, |ms| format!("-until-{ms}"));
-    match backup.id {
-        BackupId::Number(number) => format!("backup-{number}-of-{}{until}", backup.summary.created_ms),
-        BackupId::Cluster(cluster) => format!("cluster-{cluster}{until}"),
-    }
-}
-
+/// The backup has all named topics.
 fn select<'a>(
     backup: &'a Backup,
     names: &[String],
     notes: &mut Vec<String>,
 ) -> Result<Vec<&'a CatalogTopic>, BackupError> {
-    let all: BTreeMap<&str, _> =
-        backup.catalog.topics.iter().chain(&backup.leftovers).map(|it| (it.name.as_str(), it)).collect();
+    let mut topics: Vec<_> = names.iter().filter_map(|name| backup.topic(name)).collect();
     if names.is_empty() {
-        let leftovers: Vec<_> = backup.leftovers.iter().map(|it| it.name.as_str()).collect();
-        if !leftovers.is_empty() {
-            notes.push(format!("the store also has records of topics that the cluster no longer had, which --topic restores: {}", some_of(&leftovers)));
+        topics.extend(&backup.catalog.topics);
+        let deleted = some_of(backup.leftovers.iter().map(|it| format!("{} (id {})", it.name, id_of(it))));
+        if !deleted.is_empty() {
+            notes.push(format!("--topic with a name or id restores these deleted topics: {deleted}"));
         }
-        let mut topics: Vec<_> = backup.catalog.topics.iter().collect();
-        topics.sort_by_key(|topic| &topic.name);
-        return Ok(topics);
+        let excluded = &backup.summary.omissions.excluded_topics;
+        let excluded = some_of(excluded.iter().filter(|name| backup.topic(name).is_none()));
+        if !excluded.is_empty() {
+            notes.push(format!("these topics were excluded from the backup: {excluded}"));
+        }
     }
-    let find = |name: &String| {
-        let known = || some_of(&Vec::from_iter(all.keys().copied()));
-        all.get(name.as_str()).copied().ok_or_else(|| {
-            BackupError::NotFound(format!("backup {} has no topic {name}, but: {}", backup.id, known()))
-        })
-    };
-    BTreeSet::from_iter(names).into_iter().map(find).collect()
+    topics.sort_by_key(|topic| &topic.name);
+    topics.dedup_by_key(|topic| id_of(topic));
+    match topics.windows(2).find(|pair| pair[0].name == pair[1].name) {
+        Some(pair) => Err(BackupError::Usage(format!(
+            "two of the topics are named {}: restore them separately, with --as",
+            pair[0].name
+        ))),
+        None => Ok(topics),
+    }
 }
 
 /// Fails if a name is taken, unless such topics are to be skipped.
 pub(super) fn plan<'a>(
     backup: &'a Backup,
+    label: &str,
+    defaults: &Defaults,
     options: &RestoreOptions,
     existing: &[TopicDescription],
     notes: &mut Vec<String>,
@@ -136,11 +132,32 @@ pub(super) fn plan<'a>(
         }
         configs.extend(options.configs.iter().cloned());
         let earlier = source.configs.get(RESTORE_SOURCE.name()).and_then(|text| RestoreSource::parse(text));
-        let origin = RestoreSource::new(&label(backup, options.until_ms), id_of(source), earlier.as_ref());
+        let origin = RestoreSource::new(label, id_of(source), earlier.as_ref());
         configs.insert(RESTORE_SOURCE.name().to_owned(), origin.to_string());
         configs.retain(|key, _| key != RESTORE_IN_PROGRESS.name() && key != DELIVER_SET_BY.name());
+        let inherited = defaults.inherited(source, &configs);
+        let mut pinned = inherited.clone();
+        pinned.retain(|key, value| defaults.differs(key, value));
+        configs.extend(pinned.clone());
+        for (key, value) in defaults.capped_local_limits(&configs) {
+            if options.configs.iter().all(|(given, _)| *given != key) {
+                notes.push(format!(
+                    "{name} has {key}={value}, because its value exceeded the retention of the whole log"
+                ));
+                pinned.remove(&key);
+                configs.insert(key, value);
+            }
+        }
         let replication_factor = options.replication_factor.unwrap_or(source.replication_factor);
-        let mut topic = PlannedTopic { source, name, state: TopicState::New, replication_factor, configs };
+        let mut topic = PlannedTopic {
+            source,
+            name,
+            state: TopicState::New,
+            replication_factor,
+            configs,
+            inherited,
+            pinned,
+        };
         topic.state = topic.state_with(existing.get(topic.name.as_str()).copied());
         planned.push(topic);
     }
@@ -154,10 +171,8 @@ pub(super) fn plan<'a>(
         .and_then(|topic| Some((topic, RestoreSource::parse(topic.configs.get(RESTORE_SOURCE.name())?)?)));
     Err(BackupError::Exists(match source {
         Some((topic, source)) => format!(
-            "topic {} is partly restored from {}, not from {}: go on with that --backup and --until, or delete the topic",
-            topic.name,
-            source.backup,
-            label(backup, options.until_ms)
+            "topic {} is partly restored from {}, not from {}: resume with that --backup, --until and --tier, or delete the topic",
+            topic.name, source.backup, label
         ),
         None => format!(
             "nothing was restored, since the cluster has {}: restore under another name (--topic with --as), leave out what \

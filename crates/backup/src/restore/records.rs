@@ -70,8 +70,8 @@ async fn import_when_admitted(
 }
 
 pub(crate) struct StoredLog {
-    folder: LogFolder,
-    manifest: Manifest,
+    pub folder: LogFolder,
+    pub manifest: Manifest,
     /// Of the records that are restored.
     pub offsets: Range<Offset>,
 }

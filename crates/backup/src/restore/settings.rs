@@ -98,17 +98,25 @@ impl Missing {
         }
     }
 
+    pub fn cluster_configs(&self) -> impl Iterator<Item = (&str, &str)> {
+        let of_cluster =
+            self.configs.iter().filter(|(target, _)| target.resource() == ConfigResource::Cluster);
+        of_cluster.flat_map(|(_, set)| set).map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
     pub async fn set_configs(
         &self,
         job: &Job,
         admin: &Admin,
         resource: ConfigResource,
+        validate_only: bool,
     ) -> Result<(), BackupError> {
         let wanted = self.configs.iter().filter(|(target, _)| target.resource() == resource);
         let set = try_each(wanted, REQUESTS_AT_ONCE, async |(target, set)| {
             let request = AlterConfigsRequest {
                 target: Some(target.clone()),
                 set: set.clone(),
+                validate_only,
                 ..AlterConfigsRequest::default()
             };
             job.retry(async || admin.alter_configs(request.clone()).await).await

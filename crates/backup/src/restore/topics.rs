@@ -1,38 +1,40 @@
 //! Creates the topics of a restore, and opens them to clients in the end.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use vltava_client::{Admin, ClientError};
 use vltava_model::configs::table::{DELETE_PROTECTION, RESTORE_IN_PROGRESS};
 use vltava_model::{ErrorCode, TopicId};
 use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget};
 
-use super::Target;
+use super::defaults::{ConfigValues, is_same_value};
 use super::plan::TopicState;
+use super::targets::Target;
 use crate::{BackupError, Job};
 
 /// In one request, unless one topic has more.
 const PARTITIONS_PER_REQUEST: usize = 500;
 
-/// Gives each target its id. Creates none unless the cluster would accept each of them.
-pub(super) async fn create(
+/// Checks that the cluster will accept each topic once it has `pending_defaults`.
+pub(super) async fn validate(
     job: &Job,
     admin: &Admin,
     targets: &mut [Target<'_>],
-    is_dry_run: bool,
+    pending_defaults: &ConfigValues,
 ) -> Result<(), BackupError> {
-    job.retry(async || create_missing(admin, targets, true).await).await?;
-    if !is_dry_run {
-        job.retry(async || create_missing(admin, targets, false).await).await?;
-    }
-    Ok(())
+    job.retry(async || create_missing(admin, targets, Some(pending_defaults)).await).await
+}
+
+/// Gives each target its id.
+pub(super) async fn create(job: &Job, admin: &Admin, targets: &mut [Target<'_>]) -> Result<(), BackupError> {
+    job.retry(async || create_missing(admin, targets, None).await).await
 }
 
 /// Asks first which exist: the response to an earlier attempt may have been lost.
 async fn create_missing(
     admin: &Admin,
     targets: &mut [Target<'_>],
-    validate_only: bool,
+    validate_with: Option<&ConfigValues>,
 ) -> Result<(), BackupError> {
     let existing = admin.survey_topics().await?;
     let existing: BTreeMap<&str, _> = existing.iter().map(|topic| (topic.name.as_str(), topic)).collect();
@@ -56,7 +58,10 @@ async fn create_missing(
     };
     for targets in missing.chunk_by_mut(same_request) {
         let created = admin
-            .create_topics(targets.iter().map(|it| it.plan.new_topic()).collect(), validate_only)
+            .create_topics(
+                targets.iter().map(|it| it.plan.new_topic(validate_with)).collect(),
+                validate_with.is_some(),
+            )
             .await?;
         for (target, created) in targets.iter_mut().zip(created.topics) {
             BackupError::check(created.error).map_err(|error| refused(&target.plan.name, error))?;
@@ -83,29 +88,20 @@ fn refused(name: &str, error: BackupError) -> BackupError {
     error.within(format!("topic {name} can't be created{hint}"))
 }
 
-/// The order of the words in a list does not count.
-fn words(value: &str) -> BTreeSet<&str> {
-    value.split(',').map(str::trim).collect()
-}
-
-/// Ends the restore of a topic. Where this cluster's defaults would treat its records otherwise than the old ones did, it
-/// gets the old values: the returned note says so.
-pub(super) async fn open(
-    job: &Job,
-    admin: &Admin,
-    target: &Target<'_>,
-) -> Result<Option<String>, BackupError> {
+/// Ends the restore of a topic. First pins the inherited values that are not in effect, and returns all pinned ones.
+pub(super) async fn open(job: &Job, admin: &Admin, target: &Target<'_>) -> Result<ConfigValues, BackupError> {
     let plan = target.plan;
     let resource = ConfigTarget { resource: ConfigResource::Topic.into(), name: plan.name.clone() };
     let open = async || {
         let described = admin.describe_configs(vec![resource.clone()]).await?.pop().unwrap_or_default();
         BackupError::check(described.error)?;
-        let differs = |(name, value): &(&String, &String)| {
-            !plan.configs.contains_key(*name)
-                && described.entries.iter().all(|it| it.name != **name || words(&it.value) != words(value))
-        };
-        let pinned: BTreeMap<_, _> = plan.source.defaults.iter().filter(differs).collect();
-        let set = pinned.clone().into_iter().chain(plan.configs.get_key_value(DELETE_PROTECTION.name()));
+        let mut pinned = plan.inherited.clone();
+        pinned.retain(|name, value| {
+            !plan.configs.contains_key(name)
+                && described.entries.iter().all(|it| it.name != *name || !is_same_value(&it.value, value))
+        });
+        pinned.extend(plan.pinned.clone());
+        let set = pinned.iter().chain(plan.configs.get_key_value(DELETE_PROTECTION.name()));
         let request = AlterConfigsRequest {
             target: Some(resource.clone()),
             set: set.map(|(name, value)| (name.clone(), value.clone())).collect(),
@@ -113,12 +109,9 @@ pub(super) async fn open(
             validate_only: false,
         };
         admin.alter_configs(request).await?;
-        Ok::<_, BackupError>(Vec::from_iter(pinned.iter().map(|(name, value)| format!("{name}={value}"))))
+        Ok::<_, BackupError>(pinned)
     };
-    let pinned = job
-        .retry(open)
+    job.retry(open)
         .await
-        .map_err(|error| error.within(format!("topic {} can't be opened to clients", plan.name)))?;
-    Ok((!pinned.is_empty())
-        .then(|| format!("{} keeps the defaults of its old cluster: {}", plan.name, pinned.join(" "))))
+        .map_err(|error| error.within(format!("topic {} can't be opened to clients", plan.name)))
 }

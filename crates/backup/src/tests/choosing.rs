@@ -11,8 +11,9 @@ use vltava_remote_log::layout::{self, LogFolder};
 use vltava_remote_log::{LeaderLogRange, Manifest, ManifestWriter, TopicInfo};
 
 use super::{memory_job, summary};
-use crate::backup::{Backup, BackupId, ListedBackup, choose};
-use crate::prune::{PruneRule, prune};
+use crate::backup::{Backup, BackupId, ListedBackup};
+use crate::prune::{PruneOptions, PruneRule, prune};
+use crate::restore::choice::choose;
 use crate::{BackupError, Job};
 
 const OLD: ClusterId = ClusterId::new(1);
@@ -30,7 +31,7 @@ fn the_newest_backup_with_the_topics_is_chosen_unless_there_is_doubt() {
     };
     let chosen = |listed: &[ListedBackup], topics: &[&str]| {
         let topics: Vec<_> = topics.iter().map(|name| (*name).to_owned()).collect();
-        match choose(listed, &topics, NEW, "store") {
+        match choose(listed, &topics, None, NEW, "store") {
             Ok(BackupId::Number(number)) => number.to_string(),
             Ok(BackupId::Cluster(cluster)) => if cluster == OLD { "old" } else { "new" }.to_owned(),
             Err(BackupError::Usage(_)) => "doubt".to_owned(),
@@ -57,7 +58,8 @@ async fn frequent_backups_of_one_topic_push_out_no_others() {
             .await
             .unwrap();
     }
-    let pruned = prune(&job, &PruneRule::KeepNewest(NonZeroUsize::MIN), false).await.unwrap();
+    let pruned =
+        prune(&job, &PruneRule::KeepNewest(NonZeroUsize::MIN), PruneOptions::default()).await.unwrap();
     assert_eq!(pruned.kept, [2, 3, 6].map(BackupId::Number));
 }
 
@@ -115,5 +117,5 @@ async fn a_clusters_store_has_what_came_after_its_catalog_and_nothing_that_was_d
         Vec::from_iter(found),
         [("grown", 1, 3, false), ("local", 2, 1, true), ("recreated", 7, 2, false), ("new", 8, 1, false)]
     );
-    assert!(backup.leftovers.iter().map(|it| &it.name).eq(["leaked"]));
+    assert!(backup.leftovers.iter().map(|it| &it.name).eq(["deleted", "leaked", "recreated"]));
 }

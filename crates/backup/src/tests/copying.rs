@@ -22,19 +22,23 @@ use crate::backup::{Backup, BackupId, list, partition_of};
 use crate::create::partition::PartitionCopy;
 use crate::create::save;
 use crate::lock::{Lock, LockKind};
-use crate::prune::{PruneRule, prune};
+use crate::prune::{PruneOptions, PruneRule, prune};
 use crate::restore::records::StoredLog;
 use crate::verify::verify;
 use crate::{BackupError, Job};
 
-fn filled(seed: u64, is_compacted: bool, start: u64) -> RefCell<Partition> {
+pub fn filled(seed: u64, is_compacted: bool, start: u64) -> RefCell<Partition> {
     let mut log = Partition::new(StdRng::seed_from_u64(seed), is_compacted, start);
     (0..30).for_each(|_| log.append());
     log.into()
 }
 
 /// Returns the backup, and how many bytes it has read.
-async fn create(job: &Job, log: &RefCell<Partition>, is_full: bool) -> Result<(BackupId, u64), BackupError> {
+pub async fn create(
+    job: &Job,
+    log: &RefCell<Partition>,
+    is_full: bool,
+) -> Result<(BackupId, u64), BackupError> {
     let (is_cleaned, before) = (log.borrow().is_compacted, job.progress().bytes_done);
     let mut topic = CatalogTopic {
         name: "t".to_owned(),
@@ -70,18 +74,18 @@ async fn restored(job: &Job, id: BackupId) -> Result<Restored, BackupError> {
     restore(job, id, None, &into).await.map(|()| into.into_inner())
 }
 
-async fn objects(store: &Store, folder: &str) -> Vec<String> {
+pub async fn objects(store: &Store, folder: &str) -> Vec<String> {
     let mut names: Vec<_> =
         store.list(folder).await.unwrap().iter().map(|it| format!("{folder}/{}", it.name)).collect();
     names.sort();
     names
 }
 
-async fn segments(store: &Store) -> Vec<String> {
+pub async fn segments(store: &Store) -> Vec<String> {
     objects(store, BACKUP_TOPICS).await.into_iter().filter(|name| name.ends_with(".segment")).collect()
 }
 
-fn keep(count: usize) -> PruneRule {
+pub fn keep(count: usize) -> PruneRule {
     PruneRule::KeepNewest(NonZeroUsize::new(count).unwrap())
 }
 
@@ -104,7 +108,7 @@ async fn simulate(seed: u64) -> (i64, Vec<String>) {
         {
             let log = &mut *log.borrow_mut();
             if rng.random_ratio(1, 4) {
-                log.diverge();
+                log.diverge(rng.random());
             }
             (0..rng.random_range(0..15)).for_each(|_| log.append());
             if rng.random_ratio(1, 3) {
@@ -120,10 +124,11 @@ async fn simulate(seed: u64) -> (i64, Vec<String>) {
         };
         let least_end = log.borrow().end;
         if rng.random_ratio(1, 4) {
-            let pruned = tokio::time::timeout(killed_after, prune(&faulty, &keep(2), false)).await;
+            let pruned =
+                tokio::time::timeout(killed_after, prune(&faulty, &keep(2), PruneOptions::default())).await;
             // A request for a lock may arrive late.
             assert!(
-                !matches!(&pruned, Ok(Err(error)) if !matches!(error.root(), BackupError::Locked(_) | BackupError::NotFound(_)) && !error.root().may_pass()),
+                !matches!(&pruned, Ok(Err(error)) if !matches!(error.root(), BackupError::Locked(_) | BackupError::NotFound(_)) && !error.to_string().contains("but no catalog") && !error.root().may_pass()),
                 "{pruned:?}"
             );
         } else if let Ok(created) =
@@ -203,17 +208,19 @@ async fn only_what_is_new_is_copied_and_only_what_nobody_needs_is_pruned() {
     log.borrow_mut().start = 50;
     let (newest, copied) = create(&job, &log, false).await.unwrap();
     assert_eq!((copied, restored(&job, first).await.unwrap().start), (0, 0));
-    let planned = prune(&job, &keep(1), true).await.unwrap();
+    let planned =
+        prune(&job, &keep(1), PruneOptions { is_dry_run: true, deletes_orphans: false }).await.unwrap();
     assert_eq!((planned.deleted.len(), &segments(&job.store).await), (3, &shared));
-    let pruned = prune(&job, &keep(1), false).await.unwrap();
+    let pruned = prune(&job, &keep(1), PruneOptions::default()).await.unwrap();
     assert_eq!((pruned.freed_bytes, &pruned.kept[..]), (planned.freed_bytes, &[newest][..]));
     let left = segments(&job.store).await;
     assert!(left.len() < shared.len() && shared.ends_with(&left));
     assert!(matches!(restored(&job, third).await, Err(BackupError::NotFound(_))));
     assert!(restored(&job, newest).await.unwrap().records.iter().eq(log.borrow().committed.range(50..)));
 
-    prune(&job, &PruneRule::Delete([4].into()), false).await.unwrap();
-    assert_eq!(objects(&job.store, "backups").await, [""; 0]);
+    prune(&job, &PruneRule::Delete([4].into()), PruneOptions::default()).await.unwrap();
+    assert_eq!(objects(&job.store, "backups").await, ["backups/catalogs/pruned-1-4"]);
+    assert_eq!(create(&job, &log, false).await.unwrap().0, BackupId::Number(5), "numbers are not reused");
 }
 
 #[tokio::test(start_paused = true)]
@@ -229,7 +236,7 @@ async fn a_backup_that_was_killed_is_continued_even_after_a_prune() {
         _ = create(&job, &log, false) => panic!("it has ended"),
         () = two_segments => job.store.delete_folder(BACKUP_LOCKS).await.unwrap(),
     }
-    assert_eq!(prune(&job, &keep(1), false).await.unwrap().kept, []);
+    assert!(matches!(prune(&job, &keep(1), PruneOptions::default()).await, Err(BackupError::Incomplete(_))));
     assert!(create(&job, &log, false).await.unwrap().1 <= all - 2_000);
 }
 
@@ -264,7 +271,7 @@ async fn a_restore_ends_before_the_first_later_record() {
 async fn damage_is_named_and_never_restored() {
     let (job, log) = (memory_job(), filled(5, false, 0));
     let (id, _) = create(&job, &log, false).await.unwrap();
-    prune(&job, &keep(1), false).await.unwrap();
+    prune(&job, &keep(1), PruneOptions::default()).await.unwrap();
     let mut rng = StdRng::seed_from_u64(5);
     for name in objects(&job.store, "backups").await {
         let whole = job.store.get(&name, u64::MAX).await.unwrap();
@@ -303,8 +310,27 @@ async fn nothing_is_pruned_while_a_kept_backup_is_unreadable() {
     }
     job.store.put(&objects(&job.store, "backups/catalogs").await[1], "damaged".into()).await.unwrap();
     let before = objects(&job.store, "backups").await;
-    assert!(prune(&job, &keep(1), false).await.unwrap_err().to_string().contains("--backup 2"));
+    assert!(
+        prune(&job, &keep(1), PruneOptions::default()).await.unwrap_err().to_string().contains("--backup 2")
+    );
     assert_eq!(objects(&job.store, "backups").await, before);
-    prune(&job, &PruneRule::Delete([2].into()), false).await.unwrap();
+    prune(&job, &PruneRule::Delete([2].into()), PruneOptions::default()).await.unwrap();
     assert!(verify(&job, Vec::new()).await.unwrap().iter().map(|it| it.problems.len()).eq([0, 0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unclean_election_during_a_copy_does_not_mix_histories() {
+    let job = memory_job();
+    let log = filled(7, false, 0);
+    let election = async {
+        while job.progress().bytes_done < 2_000 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let mut log = log.borrow_mut();
+        (0..10).for_each(|_| log.diverge(true));
+        (0..40).for_each(|_| log.append());
+    };
+    let (created, ()) = tokio::join!(create(&job, &log, false), election);
+    let copy = restored(&job, created.unwrap().0).await.unwrap();
+    assert!(copy.records.iter().eq(log.borrow().committed.range(..copy.end)));
 }

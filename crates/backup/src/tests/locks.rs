@@ -69,3 +69,15 @@ async fn create_waits_for_prune() {
     prune.await.unwrap();
     create.await.unwrap();
 }
+
+#[tokio::test]
+async fn prune_removes_a_lock_that_its_holder_could_only_mark_as_released() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path()).store;
+    store.put("backups/locks/create-07-1", "".into()).await.unwrap();
+    store.put("backups/locks/create-08-released", "".into()).await.unwrap();
+    assert!(take(dir.path(), LockKind::Prune).await.is_err());
+    store.put("backups/locks/create-07-released", "".into()).await.unwrap();
+    take(dir.path(), LockKind::Prune).await.unwrap();
+    assert_eq!(store.list("").await.unwrap(), []);
+}

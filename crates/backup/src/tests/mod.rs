@@ -4,6 +4,7 @@ mod choosing;
 mod copying;
 mod locks;
 mod model;
+mod pruning;
 
 use std::sync::Arc;
 use std::time::Duration;

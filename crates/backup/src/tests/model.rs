@@ -121,8 +121,9 @@ impl Partition {
         }
     }
 
-    /// An unclean election: the newest records are given up, and others get their offsets.
-    pub fn diverge(&mut self) {
+    /// The newest records are lost, and others get their offsets: in a new epoch after an unclean election, or in the same
+    /// one after a rollback.
+    pub fn diverge(&mut self, has_new_epoch: bool) {
         let left = self
             .batches
             .iter()
@@ -136,7 +137,7 @@ impl Partition {
         let end = self.batches[left].header().end_offset().get();
         self.committed.split_off(&end);
         self.aborted.retain(|it| it.marker_offset < end);
-        (self.end, self.epoch) = (end, self.epoch + 1);
+        (self.end, self.epoch) = (end, self.epoch + u32::from(has_new_epoch));
     }
 }
 

@@ -1,0 +1,207 @@
+//! Opens the stored logs of the planned topics, and decides the outcome of each topic.
+
+use vltava_client::{Admin, ClientError};
+use vltava_model::{ErrorCode, Offset, TopicId};
+use vltava_proto::v1::{CatalogTopic, ScheduleProgress};
+use vltava_remote_log::RemoteReader;
+use vltava_remote_log::backup_log::{check_segments, list_objects};
+
+use super::plan::{PlannedTopic, TopicState};
+use super::records::StoredLog;
+use super::source::Source;
+use super::{Outcome, Part, RestoreOptions, RestoreReport, RestoredTopic};
+use crate::backup::{id_of, is_tiered};
+use crate::job::{REQUESTS_AT_ONCE, try_each};
+use crate::{BackupError, Job};
+
+pub(super) struct Target<'a> {
+    pub plan: &'a PlannedTopic<'a>,
+    /// In the cluster, once the topic exists.
+    pub id: TopicId,
+    pub logs: Vec<PartitionLog<'a>>,
+}
+
+pub(super) struct PartitionLog<'a> {
+    pub stored: StoredLog,
+    pub reader: &'a RemoteReader,
+    pub schedule: Option<ScheduleProgress>,
+    /// Why the newest records are missing, if a partial restore is allowed.
+    defect: Option<String>,
+}
+
+impl Target<'_> {
+    pub fn bytes(&self) -> u64 {
+        self.logs.iter().map(|log| log.stored.bytes()).sum()
+    }
+
+    /// Why the source has no records of the topic. Tiered storage cannot tell whether the topic had any.
+    fn empty_reason(&self, source: &Source) -> Option<&'static str> {
+        let mut manifests = self.logs.iter().map(|log| &log.stored.manifest);
+        if source.saved_topics.contains(&id_of(self.plan.source)) {
+            None
+        } else if is_tiered(&self.plan.source.configs) {
+            manifests.all(|it| it.end() == Offset::ZERO).then_some("none had been uploaded")
+        } else {
+            manifests.all(|it| it.is_empty()).then_some("it was not tiered")
+        }
+    }
+}
+
+/// Reports each topic. Returns those that are neither skipped nor failed, including those of an earlier run.
+pub(super) async fn open<'a>(
+    job: &Job,
+    admin: &Admin,
+    source: &'a Source,
+    planned: &'a [PlannedTopic<'a>],
+    options: &RestoreOptions,
+    report: &mut RestoreReport,
+) -> Result<Vec<Target<'a>>, BackupError> {
+    let wanted = planned.iter().filter(|plan| plan.state != TopicState::Taken);
+    let partitions =
+        wanted.flat_map(|plan| (0..plan.source.partitions.len()).map(move |index| (plan.source, index)));
+    let logs = try_each(partitions, REQUESTS_AT_ONCE, async |(topic, index)| {
+        let opened = open_log(job, source, topic, index, options).await;
+        unless_fatal(opened.map_err(|error| error.within(format!("partition {index}"))))
+    });
+    let mut logs = logs.await?.into_iter();
+    let mut targets = Vec::new();
+    for plan in planned {
+        let name = &plan.name;
+        let mut topic = RestoredTopic {
+            name: name.clone(),
+            outcome: Outcome::Skipped,
+            offsets: Vec::new(),
+            bytes: 0,
+            error: None,
+        };
+        if plan.state == TopicState::Taken {
+            report.topics.push(topic);
+            continue;
+        }
+        let own: Vec<_> = logs.by_ref().take(plan.source.partitions.len()).collect();
+        let mut target = own.into_iter().collect::<Result<_, _>>().map(|logs| Target {
+            plan,
+            id: TopicId::default(),
+            logs,
+        });
+        let is_restored = plan.state == TopicState::Restored;
+        if let (true, Ok(restored)) = (is_restored, &target) {
+            target =
+                unless_fatal(job.retry(async || check_restored(admin, restored).await).await)?.and(target);
+        }
+        match target {
+            Ok(target) => {
+                let empty_reason = target.empty_reason(source);
+                report
+                    .gaps
+                    .extend(empty_reason.map(|why| format!("topic {name} has no records, because {why}")));
+                let defects = target.logs.iter().filter_map(|log| log.defect.as_ref());
+                report.gaps.extend(defects.map(|defect| format!("topic {name}: {defect}")));
+                topic.outcome = match empty_reason {
+                    _ if is_restored => Outcome::AlreadyRestored,
+                    Some(_) => Outcome::Empty,
+                    None => Outcome::Restored,
+                };
+                topic.offsets = target
+                    .logs
+                    .iter()
+                    .map(|log| (log.stored.offsets.start.get(), log.stored.offsets.end.get()))
+                    .collect();
+                topic.bytes = target.bytes();
+                targets.push(target);
+            }
+            Err(_) if is_restored && options.skipped.contains(&Part::Existing) => {}
+            Err(error) => topic.fail(&error),
+        }
+        report.topics.push(topic);
+    }
+    Ok(targets)
+}
+
+/// With both a backup and tiered storage, takes the copy that ends later.
+async fn open_log<'a>(
+    job: &Job,
+    source: &'a Source,
+    topic: &CatalogTopic,
+    index: usize,
+    options: &RestoreOptions,
+) -> Result<PartitionLog<'a>, BackupError> {
+    let mut store = &source.backup.store;
+    let mut reader = &source.reader;
+    let mut defect = source.backup.manifest_defect(job, topic, index).await?;
+    let (mut folder, mut manifest) = source.backup.log(job, topic, index).await?;
+    if let Some(tier) = &source.tier
+        && let Some(in_tier) = tier.backup.topic(&id_of(topic).to_string())
+        && is_tiered(&in_tier.configs)
+    {
+        defect = tier.backup.manifest_defect(job, topic, index).await?;
+        let (tier_folder, tier_manifest) = tier.backup.log(job, topic, index).await?;
+        // A backup from after that time has all that is needed, and the tier may have deleted records since.
+        let is_covered = manifest.number() > 0
+            && options.until_ms.is_some_and(|ms| ms <= source.backup.summary.created_ms);
+        if tier_manifest.end() > manifest.end() && !is_covered {
+            if options.until_ms.is_some()
+                && !manifest.is_empty()
+                && tier_manifest.log_start() > manifest.log_start()
+            {
+                defect.get_or_insert(format!(
+                    "the tiered storage has deleted the records below offset {}, which the backup holds (omit --tier to get them)",
+                    tier_manifest.log_start()
+                ));
+            }
+            store = &tier.backup.store;
+            reader = &tier.reader;
+            folder = tier_folder;
+            manifest = tier_manifest;
+        }
+    }
+    if let Some(defect) = defect.as_ref().filter(|_| !options.allows_partial) {
+        return Err(BackupError::Incomplete(format!("{defect}; --allow-partial restores what is there")));
+    }
+    // A real run finds a missing segment when it gets there, and keeps the records before it.
+    if options.is_dry_run && !manifest.is_empty() {
+        check_segments(
+            store,
+            &folder,
+            &manifest,
+            &job.retry(async || list_objects(store, &folder).await).await?,
+        )?;
+    }
+    let stored = StoredLog::open((job, reader), (folder, manifest), options.until_ms).await?;
+    Ok(PartitionLog { stored, reader, schedule: topic.partitions[index].schedule.clone(), defect })
+}
+
+/// `restore.source` also stays on a topic that was emptied since, or opened by hand after its restore failed.
+async fn check_restored(admin: &Admin, target: &Target<'_>) -> Result<(), BackupError> {
+    let name = &target.plan.name;
+    let described = admin.describe_topics(vec![name.clone()]).await?.pop().unwrap_or_default();
+    BackupError::check(described.error)?;
+    for (index, log) in target.logs.iter().enumerate() {
+        let expected = &log.stored.offsets;
+        let (start, end) = match described.partitions.get(index) {
+            None => (0, 0),
+            Some(partition) => partition.log_start_offset.zip(partition.high_watermark).ok_or_else(|| {
+                ClientError::new(
+                    ErrorCode::LeaderNotAvailable,
+                    format!("the offsets of {name}-{index} are unknown"),
+                )
+            })?,
+        };
+        if !expected.is_empty() && (start > expected.start.get() || end < expected.end.get()) {
+            return Err(BackupError::Exists(format!(
+                "it was restored before, but partition {index} has offsets {start} to {end} instead of {} to {}: delete \
+                 the topic and run this again, restore it under another name with --as, or use --skip existing",
+                expected.start, expected.end
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Corruption fails only its topic. An unreachable cluster or store fails the command, since every topic would wait.
+pub(super) fn unless_fatal<T>(result: Result<T, BackupError>) -> Result<Result<T, BackupError>, BackupError> {
+    match result {
+        Err(error) if error.root().may_pass() => Err(error),
+        result => Ok(result),
+    }
+}
