@@ -134,7 +134,7 @@ pub enum Command {
     Transactions(transactions::TransactionsArgs),
     /// Back up and restore topics or a whole cluster
     Backup(backup::BackupArgs),
-    /// Check or adopt the store of tiered storage, and recover partitions from it
+    /// Check or adopt the remote store, and recover tiered partitions from it
     Store(store::StoreArgs),
     /// List, drain and decommission brokers
     Brokers(brokers::BrokersArgs),

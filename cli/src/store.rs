@@ -39,7 +39,7 @@ Examples:
 
 It checks the store's identity, each partition's manifest, and the size of each segment. The exit code is 0 only if all match.")]
     Check,
-    /// Make a moved, restored or replaced store the cluster's own
+    /// Accept a moved, restored or replaced store as this cluster's remote store
     #[command(after_help = "\
 Examples:
   vltava store adopt s3://logs/vltava
@@ -54,7 +54,7 @@ and other copies of the cluster reject this store. It deletes no object.")]
         #[arg(long)]
         accept_data_loss: bool,
     },
-    /// Bring back tiered partitions whose replicas are all lost
+    /// Recover tiered partitions whose replicas are all lost
     #[command(after_help = "\
 Examples:
   vltava store recover clicks --dry-run

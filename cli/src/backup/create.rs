@@ -15,27 +15,27 @@ use crate::exit::{CliError, CliResult};
 use crate::output::counted;
 use crate::{client, output};
 
-/// Copy what earlier backups lack, while clients work
+/// Create an incremental backup of a running cluster
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   vltava backup create --to s3://backups/vltava --with-passwords
   vltava backup create --to ./backups --topic orders,payments --rate 20MiB
 
-A backup has the topics with their configs and committed records, and the positions of groups; a backup of the whole \
-cluster also has its configs, ACLs and quotas. It holds every record that was committed before the positions were read, \
-so it waits for open transactions: for two minutes, or for --timeout. If the command is stopped or fails, run it again: \
-it keeps what it has copied.")]
+A backup contains topics with their configs, committed records and group offsets. A backup of the whole cluster also \
+contains cluster configs, ACLs and quotas. To include every record committed before the offsets were read, the command \
+waits for open transactions until --timeout expires (two minutes by default). If it is interrupted or fails, run it \
+again to resume.")]
 pub struct CreateArgs {
     /// The store: s3://BUCKET/PREFIX, gs://…, az://…, or a directory
     #[arg(long, value_name = "STORE")]
     to: String,
 
-    /// Only these topics, comma-separated [default: the whole cluster]
+    /// Topics to back up, comma-separated [default: the whole cluster]
     #[arg(long = "topic", value_name = "NAME", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
     topics: Vec<String>,
 
-    /// Leave these topics out of a backup of the whole cluster, comma-separated
+    /// Topics to exclude from a backup of the whole cluster, comma-separated
     #[arg(long = "exclude-topic", value_name = "NAME", value_delimiter = ',', conflicts_with = "topics", value_parser = NonEmptyStringValueParser::new())]
     excluded_topics: Vec<String>,
 
@@ -43,11 +43,11 @@ pub struct CreateArgs {
     #[arg(long)]
     allow_partial: bool,
 
-    /// Also save the hashes of users' passwords
+    /// Include password hashes
     #[arg(long, conflicts_with = "topics")]
     with_passwords: bool,
 
-    /// Copy all records again, and rely on no earlier backup
+    /// Create a full backup instead of an incremental one
     #[arg(long)]
     full: bool,
 

@@ -33,7 +33,7 @@ pub struct FromArgs {
 
 #[derive(Args, Debug)]
 pub struct RateArgs {
-    /// At most so many bytes of records a second, as in 50MiB
+    /// Maximum throughput in bytes of records per second, such as 50MiB
     #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     pub rate: Option<NonZeroU64>,
 }

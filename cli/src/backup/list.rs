@@ -13,14 +13,14 @@ use crate::output::{self, Rows, grouped, or_dash};
 use crate::text::one_line;
 use crate::times;
 
-/// Show the backups in a store
+/// List the backups in a store
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   vltava backup list --from s3://backups/vltava
 
-It needs no cluster. A cluster whose remote.log.storage.url is this store is listed under its id: it can be restored like a \
-backup, with all that it has uploaded.")]
+No running cluster is needed. If a cluster uses this store for tiered storage, it is listed under its cluster ID, and \
+its uploaded records can be restored like a backup.")]
 pub struct ListArgs {
     #[command(flatten)]
     store: FromArgs,

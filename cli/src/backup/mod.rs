@@ -19,7 +19,7 @@ use crate::args::Context;
 use crate::exit::CliResult;
 use crate::signals::exit_on_signal;
 
-/// Save topics or the whole cluster while it runs, and restore them
+/// Back up and restore topics or a whole cluster
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -29,9 +29,9 @@ Examples:
   vltava backup prune --from s3://backups/vltava --keep 14
   vltava backup restore --from s3://backups/vltava --topic orders --as orders-old
 
-A store is s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or a directory of this machine. Credentials come \
-from this command's environment, as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. A step that fails is tried again for two \
-minutes, or for --timeout.")]
+A store is s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or a local directory. Credentials come \
+from this command's environment, for example AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. A failed step is retried \
+until --timeout expires (two minutes by default).")]
 pub struct BackupArgs {
     #[command(subcommand)]
     command: BackupCommand,
@@ -39,15 +39,15 @@ pub struct BackupArgs {
 
 #[derive(Subcommand, Debug)]
 enum BackupCommand {
-    /// Copy what earlier backups lack, while clients work
+    /// Create an incremental backup of a running cluster
     Create(create::CreateArgs),
-    /// Show the backups in a store
+    /// List the backups in a store
     List(list::ListArgs),
-    /// Read backups whole, and check every checksum
+    /// Read backups in full and verify their checksums
     Verify(verify::VerifyArgs),
     /// Delete old backups
     Prune(prune::PruneArgs),
-    /// Bring back topics, or a whole cluster
+    /// Restore topics or a whole cluster
     Restore(restore::RestoreArgs),
 }
 

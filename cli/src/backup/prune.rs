@@ -23,18 +23,18 @@ Examples:
   vltava backup prune --from s3://backups/vltava --keep 14
   vltava backup prune --from ./backups --backup 3,4 --dry-run
 
-It needs no cluster, and leaves tiered storage alone. Records that other backups need stay. It refuses to run while a backup \
-is being created, and deletes nothing if a backup that it would keep lacks objects."
+No running cluster is needed. Tiered storage and records that other backups need are not affected. The command refuses \
+to run while a backup is being created, and deletes nothing if a backup that it would keep has missing objects."
 )]
 pub struct PruneArgs {
     #[command(flatten)]
     store: FromArgs,
 
-    /// Keep the newest N of each cluster and of each choice of topics
+    /// Keep the newest N backups of each cluster and each selection of topics
     #[arg(long, value_name = "N", value_parser = parse_count)]
     keep: Option<NonZeroUsize>,
 
-    /// Delete these, by their numbers, comma-separated
+    /// Numbers of the backups to delete, comma-separated
     #[arg(long = "backup", value_name = "BACKUP", value_delimiter = ',')]
     backups: Vec<u64>,
 
@@ -42,7 +42,7 @@ pub struct PruneArgs {
     #[arg(long)]
     delete_orphans: bool,
 
-    /// Say what would be deleted, and change nothing
+    /// Show what would be deleted without changing anything
     #[arg(long)]
     dry_run: bool,
 }

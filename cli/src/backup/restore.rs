@@ -25,19 +25,19 @@ Examples:
   vltava backup restore --from s3://backups/vltava --tier s3://logs/vltava
   vltava backup restore --from ./backups --backup 17 --topic orders --as orders-old --until '2026-12-01 10:00'
 
-Records keep their offsets and timestamps, and groups their positions. Nothing that the cluster has is replaced. Clients wait \
-for a topic until the command has ended; if it is stopped or fails, run it again. The remote.log.storage.url of a lost cluster \
-can be restored like a backup, or together with one by --tier. If the result is partial, the command says what is missing \
-and exits with 1, unless --allow-partial is given.";
+Records keep their offsets and timestamps, and groups keep their committed offsets. Existing data is never overwritten. \
+Clients get a retriable error for a topic until its restore completes. If the command is interrupted or fails, run it \
+again to resume. To restore a lost cluster's tiered storage, pass its remote.log.storage.url to --from, or to --tier to \
+combine it with a backup. A partial restore lists what is missing and exits with 1, unless --allow-partial is given.";
 
-/// Bring back topics, or a whole cluster
+/// Restore topics or a whole cluster
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{}", times::FORMS))]
 pub struct RestoreArgs {
     #[command(flatten)]
     store: FromArgs,
 
-    /// As `vltava backup list` shows it [default: the first after --until, or else the newest]
+    /// Backup to restore, from `vltava backup list` [default: the first after --until, or else the newest]
     #[arg(long)]
     backup: Option<BackupId>,
 
@@ -49,47 +49,47 @@ pub struct RestoreArgs {
     #[arg(long)]
     allow_partial: bool,
 
-    /// Only these topics, comma-separated, without the cluster's configs and permissions
+    /// Restore only these topics, comma-separated, without cluster configs and ACLs
     #[arg(long = "topic", value_name = "NAME", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
     topics: Vec<String>,
 
-    /// Give the one topic this name
+    /// Restore a single topic under this name
     #[arg(long = "as", value_name = "NAME", requires = "topics", value_parser = NonEmptyStringValueParser::new())]
     new_name: Option<String>,
 
-    /// Give groups their positions in the copy even though the original topic exists
+    /// Restore group offsets for the copy even if the original topic still exists
     #[arg(long, requires = "new_name")]
     with_groups: bool,
 
-    /// End each partition before its first record with a later timestamp
+    /// Restore to a point in time: end each partition before its first record with a later timestamp
     #[arg(long, value_name = "TIME", value_parser = times::time, allow_hyphen_values = true)]
     until: Option<i64>,
 
-    /// For all topics [default: what each had]
+    /// Replication factor of all restored topics [default: each topic's original value]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     replication_factor: Option<u32>,
 
-    /// Give all topics this config; may be repeated
+    /// Config to set on all restored topics (repeatable)
     #[arg(long = "config", value_name = "NAME=VALUE", value_parser = text::config)]
     configs: Vec<(String, String)>,
 
-    /// Leave these out, comma-separated
+    /// Parts of the backup to skip, comma-separated
     #[arg(long, value_name = "WHAT", value_enum, value_delimiter = ',')]
     skip: Vec<Skipped>,
 
     #[command(flatten)]
     rate: RateArgs,
 
-    /// Say what would be restored, and change nothing
+    /// Show what would be restored without changing anything
     #[arg(long)]
     dry_run: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Skipped {
-    /// Topics whose names are taken
+    /// Topics that already exist
     Existing,
-    /// The positions of groups
+    /// Group offsets
     Groups,
     /// Configs of the cluster and of groups
     Configs,

@@ -15,19 +15,20 @@ use crate::text::one_line;
 /// Of one backup; `--output json` has all.
 const PROBLEMS_MAX: usize = 20;
 
-/// Read backups whole, and check every checksum
+/// Read backups in full and verify their checksums
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   vltava backup verify --from s3://backups/vltava
   vltava backup verify --from ./backups --backup 17 --rate 50MiB
 
-It needs no cluster, and writes nothing. It exits with 1 if an object is missing or damaged, and names it.")]
+No running cluster is needed, and nothing is written. The command lists missing or corrupted objects and exits with 1 \
+if there are any.")]
 pub struct VerifyArgs {
     #[command(flatten)]
     store: FromArgs,
 
-    /// Only these, comma-separated [default: all]
+    /// Backups to verify, comma-separated [default: all]
     #[arg(long = "backup", value_name = "BACKUP", value_delimiter = ',')]
     backups: Vec<BackupId>,
 

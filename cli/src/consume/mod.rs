@@ -46,7 +46,7 @@ Examples:
   as a member of a share group, in which many can read the same partition:
   vltava consume jobs --share-group workers --from-beginning
 
-  a copy of a topic, with keys, headers, timestamps and tombstones, also of binary data:
+  copy a topic, including keys, headers, timestamps, tombstones and binary data:
   vltava consume orders --from-beginning --to-end --output json | vltava produce copy --input json";
 
 /// Read records: each value is a line of standard output

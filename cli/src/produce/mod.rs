@@ -51,7 +51,7 @@ Examples:
   a tombstone, which deletes the key in a compacted topic:
   vltava produce orders --key customer7 --null-marker NULL  <<< NULL
 
-  a copy of a topic, with keys, headers, timestamps and tombstones, also of binary data:
+  copy a topic, including keys, headers, timestamps, tombstones and binary data:
   vltava consume orders --from-beginning --to-end --output json | vltava produce copy --input json"
 )]
 pub struct ProduceArgs {

@@ -27,10 +27,10 @@ pub struct QuotasArgs {
 
 const QUOTAS: &str = "\
 Quotas apply per broker, to all connections of a user or client combined:
-  producer_byte_rate, consumer_byte_rate   bytes a second, or a size as in 10MiB
+  producer_byte_rate, consumer_byte_rate   bytes per second, such as 10MiB
   request_percentage                       time of request handlers, in percent of one thread
-  controller_mutation_rate                 partitions that are created or deleted a second
-  connection_creation_rate                 connections a second; for IP addresses only
+  controller_mutation_rate                 partitions created or deleted per second
+  connection_creation_rate                 connections per second; for IP addresses only
 A client that exceeds its quota is throttled, not rejected.";
 
 #[derive(Subcommand, Debug)]

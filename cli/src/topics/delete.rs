@@ -29,7 +29,7 @@ Examples:
 A deleted topic stays on the disks for deleted.topic.retention.ms, a day by default: `vltava topics undelete` restores it.
 After a deletion on a terminal, the topic is not auto-created for an hour.
 
-On a terminal it lists active clients and asks for confirmation. A topic can be protected against deletion by everybody:
+On a terminal it lists active clients and asks for confirmation. To prevent anyone from deleting a topic:
   vltava configs alter --topic orders --add-config delete.protection=true")]
 pub struct DeleteArgs {
     /// Topics to delete

@@ -19,7 +19,7 @@ Examples:
   vltava topics elect-leaders orders --partition 0
   vltava topics elect-leaders orders --partition 0 --election-type unclean
 
-An unclean election lets a replica lead that lacks committed records: THEY ARE LOST. It is for partitions whose other \
+An unclean election can elect a replica that lacks committed records: THEY ARE LOST. Use it only for partitions whose other \
 replicas will never come back.")]
 pub struct ElectArgs {
     /// Topic name [default: all topics]

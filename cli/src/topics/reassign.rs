@@ -37,7 +37,7 @@ Examples:
   vltava topics reassign --file plan.json --throttle 50MB
   vltava topics reassign --cancel                          revert all unfinished partitions
 
-A plan is a file in Kafka's format. `vltava rebalance --dry-run --output json > plan.json` writes one, to be looked through and changed; \
+A plan is a file in Kafka's format. `vltava rebalance --dry-run --output json > plan.json` writes one to review and edit; \
 so does `kafka-reassign-partitions.sh --generate`:
   {\"version\": 1, \"partitions\": [{\"topic\": \"orders\", \"partition\": 0, \"replicas\": [4, 5]}]}
 

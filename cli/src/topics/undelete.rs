@@ -19,8 +19,8 @@ Examples:
   vltava topics undelete orders
   vltava topics undelete orders --as orders-old
 
-The topic comes back with its id, configs and records, and the offsets of its groups. Its retention applies again at once.
-Deleted topics are kept for deleted.topic.retention.ms, a day by default, unless a disk runs short.")]
+The topic is restored with its ID, configs, records and group offsets. Retention resumes immediately.
+Deleted topics are kept for deleted.topic.retention.ms, a day by default, unless disk space runs low.")]
 pub struct UndeleteArgs {
     /// Name of the deleted topic
     name: String,
