@@ -81,11 +81,11 @@ public final class Consoles extends Suite {
     public static void main(String[] arguments) throws Exception {
         Consoles all = new Consoles(arguments[0], arguments[1]);
         all.prepare();
-        all.console("what Kafka UI asks", all::kafkaUi);
-        all.console("what AKHQ asks", all::akhq);
-        all.console("what Redpanda Console asks", all::redpandaConsole);
-        all.console("what kminion asks", all::kminion);
-        all.console("what Cruise Control asks", all::cruiseControl);
+        all.console("the admin requests of Kafka UI", all::kafkaUi);
+        all.console("the admin requests of AKHQ", all::akhq);
+        all.console("the admin requests of Redpanda Console", all::redpandaConsole);
+        all.console("the admin requests of kminion", all::kminion);
+        all.console("the admin requests of Cruise Control", all::cruiseControl);
         all.admin.close();
         all.end();
     }
@@ -95,7 +95,7 @@ public final class Consoles extends Suite {
         run(name, () -> {
             scenario.run();
             if (!missing.isEmpty()) {
-                remark("it does without " + String.join(", ", missing) + ", not served");
+                remark("works without " + String.join(", ", missing) + ", which Vltava does not support");
             }
         });
     }

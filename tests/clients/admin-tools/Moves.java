@@ -32,7 +32,7 @@ public final class Moves extends Suite {
         all.run("reassign-partitions, throttled and cancelled", all::reassignments);
         all.run("log-dirs of four brokers", all::logDirs);
         all.run("leader-election", all::elections);
-        all.run("configs: a broker that gets no new replicas", all::cordon);
+        all.run("configs: cordon a broker", all::cordon);
         all.end();
     }
 

@@ -286,7 +286,7 @@ func (s *suite) manualAssignment() error {
 
 func (s *suite) consumerProtocol() error {
 	if !slices.Contains(s.protocols(), "consumer") {
-		return fmt.Errorf("%w: it has no such groups", errNotApplicable)
+		return fmt.Errorf("%w: the client does not support KIP-848", errNotApplicable)
 	}
 	c, err := s.crowd("protocol")
 	if err != nil {

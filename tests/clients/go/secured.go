@@ -58,7 +58,7 @@ func (s *suite) secured() error {
 		return errors.New("a wrong password is accepted")
 	}
 	if s.name == "sarama" {
-		return fmt.Errorf("%w: it logs in by PLAIN, as it leaves SCRAM to others", errBut)
+		return fmt.Errorf("%w: tested with PLAIN, because SCRAM needs a separate library", errBut)
 	}
 	return nil
 }

@@ -89,7 +89,7 @@ public final class Scenarios {
         if (all.hasGroupProtocol()) {
             all.run("consumer protocol", all::consumerProtocol);
         } else {
-            all.say("consumer protocol", "not applicable: it has no `group.protocol`");
+            all.say("consumer protocol", "not applicable: the client does not support KIP-848");
         }
         all.run("transactions", () -> new Transactions(all).run());
         all.run("secured", () -> new Secured(all).run());

@@ -240,4 +240,4 @@ def move() -> None:
         missed(reader, writer.sent)
 
 
-suite("migrate", f"MirrorMaker {version(CONNECT, 'connect-mirror')}", {f"from Kafka {version(BROKER, 'kafka_2.13')}, both in use": move})
+suite("migrate", f"MirrorMaker {version(CONNECT, 'connect-mirror')}", {f"from Kafka {version(BROKER, 'kafka_2.13')}, with clients on both clusters": move})

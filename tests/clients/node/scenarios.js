@@ -254,7 +254,7 @@ async function transactions() {
     });
     assert.deepEqual(inside(0), inside(1), "transactions are whole");
     assert.deepEqual(inside(0).filter((value) => !unsure.has(value)), sent, "committed transactions, each once and in order");
-    return "each partition got a `send` of its own";
+    return "tested with one `send` per partition";
   } finally {
     await Promise.all([old.disconnect(), newest.disconnect(), reader.close()]);
     await killing;
@@ -304,8 +304,8 @@ async function secured() {
 
 const scenarios = {
   defaults, compression, acks, offsets, "large records": largeRecords, admin: administration, "recreated topic": recreatedTopic,
-  "consumer group": consumerGroup, "manual assignment": "not applicable: it reads only as a member of a group",
-  "consumer protocol": "not applicable: it has no such groups", transactions, secured,
+  "consumer group": consumerGroup, "manual assignment": "not applicable: the client requires a consumer group",
+  "consumer protocol": "not applicable: the client does not support KIP-848", transactions, secured,
   "leader killed": leaderKilled,
 };
 

@@ -72,4 +72,4 @@ class Client:
         self.run("-L", "-m", "3")
 
     def create(self, *_: Any) -> None:
-        raise NotApplicable("it has no commands for topics")
+        raise NotApplicable("the test needs topic administration, which kcat lacks")

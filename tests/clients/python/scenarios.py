@@ -182,7 +182,7 @@ def admin(client: Any, topic: str, _: str) -> str | None:
         equal("records after deletion", values(client.read(topic)), values(numbered("v", 10)[4:]))
     client.delete(topic)
     soon("topic after its deletion", lambda: client.partitions(topic), None)
-    return None if client.deletes_records else "it has no call to delete records"
+    return None if client.deletes_records else "the client does not support DeleteRecords"
 
 
 def recreated_topic(client: Any, topic: str, _: str) -> None:
@@ -277,7 +277,7 @@ def manual_assignment(client: Any, topic: str, _: str) -> None:
 
 def consumer_protocol(client: Any, topic: str, _: str) -> None:
     if "consumer" not in client.protocols:
-        raise NotApplicable("it has no `group.protocol`")
+        raise NotApplicable("the client does not support KIP-848")
     group = Group(client, topic, "consumer")
     group.join()
     group.join(by_pattern=True)
@@ -354,7 +354,7 @@ def transactions(client: Any, topic: str, folder: str) -> str | None:
         found.holds("after the first producer was fenced", [*sent, b"last"])
         second.close()
         found.reader.close()
-        return "a commit waits for ever once its coordinator refuses connections, as the client drops the request; not tried"
+        return "coordinator failover is not tested, because the client drops a commit request and hangs if the connection is refused"
 
     killing, more = None, 20
     try:

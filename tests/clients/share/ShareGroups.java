@@ -48,8 +48,8 @@ public final class ShareGroups extends Suite {
         all.run("implicit acknowledgement: six members share two partitions", all::implicit);
         all.run("explicit acknowledgement: accept, release, reject, renew", all::explicit);
         all.run("console share consumer, share-groups", all::tools);
-        all.run("leader killed: nothing is lost, and nothing accepted comes again", all::leaderKilled);
-        all.run("scheduled delivery: of a transaction only what it commits, and nothing early", all::scheduled);
+        all.run("leader killed: no record is lost, and no accepted record is redelivered", all::leaderKilled);
+        all.run("scheduled delivery: only committed records are delivered, and never early", all::scheduled);
         all.end();
     }
 

@@ -54,7 +54,7 @@ public final class SpringListeners extends Suite {
     public static void main(String[] arguments) {
         SpringListeners all = new SpringListeners(arguments);
         all.run("listener container, implicit acknowledgement", all::implicit);
-        all.run("listener container, explicit acknowledgement: it releases or rejects what the listener fails on", all::explicit);
+        all.run("listener container, explicit acknowledgement: failed records are released or rejected", all::explicit);
         all.run("listener container, manual acknowledgement: the listener accepts, releases and rejects", all::manual);
         all.end();
     }

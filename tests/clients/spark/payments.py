@@ -113,4 +113,4 @@ def copied() -> None:
     print(f"{committed.total()} numbers, {topic.total() - committed.total()} of them again in the topic", file=sys.stderr)
 
 
-suite("spark", f"Spark {version('pyspark')}", {"from a topic into another and into files, killed": copied})
+suite("spark", f"Spark {version('pyspark')}", {"streaming to a topic and to files, with the job killed": copied})
