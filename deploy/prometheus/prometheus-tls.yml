@@ -1,11 +1,10 @@
-# A Prometheus server that watches a cluster of Vltava with encryption and logins. It logs in as a user of its own:
+# Prometheus config for a Vltava cluster with TLS and authentication. Create a user for it:
 #
 #   vltava users create prometheus
 #   vltava acls add --allow prometheus --operation describe --cluster
 #
-# Put this file and vltava-alerts.yml into /etc/prometheus, and beside them ca.pem, with which the nodes' certificates
-# are checked, and the user's password in a file `password` that only the server may read. Write your nodes' addresses
-# here.
+# Copy this file, vltava-alerts.yml and the cluster's ca.pem to /etc/prometheus. Save the user's password there in a file
+# named `password` that only Prometheus can read. Enter every node's HTTP address below.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -20,7 +19,7 @@ rule_files:
 #         - targets: ["127.0.0.1:9093"]
 
 scrape_configs:
-  # Alerts and dashboard know nodes by a job whose name begins so, and clusters by the label `cluster`.
+  # The alerts and the dashboard need a job name that starts with `vltava`, and a `cluster` label.
   - job_name: vltava
     scheme: https
     tls_config: {ca_file: ca.pem}

@@ -1,5 +1,5 @@
-# A Prometheus server that watches a cluster of Vltava without encryption: prometheus-tls.yml is for one with it.
-# Put this file and vltava-alerts.yml into /etc/prometheus, and write your nodes' addresses here.
+# Prometheus config for a Vltava cluster without TLS. For a secured cluster, use prometheus-tls.yml.
+# Copy this file and vltava-alerts.yml to /etc/prometheus, and enter every node's HTTP address below.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -14,7 +14,7 @@ rule_files:
 #         - targets: ["127.0.0.1:9093"]
 
 scrape_configs:
-  # Alerts and dashboard know nodes by a job whose name begins so, and clusters by the label `cluster`.
+  # The alerts and the dashboard need a job name that starts with `vltava`, and a `cluster` label.
   - job_name: vltava
     static_configs:
       - targets: ["10.0.0.1:8092", "10.0.0.2:8092", "10.0.0.3:8092"]
