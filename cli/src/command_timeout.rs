@@ -143,7 +143,9 @@ mod tests {
         }
         let run = |command: &String| {
             let (server, command) = (server.clone(), command.clone());
-            std::thread::spawn(move || {
+            // Commands run on the main thread, whose stack is larger than that of other threads.
+            let thread = std::thread::Builder::new().stack_size(8 << 20);
+            let run = move || {
                 let flags = ["vltava", "--server", &server, "--timeout", "4s"];
                 let (plain, quoted) = command.split_once('"').unwrap_or((&command, ""));
                 let words = plain.split_whitespace().chain(quoted.strip_suffix('"'));
@@ -155,7 +157,8 @@ mod tests {
                 said.push(Instant::now());
                 let silence = said.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
                 (command, silence, begun_at.elapsed(), result)
-            })
+            };
+            thread.spawn(run).unwrap()
         };
         let is_late = |silence, took| silence >= Duration::from_secs(2) || took >= Duration::from_secs(6);
         let running: Vec<_> = commands.iter().map(run).collect();

@@ -46,6 +46,8 @@ const METHODS: &[(&str, Operation, &[&str])] = &[
             "CreateInternalTopic",
             "ReportReplicas",
             "ExpireDeletedTopics",
+            "RecordManifest",
+            "RecordStore",
             "Identify",
             "Observe",
         ],
