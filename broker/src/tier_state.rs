@@ -59,6 +59,10 @@ pub struct TierStatus {
     pub hold: Option<(Instant, String)>,
     /// Whether the store's manifests were found to be the wrong ones during this hold.
     pub has_mismatch: bool,
+    /// Whether the store has changes that this cluster did not make.
+    pub has_diverged: bool,
+    /// Whether the leader has waited so long for its manifest that nothing else should.
+    pub is_load_slow: bool,
     /// The last read that has failed.
     pub read_error: Option<(Instant, String)>,
     pub lost: Option<LostSegment>,
@@ -103,6 +107,16 @@ impl TierState {
             known.saved = None;
             known.led.iter_mut().for_each(|led| led.deletions = None);
         }
+    }
+
+    /// Whether the store may have other records at the offsets that this leader would assign next. A store that is slow or
+    /// down does not count, because it must affect only remote reads.
+    pub fn may_be_ahead(&self, epoch: LeaderEpoch) -> bool {
+        if !self.is_enabled() {
+            return false;
+        }
+        let status = self.status();
+        status.has_diverged || (self.led(epoch).is_none() && status.hold.is_none() && !status.is_load_slow)
     }
 
     pub fn untiered_below(&self) -> Offset {

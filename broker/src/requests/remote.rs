@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use vltava_commitlog::log::TimestampHit;
-use vltava_model::{ErrorCode, Offset, Refusal};
+use vltava_model::{ErrorCode, Offset, Refusal, TopicPartition};
 use vltava_remote_log::{RemoteBatches, RemoteReadError};
 
 use crate::remote_store::RemoteStore;
@@ -27,6 +27,17 @@ pub fn is_remote(shared: &PartitionShared, offset: Offset) -> bool {
 pub fn unavailable(shared: &PartitionShared, code: ErrorCode) -> Refusal {
     let why = shared.tier().status().hold.map_or_else(|| "it is being asked".to_owned(), |(_, why)| why);
     Refusal::new(code, format!("{} needs the remote store for this: {why}", shared.name()))
+}
+
+/// Holds back an append that the broker makes on its own while the store may be ahead of the log. After a rollback, an
+/// operator can stop producers until the store is adopted, but not the broker.
+pub fn check_not_ahead(state: &BrokerState, partition: TopicPartition) -> Result<(), Refusal> {
+    let Some(handle) = state.partition(partition) else { return Ok(()) };
+    let shared = handle.shared();
+    if shared.leader_epoch().is_some_and(|epoch| shared.tier().may_be_ahead(epoch)) {
+        return Err(unavailable(shared, ErrorCode::LeaderNotAvailable));
+    }
+    Ok(())
 }
 
 fn open<'a>(

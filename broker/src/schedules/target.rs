@@ -95,6 +95,7 @@ pub async fn append_here(
     partition: TopicPartition,
     batch: Bytes,
 ) -> Result<(), Refusal> {
+    crate::requests::remote::check_not_ahead(state, partition)?;
     let append = Append {
         topic: TopicRef::with_id(partition.topic),
         partition: partition.partition,

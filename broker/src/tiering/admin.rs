@@ -11,11 +11,12 @@ use vltava_proto::v1::{
     AdoptStoreRequest, CheckStoreRequest, RecoverPartitionsRequest, StoreFinding, StoreReport,
 };
 use vltava_remote_log::StoreError;
+use vltava_remote_log::adoption::RecordLoss;
 use vltava_remote_log::history::HistoryMismatch;
 
 use super::error::{IdentityMismatch, TieringError};
 use super::survey::{Survey, SurveyDepth, SurveyedPartition};
-use super::{claim, identity, local_tiers};
+use super::{claim, identity, local_tiers, unknown_logs};
 use crate::remote_store::RemoteStore;
 use crate::requests::{Caller, Operation, Resource, authorise, may};
 use crate::state::BrokerState;
@@ -43,8 +44,11 @@ pub async fn check(
 ) -> Result<StoreReport, Refusal> {
     let inspection = StoreInspection::begin(state, caller, Operation::Describe).await?;
     let mut findings = Vec::from_iter(inspection.identity_finding().await?);
+    if !findings.is_empty() {
+        inspection.check_peers_agree().await?;
+    }
     let partitions = inspection.survey.compare_all().await?;
-    findings.extend(partitions.iter().filter_map(|it| inspection.adoption_finding(it)));
+    findings.extend(inspection.adoption_findings(&partitions).await?);
     if findings.is_empty() {
         findings.extend(inspection.peer_stores().await?.into_iter().filter_map(|peer| {
             Some(StoreFinding {
@@ -53,6 +57,10 @@ pub async fn check(
             })
         }));
     }
+    findings.extend(partitions.iter().filter_map(|it| {
+        let problem = RecordLoss::Gap(it.gap.clone()?).to_string().trim_end_matches('.').to_owned();
+        Some(inspection.finding(it, problem, String::new()))
+    }));
     Ok(inspection.report(&partitions, findings))
 }
 
@@ -65,10 +73,12 @@ pub async fn adopt(
     let StoreInspection { remote, survey, .. } = &inspection;
     inspection.check_level()?;
     let identity = inspection.identity_finding().await?;
-    inspection.check_target(&request.url, identity.is_some()).await?;
+    inspection.check_target(&request.url)?;
+    if identity.is_some() {
+        inspection.check_peers_agree().await?;
+    }
     let partitions = survey.compare_all().await?;
-    let findings =
-        identity.into_iter().chain(partitions.iter().filter_map(|it| inspection.adoption_finding(it)));
+    let findings = identity.into_iter().chain(inspection.adoption_findings(&partitions).await?);
     let report = inspection.report(&partitions, findings.collect());
     if loses_data(&report) && !request.accept_data_loss {
         return Ok(report);
@@ -238,8 +248,8 @@ impl<'a> StoreInspection<'a> {
         Ok(stores)
     }
 
-    /// Refuses to adopt another store than the operator means, such as an empty mount point on this broker alone.
-    async fn check_target(&self, url: &str, has_wrong_identity: bool) -> Result<(), Refusal> {
+    /// Refuses to adopt another store than the operator means.
+    fn check_target(&self, url: &str) -> Result<(), Refusal> {
         let node = self.state.node_id;
         let own = self.remote.store.url();
         if url != own {
@@ -247,9 +257,14 @@ impl<'a> StoreInspection<'a> {
                 "broker {node} uses the store {own}, not {url}: set remote.log.storage.url on every broker and restart them first"
             )));
         }
-        if has_wrong_identity
-            && let Some(peer) = self.peer_stores().await?.iter().find(|peer| peer.error.is_none())
-        {
+        Ok(())
+    }
+
+    /// For a store with the wrong identity: fails if it is wrong only here, like an empty mount point on this broker alone.
+    async fn check_peers_agree(&self) -> Result<(), Refusal> {
+        let node = self.state.node_id;
+        let own = self.remote.store.url();
+        if let Some(peer) = self.peer_stores().await?.iter().find(|peer| peer.error.is_none()) {
             return Err(invalid(format!(
                 "broker {} still finds the cluster's store at {}, but broker {node} does not find it at {own}: give all \
                  brokers the same store first. After a recent change, retry in 15 seconds",
@@ -276,9 +291,27 @@ impl<'a> StoreInspection<'a> {
             true => {
                 "This cluster's catalogs replace those in the store, so the other cluster's groups, users and configs can no longer be restored."
             }
-            false => "The store gets a new identity.",
+            false => "The store gets a new identity, and can't be merged with another copy afterwards.",
         };
         Ok(Some(StoreFinding { problem, action: action.to_owned(), loses_data, ..StoreFinding::default() }))
+    }
+
+    async fn adoption_findings(
+        &self,
+        partitions: &[SurveyedPartition],
+    ) -> Result<Vec<StoreFinding>, TieringError> {
+        let mut findings: Vec<_> = partitions.iter().filter_map(|it| self.adoption_finding(it)).collect();
+        // Without a rollback, unknown folders are leftovers of deleted topics.
+        if partitions
+            .iter()
+            .filter_map(|it| it.difference.as_ref())
+            .any(|it| it.mismatch == HistoryMismatch::Diverged)
+        {
+            findings.extend(
+                unknown_logs::find(&self.remote.store, self.state.cluster_id(), &self.survey.image).await?,
+            );
+        }
+        Ok(findings)
     }
 
     fn adoption_finding(&self, surveyed: &SurveyedPartition) -> Option<StoreFinding> {
@@ -288,7 +321,7 @@ impl<'a> StoreInspection<'a> {
                 format!("The log resumes at offset {}, after the store's last record.", surveyed.found.end)
             }
             TierAdoption::Continue | TierAdoption::Supersede { .. } => {
-                "Uploads resume from the local log.".to_owned()
+                "The partition continues with its local log.".to_owned()
             }
         };
         Some(self.finding(surveyed, difference.mismatch.to_string(), action))
@@ -305,16 +338,30 @@ impl<'a> StoreInspection<'a> {
              their offsets are assigned again.",
             surveyed.found.end
         );
+        let has_none = surveyed.found.log_start == surveyed.found.end;
+        let action = if has_none {
+            format!(
+                "The store has none of its records, so it may restart empty at offset {}.",
+                surveyed.found.end
+            )
+        } else {
+            action
+        };
         let finding = self.finding(surveyed, problem, action);
         StoreFinding { loses_data: finding.loses_data || complete.is_some(), ..finding }
     }
 
     fn finding(&self, surveyed: &SurveyedPartition, problem: String, action: String) -> StoreFinding {
         let topic = self.survey.topic_name(surveyed.partition);
-        let is_visible = may(self.caller, Operation::Describe, &Resource::Topic(topic));
         let losses = surveyed.difference.as_ref().map_or(&[][..], |it| &it.plan.losses);
+        let is_deleted = self.survey.image.topic(surveyed.partition.topic).is_none();
+        let problem = if is_deleted {
+            format!("{problem} (the topic is deleted, and can still be undeleted)")
+        } else {
+            problem
+        };
         StoreFinding {
-            topic: if is_visible { topic.to_owned() } else { String::new() },
+            topic: topic.to_owned(),
             partition: Some(surveyed.partition.partition.get()),
             problem,
             action: losses.iter().fold(action, |text, loss| format!("{text} {loss}")),
@@ -322,7 +369,12 @@ impl<'a> StoreInspection<'a> {
         }
     }
 
-    fn report(&self, partitions: &[SurveyedPartition], findings: Vec<StoreFinding>) -> StoreReport {
+    fn report(&self, partitions: &[SurveyedPartition], mut findings: Vec<StoreFinding>) -> StoreReport {
+        for finding in &mut findings {
+            if !may(self.caller, Operation::Describe, &Resource::Topic(&finding.topic)) {
+                finding.topic.clear();
+            }
+        }
         StoreReport {
             broker_id: self.state.node_id.get(),
             url: self.remote.store.url().to_owned(),

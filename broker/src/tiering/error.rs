@@ -79,6 +79,12 @@ impl From<TieringError> for Refusal {
     fn from(error: TieringError) -> Self {
         match error {
             TieringError::Replica(refusal) | TieringError::Controller(refusal) => refusal,
+            TieringError::Store(error @ StoreError::Damaged { .. }) => Self::new(
+                ErrorCode::KafkaStorageError,
+                format!(
+                    "{error}. Put the object back from a copy, or move it away and run `vltava store check` to see what that loses"
+                ),
+            ),
             other => Self::new(ErrorCode::KafkaStorageError, other.to_string()),
         }
     }

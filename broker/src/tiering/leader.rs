@@ -115,7 +115,10 @@ impl TierLeader {
         let mut writer = loop {
             match tokio::time::timeout(SLOW_LOAD, &mut load).await {
                 Ok(loaded) => break loaded?,
-                Err(_) => self.measure_unsaved().await,
+                Err(_) => {
+                    replica.tier().update_status(|status| status.is_load_slow = true);
+                    self.measure_unsaved().await;
+                }
             }
         };
         let (sender, mut deletions) = mpsc::channel::<RemoteDeletion>(DELETIONS_QUEUED_MAX);

@@ -9,6 +9,7 @@
 //! | `identity` | checks that the configured store is the cluster's own |
 //! | `claim` | records a store at its first use |
 //! | `survey`, `local_tiers` | compare the store with the metadata and with the logs of all leaders |
+//! | `unknown_logs` | topics and partitions that only the store knows |
 //! | `admin` | `vltava store check`, `adopt` and `recover` |
 //! | `error` | why the store can't be used, with remedies |
 //! | `repair` | uploads again what the store has lost |
@@ -29,5 +30,6 @@ pub mod status;
 mod survey;
 mod takeover;
 pub mod tasks;
+mod unknown_logs;
 pub mod upkeep;
 mod upload;

@@ -1,6 +1,7 @@
 //! Compares this broker's store with the metadata and with the local logs of all leaders, and records the outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt};
@@ -12,7 +13,7 @@ use vltava_model::{
 };
 use vltava_proto::v1::controller_client::ControllerClient;
 use vltava_proto::v1::{LocalTier, RecordStoreRequest, TierChange};
-use vltava_remote_log::adoption::{self, AdoptionPlan, SegmentEvidence};
+use vltava_remote_log::adoption::{self, AdoptionPlan, RecordLoss, SegmentEvidence};
 use vltava_remote_log::history::{ClusterHistory, HistoryMismatch, StoreHistory};
 use vltava_remote_log::layout::{self, LogFolder};
 use vltava_remote_log::{Manifest, RemoteSegment, Store, StoreError, lost_segments};
@@ -45,6 +46,8 @@ pub struct SurveyedPartition {
     pub partition: TopicPartition,
     pub found: ManifestVersion,
     pub difference: Option<TierDifference>,
+    /// The last offsets that an earlier adoption has given up, and at which consumers still stop.
+    pub gap: Option<Range<Offset>>,
 }
 
 pub struct TierDifference {
@@ -135,13 +138,31 @@ impl<'a> Survey<'a> {
             lost = lost_segments(store, (&folder, &history.newest), Offset::ZERO).await?;
         }
         let Some(mismatch) = mismatch.or(incompleteness(&lost)) else {
-            return Ok(SurveyedPartition { partition: of, found, difference: None });
+            let gap = cluster.local.as_ref().and_then(|local| history.newest.gaps(local.start).last());
+            return Ok(SurveyedPartition { partition: of, found, difference: None, gap });
         };
         let has_other_batch = mismatch == HistoryMismatch::Diverged
             && self.has_other_batch(of, &history.newest, &cluster).await?;
-        let plan =
+        let mut plan =
             adoption::plan(&history.newest, &cluster, SegmentEvidence { lost: &lost, has_other_batch });
-        Ok(SurveyedPartition { partition: of, found, difference: Some(TierDifference { mismatch, plan }) })
+        if mismatch == HistoryMismatch::Diverged && !history.newest.is_empty() {
+            plan.losses.extend(self.config_losses(of, &history.newest));
+        }
+        Ok(SurveyedPartition {
+            partition: of,
+            found,
+            difference: Some(TierDifference { mismatch, plan }),
+            gap: None,
+        })
+    }
+
+    /// What this cluster's older view of the topic would do to the store's records.
+    fn config_losses(&self, of: TopicPartition, found: &Manifest) -> Vec<RecordLoss> {
+        match self.image.topic(of.topic) {
+            None => vec![RecordLoss::TopicDeleted],
+            Some(_) if !self.tiering(of).is_enabled() => vec![RecordLoss::NotTiered],
+            Some(topic) => adoption::retention_losses(found, |name| self.image.own_config(topic, name)),
+        }
     }
 
     fn cluster_history(

@@ -44,10 +44,15 @@ pub async fn load(replica: &TieredReplica) -> Result<VerifiedManifest, TieringEr
     let mut cluster = ClusterHistory {
         recorded,
         leader_epoch: replica.epoch,
-        local: Some(local.clone()),
+        // A topic that no longer uses the store only clears it, so its local log does not have to fit.
+        local: tier.is_enabled().then(|| local.clone()),
         untiered_below: if tier.is_enabled() { tier.untiered_below() } else { Offset::MAX },
     };
-    found.verify(&cluster).map_err(|mismatch| report(replica, recorded, mismatch))?;
+    let verified = found.verify(&cluster);
+    tier.update_status(|status| {
+        status.has_diverged = recorded.is_some() && verified == Err(HistoryMismatch::Diverged)
+    });
+    verified.map_err(|mismatch| report(replica, recorded, mismatch))?;
     let mut manifest = found.newest;
     // The successor of an adopted manifest has applied the adoption already.
     cluster.recorded = recorded.filter(|recorded| recorded.manifest.number == manifest.number());

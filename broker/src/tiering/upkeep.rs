@@ -3,15 +3,16 @@
 //! That a topic is unknown is no reason to delete its objects: the metadata may be older than the store, or a new cluster
 //! may have been given the old one's id. So each broker that sees a topic go leaves a mark, and one deletes what is marked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vltava_metadata::BrokerState as RegistrationState;
+use vltava_metadata::{BrokerState as RegistrationState, Image};
 use vltava_model::configs::Tiering;
-use vltava_model::{MetadataOffset, TopicId};
-use vltava_remote_log::layout;
+use vltava_model::{MetadataOffset, TopicId, TopicPartition};
+use vltava_remote_log::layout::{self, LogFolder};
+use vltava_remote_log::{Manifest, StoreError};
 
 use super::identity;
 use super::replica::{Backoff, TieringError};
@@ -21,6 +22,43 @@ use crate::state::{BrokerState, Configs};
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 /// For so long a topic's folder is emptied again: an upload may have been under way.
 const MARK_KEPT_MS: i64 = 24 * 3_600_000;
+
+/// A leader writes one manifest before it records it, and the last record may arrive together with the topic's removal.
+const UNSEEN_MANIFESTS_MAX: u64 = 2;
+
+struct RemovedTopic {
+    id: TopicId,
+    /// The numbers of the manifests that were last recorded; empty if no store was recorded.
+    manifests: BTreeMap<TopicPartition, u64>,
+}
+
+impl RemovedTopic {
+    fn new(id: TopicId, before: &Image) -> Self {
+        let partitions = before
+            .stored_topic(id)
+            .into_iter()
+            .flat_map(|topic| topic.partitions().map(|(index, _)| topic.topic_partition(index)));
+        Self {
+            id,
+            manifests: partitions
+                .filter_map(|of| Some((of, before.tiers().progress(of)?.manifest.number)))
+                .collect(),
+        }
+    }
+
+    /// Whether another copy of the cluster has continued the topic, so that its objects are not this cluster's to delete.
+    async fn is_continued(&self, state: &BrokerState, remote: &RemoteStore) -> Result<bool, StoreError> {
+        for (partition, recorded) in &self.manifests {
+            let newest =
+                Manifest::newest_number(&remote.store, &LogFolder::of(state.cluster_id(), *partition))
+                    .await?;
+            if newest > recorded.saturating_add(UNSEEN_MANIFESTS_MAX) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
 
 /// Runs for as long as the broker does.
 pub async fn run(state: Arc<BrokerState>) {
@@ -42,9 +80,10 @@ pub async fn run(state: Arc<BrokerState>) {
 }
 
 /// Sends each topic that has used the store once it is gone for good.
-async fn watch_topics(state: &BrokerState, gone: tokio::sync::mpsc::UnboundedSender<TopicId>) {
+async fn watch_topics(state: &BrokerState, gone: tokio::sync::mpsc::UnboundedSender<RemovedTopic>) {
     let mut published = state.metadata_published();
     let (mut seen, mut tiered) = (Arc::<Configs>::default(), BTreeSet::new());
+    let mut last_image = state.image();
     let mut last_offset = MetadataOffset::ZERO;
     loop {
         let offset = *published.borrow_and_update();
@@ -60,9 +99,10 @@ async fn watch_topics(state: &BrokerState, gone: tokio::sync::mpsc::UnboundedSen
             seen = configs;
         }
         let image = state.image();
+        let before = std::mem::replace(&mut last_image, image.clone());
         // The configs are published first, and may have a topic that this image is yet to get.
         let is_gone = |id: &TopicId| !seen.contains_key(id) && image.stored_topic(*id).is_none();
-        if tiered.extract_if(.., is_gone).any(|id| gone.send(id).is_err())
+        if tiered.extract_if(.., is_gone).any(|id| gone.send(RemovedTopic::new(id, &before)).is_err())
             || published.changed().await.is_err()
         {
             return;
@@ -73,7 +113,7 @@ async fn watch_topics(state: &BrokerState, gone: tokio::sync::mpsc::UnboundedSen
 async fn delete_topics(
     state: &BrokerState,
     remote: &RemoteStore,
-    mut gone: tokio::sync::mpsc::UnboundedReceiver<TopicId>,
+    mut gone: tokio::sync::mpsc::UnboundedReceiver<RemovedTopic>,
 ) {
     // Only then is the cluster's id known.
     if state.activity().wait_for(|is_active| *is_active).await.is_err() {
@@ -101,12 +141,20 @@ async fn delete_topics(
 async fn sweep(
     state: &BrokerState,
     remote: &RemoteStore,
-    unmarked: &mut Vec<TopicId>,
+    unmarked: &mut Vec<RemovedTopic>,
 ) -> Result<(), TieringError> {
     let (store, cluster) = (&remote.store, state.cluster_id());
     identity::check_writable(state, remote).await?;
     while let Some(topic) = unmarked.last() {
-        store.put(&layout::deletion_mark(cluster, *topic), "The topic is deleted.\n".into()).await?;
+        if topic.is_continued(state, remote).await? {
+            let folder = store.address(&layout::topic(cluster, topic.id));
+            tracing::warn!(
+                folder,
+                "the objects of a deleted topic stay in the store: it has changes that this cluster did not make"
+            );
+        } else {
+            store.put(&layout::deletion_mark(cluster, topic.id), "The topic is deleted.\n".into()).await?;
+        }
         unmarked.pop();
     }
     let image = state.image();

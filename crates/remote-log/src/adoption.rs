@@ -5,6 +5,9 @@ use std::fmt;
 use std::ops::Range;
 
 use vltava_model::Offset;
+use vltava_model::configs::table::{
+    RETENTION_BYTES, RETENTION_MS, RETENTION_UNTIL_CONSUMED, RETENTION_UNTIL_CONSUMED_MAX_BYTES,
+};
 use vltava_model::tier::TierAdoption;
 
 use crate::history::ClusterHistory;
@@ -21,6 +24,14 @@ pub struct AdoptionPlan {
 pub enum RecordLoss {
     /// The log starts after these offsets.
     Trimmed(Range<Offset>),
+    /// The store's history has deleted these records, which only the leader's disk still has.
+    Deleted(Range<Offset>),
+    /// The store's history had a longer retention than the cluster: a config with the store's value.
+    ShorterRetention { name: &'static str, stored: Option<String> },
+    /// The store has newer records of a topic that does not use it in this cluster.
+    NotTiered,
+    /// The store has newer changes of a topic that is deleted in this cluster.
+    TopicDeleted,
     /// Older records remain, so consumers stop at these offsets.
     Gap(Range<Offset>),
     /// The store's records conflict with the leader's.
@@ -73,9 +84,10 @@ pub fn plan(found: &Manifest, cluster: &ClusterHistory, evidence: SegmentEvidenc
     };
 
     let mut losses = Vec::from_iter(replaced_below.map(RecordLoss::Replaced));
-    if recorded.is_some_and(|recorded| recorded.number > 0) && expected.start < found.log_start() {
-        losses.push(RecordLoss::Trimmed(expected.start..found.log_start()));
-    }
+    // What the other history has deleted is gone in any case, unless the leader's disk still has it.
+    let deleted =
+        cluster.local.as_ref().map(|local| local.start.max(expected.start)..local.end.min(found.log_start()));
+    losses.extend(deleted.filter(|offsets| !offsets.is_empty()).map(RecordLoss::Deleted));
     let mut lost = evidence.lost.iter().filter(|it| it.base() < local_start && it.end > expected.start);
     if let Some(first) = lost.next() {
         losses.push(RecordLoss::Gap(first.base()..lost.next_back().unwrap_or(first).end.min(local_start)));
@@ -88,6 +100,29 @@ pub fn plan(found: &Manifest, cluster: &ClusterHistory, evidence: SegmentEvidenc
         losses.push(RecordLoss::Superseded(from..found.end()));
     }
     AdoptionPlan { adoption, losses }
+}
+
+/// A rollback also restores old configs, whose retention would then apply to the store's records. `own` looks up the
+/// values that are set on the topic.
+pub fn retention_losses<'a>(found: &Manifest, own: impl Fn(&str) -> Option<&'a str>) -> Vec<RecordLoss> {
+    let mut losses = Vec::new();
+    for key in
+        [&RETENTION_MS, &RETENTION_BYTES, &RETENTION_UNTIL_CONSUMED, &RETENTION_UNTIL_CONSUMED_MAX_BYTES]
+    {
+        let name = key.name();
+        let stored = found.topic().configs.get(name);
+        let stored_value = stored.map(String::as_str);
+        let keeps_more = limit(own(name)).zip(limit(stored_value)).is_some_and(|(own, stored)| own >= stored);
+        if own(name) != stored_value && !keeps_more {
+            losses.push(RecordLoss::ShorterRetention { name, stored: stored.cloned() });
+        }
+    }
+    losses
+}
+
+/// A negative value means no limit.
+fn limit(value: Option<&str>) -> Option<u64> {
+    Some(value?.parse::<i64>().ok()?.try_into().unwrap_or(u64::MAX))
 }
 
 /// Both histories are known to agree below `common_end`.
@@ -111,6 +146,21 @@ impl fmt::Display for RecordLoss {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Trimmed(offsets) => write!(out, "The records at {} are lost.", inclusive(offsets)),
+            Self::Deleted(offsets) => write!(
+                out,
+                "The records at {} were deleted from the store, and are now deleted from the disks, too.",
+                inclusive(offsets)
+            ),
+            Self::ShorterRetention { name, stored } => write!(
+                out,
+                "The topic last had {name}={} in the store. Set that again first, or retention may delete its records.",
+                stored.as_deref().unwrap_or("(the default)")
+            ),
+            Self::NotTiered => out.write_str(
+                "The store's records are given up, unless you first set remote.storage.enable=true.",
+            ),
+            Self::TopicDeleted => out
+                .write_str("The topic is deleted here, so its records expire unless you first undelete it."),
             Self::Gap(offsets) => write!(
                 out,
                 "Records at {} are lost. Consumers stop at that gap until you skip it with `vltava topics \

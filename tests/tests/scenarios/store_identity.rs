@@ -164,12 +164,16 @@ fn rolled_back_node(config: &str, restarts: usize) -> Cluster {
 fn a_node_that_was_rolled_back_resumes_after_the_stores_records() {
     let (store, config) = directory();
     let mut cluster = rolled_back_node(&config, 2);
+    create(&cluster, "later", 1, 1, &[&format!("deliver.to={TOPIC}")]);
+    cluster.cli_with(&["produce", "later", "--header", "deliver-after=1ms"], b"60").ok();
+    wait_warned(&cluster, "delivery-held", "rolled back");
     assert!(adopt(&cluster, store.path(), &[]).ok().contains("resumes at offset 60"));
-    upload(&cluster, 60..70);
+    wait_remote(&cluster, 61);
+    upload(&cluster, 61..71);
     cluster.kill(1);
     cluster.spawn(1);
     cluster.wait_ready();
-    assert_records(&cluster, 0..70);
+    assert_records(&cluster, 0..71);
 }
 
 #[test]
@@ -183,6 +187,61 @@ fn records_written_after_a_rollback_replace_the_stores_only_on_request() {
     wait_remote(&cluster, 40);
     assert_records(&cluster, 0..40);
     assert_eq!(segments(store.path()).len(), 7, "superseded segments stay");
+}
+
+#[test]
+fn an_adoption_names_what_changed_after_the_copy_of_a_node() {
+    let (store, config) = directory();
+    let mut cluster = tiered_node(&config);
+    let data = cluster.data(1);
+    let saved = cluster.scratch().join("saved");
+    create(&cluster, "late", 1, 1, &["remote.log.delete.on.disable=true", "local.retention.ms=200"]);
+    create(&cluster, "dropped", 1, 1, TIERED);
+    while_stopped(&mut cluster, || copy(&data, &saved));
+    alter(&cluster, &["retention.ms=-1"]).ok();
+    cluster.cli(&["topics", "alter", TOPIC, "--partitions", "2"]).ok();
+    cluster.cli(&["configs", "alter", "--topic", "late", "--add-config", TIERED[0]]).ok();
+    create(&cluster, "new", 1, 1, TIERED);
+    for end in 1..=3 {
+        for topic in ["late", "new", "dropped"] {
+            cluster.cli_with(&["produce", topic], b"record").ok();
+            cluster
+                .wait_partition(topic, 0, "the upload", |it| (it["remote"]["segments"] == end).then_some(()));
+        }
+    }
+    upload(&cluster, 30..40);
+    while_stopped(&mut cluster, || copy(&saved, &data));
+    cluster.cli(&["topics", "delete", "dropped", "--yes", "--now"]).ok();
+    let refused = adopt(&cluster, store.path(), &[]);
+    for text in
+        ["retention.ms=-1", "remote.storage.enable=true", "--partitions 2", "new-0: the store has this topic"]
+    {
+        assert_refused(&refused, text);
+    }
+    adopt(&cluster, store.path(), &["--accept-data-loss"]).ok();
+    eventually(&cluster, "only the segments of `late` to be deleted", || {
+        let count = segments(store.path()).len();
+        let is_spared = cluster.log(1).contains("the objects of a deleted topic stay");
+        if count == 10 && is_spared { Ok(()) } else { Err(format!("{count} segments")) }
+    });
+    wait_cleared(&cluster, "remote-store");
+}
+
+#[test]
+fn an_accepted_gap_is_reported_until_it_is_skipped() {
+    let (store, config) = directory();
+    let mut cluster = tiered_node(&config);
+    let older = cluster.scratch().join("older");
+    while_stopped(&mut cluster, || copy(store.path(), &older));
+    upload(&cluster, 30..50);
+    while_stopped(&mut cluster, || copy(&older, store.path()));
+    adopt(&cluster, store.path(), &["--accept-data-loss"]).ok();
+    assert_refused(&cluster.cli(&["store", "check"]), "--before-offset 50");
+    upload(&cluster, 50..60);
+    assert_refused(&cluster.cli(&["store", "check"]), "--before-offset 50");
+    cluster.cli(&["topics", "delete-records", TOPIC, "--partition", "0", "--before-offset", "50"]).ok();
+    cluster.cli(&["store", "check"]).ok();
+    assert_records(&cluster, 50..60);
 }
 
 #[test]

@@ -63,6 +63,11 @@ impl Manifest {
         }
     }
 
+    /// Returns 0 if the partition has no manifest.
+    pub async fn newest_number(store: &Store, folder: &LogFolder) -> Result<u64, StoreError> {
+        Ok(numbers(store, folder).await?.pop().unwrap_or(0))
+    }
+
     pub(crate) async fn load_version(
         store: &Store,
         folder: &LogFolder,

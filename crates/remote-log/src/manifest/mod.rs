@@ -126,6 +126,15 @@ impl Manifest {
         lists.flat_map(move |list| &list[list.partition_point(|segment| segment.end <= offset)..])
     }
 
+    /// The offsets below `until` that are neither deleted nor in any segment. Reads fail there.
+    pub fn gaps(&self, until: Offset) -> impl Iterator<Item = std::ops::Range<Offset>> {
+        let next_bases = self.segments().skip(1).map(RemoteSegment::base).chain([until]);
+        self.segments()
+            .zip(next_bases)
+            .map(move |(segment, next)| segment.end..next.min(until))
+            .filter(|gap| !gap.is_empty())
+    }
+
     /// The size of all segments.
     pub fn bytes(&self) -> u64 {
         self.segments().map(|segment| segment.bytes).sum()

@@ -145,3 +145,14 @@ async fn the_first_identity_stays_until_it_is_replaced() {
     store.put(&layout::identity(cluster), Bytes::new()).await.unwrap();
     assert!(matches!(identity::read(&store, cluster).await, Err(StoreError::Damaged { .. })));
 }
+
+#[tokio::test]
+async fn what_the_other_history_deleted_is_a_loss_only_if_the_disk_has_it() {
+    let store = memory_store();
+    filled(&store, 6, 10).await.delete_below(at(15)).await.unwrap();
+    assert_eq!(plan(&store, &cluster(Some(2), 20..30).await, false).await.losses, []);
+    assert_eq!(
+        plan(&store, &cluster(Some(2), 10..30).await, false).await.losses,
+        [RecordLoss::Deleted(at(10)..at(15))]
+    );
+}
