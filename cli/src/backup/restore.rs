@@ -131,8 +131,9 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CliResult {
     match report.topics.iter().filter(|topic| topic.outcome == Outcome::Failed).count() as u64 {
         0 if report.gaps.is_empty() || args.allow_partial => Ok(()),
         0 => Err(CliError::failed(format!(
-            "the restore is partial ({}): use --allow-partial to accept this, or restore a backup together with --tier",
-            one_line(&report.gaps[0])
+            "the restore is partial ({}): use --allow-partial to accept this{}",
+            one_line(&report.gaps[0]),
+            if options.tier.is_some() { "" } else { ", or restore a backup together with --tier" }
         ))),
         count => Err(CliError::failed(format!(
             "{} could not be restored: fix the cause and run this again",

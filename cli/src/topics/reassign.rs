@@ -77,7 +77,7 @@ pub struct ReassignArgs {
 }
 
 impl ReassignArgs {
-    /// Whether the flags select a move that is under row.
+    /// Whether the flags select a move that is under way.
     fn selects(&self, it: &Reassignment) -> bool {
         let (topic, partition) = partition_name(it);
         self.name.as_ref().is_none_or(|name| *name == topic)
@@ -199,7 +199,7 @@ async fn list(args: &ReassignArgs, context: &Context) -> CliResult {
 
 fn table(view: &ReassignmentList) -> String {
     if view.partitions.is_empty() {
-        return "Nothing is under row.\n".to_owned();
+        return "Nothing is under way.\n".to_owned();
     }
     let throttle = view.throttle.as_ref().map(|text| format!(", {}", throttle::with_config_name(text)));
     let throttle = throttle.unwrap_or_default();
@@ -278,7 +278,7 @@ mod tests {
             max_bytes_per_second: Some(1_000_000),
             partitions: (0..count).map(row).collect(),
         };
-        assert_eq!(table(&view(0)), "Nothing is under row.\n");
+        assert_eq!(table(&view(0)), "Nothing is under way.\n");
         let text = table(&view(3000));
         assert!(
             text.starts_with("Under way: a move, at most 1MB/s (leader.replication.throttled.rate)\n"),

@@ -166,3 +166,45 @@ fn deleted_topics_are_restored_by_name_also_where_compaction_is_the_default() {
     assert_eq!(["earlier", ORDERS].map(|topic| records(&new, topic).len()), [5, 5]);
     assert_eq!(positions(&new, "billing"), [(ORDERS.to_owned(), 0, 2)]);
 }
+
+#[test]
+fn a_backup_fills_holes_in_the_tier_and_differences_are_named() {
+    let (_backups_dir, backups) = directory();
+    let (tier_dir, tier) = directory();
+    let old = tiered(&tier, "");
+    create(&old, ORDERS, 1, 1, TIERED);
+    upload(&old, ORDERS, 0..5);
+    let first_segments = files(tier_dir.path(), "segment");
+    for topic in ["trimmed", "idle"] {
+        create(&old, topic, 1, 1, TIERED);
+        upload(&old, topic, 0..5);
+    }
+    create(&old, "local", 1, 1, &[]);
+    backup(&old, "create", &backups, &[]).ok();
+    upload(&old, ORDERS, 5..10);
+    upload(&old, "trimmed", 5..10);
+    for topic in ["trimmed", "idle"] {
+        old.cli(&["topics", "delete-records", topic, "--partition", "0", "--before-offset", "3"]).ok();
+    }
+    produce(&old, "local", numbered(0..5));
+    old.cli(&["groups", "reset-offsets", "reader", "--topic", "local", "--to-latest"]).ok();
+    old.cli(&["topics", "alter", "local", "--partitions", "2"]).ok();
+    wait_catalog(&old, &tier);
+    let expected = records(&old, ORDERS);
+    drop(old);
+    std::fs::remove_file(&first_segments[0]).unwrap();
+
+    let new = tiered(&tier, "");
+    let restored = backup(&new, "restore", &backups, &["--tier", &tier]);
+    for text in [
+        "trimmed-0: the tiered storage starts at offset 3",
+        "idle-0: the backup brings back",
+        "groups had read records of local",
+    ] {
+        assert!(restored.out.contains(text), "{text}: {restored:?}");
+    }
+    assert_fails(restored, 1, "no records from partition 1 on");
+    assert_eq!(records(&new, ORDERS), expected);
+    let repeated = backup(&new, "restore", &backups, &["--tier", &tier, "--allow-partial"]).ok();
+    assert!(repeated.contains("changes neither the configs"), "{repeated}");
+}

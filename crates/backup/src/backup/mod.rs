@@ -142,7 +142,7 @@ pub(crate) async fn no_backups(store: &Store) -> BackupError {
         if !store.folders(layout::BACKUP_TOPICS).await?.is_empty() {
             return Ok(BackupError::Incomplete(format!(
                 "{url} has records of backups, but no catalog: finish copying the store, or complete the first `vltava \
-                 backup create`; `vltava backup prune --delete-orphans` deletes the records"
+                 backup create`; `vltava backup prune --keep 1 --delete-orphans` deletes the records"
             )));
         }
         let folders = store.folders("").await?;

@@ -166,13 +166,28 @@ pub async fn restore(
         }
         None => &source.consistent_groups,
     };
+    let logs = || targets.iter().flat_map(|target| &target.logs).map(|log| &log.stored);
+    if logs().all(|log| log.offsets.is_empty()) && logs().any(|log| !log.manifest.is_empty()) {
+        report
+            .notes
+            .push("every record is later than --until, so none is restored: check the time".to_owned());
+    }
     let saved_groups = wanted_groups(&source, &targets, options, &existing, &mut report.notes);
     // Includes the topics of earlier runs, so that a repeated restore reports the same risks.
     let all = groups::positions(&saved_groups, consistent, &targets);
     report.unverified_groups = all.unverified;
-    if backup.id.number().is_none() && options.until_ms.is_none() && !all.moved.is_empty() {
+    let uses_tier = backup.id.number().is_none() || source.tier.is_some();
+    if uses_tier && options.until_ms.is_none() && !all.moved.is_empty() {
         let topics = some_of(BTreeSet::from_iter(all.moved.iter().map(|it| &it.topic)));
         report.gaps.push(format!("groups had read records of {topics} that are not in the tiered storage"));
+    }
+    let finished =
+        some_of(targets.iter().filter(|it| it.plan.state == TopicState::Restored).map(|it| &it.plan.name));
+    if !finished.is_empty() {
+        report.notes.push(format!(
+            "this run changes neither the configs nor the group positions of topics that were restored before; delete them to \
+             restore them with other options: {finished}"
+        ));
     }
     targets.retain(|target| target.plan.state != TopicState::Restored);
     report.notes.extend(targets.iter().filter_map(|target| disk_note(target, &defaults)));
@@ -184,7 +199,7 @@ pub async fn restore(
         topics::create(job, admin, &mut targets).await?;
         // First, so that members who join meanwhile find their positions.
         groups::import(job, admin, &groups::positions(&saved_groups, consistent, &targets).groups).await?;
-        import_records(job, admin, &mut targets, &mut report).await?;
+        import_records(job, admin, &source, &mut targets, &mut report).await?;
     }
     let restored = groups::positions(&saved_groups, consistent, &targets);
     report.groups = restored.groups.len() as u64;
@@ -253,6 +268,7 @@ fn pinned_note(target: &Target<'_>, pinned: &ConfigValues) -> Option<String> {
 async fn import_records(
     job: &Job,
     admin: &Admin,
+    source: &Source,
     targets: &mut Vec<Target<'_>>,
     report: &mut RestoreReport,
 ) -> Result<(), BackupError> {
@@ -269,6 +285,9 @@ async fn import_records(
         };
         let import = async {
             let log = &target.logs[index];
+            if let Some(front) = &log.front {
+                front.import((job, &source.reader), &leader).await?;
+            }
             log.stored.import((job, log.reader), &leader).await?;
             if let Some(progress) = &log.schedule {
                 let (topic_id, progress) = (leader.topic_id.clone(), Some(progress.clone()));

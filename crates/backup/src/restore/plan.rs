@@ -163,10 +163,11 @@ pub(super) fn plan<'a>(
     }
     let taken: Vec<_> =
         planned.iter().filter(|it| it.state == TopicState::Taken).map(|it| it.name.as_str()).collect();
-    if taken.is_empty() || options.skipped.contains(&Part::Existing) {
+    let unfinished = taken.iter().map(|name| existing[name]).find(|topic| is_restoring(topic));
+    // A half-restored topic is closed to clients, so skipping it would not leave a usable cluster.
+    if taken.is_empty() || (options.skipped.contains(&Part::Existing) && unfinished.is_none()) {
         return Ok(planned);
     }
-    let unfinished = taken.iter().map(|name| existing[name]).find(|topic| is_restoring(topic));
     let source = unfinished
         .and_then(|topic| Some((topic, RestoreSource::parse(topic.configs.get(RESTORE_SOURCE.name())?)?)));
     Err(BackupError::Exists(match source {

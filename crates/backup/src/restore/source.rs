@@ -1,6 +1,6 @@
 //! Opens what a restore reads: a backup, a cluster's tiered storage, or both.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_model::configs::table::RESTORE_SOURCE;
 use vltava_model::{ClusterId, TopicId};
@@ -23,8 +23,8 @@ pub(super) struct Source {
     pub earlier: Option<Backup>,
     /// The positions whose results are all in `backup`. Tiered storage has no such positions.
     pub consistent_groups: Vec<CatalogGroup>,
-    /// The topics that a numbered backup holds.
-    pub saved_topics: BTreeSet<TopicId>,
+    /// The topics that a numbered backup holds, with their partition counts.
+    pub saved_topics: BTreeMap<TopicId, usize>,
 }
 
 pub(super) struct TierSource {
@@ -53,6 +53,9 @@ impl Source {
             check_not_own(job, &backup, options, own, existing).await?;
         }
         let reader = RemoteReader::new(job.store.clone(), READER_BYTES, None);
+        if options.backup.is_none() && options.topics.is_empty() && options.until_ms.is_none() {
+            notes.extend(newer_selections_note(&backup, &listed));
+        }
         // From here on: the other backups of the same cluster and topics, the newest first.
         listed.reverse();
         listed.retain(|it| {
@@ -67,7 +70,13 @@ impl Source {
         let earlier = until::earlier_backup(job, &reader, &backup, options, &listed).await?;
         let is_numbered = id.number().is_some();
         let consistent_groups = if is_numbered { backup.catalog.groups.clone() } else { Vec::new() };
-        let saved_topics = backup.catalog.topics.iter().filter(|_| is_numbered).map(id_of).collect();
+        let saved_topics = backup
+            .catalog
+            .topics
+            .iter()
+            .filter(|_| is_numbered)
+            .map(|topic| (id_of(topic), topic.partitions.len()))
+            .collect();
         let tier = open_tier(job, &backup, options).await?;
         if let Some(tier) = &tier {
             merge::merge(&mut backup, &tier.backup, options, notes);
@@ -98,6 +107,16 @@ impl Source {
             .cloned()
             .collect()
     }
+}
+
+fn newer_selections_note(chosen: &Backup, listed: &[ListedBackup]) -> Option<String> {
+    let summaries = listed.iter().filter_map(|it| it.summary.as_ref().ok());
+    let newer = summaries
+        .filter(|it| it.cluster_id == chosen.summary.cluster_id && it.created_ms > chosen.summary.created_ms);
+    let topics = some_of(BTreeSet::from_iter(newer.flat_map(|it| &it.selection)));
+    (!topics.is_empty()).then(|| {
+format!("these topics have newer backups of their own; to use them, restore them with --topic and the rest with --skip existing: {topics}")
+})
 }
 
 /// Topics that a backup lacks do not affect the restore of other topics by name. Each has one gap.
@@ -212,6 +231,9 @@ async fn check_topics(
                 "backup {id} has no topic {name}: use --backup {other}, the newest that has it"
             )));
         }
+    }
+    if known().is_empty() {
+        return Err(BackupError::NotFound(format!("backup {id} has no topic {name}, nor any other")));
     }
     Err(BackupError::NotFound(format!("backup {id} has no topic {name}, but: {}", known())))
 }

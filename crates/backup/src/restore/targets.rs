@@ -3,14 +3,15 @@
 use vltava_client::{Admin, ClientError};
 use vltava_model::{ErrorCode, Offset, TopicId};
 use vltava_proto::v1::{CatalogTopic, ScheduleProgress};
-use vltava_remote_log::RemoteReader;
 use vltava_remote_log::backup_log::{check_segments, list_objects};
+use vltava_remote_log::{RemoteReader, lost_segments};
 
 use super::plan::{PlannedTopic, TopicState};
 use super::records::StoredLog;
 use super::source::Source;
 use super::{Outcome, Part, RestoreOptions, RestoreReport, RestoredTopic};
 use crate::backup::{id_of, is_tiered};
+use crate::error::some_of;
 use crate::job::{REQUESTS_AT_ONCE, try_each};
 use crate::{BackupError, Job};
 
@@ -27,6 +28,10 @@ pub(super) struct PartitionLog<'a> {
     pub schedule: Option<ScheduleProgress>,
     /// Why the newest records are missing, if a partial restore is allowed.
     defect: Option<String>,
+    /// The backup's copy of the first records, if the tiered storage has lost some of them. It is imported first.
+    pub front: Option<StoredLog>,
+    /// How the backup and the tiered storage disagree.
+    note: Option<String>,
 }
 
 impl Target<'_> {
@@ -34,10 +39,17 @@ impl Target<'_> {
         self.logs.iter().map(|log| log.stored.bytes()).sum()
     }
 
+    fn added_partitions_gap(&self, source: &Source) -> Option<String> {
+        let saved = *source.saved_topics.get(&id_of(self.plan.source))?;
+        (saved < self.logs.len() && !is_tiered(&self.plan.source.configs)).then(|| {
+format!("topic {} has no records from partition {saved} on, because those were added after the backup", self.plan.name)
+})
+    }
+
     /// Why the source has no records of the topic. Tiered storage cannot tell whether the topic had any.
     fn empty_reason(&self, source: &Source) -> Option<&'static str> {
         let mut manifests = self.logs.iter().map(|log| &log.stored.manifest);
-        if source.saved_topics.contains(&id_of(self.plan.source)) {
+        if source.saved_topics.contains_key(&id_of(self.plan.source)) {
             None
         } else if is_tiered(&self.plan.source.configs) {
             manifests.all(|it| it.end() == Offset::ZERO).then_some("none had been uploaded")
@@ -97,6 +109,13 @@ pub(super) async fn open<'a>(
                     .extend(empty_reason.map(|why| format!("topic {name} has no records, because {why}")));
                 let defects = target.logs.iter().filter_map(|log| log.defect.as_ref());
                 report.gaps.extend(defects.map(|defect| format!("topic {name}: {defect}")));
+                let notes = target
+                    .logs
+                    .iter()
+                    .enumerate()
+                    .filter_map(|(index, log)| Some(format!("{name}-{index}: {}", log.note.as_ref()?)));
+                report.notes.extend(Some(some_of(notes)).filter(|text| !text.is_empty()));
+                report.gaps.extend(target.added_partitions_gap(source));
                 topic.outcome = match empty_reason {
                     _ if is_restored => Outcome::AlreadyRestored,
                     Some(_) => Outcome::Empty,
@@ -130,6 +149,8 @@ async fn open_log<'a>(
     let mut reader = &source.reader;
     let mut defect = source.backup.manifest_defect(job, topic, index).await?;
     let (mut folder, mut manifest) = source.backup.log(job, topic, index).await?;
+    let mut front = None;
+    let mut note = None;
     if let Some(tier) = &source.tier
         && let Some(in_tier) = tier.backup.topic(&id_of(topic).to_string())
         && is_tiered(&in_tier.configs)
@@ -150,16 +171,38 @@ async fn open_log<'a>(
                 ));
             }
             store = &tier.backup.store;
+            let start = tier_manifest.log_start();
+            if !manifest.is_empty() && manifest.log_start() < start {
+                note = Some(format!(
+                    "the tiered storage starts at offset {start}, so the backup's earlier records are left out (restore without --tier to get them)"
+                ));
+            }
+            if !manifest.is_empty() && manifest.log_start() <= start {
+                let lost = job
+                    .retry(async || lost_segments(store, (&tier_folder, &tier_manifest), Offset::ZERO).await)
+                    .await?;
+                let holes = lost
+                    .iter()
+                    .map(|segment| segment.end)
+                    .chain(tier_manifest.gaps(tier_manifest.end()).map(|gap| gap.end));
+                let end = holes.max().filter(|end| *end <= manifest.end());
+                front = end.map(|end| StoredLog { folder, manifest, offsets: start..end });
+            }
             reader = &tier.reader;
             folder = tier_folder;
             manifest = tier_manifest;
+        } else if !is_covered && !manifest.is_empty() && tier_manifest.log_start() > manifest.log_start() {
+            note = Some(format!(
+                "the backup brings back records below offset {} that the cluster had deleted or lost since (`vltava topics delete-records` removes them)",
+                tier_manifest.log_start()
+            ));
         }
     }
     if let Some(defect) = defect.as_ref().filter(|_| !options.allows_partial) {
         return Err(BackupError::Incomplete(format!("{defect}; --allow-partial restores what is there")));
     }
     // A real run finds a missing segment when it gets there, and keeps the records before it.
-    if options.is_dry_run && !manifest.is_empty() {
+    if options.is_dry_run && !manifest.is_empty() && front.is_none() {
         check_segments(
             store,
             &folder,
@@ -168,7 +211,17 @@ async fn open_log<'a>(
         )?;
     }
     let stored = StoredLog::open((job, reader), (folder, manifest), options.until_ms).await?;
-    Ok(PartitionLog { stored, reader, schedule: topic.partitions[index].schedule.clone(), defect })
+    if let Some(front) = &mut front {
+        front.offsets.end = front.offsets.end.min(stored.offsets.end);
+    }
+    Ok(PartitionLog {
+        stored,
+        front,
+        note,
+        reader,
+        schedule: topic.partitions[index].schedule.clone(),
+        defect,
+    })
 }
 
 /// `restore.source` also stays on a topic that was emptied since, or opened by hand after its restore failed.
