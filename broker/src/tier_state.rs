@@ -59,8 +59,8 @@ pub struct TierStatus {
     pub hold: Option<(Instant, String)>,
     /// Whether the store's manifests were found to be the wrong ones during this hold.
     pub has_mismatch: bool,
-    /// Whether the store has changes that this cluster did not make.
-    pub has_diverged: bool,
+    /// Where the log ended when the store was found to continue it with records that this cluster did not upload.
+    pub ahead_from: Option<Offset>,
     /// Whether the leader has waited so long for its manifest that nothing else should.
     pub is_load_slow: bool,
     /// The last read that has failed.
@@ -110,13 +110,14 @@ impl TierState {
     }
 
     /// Whether the store may have other records at the offsets that this leader would assign next. A store that is slow or
-    /// down does not count, because it must affect only remote reads.
-    pub fn may_be_ahead(&self, epoch: LeaderEpoch) -> bool {
+    /// down does not count, because it must affect only remote reads. Neither does one whose offsets were assigned again already.
+    pub fn may_be_ahead(&self, epoch: LeaderEpoch, log_end: Offset) -> bool {
         if !self.is_enabled() {
             return false;
         }
         let status = self.status();
-        status.has_diverged || (self.led(epoch).is_none() && status.hold.is_none() && !status.is_load_slow)
+        status.ahead_from == Some(log_end)
+            || (self.led(epoch).is_none() && status.hold.is_none() && !status.is_load_slow)
     }
 
     pub fn untiered_below(&self) -> Offset {

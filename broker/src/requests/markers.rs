@@ -51,6 +51,8 @@ pub async fn begin(
         Some(handle) if handle.shared().is_deleted() => handle,
         _ => target::partition(state, &Caller::node(), Operation::Write, topic, partition.partition)?,
     };
+    // After a rollback, the transactions that were open in the copy time out at once.
+    super::remote::check_not_ahead(state, partition)?;
     let (reply, receiver) = oneshot::channel();
     let produce = Produce {
         partition,

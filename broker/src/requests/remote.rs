@@ -34,7 +34,10 @@ pub fn unavailable(shared: &PartitionShared, code: ErrorCode) -> Refusal {
 pub fn check_not_ahead(state: &BrokerState, partition: TopicPartition) -> Result<(), Refusal> {
     let Some(handle) = state.partition(partition) else { return Ok(()) };
     let shared = handle.shared();
-    if shared.leader_epoch().is_some_and(|epoch| shared.tier().may_be_ahead(epoch)) {
+    // A deleted topic has no task that would read its manifest.
+    if !shared.is_deleted()
+        && shared.leader_epoch().is_some_and(|epoch| shared.tier().may_be_ahead(epoch, shared.log_end()))
+    {
         return Err(unavailable(shared, ErrorCode::LeaderNotAvailable));
     }
     Ok(())

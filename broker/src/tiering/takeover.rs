@@ -49,9 +49,9 @@ pub async fn load(replica: &TieredReplica) -> Result<VerifiedManifest, TieringEr
         untiered_below: if tier.is_enabled() { tier.untiered_below() } else { Offset::MAX },
     };
     let verified = found.verify(&cluster);
-    tier.update_status(|status| {
-        status.has_diverged = recorded.is_some() && verified == Err(HistoryMismatch::Diverged)
-    });
+    let is_ahead =
+        verified == Err(HistoryMismatch::Diverged) && found.divergence(&cluster) == Some(local.end);
+    tier.update_status(|status| status.ahead_from = is_ahead.then(|| status.ahead_from.unwrap_or(local.end)));
     verified.map_err(|mismatch| report(replica, recorded, mismatch))?;
     let mut manifest = found.newest;
     // The successor of an adopted manifest has applied the adoption already.

@@ -23,13 +23,12 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 /// For so long a topic's folder is emptied again: an upload may have been under way.
 const MARK_KEPT_MS: i64 = 24 * 3_600_000;
 
-/// A leader writes one manifest before it records it, and the last record may arrive together with the topic's removal.
-const UNSEEN_MANIFESTS_MAX: u64 = 2;
-
 struct RemovedTopic {
     id: TopicId,
     /// The numbers of the manifests that were last recorded; empty if no store was recorded.
     manifests: BTreeMap<TopicPartition, u64>,
+    /// How many later manifests this cluster may have written itself.
+    unseen_max: u64,
 }
 
 impl RemovedTopic {
@@ -38,8 +37,12 @@ impl RemovedTopic {
             .stored_topic(id)
             .into_iter()
             .flat_map(|topic| topic.partitions().map(|(index, _)| topic.topic_partition(index)));
+        // A leader writes one manifest before it records it. The last record of a topic that was in use until now may also
+        // have arrived together with its removal.
+        let unseen_max = if before.topic(id).is_some() { 2 } else { 1 };
         Self {
             id,
+            unseen_max,
             manifests: partitions
                 .filter_map(|of| Some((of, before.tiers().progress(of)?.manifest.number)))
                 .collect(),
@@ -52,7 +55,7 @@ impl RemovedTopic {
             let newest =
                 Manifest::newest_number(&remote.store, &LogFolder::of(state.cluster_id(), *partition))
                     .await?;
-            if newest > recorded.saturating_add(UNSEEN_MANIFESTS_MAX) {
+            if newest > recorded.saturating_add(self.unseen_max) {
                 return Ok(true);
             }
         }

@@ -115,7 +115,7 @@ Then, from here:
   vltava users create alice
   vltava acls add --allow alice --producer --consumer --topic alice-test --group alice-test
 
-In a cluster that runs already, the first entry for a topic or group takes it from all whom no entry allows it: `vltava acls add` warns.
+In a running cluster, the first ACL on a topic or group locks out every client that no ACL allows. `vltava acls add` warns about that.
 "
     )
 }

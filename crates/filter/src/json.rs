@@ -28,7 +28,7 @@ pub enum Scalar<'a> {
     Text(Cow<'a, str>),
 }
 
-/// Of a name that an object has twice, the first counts. Within an array, a name is a place from 0.
+/// For duplicate keys, the first one wins. Within an array, a name is an index from 0.
 pub fn lookup<'a>(json: &'a [u8], path: &[String]) -> Lookup<'a> {
     // Checked at once, which is faster than for each string.
     let Ok(json) = std::str::from_utf8(json) else { return Lookup::NotJson };

@@ -4,6 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use tokio::runtime::Runtime;
+use vltava_client::{Client, Record, TransactionalOptions, TransactionalProducer};
 use vltava_tests::cli::CommandOutput;
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
@@ -13,6 +15,7 @@ use crate::tiered_storage::{
     TIERED, TOPIC, alter, assert_records, directory, list_offset, local_bytes, metric, produce, segments,
     wait_remote,
 };
+use crate::transactional_producer::count_committed;
 use crate::warnings::{wait_cleared, wait_warned};
 
 const OFFSET_NOT_AVAILABLE: i16 = 78;
@@ -187,6 +190,41 @@ fn records_written_after_a_rollback_replace_the_stores_only_on_request() {
     wait_remote(&cluster, 40);
     assert_records(&cluster, 0..40);
     assert_eq!(segments(store.path()).len(), 7, "superseded segments stay");
+}
+
+#[test]
+fn a_transaction_that_is_aborted_after_a_rollback_takes_no_offset_from_the_store() {
+    let (store, config) = directory();
+    let mut cluster = tiered_node(&config);
+    let data = cluster.data(1);
+    let saved = cluster.scratch().join("saved");
+    create(&cluster, "plain", 1, 1, &[]);
+    let runtime = Runtime::new().expect("threads can be started");
+    let _entered = runtime.enter();
+    let connect = |cluster: &Cluster| {
+        let client = Client::connect(&cluster.servers()).expect("the addresses are valid");
+        TransactionalProducer::new(client, TransactionalOptions::new("writer"))
+    };
+    let wait_end = |cluster: &Cluster, topic, end: u64| {
+        cluster.wait_partition(topic, 0, "the append", |it| (it["high_watermark"] == end).then_some(()));
+    };
+    let mut producer = runtime.block_on(connect(&cluster)).expect("the node runs");
+    let mut transaction = runtime.block_on(producer.begin()).expect("no other is open");
+    for (topic, end) in [(TOPIC, 31), ("plain", 1)] {
+        runtime.block_on(transaction.send(Record::new(topic).value("30"))).expect("there is room");
+        wait_end(&cluster, topic, end);
+    }
+    while_stopped(&mut cluster, || copy(&data, &saved));
+    assert_eq!(runtime.block_on(transaction.commit()), Ok(()));
+    wait_remote(&cluster, 32);
+    upload(&cluster, 32..42);
+    while_stopped(&mut cluster, || copy(&saved, &data));
+    // A new producer makes the coordinator abort the open transaction, as its timeout would.
+    let successor = runtime.spawn(connect(&cluster));
+    wait_end(&cluster, "plain", 2);
+    assert!(adopt(&cluster, store.path(), &[]).ok().contains("resumes at offset 42"));
+    assert!(runtime.block_on(successor).expect("it does not panic").is_ok());
+    assert_eq!(count_committed(&cluster, TOPIC).len(), 41);
 }
 
 #[test]

@@ -186,7 +186,7 @@ const PROPERTIES: &[Property] = &[
     property("remote.log.manager.copy.max.bytes.per.second", Storage, bytes(1 << 16, i64::MAX), Value("268435456"), "\"100MiB\"",
         "The maximum total upload throughput of this node. It must exceed the produce throughput of the tiered partitions that the node leads."),
     property("remote.fetch.max.wait.ms", Storage, millis(1, 20_000), Value("500"), "\"1s\"",
-        "How long a fetch waits for the store, if it has nothing else to return. The download goes on for the next fetch."),
+        "How long a fetch waits for the store, if it has nothing else to return. The download continues for the next fetch."),
     property("remote.log.cache.bytes", Storage, bytes(0, i64::MAX), Value("1073741824"), "\"10GiB\"",
         "The size of the disk cache for remote reads, in the first log directory. The cache is cleared at startup and when the disk is nearly full."),
     property("remote.log.catalog.interval.ms", Storage, millis(100, 24 * HOUR_MS), Value("60000"), "\"10s\"",
