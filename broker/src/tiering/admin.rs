@@ -49,6 +49,15 @@ pub async fn check(
     }
     let partitions = inspection.survey.compare_all().await?;
     findings.extend(inspection.adoption_findings(&partitions).await?);
+    if findings.is_empty() && identity::check_not_diverged(state, inspection.remote).is_err() {
+        // The partition that showed it was deleted since.
+        let problem = HistoryMismatch::Diverged.to_string();
+        findings.push(StoreFinding {
+            problem,
+            action: "Catalogs are written again.".to_owned(),
+            ..StoreFinding::default()
+        });
+    }
     if findings.is_empty() {
         findings.extend(inspection.peer_stores().await?.into_iter().filter_map(|peer| {
             Some(StoreFinding {

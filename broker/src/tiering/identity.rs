@@ -170,6 +170,12 @@ pub(super) async fn verdict(
 pub async fn check_writable(state: &BrokerState, remote: &RemoteStore) -> Result<(), TieringError> {
     verdict(state, remote).await?;
     verify(state, remote).await?;
+    check_not_diverged(state, remote)?;
+    Ok(remote.check_conditions(state.cluster_id()).await?)
+}
+
+/// Fails from the discovery of another copy's changes until the store is adopted.
+pub(super) fn check_not_diverged(state: &BrokerState, remote: &RemoteStore) -> Result<(), TieringError> {
     let image = state.image();
     // Deleting the topic must not lift this: its objects may be another cluster's only copy.
     let diverged = remote.diverged.borrow().filter(|it| {
@@ -184,5 +190,5 @@ pub async fn check_writable(state: &BrokerState, remote: &RemoteStore) -> Result
             mismatch: HistoryMismatch::Diverged,
         });
     }
-    Ok(remote.check_conditions(state.cluster_id()).await?)
+    Ok(())
 }

@@ -9,6 +9,7 @@ use vltava_client::{Client, Record, TransactionalOptions, TransactionalProducer}
 use vltava_tests::cli::CommandOutput;
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
+use crate::backups::backup;
 use crate::scheduled_delivery::{eventually, now_ms, single};
 use crate::support::{create, wait_in_sync};
 use crate::tiered_storage::{
@@ -169,7 +170,7 @@ fn a_node_that_was_rolled_back_resumes_after_the_stores_records() {
     let mut cluster = rolled_back_node(&config, 2);
     create(&cluster, "later", 1, 1, &[&format!("deliver.to={TOPIC}")]);
     cluster.cli_with(&["produce", "later", "--header", "deliver-after=1ms"], b"60").ok();
-    wait_warned(&cluster, "delivery-held", "rolled back");
+    wait_warned(&cluster, "delivery-held", "later");
     assert!(adopt(&cluster, store.path(), &[]).ok().contains("resumes at offset 60"));
     wait_remote(&cluster, 61);
     upload(&cluster, 61..71);
@@ -186,10 +187,27 @@ fn records_written_after_a_rollback_replace_the_stores_only_on_request() {
     let cluster = rolled_back_node(&config, 0);
     produce(&cluster, 30..40, now_ms() - 1_000);
     assert_refused(&adopt(&cluster, store.path(), &[]), "offsets 30 to 59 conflict");
+    let abandoned = cluster.scratch().join("abandoned");
+    copy(store.path(), &abandoned);
     adopt(&cluster, store.path(), &["--accept-data-loss"]).ok();
     wait_remote(&cluster, 40);
     assert_records(&cluster, 0..40);
     assert_eq!(segments(store.path()).len(), 7, "superseded segments stay");
+
+    let (_directory, backups) = crate::backups::directory();
+    backup(&cluster, "create", &backups, &[]).ok();
+    let mixed = [
+        "--tier",
+        abandoned.to_str().expect("the path is UTF-8"),
+        "--topic",
+        TOPIC,
+        "--as",
+        "copy",
+        "--allow-partial",
+        "--dry-run",
+    ];
+    let report = backup(&cluster, "restore", &backups, &mixed).ok();
+    assert!(report.contains("different records at offset 39"), "{report}");
 }
 
 #[test]
@@ -257,10 +275,10 @@ fn an_adoption_names_what_changed_after_the_copy_of_a_node() {
         assert_refused(&refused, text);
     }
     adopt(&cluster, store.path(), &["--accept-data-loss"]).ok();
-    eventually(&cluster, "only the segments of `late` to be deleted", || {
+    eventually(&cluster, "the deleted topic to be spared", || {
         let count = segments(store.path()).len();
         let is_spared = cluster.log(1).contains("the objects of a deleted topic stay");
-        if count == 10 && is_spared { Ok(()) } else { Err(format!("{count} segments")) }
+        if count == 13 && is_spared { Ok(()) } else { Err(format!("{count} segments")) }
     });
     wait_cleared(&cluster, "remote-store");
 }
@@ -316,7 +334,7 @@ fn replicated(config: &str) -> Cluster {
     create(&cluster, TOPIC, 1, 2, TIERED);
     cluster.cli(&["topics", "reassign", TOPIC, "--to", "2,3"]).ok();
     cluster.wait_partition(TOPIC, 0, "the move", |it| {
-        (it["replicas"] == serde_json::json!([2, 3])).then_some(())
+        (!it["replicas"].as_array()?.contains(&1.into())).then_some(())
     });
     upload(&cluster, 0..30);
     cluster

@@ -1,10 +1,12 @@
 //! Opens the stored logs of the planned topics, and decides the outcome of each topic.
 
 use vltava_client::{Admin, ClientError};
+use vltava_model::batch::BatchHeader;
 use vltava_model::{ErrorCode, Offset, TopicId};
 use vltava_proto::v1::{CatalogTopic, ScheduleProgress};
 use vltava_remote_log::backup_log::{check_segments, list_objects};
-use vltava_remote_log::{RemoteReader, lost_segments};
+use vltava_remote_log::layout::LogFolder;
+use vltava_remote_log::{Manifest, RemoteReader, lost_segments};
 
 use super::plan::{PlannedTopic, TopicState};
 use super::records::StoredLog;
@@ -160,6 +162,19 @@ async fn open_log<'a>(
         // A backup from after that time has all that is needed, and the tier may have deleted records since.
         let is_covered = manifest.number() > 0
             && options.until_ms.is_some_and(|ms| ms <= source.backup.summary.created_ms);
+        let shared =
+            manifest.log_start().max(tier_manifest.log_start())..manifest.end().min(tier_manifest.end());
+        if !shared.is_empty() && !is_covered {
+            let last = Offset::new(shared.end.get() - 1);
+            let in_backup = checksum_at(job, reader, &folder, &manifest, last).await?;
+            let in_tier = checksum_at(job, &tier.reader, &tier_folder, &tier_manifest, last).await?;
+            if in_backup.zip(in_tier).is_some_and(|(in_backup, in_tier)| in_backup != in_tier) {
+                defect.get_or_insert(format!(
+                    "the backup and the tiered storage have different records at offset {last}, as after a rollback: restore \
+                     this topic from only one of them"
+                ));
+            }
+        }
         if tier_manifest.end() > manifest.end() && !is_covered {
             if options.until_ms.is_some()
                 && !manifest.is_empty()
@@ -222,6 +237,20 @@ async fn open_log<'a>(
         schedule: topic.partitions[index].schedule.clone(),
         defect,
     })
+}
+
+/// The checksum of the batch at an offset. Corruption gives `None`, and is reported if the restore needs that batch.
+async fn checksum_at(
+    job: &Job,
+    reader: &RemoteReader,
+    folder: &LogFolder,
+    manifest: &Manifest,
+    offset: Offset,
+) -> Result<Option<u32>, BackupError> {
+    match job.retry(async || reader.read((folder, manifest), offset..manifest.end(), 1).await).await {
+        Err(error) if error.is_corruption() => Ok(None),
+        read => Ok(BatchHeader::peek(&read?.bytes)?.map(|header| header.crc)),
+    }
 }
 
 /// `restore.source` also stays on a topic that was emptied since, or opened by hand after its restore failed.
