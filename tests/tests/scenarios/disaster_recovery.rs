@@ -29,8 +29,11 @@ fn wait_catalog(cluster: &Cluster, url: &str) {
             .cli(&["quotas", "set", "--client-id", "tick", &format!("consumer_byte_rate={}", now_ms())])
             .ok();
         let listed = report(cluster, "list", url, &[]);
-        let is_written =
-            listed.as_array().unwrap().iter().any(|it| it["created_ms"].as_i64() > Some(since_ms));
+        let is_written = listed
+            .as_array()
+            .expect("the list is an array")
+            .iter()
+            .any(|it| it["created_ms"].as_i64() > Some(since_ms));
         is_written.then_some(()).ok_or_else(|| listed.to_string())
     });
 }
