@@ -134,10 +134,8 @@ impl Controller for ControllerService {
         &self,
         request: Request<RecordStoreRequest>,
     ) -> Result<Response<RecordStoreResponse>, Status> {
-        // Only a broker can have examined the store, but the audit log names the operator for whom it acts.
-        admit(&request, Operation::ClusterAction)?;
         let sessions = &self.sessions;
-        decide!(sessions, request, record_store, Alter)
+        decide!(sessions, request, record_store, ClusterAction)
     }
 
     async fn identify(

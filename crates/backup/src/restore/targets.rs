@@ -169,7 +169,8 @@ async fn open_log<'a>(
             let in_backup = checksum_at(job, reader, &folder, &manifest, last).await?;
             let in_tier = checksum_at(job, &tier.reader, &tier_folder, &tier_manifest, last).await?;
             if in_backup.zip(in_tier).is_some_and(|(in_backup, in_tier)| in_backup != in_tier) {
-                defect.get_or_insert(format!(
+                // This explains any mismatch of their manifest numbers, too.
+                defect = Some(format!(
                     "the backup and the tiered storage have different records at offset {last}, as after a rollback: restore \
                      this topic from only one of them"
                 ));
