@@ -10,6 +10,43 @@ use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use vltava_access::ListenerAccess;
+use vltava_broker_core::admission::{Admission, AdmissionPhase};
+use vltava_broker_core::clock::Clock;
+use vltava_broker_core::connections;
+use vltava_broker_core::controller_client::{ControllerChannel, ProducerIds, ReadIndex, producer_ids};
+use vltava_broker_core::damage_tracker::DamageTracker;
+use vltava_broker_core::directories::{Directories, OpenError, OpenInput};
+use vltava_broker_core::metrics::BrokerMetrics;
+use vltava_broker_core::metrics::topics::TopicMetrics;
+use vltava_broker_core::options::{BrokerOptions, FatalReason};
+use vltava_broker_core::peers::Peers;
+use vltava_broker_core::quorum::reconcile::{FEED_QUEUE, Reconciler};
+use vltava_broker_core::quorum::session::{self, SessionControl};
+use vltava_broker_core::quorum::{damage, deleted_topics, isr};
+use vltava_broker_core::registration::Registration;
+use vltava_broker_core::remote_store::RemoteStore;
+use vltava_broker_core::replication::follower::Followers;
+use vltava_broker_core::request_memory::RequestMemory;
+use vltava_broker_core::requests::disks::{self, Directory};
+use vltava_broker_core::scrubber;
+use vltava_broker_core::shard::command::Command;
+use vltava_broker_core::shard::handle::ShardHandle;
+use vltava_broker_core::shard::proposal::Proposals;
+use vltava_broker_core::shard::worker::Worker;
+use vltava_broker_core::shard::{MAINTENANCE_INTERVAL, Shards};
+use vltava_broker_core::state::BrokerState;
+use vltava_broker_core::state::verified_partitions::VerifiedPartitions;
+use vltava_broker_grpc::listener;
+use vltava_broker_grpc::log::LogService;
+use vltava_broker_kafka as kafka;
+use vltava_broker_kafka::server::KafkaServer;
+use vltava_broker_services::compaction;
+use vltava_broker_services::groups::topic::OFFSETS;
+use vltava_broker_services::groups::{GroupCoordinators, consumed, lag};
+use vltava_broker_services::queues;
+use vltava_broker_services::services::Services;
+use vltava_broker_services::tiering;
+use vltava_broker_services::transactions::{TOPIC as TRANSACTIONS, open};
 use vltava_metadata::Image;
 use vltava_model::{IncarnationId, MetadataOffset};
 use vltava_node::metrics::{MetricValue, Sample};
@@ -18,40 +55,6 @@ use vltava_proto::v1::{AssignDirectoriesRequest, log_server};
 use vltava_storage::FilePoolMetrics;
 use vltava_threads::{JoinHandle, Notifier, queue};
 use vltava_transport::{ConnectionLimits, Listener, OpenConnections};
-
-use crate::admission::{Admission, AdmissionPhase};
-use crate::clock::Clock;
-use crate::controller_client::{ControllerChannel, ProducerIds, ReadIndex, producer_ids};
-use crate::damage_tracker::DamageTracker;
-use crate::directories::{Directories, OpenError, OpenInput};
-use crate::groups::topic::OFFSETS;
-use crate::groups::{GroupCoordinators, consumed, lag};
-use crate::grpc::log::LogService;
-use crate::kafka::server::KafkaServer;
-use crate::metrics::BrokerMetrics;
-use crate::metrics::topics::TopicMetrics;
-use crate::options::{BrokerOptions, FatalReason};
-use crate::peers::Peers;
-use crate::queues;
-use crate::quorum::reconcile::{FEED_QUEUE, Reconciler};
-use crate::quorum::session::{self, SessionControl};
-use crate::quorum::{damage, deleted_topics, isr};
-use crate::registration::Registration;
-use crate::remote_store::RemoteStore;
-use crate::replication::follower::Followers;
-use crate::request_memory::RequestMemory;
-use crate::requests::disks::{self, Directory};
-use crate::scrubber;
-use crate::services::Services;
-use crate::shard::command::Command;
-use crate::shard::handle::ShardHandle;
-use crate::shard::proposal::Proposals;
-use crate::shard::worker::Worker;
-use crate::shard::{MAINTENANCE_INTERVAL, Shards};
-use crate::state::BrokerState;
-use crate::state::verified_partitions::VerifiedPartitions;
-use crate::transactions::{TOPIC as TRANSACTIONS, open};
-use crate::{compaction, connections, kafka, listener, tiering};
 
 /// How long in-flight requests get to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -106,7 +109,7 @@ impl Broker {
             min_free_bytes: options.min_free_bytes,
             tail_bytes: options.tail_bytes,
         })?);
-        let state = Arc::new(new_state(options, directories)?);
+        let state = Arc::new(BrokerState::new(options, directories)?);
         let mut tasks = JoinSet::new();
         // Boxed, so that the runtime's code for tasks is compiled once and not for each of them.
         let mut spawn = |task: Pin<Box<dyn Future<Output = ()> + Send>>| tasks.spawn(task);
@@ -132,11 +135,14 @@ impl Broker {
         spawn(Box::pin(compaction::run(schedules.clone())));
         spawn(Box::pin(groups.clone().run()));
         spawn(Box::pin(OFFSETS.keep_replicated(state.clone())));
-        spawn(Box::pin(crate::backup::remote_catalog::run(groups.clone(), schedules.clone())));
+        spawn(Box::pin(vltava_broker_services::backup::remote_catalog::run(
+            groups.clone(),
+            schedules.clone(),
+        )));
         spawn(Box::pin(lag::run(groups)));
         spawn(Box::pin(queues::host::run_all(queues)));
         spawn(Box::pin(schedules.clone().keep_states()));
-        spawn(Box::pin(crate::schedules::tasks::run(schedules)));
+        spawn(Box::pin(vltava_broker_services::schedules::tasks::run(schedules)));
         spawn(Box::pin(tiering::identity::run(state.clone())));
         spawn(Box::pin(tiering::tasks::run(state.clone())));
         spawn(Box::pin(tiering::upkeep::run(state.clone())));
@@ -162,53 +168,6 @@ impl Broker {
             stopping,
         })
     }
-}
-
-pub(crate) fn new_state(
-    options: BrokerOptions,
-    directories: Arc<Directories>,
-) -> Result<BrokerState, StartError> {
-    let known_cluster = directories.cluster()?.or(options.cluster_id);
-    let incarnation = IncarnationId::new(rand::random());
-    let registration = Arc::new(Registration::new(options.node_id, incarnation, known_cluster));
-    let image = Arc::new(ArcSwap::from_pointee(Image::empty()));
-    let published = watch::Sender::new(MetadataOffset::ZERO);
-    let controller = Arc::new(ControllerChannel::default());
-    let window = options.replica_window_bytes;
-    let connection_limits =
-        ConnectionLimits::new(options.connections_max).per_address(options.connections_per_address);
-    let remote =
-        options.tiering.clone().map(|tiering| RemoteStore::new(tiering, &options, directories.clone()));
-    Ok(BrokerState {
-        remote: remote.map(Arc::new),
-        node_id: options.node_id,
-        clean_epoch: directories.clean_shutdown_epoch(),
-        read_index: ReadIndex::new(controller.clone(), published.subscribe()),
-        producer_ids: Arc::new(ProducerIds::new(controller.clone(), registration.clone())),
-        controller,
-        connection_limits,
-        open_connections: OpenConnections::default(),
-        admission: Admission::default(),
-        memory: RequestMemory::new(options.queued_max_bytes),
-        followers: Followers::new(registration.clone(), image.clone(), options.dialer.clone(), window),
-        registration,
-        peers: Peers::new(options.dialer.clone(), image.clone()),
-        verified_partitions: VerifiedPartitions::default(),
-        consumed: ArcSwap::default(),
-        metrics: BrokerMetrics::default(),
-        topics: TopicMetrics::new(options.topic_metrics_max),
-        damages: DamageTracker::default(),
-        shard_calls: Default::default(),
-        clock: Clock::default(),
-        directories,
-        received: AtomicU64::new(0),
-        active: watch::Sender::new(false),
-        image,
-        published,
-        partitions: ArcSwap::default(),
-        configs: ArcSwap::default(),
-        options,
-    })
 }
 
 fn start_shards(
@@ -439,7 +398,7 @@ impl BrokerHandle {
         ));
         samples.extend(self.services.groups.lags.load().samples(self.state.clock.now_ms()));
         samples.extend(queues::metrics::samples(&self.services.queues));
-        samples.extend(crate::schedules::status::samples(&self.services.schedules));
+        samples.extend(vltava_broker_services::schedules::status::samples(&self.services.schedules));
         samples.extend(tiering::status::samples(&self.state));
         samples.extend(self.services.transactions.open.load().samples(self.state.clock.now_ms()));
         samples.extend(file_samples(&self.state.directories.file_metrics()));

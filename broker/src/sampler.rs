@@ -4,10 +4,9 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use tokio::time::Instant;
-
-use crate::metrics::history::{STEP_MS, step_ended_by};
-use crate::metrics::rates::{ClientKey, RateSample};
-use crate::services::Services;
+use vltava_broker_core::metrics::history::{STEP_MS, step_ended_by};
+use vltava_broker_core::metrics::rates::{ClientKey, RateSample};
+use vltava_broker_services::services::Services;
 
 /// Runs for as long as the broker does.
 pub async fn run(services: Services) {

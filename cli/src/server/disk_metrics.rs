@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use vltava_broker::requests::disks::Directory;
+use vltava_broker_core::requests::disks::Directory;
 use vltava_node::metrics::{MetricValue, Sample};
 
 pub const MEASURE_INTERVAL: Duration = Duration::from_secs(10);

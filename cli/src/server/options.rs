@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use tokio::net::TcpListener;
 use vltava_access::Access;
-use vltava_broker::compaction;
-use vltava_broker::scrubber::Pace;
 use vltava_broker::{AdvertisedEndpoint, BrokerOptions, FatalReason, GroupOptions, TransactionOptions};
+use vltava_broker_core::scrubber::Pace;
+use vltava_broker_services::compaction;
 use vltava_controller::decide;
 use vltava_controller::{ConfiguredVoter, ControllerOptions, ControllerSettings, Listen};
 use vltava_model::batch::MAX_BATCH_BYTES;

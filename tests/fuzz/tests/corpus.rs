@@ -112,7 +112,7 @@ fn an_allocation_sized_by_an_untrusted_length_is_detected() {
 fn small_records_take_no_more_memory_than_their_bytes_allow() {
     use bytes::Bytes;
     use prost::Message;
-    use vltava_broker::grpc::plain;
+    use vltava_broker_grpc::plain;
     use vltava_fuzz::allocations;
     use vltava_proto::v1::{PlainRecords, ProduceRequest, produce_request::Payload};
 

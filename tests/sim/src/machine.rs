@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
-use vltava_broker::state::BrokerState;
+use vltava_broker_core::state::BrokerState;
 use vltava_controller::{ControllerHandle, PublishedMetadata};
 use vltava_model::DirectoryId;
 use vltava_storage::{CrashMode, MemoryStorage};

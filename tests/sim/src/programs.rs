@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 use vltava_access::ListenerAccess;
-use vltava_broker::compaction;
-use vltava_broker::scrubber::Pace;
 use vltava_broker::{AdvertisedEndpoint, Broker, BrokerOptions, GroupOptions, HandOver, TransactionOptions};
+use vltava_broker_core::scrubber::Pace;
+use vltava_broker_services::compaction;
 use vltava_controller::{ConfiguredVoter, Controller, ControllerOptions, ControllerSettings, Listen, decide};
 use vltava_model::NodeId;
 use vltava_storage::FilePool;

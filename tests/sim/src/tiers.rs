@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use rand::RngExt;
-use vltava_broker::options::TieringOptions;
+use vltava_broker_core::options::TieringOptions;
 use vltava_model::store_url::StoreUrl;
 use vltava_node::config::TieringConfig;
 use vltava_remote_log::faulty_store::{StoreView, switchable_store};

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use vltava_broker::directories::{Directories, Journaling, OpenInput, OpenLogError};
+use vltava_broker_core::directories::{Directories, Journaling, OpenInput, OpenLogError};
 use vltava_commitlog::log::{Log, LogConfig, ScanMode};
 use vltava_model::batch::Batch;
 use vltava_model::epochs::LeaderEpochs;

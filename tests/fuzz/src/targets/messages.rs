@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use prost::Message;
 use tonic::{Code, Status};
-use vltava_broker::grpc::plain;
+use vltava_broker_grpc::plain;
 use vltava_model::Offset;
 use vltava_proto::status;
 use vltava_proto::v1::*;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use vltava_broker::shard::shared::ReplicaRole;
+use vltava_broker_core::shard::shared::ReplicaRole;
 use vltava_history::replicas::compare_records;
 use vltava_model::batch::{Batch, BatchHeader};
 use vltava_model::{LeaderEpoch, NodeId, Offset, TopicPartition};

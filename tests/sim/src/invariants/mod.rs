@@ -17,7 +17,7 @@ mod topics;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use vltava_broker::state::BrokerState;
+use vltava_broker_core::state::BrokerState;
 use vltava_controller::QuorumView;
 use vltava_load::moves::ExpectedReplicas;
 use vltava_metadata::{Delta, Image};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_broker::state::BrokerState;
+use vltava_broker_core::state::BrokerState;
 use vltava_metadata::{Delta, Image};
 use vltava_model::{BrokerEpoch, IncarnationId, NodeId};
 

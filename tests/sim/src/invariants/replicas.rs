@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use vltava_broker::shard::handle::PartitionHandle;
-use vltava_broker::shard::shared::{PartitionShared, ReplicaRole};
-use vltava_broker::state::{BrokerState, Partitions as HostedPartitions};
+use vltava_broker_core::shard::handle::PartitionHandle;
+use vltava_broker_core::shard::shared::{PartitionShared, ReplicaRole};
+use vltava_broker_core::state::{BrokerState, Partitions as HostedPartitions};
 use vltava_metadata::{Change, Delta, Image, PartitionImage};
 use vltava_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use vltava_broker::state::{BrokerState, Partitions};
+use vltava_broker_core::state::{BrokerState, Partitions};
 use vltava_metadata::Image;
 use vltava_model::{MetadataOffset, NodeId, TopicId};
 

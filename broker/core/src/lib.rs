@@ -1,0 +1,56 @@
+//! The core of a broker: hosts partitions, replicates them, and follows the metadata log.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`state`] | state that all parts share |
+//! | [`admission`] | whether clients are served |
+//! | [`registration`] | identity and addresses, as registered with the controller |
+//! | [`shard`] | the threads that own partitions |
+//! | [`damage_tracker`] | damaged replicas |
+//! | [`directories`] | log directories with their journals |
+//! | [`replication`], [`replication_window`] | replication streams, and the limit of their bytes in flight |
+//! | [`controller_client`] | calls to the active controller |
+//! | [`quorum`] | the session with the active controller, the metadata follower, ISR changes |
+//! | [`requests`] | requests of clients, independent of the protocol |
+//! | [`peers`] | requests to other brokers |
+//! | [`scrubber`] | the background search for damage in logs |
+//! | [`cluster_time`], [`clock`] | the time that retention uses |
+//! | [`shard_calls`] | detection of shards that wait for a hanging disk |
+//! | [`configs`], [`options`], [`metrics`] | effective configs, start options, metrics |
+//! | [`connections`], [`request_memory`] | the limits on client connections and on the memory for their requests |
+//! | [`channel`], [`wake_set`] | gRPC channels to other brokers, wake-ups of waiting tasks |
+//! | [`remote_store`], [`tier_state`] | the object store, and each partition's state in it |
+
+pub mod admission;
+pub mod channel;
+pub mod clock;
+pub mod cluster_time;
+pub mod configs;
+pub mod connections;
+pub mod controller_client;
+pub mod damage_tracker;
+pub mod directories;
+pub mod metrics;
+pub mod options;
+pub mod peers;
+pub mod quorum;
+pub mod rate_limiter;
+pub mod registration;
+pub mod remote_store;
+pub mod replication;
+pub mod replication_window;
+pub mod request_memory;
+pub mod requests;
+pub mod scrubber;
+pub mod shard;
+pub mod shard_calls;
+pub mod state;
+pub mod tier_state;
+pub mod wake_set;
+
+// As a dependency, the test helpers would link a second copy of this crate, whose types differ from these.
+#[cfg(test)]
+extern crate self as vltava_broker_core;
+#[cfg(test)]
+#[path = "../../testing/src/lib.rs"]
+pub mod testing;

@@ -1,0 +1,39 @@
+//! Requests of clients, independent of the protocol: types of `model` in and out, one error type, one
+//! authorisation check: that of `vltava_access`. The protocol crates translate.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`target`] | the topic and partition that a request names |
+//! | [`append`], [`read`], [`offsets`] | produce, fetch, offset lookup |
+//! | [`validation`] | a client's batch against the rules of its topic |
+//! | [`membership`] | whether a partition is part of a producer's transaction |
+//! | [`markers`] | the markers that end transactions |
+//! | [`inspect`] | queries about a log that run on its shard |
+//! | [`backlog`] | the number and age of the records from an offset on |
+//! | [`disks`] | sizes of logs, free space |
+//! | [`admin`] | requests to the active controller |
+//! | [`access`] | access control lists, users and quotas |
+//! | [`item_results`] | requests with several items, of which the caller may be authorised for only some |
+//!
+//! A request hands its work to the owner of the partition and waits: it changes nothing itself, since it may
+//! be cancelled at any await.
+
+pub mod access;
+pub mod admin;
+pub mod append;
+pub mod backlog;
+pub mod disks;
+pub mod inspect;
+pub mod item_results;
+pub mod markers;
+pub mod membership;
+pub mod offsets;
+pub mod read;
+pub mod remote;
+pub mod search;
+pub mod target;
+mod unread;
+pub mod validation;
+
+pub use target::TopicRef;
+pub use vltava_access::{Caller, Operation, Resource, authorise, authorise_any_topic, may};

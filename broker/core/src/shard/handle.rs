@@ -1,0 +1,89 @@
+//! Access to a shard and its partitions for the rest of the broker. The channels themselves stay hidden.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vltava_model::TopicPartition;
+use vltava_threads::queue::{SendError, Sender};
+
+use super::command::Command;
+use super::shared::PartitionShared;
+
+/// The delay before a full queue is retried.
+const RETRY_DELAY: Duration = Duration::from_micros(500);
+
+/// The shard's queue is full. Nothing was done, and the request may be retried.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the shard's queue is full")]
+pub struct QueueFull;
+
+/// Sends commands to one shard.
+#[derive(Clone)]
+pub struct ShardHandle {
+    queue: Sender<Command>,
+}
+
+impl ShardHandle {
+    pub fn new(queue: Sender<Command>) -> Self {
+        Self { queue }
+    }
+
+    /// Queues a client's request, or fails if the queue is full. A closed shard drops the command, and with
+    /// it the one-shot channel on which the caller waits.
+    pub fn send(&self, command: Command) -> Result<(), QueueFull> {
+        match self.queue.send(command) {
+            Ok(()) | Err(SendError::Disconnected(_)) => Ok(()),
+            Err(SendError::Full(_)) => Err(QueueFull),
+        }
+    }
+
+    /// Queues a command that must not be lost, and waits while the queue is full. The wait is the
+    /// backpressure on the stream that it came from.
+    pub async fn send_waiting(&self, command: Command) {
+        let mut command = command;
+        loop {
+            match self.queue.send(command) {
+                Ok(()) | Err(SendError::Disconnected(_)) => return,
+                Err(SendError::Full(back)) => command = back,
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// The number of queued commands.
+    pub fn depth(&self) -> usize {
+        self.queue.len()
+    }
+}
+
+/// A partition's shared state, and the shard that owns it.
+#[derive(Clone)]
+pub struct PartitionHandle {
+    shared: Arc<PartitionShared>,
+    shard: ShardHandle,
+}
+
+impl PartitionHandle {
+    pub fn new(shared: Arc<PartitionShared>, shard: ShardHandle) -> Self {
+        Self { shared, shard }
+    }
+
+    pub fn partition(&self) -> TopicPartition {
+        self.shared.partition()
+    }
+
+    /// The state that can be read without asking the shard.
+    pub fn shared(&self) -> &Arc<PartitionShared> {
+        &self.shared
+    }
+
+    /// As [`ShardHandle::send`].
+    pub fn send(&self, command: Command) -> Result<(), QueueFull> {
+        self.shard.send(command)
+    }
+
+    /// As [`ShardHandle::send_waiting`].
+    pub async fn send_waiting(&self, command: Command) {
+        self.shard.send_waiting(command).await;
+    }
+}

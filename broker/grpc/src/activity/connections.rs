@@ -1,0 +1,196 @@
+//! `Activity.ListConnections` and `Activity.CloseConnections`.
+
+use std::cmp::Reverse;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
+use vltava_broker_core::state::BrokerState;
+use vltava_metadata::BrokerState as RegistrationState;
+use vltava_model::{ErrorCode, NodeId, Refusal};
+use vltava_proto::v1::activity_client::ActivityClient;
+use vltava_proto::v1::{
+    ClientConnection, ClientName, CloseConnectionsRequest, ConnectionFilter, ListConnectionsRequest,
+    ListConnectionsResponse,
+};
+use vltava_transport::{ClientIdentity, OpenConnection};
+
+/// Connections of one broker in a response.
+const LISTED_MAX: usize = 10_000;
+
+/// A user waits for the response; a broker that takes longer is reported as missing.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Action {
+    List { with_brokers: bool },
+    Close,
+}
+
+pub async fn list(
+    state: &Arc<BrokerState>,
+    caller: &Caller,
+    request: ListConnectionsRequest,
+) -> Result<ListConnectionsResponse, Refusal> {
+    authorise(caller, Operation::Describe, &Resource::Cluster)?;
+    let action = Action::List { with_brokers: request.with_brokers };
+    run(state, caller, action, &request.filter.unwrap_or_default(), request.here).await
+}
+
+pub async fn close(
+    state: &Arc<BrokerState>,
+    caller: &Caller,
+    request: CloseConnectionsRequest,
+) -> Result<ListConnectionsResponse, Refusal> {
+    authorise(caller, Operation::Alter, &Resource::Cluster)?;
+    let Some(filter) = request.filter.filter(|filter| *filter != ConnectionFilter::default()) else {
+        let message = "no connection is named: set a principal, client id, host, port, broker or listener";
+        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    };
+    let response = run(state, caller, Action::Close, &filter, request.here).await?;
+    let change = format!("closed {} connections of {}", response.count, filter_text(&filter));
+    caller.log_change("CloseConnections", "the cluster", &change);
+    Ok(response)
+}
+
+async fn run(
+    state: &Arc<BrokerState>,
+    caller: &Caller,
+    action: Action,
+    filter: &ConnectionFilter,
+    is_local: bool,
+) -> Result<ListConnectionsResponse, Refusal> {
+    let host = filter.host.as_deref().map(parse_host).transpose()?;
+    let is_selected = |node: NodeId| filter.broker_id.is_none_or(|id| id == node.get());
+    let mut response = match is_selected(state.node_id) {
+        true => run_local(state, caller, action, filter, host),
+        false => ListConnectionsResponse::default(),
+    };
+    let mut tasks = JoinSet::new();
+    let is_asked = |node| !is_local && node != state.node_id && is_selected(node);
+    for broker in state.image().brokers().filter(|broker| is_asked(broker.node_id)) {
+        if broker.state == RegistrationState::Fenced {
+            response.missing_brokers.push(broker.node_id.get());
+        } else {
+            tasks.spawn(run_remote(state.clone(), broker.node_id, action, filter.clone()));
+        }
+    }
+    for result in tasks.join_all().await {
+        match result {
+            Ok(remote) => {
+                response.connections.extend(remote.connections);
+                response.count += remote.count;
+            }
+            Err(node) => response.missing_brokers.push(node.get()),
+        }
+    }
+    response.missing_brokers.sort_unstable();
+    Ok(response)
+}
+
+fn parse_host(text: &str) -> Result<IpAddr, Refusal> {
+    let invalid = |_| Refusal::new(ErrorCode::InvalidRequest, "the host of a connection is an IP address");
+    text.parse::<IpAddr>().map(|host| host.to_canonical()).map_err(invalid)
+}
+
+/// Fails with the broker's id: the response only says that its part is missing.
+async fn run_remote(
+    state: Arc<BrokerState>,
+    node: NodeId,
+    action: Action,
+    filter: ConnectionFilter,
+) -> Result<ListConnectionsResponse, NodeId> {
+    let filter = Some(filter);
+    let call = async |channel| {
+        let mut broker = ActivityClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        match action {
+            Action::List { with_brokers } => {
+                broker.list_connections(ListConnectionsRequest { here: true, filter, with_brokers }).await
+            }
+            Action::Close => broker.close_connections(CloseConnectionsRequest { here: true, filter }).await,
+        }
+    };
+    state.peers.request(node, PEER_TIMEOUT, call).await.map_err(|_| node)
+}
+
+fn run_local(
+    state: &BrokerState,
+    caller: &Caller,
+    action: Action,
+    filter: &ConnectionFilter,
+    host: Option<IpAddr>,
+) -> ListConnectionsResponse {
+    let mut found = Vec::new();
+    for connection in state.open_connections.all() {
+        let identity = connection.identity();
+        let is_own = caller.open_connection.as_ref().is_some_and(|own| Arc::ptr_eq(own, &connection));
+        let is_wanted = match action {
+            Action::List { with_brokers } => with_brokers || !identity.is_broker,
+            Action::Close => !identity.is_broker && !is_own,
+        };
+        if is_wanted && matches(filter, host, &connection, &identity) {
+            if action == Action::Close {
+                connection.close();
+            }
+            found.push((connection.received_bytes() + connection.sent_bytes(), connection, identity));
+        }
+    }
+    let count = found.len() as u64;
+    if action == Action::Close && count > 0 {
+        tracing::info!(count, filter = filter_text(filter), "closing connections on request");
+    }
+    found.sort_by_key(|(bytes, ..)| Reverse(*bytes));
+    let listed = found.iter().take(LISTED_MAX);
+    let connections = listed.map(|(_, connection, identity)| describe(state.node_id, connection, identity));
+    ListConnectionsResponse { connections: connections.collect(), count, missing_brokers: Vec::new() }
+}
+
+fn matches(
+    filter: &ConnectionFilter,
+    host: Option<IpAddr>,
+    connection: &OpenConnection,
+    identity: &ClientIdentity,
+) -> bool {
+    let is = |wanted: &Option<String>, text: &str| wanted.as_deref().is_none_or(|wanted| wanted == text);
+    is(&filter.principal, &identity.principal)
+        && is(&filter.client_id, &identity.client_id)
+        && is(&filter.listener, &connection.listener)
+        && host.is_none_or(|host| connection.address.is_some_and(|address| address.ip() == host))
+        && filter.port.is_none_or(|port| connection.address.is_some_and(|it| u32::from(it.port()) == port))
+}
+
+fn describe(node: NodeId, connection: &OpenConnection, identity: &ClientIdentity) -> ClientConnection {
+    ClientConnection {
+        broker_id: node.get(),
+        listener: connection.listener.to_string(),
+        client: Some(ClientName {
+            principal: identity.principal.to_string(),
+            client_id: identity.client_id.to_string(),
+            host: connection.address.map(|address| address.ip().to_string()).unwrap_or_default(),
+        }),
+        port: connection.address.map_or(0, |address| address.port().into()),
+        is_broker: identity.is_broker,
+        is_encrypted: connection.is_encrypted,
+        age_ms: u64::try_from(connection.opened_at.elapsed().as_millis()).unwrap_or(u64::MAX),
+        received_bytes: connection.received_bytes(),
+        sent_bytes: connection.sent_bytes(),
+    }
+}
+
+/// For logs.
+fn filter_text(filter: &ConnectionFilter) -> String {
+    let number = |number: Option<u32>| number.map(|number| number.to_string());
+    let fields = [
+        ("principal", filter.principal.clone()),
+        ("client id", filter.client_id.clone()),
+        ("host", filter.host.clone()),
+        ("port", number(filter.port)),
+        ("broker", number(filter.broker_id)),
+        ("listener", filter.listener.clone()),
+    ];
+    let set = fields.into_iter().filter_map(|(name, value)| Some(format!("{name} {:.300}", value?)));
+    set.collect::<Vec<_>>().join(", ")
+}

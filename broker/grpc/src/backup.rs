@@ -1,0 +1,88 @@
+//! The `Backup` service. Its batches count for quotas, and for the memory of all clients.
+
+use std::sync::Arc;
+
+use tonic::{Request, Response, Status};
+use vltava_broker_core::request_memory;
+use vltava_broker_core::requests::Caller;
+use vltava_broker_core::state::BrokerState;
+use vltava_broker_services::backup::{catalog, groups, import, partitions};
+use vltava_broker_services::services::Services;
+use vltava_model::Refusal;
+use vltava_model::access::QuotaKey;
+use vltava_proto::status;
+use vltava_proto::v1::backup_server::Backup;
+use vltava_proto::v1::*;
+use vltava_transport::ResponseGuards;
+
+use super::log::with_guards;
+use super::{caller_of, fetch, quotas};
+
+#[derive(Clone)]
+pub struct BackupService(pub Services);
+
+#[tonic::async_trait]
+impl Backup for BackupService {
+    async fn export_catalog(
+        &self,
+        request: Request<ExportCatalogRequest>,
+    ) -> Result<Response<ExportCatalogResponse>, Status> {
+        unary!(&self.0.schedules, request, catalog::export)
+    }
+
+    async fn export_groups(
+        &self,
+        request: Request<ExportGroupsRequest>,
+    ) -> Result<Response<ExportGroupsResponse>, Status> {
+        unary!(&self.0.groups, request, groups::export)
+    }
+
+    async fn export_batches(
+        &self,
+        request: Request<ExportBatchesRequest>,
+    ) -> Result<Response<ExportBatchesResponse>, Status> {
+        let (state, caller, request) = (&self.0.state, caller_of(&request), request.into_inner());
+        quotas::wait(&caller, QuotaKey::ConsumerByteRate).await;
+        let (max_bytes, mut permit) =
+            (quotas::limit_to_burst(&caller, fetch::max_bytes(request.max_bytes)), None);
+        let grant = || state.memory.take_for_records(max_bytes, &mut permit);
+        let exported =
+            partitions::export(state, &caller, &request, grant).await.map_err(status::from_refusal)?;
+        quotas::record_bytes(&caller, QuotaKey::ConsumerByteRate, exported.batches.len());
+        let guards = ResponseGuards::default();
+        guards.attach(request_memory::shrink(permit, exported.batches.len()));
+        Ok(with_guards(guards, exported))
+    }
+
+    async fn import_batches(
+        &self,
+        request: Request<ImportBatchesRequest>,
+    ) -> Result<Response<ImportBatchesResponse>, Status> {
+        unary!(&self.0.state, request, import_batches)
+    }
+
+    async fn import_schedule(
+        &self,
+        request: Request<ImportScheduleRequest>,
+    ) -> Result<Response<ImportScheduleResponse>, Status> {
+        unary!(&self.0.schedules, request, import::import_schedule)
+    }
+
+    async fn import_group(
+        &self,
+        request: Request<CatalogGroup>,
+    ) -> Result<Response<ImportGroupResponse>, Status> {
+        unary!(&self.0.groups, request, groups::import)
+    }
+}
+
+async fn import_batches(
+    state: &Arc<BrokerState>,
+    caller: &Caller,
+    request: ImportBatchesRequest,
+) -> Result<ImportBatchesResponse, Refusal> {
+    quotas::wait(caller, QuotaKey::ProducerByteRate).await;
+    quotas::record_bytes(caller, QuotaKey::ProducerByteRate, request.batches.len());
+    let _permit = state.memory.acquire_for_grpc_records(request.batches.len()).await;
+    import::import_batches(state, caller, request).await
+}

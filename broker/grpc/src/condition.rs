@@ -1,0 +1,163 @@
+//! The `Condition` service: early warnings for operators, from this broker and collected from the others.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use tokio::task::JoinSet;
+use tonic::{Request, Response, Status};
+use vltava_access::ThrottledClient;
+use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, may};
+use vltava_broker_core::state::BrokerState;
+use vltava_broker_services::queues::status;
+use vltava_broker_services::schedules;
+use vltava_broker_services::services::Services;
+use vltava_broker_services::tiering;
+use vltava_metadata::BrokerState as RegistrationState;
+use vltava_model::{ErrorCode, LevelRange, NodeId, Refusal};
+use vltava_proto::v1;
+use vltava_proto::v1::condition_client::ConditionClient;
+use vltava_proto::v1::condition_server::Condition;
+use vltava_proto::v1::{
+    BrokerCondition, CertificateExpiry, DescribeBrokersRequest, DescribeBrokersResponse,
+    DescribeClientsRequest, DescribeClientsResponse, FillingDirectory,
+};
+
+use super::clients;
+
+/// How long to wait for one broker; the response is sent without its part.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A fenced broker is mostly gone. It is asked since the error may give the cause: an expired certificate.
+const FENCED_TIMEOUT: Duration = Duration::from_millis(500);
+
+#[derive(Clone)]
+pub struct ConditionService {
+    services: Services,
+}
+
+impl ConditionService {
+    pub fn new(services: Services) -> Self {
+        Self { services }
+    }
+}
+
+#[tonic::async_trait]
+impl Condition for ConditionService {
+    async fn describe_brokers(
+        &self,
+        request: Request<DescribeBrokersRequest>,
+    ) -> Result<Response<DescribeBrokersResponse>, Status> {
+        unary!(&self.services, request, describe)
+    }
+
+    async fn describe_clients(
+        &self,
+        request: Request<DescribeClientsRequest>,
+    ) -> Result<Response<DescribeClientsResponse>, Status> {
+        unary!(&self.services.state, request, clients::describe)
+    }
+}
+
+/// Omits the topics, groups and transactional ids that the caller may not describe.
+async fn describe(
+    services: &Services,
+    caller: &Caller,
+    request: DescribeBrokersRequest,
+) -> Result<DescribeBrokersResponse, Refusal> {
+    authorise(caller, Operation::Describe, &Resource::Cluster)?;
+    let mut brokers = match request.here {
+        true => vec![describe_local(services)],
+        false => describe_all(services).await,
+    };
+    for broker in &mut brokers {
+        let may_describe = |resource: Resource<'_>| may(caller, Operation::Describe, &resource);
+        broker.abandoned_groups.retain(|it| may_describe(Resource::Group(&it.group_id)));
+        broker.delivery_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
+        broker.tiering_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
+        broker.unwritten_dead_letters.retain(|it| may_describe(Resource::Group(&it.group_id)));
+        broker
+            .overdue_transactions
+            .retain(|it| may_describe(Resource::TransactionalId(&it.transactional_id)));
+    }
+    Ok(DescribeBrokersResponse { brokers })
+}
+
+async fn describe_all(services: &Services) -> Vec<BrokerCondition> {
+    let mut tasks = JoinSet::new();
+    for broker in services.state.image().brokers() {
+        let services = services.clone();
+        let node = broker.node_id;
+        let timeout = if broker.state == RegistrationState::Fenced { FENCED_TIMEOUT } else { PEER_TIMEOUT };
+        tasks.spawn(async move {
+            let found = match node == services.state.node_id {
+                true => Ok(describe_local(&services)),
+                false => describe_remote(&services.state, node, timeout).await,
+            };
+            found.unwrap_or_else(|refusal| BrokerCondition {
+                broker_id: node.get(),
+                error: Some(refusal.into()),
+                ..BrokerCondition::default()
+            })
+        });
+    }
+    let mut brokers = tasks.join_all().await;
+    brokers.sort_by_key(|broker| broker.broker_id);
+    brokers
+}
+
+async fn describe_remote(
+    state: &BrokerState,
+    node: NodeId,
+    timeout: Duration,
+) -> Result<BrokerCondition, Refusal> {
+    let call = async |channel| {
+        let mut broker = ConditionClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        broker.describe_brokers(DescribeBrokersRequest { here: true }).await
+    };
+    let response = state.peers.request(node, timeout, call).await?;
+    let found = response.brokers.into_iter().find(|found| found.broker_id == node.get());
+    found.ok_or_else(|| {
+        let message = format!("another broker responds at the address of broker {node}");
+        Refusal::new(ErrorCode::BrokerNotAvailable, message)
+    })
+}
+
+fn describe_local(services: &Services) -> BrokerCondition {
+    let state = &services.state;
+    let now_ms = state.clock.now_ms();
+    BrokerCondition {
+        broker_id: state.node_id.get(),
+        error: None,
+        levels: Some(LevelRange::SUPPORTED.into()),
+        clock_error_ms: state.clock.error_ms(),
+        retention_hold: state.clock.certain_ms().err().map(|hold| hold.to_string()),
+        certificates: (state.options.certificates)().into_iter().map(certificate_expiry).collect(),
+        filling_directories: disks::filling(state).into_iter().map(filling_directory).collect(),
+        abandoned_groups: services.groups.lags.load().abandoned(now_ms),
+        overdue_transactions: services.transactions.open.load().overdue(now_ms),
+        throttled_clients: state.access().throttled_clients().into_iter().map(throttled_client).collect(),
+        unwritten_dead_letters: status::unwritten_dead_letters(&services.queues),
+        delivery_problems: schedules::status::problems(&services.schedules),
+        tiering_problems: tiering::status::problems(state),
+        remote_requests: tiering::status::requests(state),
+        catalog_error: tiering::status::catalog_error(state).unwrap_or_default(),
+        store_identity_error: tiering::status::identity_error(state).unwrap_or_default(),
+    }
+}
+
+fn throttled_client(client: ThrottledClient) -> v1::ThrottledClient {
+    v1::ThrottledClient {
+        user: client.user,
+        client_id: client.client_id,
+        wait_ms: u64::try_from(client.wait.as_millis()).unwrap_or(u64::MAX),
+    }
+}
+
+fn filling_directory((path, full_in): (std::path::PathBuf, Duration)) -> FillingDirectory {
+    FillingDirectory { path: path.display().to_string(), full_in_seconds: full_in.as_secs() }
+}
+
+fn certificate_expiry((listener, end): (String, std::time::SystemTime)) -> CertificateExpiry {
+    let since = end.duration_since(UNIX_EPOCH).unwrap_or_default();
+    CertificateExpiry { listener, expires_ms: i64::try_from(since.as_millis()).unwrap_or(i64::MAX) }
+}

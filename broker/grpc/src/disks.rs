@@ -1,0 +1,119 @@
+//! DescribeLogDirs: this broker's log directories, and those collected from the others.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, may};
+use vltava_broker_core::state::BrokerState;
+use vltava_metadata::BrokerState as RegistrationState;
+use vltava_model::{ErrorCode, NodeId, Refusal};
+use vltava_proto::v1::admin_client::AdminClient;
+use vltava_proto::v1::{
+    BrokerLogDirs, DescribeLogDirsRequest, DescribeLogDirsResponse, LogDir, LogDirReplica,
+};
+
+/// How long to wait for one broker; the response is sent without its part.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Omits the replicas of topics that the caller may not describe.
+pub async fn describe(
+    state: &Arc<BrokerState>,
+    caller: &Caller,
+    request: DescribeLogDirsRequest,
+) -> Result<DescribeLogDirsResponse, Refusal> {
+    authorise(caller, Operation::Describe, &Resource::Cluster)?;
+    if !request.here {
+        state.check_metadata(&state.image())?;
+    }
+    let mut brokers = match request.here {
+        true => vec![describe_local(state, &request).await],
+        false => describe_all(state, request).await,
+    };
+    for directory in brokers.iter_mut().flat_map(|broker| &mut broker.log_dirs) {
+        let may_describe =
+            |replica: &LogDirReplica| may(caller, Operation::Describe, &Resource::Topic(&replica.topic));
+        directory.replicas.retain(may_describe);
+    }
+    Ok(DescribeLogDirsResponse { brokers })
+}
+
+async fn describe_all(state: &Arc<BrokerState>, request: DescribeLogDirsRequest) -> Vec<BrokerLogDirs> {
+    let image = state.image();
+    let nodes: BTreeSet<NodeId> = match request.broker_ids.is_empty() {
+        true => image.brokers().map(|broker| broker.node_id).collect(),
+        false => request.broker_ids.iter().copied().map(NodeId::new).collect(),
+    };
+    let mut tasks = JoinSet::new();
+    for node in nodes {
+        let state = state.clone();
+        let request = DescribeLogDirsRequest { here: true, ..request.clone() };
+        // Asking a fenced broker would only time out.
+        let is_live = image.broker(node).is_some_and(|broker| broker.state != RegistrationState::Fenced);
+        tasks.spawn(async move {
+            let found = match node == state.node_id {
+                true => Ok(describe_local(&state, &request).await),
+                false if is_live => describe_remote(&state, node, request).await,
+                false => {
+                    Err(Refusal::new(ErrorCode::BrokerNotAvailable, format!("broker {node} is not running")))
+                }
+            };
+            found.unwrap_or_else(|refusal| BrokerLogDirs {
+                broker_id: node.get(),
+                log_dirs: Vec::new(),
+                error: Some(refusal.into()),
+            })
+        });
+    }
+    let mut brokers = tasks.join_all().await;
+    brokers.sort_by_key(|broker| broker.broker_id);
+    brokers
+}
+
+async fn describe_remote(
+    state: &BrokerState,
+    node: NodeId,
+    request: DescribeLogDirsRequest,
+) -> Result<BrokerLogDirs, Refusal> {
+    let call = async |channel| {
+        let mut admin = AdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        admin.describe_log_dirs(request).await
+    };
+    let response = state.peers.request(node, PEER_TIMEOUT, call).await?;
+    let found = response.brokers.into_iter().find(|found| found.broker_id == node.get());
+    found.ok_or_else(|| {
+        let message = format!("another broker responds at the address of broker {node}");
+        Refusal::new(ErrorCode::BrokerNotAvailable, message)
+    })
+}
+
+async fn describe_local(state: &Arc<BrokerState>, request: &DescribeLogDirsRequest) -> BrokerLogDirs {
+    let directories = match request.without_replicas {
+        true => disks::measure_directories(state.clone()).await,
+        false => disks::describe_directories(state.clone(), |_, _| true).await,
+    };
+    let log_dirs = directories.into_iter().map(|directory| LogDir {
+        directory_id: directory.id.to_bytes().to_vec().into(),
+        path: directory.path,
+        has_failed: directory.has_failed,
+        total_bytes: directory.total,
+        free_bytes: directory.free,
+        min_free_bytes: state.options.min_free_bytes,
+        replica_bytes: directory.replica_bytes,
+        replicas: directory
+            .replicas
+            .iter()
+            .map(|replica| LogDirReplica {
+                topic: replica.topic.to_string(),
+                partition: replica.partition.get(),
+                size_bytes: replica.bytes,
+                lag: replica.lag,
+                client_bytes_per_second: replica.client_bytes_per_second,
+                measured_seconds: Some(replica.measured_seconds),
+            })
+            .collect(),
+    });
+    BrokerLogDirs { broker_id: state.node_id.get(), log_dirs: log_dirs.collect(), error: None }
+}

@@ -1,0 +1,152 @@
+//! Fetch: converts the message to a read, and the result back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vltava_broker_core::request_memory::{self, MemoryPermit};
+use vltava_broker_core::requests::read::{self, Isolation, Limits, Position, Slice};
+use vltava_broker_core::requests::{Caller, Operation, target};
+use vltava_broker_core::state::BrokerState;
+use vltava_model::access::QuotaKey;
+use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
+use vltava_proto::v1::{FetchRequest, FetchResponse, IsolationLevel, RecordFormat};
+
+use super::committed::only_committed;
+use super::plain::{RecordChunk, RecordsError, Unpacker};
+use super::{quotas, topic_ref};
+
+const DEFAULT_BYTES: usize = 1024 * 1024;
+const MAX_BYTES: usize = 16 * 1024 * 1024;
+const MAX_WAIT: Duration = Duration::from_secs(60);
+
+/// Where to read, and the record format of the response.
+pub struct FetchParams {
+    pub position: Position,
+    pub format: RecordFormat,
+}
+
+/// Validates a request and resolves its partition.
+pub fn parse_request(
+    state: &BrokerState,
+    caller: &Caller,
+    request: &FetchRequest,
+) -> Result<FetchParams, Refusal> {
+    let topic = topic_ref(&request.topic_id, &request.topic)?;
+    let partition = PartitionIndex::new(request.partition);
+    let handle = target::partition(state, caller, Operation::Read, topic, partition)?;
+    let format = record_format(request.format)?;
+    let max_bytes = quotas::limit_to_burst(caller, max_bytes(request.max_bytes));
+    let offset = Offset::new(request.offset);
+    let epoch = request.leader_epoch.map(LeaderEpoch::new);
+    let isolation = isolation(request.isolation_level)?;
+    Ok(FetchParams { position: Position { handle, offset, max_bytes, epoch, isolation }, format })
+}
+
+pub fn record_format(format: i32) -> Result<RecordFormat, Refusal> {
+    RecordFormat::try_from(format)
+        .map_err(|_| Refusal::new(ErrorCode::InvalidRequest, "unknown record format"))
+}
+
+pub fn max_bytes(requested: u32) -> usize {
+    match requested as usize {
+        0 => DEFAULT_BYTES,
+        bytes => bytes.min(MAX_BYTES),
+    }
+}
+
+pub fn isolation(level: i32) -> Result<Isolation, Refusal> {
+    match IsolationLevel::try_from(level) {
+        Ok(IsolationLevel::ReadUncommitted) => Ok(Isolation::ReadUncommitted),
+        Ok(IsolationLevel::ReadCommitted) => Ok(Isolation::ReadCommitted),
+        Err(_) => Err(Refusal::new(ErrorCode::InvalidRequest, "unknown isolation level")),
+    }
+}
+
+/// A response, and its share of the memory budget of all clients, held until it is sent.
+pub type BudgetedResponse = (FetchResponse, Option<MemoryPermit>);
+
+pub async fn fetch(
+    state: &Arc<BrokerState>,
+    caller: &Caller,
+    request: FetchRequest,
+) -> Result<BudgetedResponse, Refusal> {
+    quotas::wait(caller, QuotaKey::ConsumerByteRate).await;
+    let mut params = parse_request(state, caller, &request)?;
+    let wait = Duration::from_millis(request.max_wait_ms.into()).min(MAX_WAIT);
+    let limits = Limits {
+        min_bytes: request.min_bytes.max(1) as usize,
+        max_bytes: params.position.max_bytes,
+        deadline: Instant::now() + wait,
+    };
+    let mut permit = None;
+    let mut granted = 0;
+    let grant = |bytes| {
+        granted = state.memory.take_for_records(bytes, &mut permit);
+        granted
+    };
+    let mut slices = read::read_any(state, std::slice::from_ref(&params.position), limits, grant).await;
+    let slice = slices.pop().expect("one position has one result")?;
+    params.position.max_bytes = granted;
+    let (response, _) = respond(&params, RecordSource::Stored(slice)).await?;
+    quotas::record_bytes(caller, QuotaKey::ConsumerByteRate, response.bytes as usize);
+    let permit = shrink_permit(permit, &response);
+    Ok((response, permit))
+}
+
+/// Shrinks the permit to the size of the response.
+pub fn shrink_permit(permit: Option<MemoryPermit>, response: &FetchResponse) -> Option<MemoryPermit> {
+    request_memory::shrink(permit, response.bytes as usize)
+}
+
+/// The records for a response.
+pub enum RecordSource {
+    /// Just read from the log.
+    Stored(Slice),
+    /// Left over from the previous response.
+    Rest(Box<Unpacker>),
+}
+
+/// Builds a response in the client's format, within the position's `max_bytes`. Also returns the records that
+/// did not fit.
+pub async fn respond(
+    params: &FetchParams,
+    source: RecordSource,
+) -> Result<(FetchResponse, Option<Box<Unpacker>>), Refusal> {
+    let shared = params.position.handle.shared();
+    let response = FetchResponse {
+        high_watermark: shared.readable_end(params.position.isolation).get(),
+        log_start_offset: shared.log_start().get(),
+        ..FetchResponse::default()
+    };
+    let from = params.position.offset;
+    let max_bytes = params.position.max_bytes;
+    let source = match source {
+        RecordSource::Stored(slice) if params.position.isolation == Isolation::ReadCommitted => {
+            let bytes = only_committed(slice.bytes, &slice.aborted).map_err(RecordsError::from)?;
+            RecordSource::Stored(Slice { bytes, ..slice })
+        }
+        source => source,
+    };
+    let unpacker = match source {
+        RecordSource::Stored(Slice { bytes, next, .. })
+            if params.format == RecordFormat::Batches || bytes.is_empty() =>
+        {
+            let next_offset = next.get();
+            let size = bytes.len() as u64;
+            return Ok((FetchResponse { next_offset, bytes: size, batches: bytes, ..response }, None));
+        }
+        RecordSource::Stored(Slice { bytes, next, .. }) => Box::new(Unpacker::new(bytes, from, next)?),
+        RecordSource::Rest(rest) => rest,
+    };
+    // A few bytes may decompress to many, which must not block a runtime worker.
+    let unpack = move || {
+        let mut unpacker = unpacker;
+        let chunk = unpacker.next_chunk(max_bytes)?;
+        Ok::<_, RecordsError>((chunk, Some(unpacker).filter(|rest| !rest.is_done())))
+    };
+    let unpacked = vltava_threads::offload(unpack).await;
+    let (chunk, rest) = unpacked.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
+    let RecordChunk { records, next, bytes } = chunk;
+    Ok((FetchResponse { records, next_offset: next.get(), bytes: bytes as u64, ..response }, rest))
+}

@@ -1,0 +1,87 @@
+//! The gRPC listener's handlers: each converts a message into a request of [`vltava_broker_core::requests`], and its
+//! result into a message.
+
+/// Runs the handler of a unary call for the call's caller, and converts its result.
+macro_rules! unary {
+    ($context:expr, $request:ident, $handler:path) => {{
+        let caller = $crate::caller_of(&$request);
+        $handler($context, &caller, $request.into_inner())
+            .await
+            .map(tonic::Response::new)
+            .map_err(vltava_proto::status::from_refusal)
+    }};
+}
+
+pub mod access;
+pub mod activity;
+pub mod admin;
+pub mod admission;
+pub mod backup;
+pub mod clients;
+pub mod committed;
+pub mod condition;
+pub mod configs;
+pub mod consume;
+pub mod dead_letters;
+pub mod describe;
+pub mod diagnostics;
+pub mod disks;
+pub mod fetch;
+pub mod groups;
+pub mod listener;
+pub mod log;
+pub mod login;
+pub mod metadata;
+pub mod offsets;
+pub mod plain;
+pub mod produce;
+pub mod queue;
+pub mod quotas;
+pub mod schedule;
+pub mod search;
+pub mod share;
+pub mod store_admin;
+pub mod subscribe;
+#[cfg(test)]
+mod tests;
+pub mod transactions;
+
+use vltava_access::grpc::caller_of;
+use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, may, target};
+use vltava_broker_core::state::BrokerState;
+use vltava_model::{ErrorCode, PartitionIndex, Refusal, TopicId, TopicPartition};
+
+/// The topic that a message names by id, name or both.
+fn topic_ref<'a>(id: &[u8], name: &'a str) -> Result<TopicRef<'a>, Refusal> {
+    if id.is_empty() {
+        return Ok(TopicRef::named(name));
+    }
+    let id = TopicId::from_slice(id)
+        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes"))?;
+    Ok(TopicRef { id: Some(id), name })
+}
+
+/// The partition that a message names by its topic's id.
+fn partition_with_id(id: &[u8], partition: u32) -> Result<TopicPartition, Refusal> {
+    let id = TopicId::from_slice(id)
+        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes"))?;
+    Ok(TopicPartition::new(id, PartitionIndex::new(partition)))
+}
+
+/// Catches up with the controller if this broker does not know the topic or partition: the client may know it
+/// from another broker. Skipped if the caller may not describe the topic.
+async fn await_metadata(
+    state: &BrokerState,
+    caller: &Caller,
+    id: &[u8],
+    topic: &str,
+    partition: Option<u32>,
+) {
+    let Ok(requested) = topic_ref(id, topic) else { return };
+    if requested.id.is_none() && !may(caller, Operation::Describe, &Resource::Topic(topic)) {
+        return;
+    }
+    if !target::is_known(&state.image(), requested, partition.map(PartitionIndex::new)) {
+        state.read_index.catch_up().await;
+    }
+}

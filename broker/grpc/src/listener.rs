@@ -1,0 +1,182 @@
+//! The gRPC listener: all services of a broker on one port, with reflection and the standard health service.
+
+use std::future::Future;
+use std::time::Duration;
+
+use tonic::service::Routes;
+use tonic::transport::Server;
+use tonic_health::pb::health_server::{Health, HealthServer};
+use vltava_access::grpc::AuthenticationLayer;
+use vltava_broker_core::channel::GRPC;
+use vltava_broker_core::channel::{
+    CONNECTION_WINDOW, FRAME_BYTES, KEEPALIVE, MAX_MESSAGE_BYTES, REQUEST_WINDOW,
+};
+use vltava_broker_core::connections;
+use vltava_broker_services::services::Services;
+use vltava_proto::codec::ADMIN_REQUEST_BYTES;
+use vltava_proto::v1::access_server::AccessServer;
+use vltava_proto::v1::activity_server::ActivityServer;
+use vltava_proto::v1::admin_server::AdminServer;
+use vltava_proto::v1::backup_server::BackupServer;
+use vltava_proto::v1::condition_server::ConditionServer;
+use vltava_proto::v1::consumer_group_server::ConsumerGroupServer;
+use vltava_proto::v1::dead_letters_server::DeadLettersServer;
+use vltava_proto::v1::diagnostics_server::DiagnosticsServer;
+use vltava_proto::v1::group_admin_server::GroupAdminServer;
+use vltava_proto::v1::group_peer_server::GroupPeerServer;
+use vltava_proto::v1::log_server::LogServer;
+use vltava_proto::v1::queue_server::QueueServer;
+use vltava_proto::v1::replica_server::ReplicaServer;
+use vltava_proto::v1::schedule_peer_server::SchedulePeerServer;
+use vltava_proto::v1::scheduled_delivery_server::ScheduledDeliveryServer;
+use vltava_proto::v1::share_group_server::ShareGroupServer;
+use vltava_proto::v1::store_admin_server::StoreAdminServer;
+use vltava_proto::v1::transaction_admin_server::TransactionAdminServer;
+use vltava_proto::v1::transaction_peer_server::TransactionPeerServer;
+use vltava_proto::v1::transactional_producer_server::TransactionalProducerServer;
+use vltava_transport::{LazyService, Listener, WithRequests, WithResponseGuards};
+
+use crate::access::AccessService;
+use crate::activity::ActivityService;
+use crate::admin::AdminService;
+use crate::admission::AdmissionLayer;
+use crate::backup::BackupService;
+use crate::condition::ConditionService;
+use crate::dead_letters::DeadLetterService;
+use crate::diagnostics::DiagnosticsService;
+use crate::groups::GroupService;
+use crate::log::{LogService, ReplicaService};
+use crate::queue::QueueService;
+use crate::schedule::ScheduleService;
+use crate::share::ShareGroupService;
+use crate::store_admin::StoreAdminService;
+use crate::subscribe::ConsumerGroupService;
+use crate::transactions::TransactionService;
+
+/// The most concurrent streams on one connection.
+const STREAMS_MAX: u32 = 10_000;
+
+/// The allowance for other fields beside the largest batch in a client's message, in bytes.
+const MESSAGE_SLACK: usize = 1024 * 1024;
+
+/// Serves until `stop` completes.
+pub async fn serve(
+    services: Services,
+    listener: Listener,
+    health: HealthServer<impl Health>,
+    stop: impl Future<Output = ()>,
+) -> Result<(), tonic::transport::Error> {
+    let state = services.state.clone();
+    let connection_limits = connections::listener_limits(&state.connection_limits, GRPC);
+    let incoming = listener.incoming(connection_limits).listed_in(&state.open_connections, GRPC);
+    let authentication = AuthenticationLayer::new(state.options.listener_access.clone());
+    Server::builder()
+        .http2_keepalive_interval(Some(KEEPALIVE))
+        .http2_keepalive_timeout(Some(KEEPALIVE))
+        .initial_stream_window_size(REQUEST_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_frame_size(FRAME_BYTES)
+        .max_concurrent_streams(STREAMS_MAX)
+        .tcp_keepalive(Some(Duration::from_secs(30)))
+        .layer(AdmissionLayer::new(state))
+        .layer(authentication)
+        .add_routes(routes(services, health))
+        .serve_with_incoming_shutdown(incoming, stop)
+        .await
+}
+
+pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> Routes {
+    let Services { state, groups: group_coordinators, queues, schedules, transactions } = services.clone();
+    let client_limit = state.options.max_request_bytes.max(16 * 1024 * 1024) + MESSAGE_SLACK;
+    let log = LogServer::new(LogService::new(&services))
+        .max_decoding_message_size(client_limit)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let replica = ReplicaServer::new(ReplicaService::new(state.clone()))
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let groups = ConsumerGroupServer::new(ConsumerGroupService::new(group_coordinators.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let group_admin = GroupAdminServer::new(GroupService::new(queues.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let share_groups = ShareGroupServer::new(ShareGroupService::new(queues.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let dead_letters = DeadLettersServer::new(DeadLetterService::new(group_coordinators))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let queue = QueueServer::new(QueueService::new(state.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let scheduled_delivery = ScheduledDeliveryServer::new(ScheduleService(schedules.clone()))
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let schedule_peer =
+        SchedulePeerServer::new(ScheduleService(schedules)).max_decoding_message_size(client_limit);
+    let group_peer =
+        GroupPeerServer::new(GroupService::new(queues)).max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let transaction_peer = TransactionPeerServer::new(TransactionService::new(transactions.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES);
+    let transactional_producer =
+        TransactionalProducerServer::new(TransactionService::new(transactions.clone()))
+            .max_decoding_message_size(ADMIN_REQUEST_BYTES);
+    let transaction_admin = TransactionAdminServer::new(TransactionService::new(transactions))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let diagnostics = DiagnosticsServer::new(DiagnosticsService::new(services.clone()))
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let access = AccessServer::new(AccessService::new(state.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let activity = ActivityServer::new(ActivityService::new(services.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let backup = BackupServer::new(BackupService(services.clone()))
+        .max_decoding_message_size(client_limit)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let condition = ConditionServer::new(ConditionService::new(services))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let store_admin = StoreAdminServer::new(StoreAdminService(state.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let admin = AdminServer::new(AdminService::new(state))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    // Some tools support only the older reflection protocol.
+    let reflection =
+        LazyService::new(|| descriptors().build_v1().expect("the descriptors are compiled into this binary"));
+    let older_reflection = LazyService::new(|| {
+        descriptors().build_v1alpha().expect("the descriptors are compiled into this binary")
+    });
+    Routes::new(health)
+        .add_service(reflection)
+        .add_service(older_reflection)
+        .add_service(WithResponseGuards(WithRequests(log)))
+        .add_service(WithRequests(replica))
+        .add_service(groups)
+        .add_service(WithResponseGuards(share_groups))
+        .add_service(queue)
+        .add_service(dead_letters)
+        .add_service(scheduled_delivery)
+        .add_service(schedule_peer)
+        .add_service(WithResponseGuards(backup))
+        .add_service(admin)
+        .add_service(store_admin)
+        .add_service(access)
+        .add_service(activity)
+        .add_service(condition)
+        .add_service(group_admin)
+        .add_service(group_peer)
+        .add_service(diagnostics)
+        .add_service(transaction_admin)
+        .add_service(transaction_peer)
+        .add_service(transactional_producer)
+}
+
+/// The service descriptors for reflection.
+fn descriptors() -> tonic_reflection::server::Builder<'static> {
+    tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(vltava_proto::DESCRIPTORS)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+}

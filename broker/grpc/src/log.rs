@@ -1,0 +1,205 @@
+//! The `Log` service: connects each call to its handler.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
+use tonic::{Request, Response, Status, Streaming};
+use vltava_broker_core::replication;
+use vltava_broker_core::requests::append::authorise_producer;
+use vltava_broker_core::requests::search::Searches;
+use vltava_broker_core::requests::{Operation, Resource, authorise};
+use vltava_broker_core::state::BrokerState;
+use vltava_broker_services::compaction;
+use vltava_broker_services::services::Services;
+use vltava_broker_services::transactions::TransactionCoordinators;
+use vltava_proto::status;
+use vltava_proto::v1::log_server::Log;
+use vltava_proto::v1::replica_server::Replica;
+use vltava_proto::v1::{
+    ConsumeRequest, DescribeCompactionRequest, DescribeCompactionResponse, FetchRequest, FetchResponse,
+    FollowerMessage, InitProducerRequest, InitProducerResponse, LeaderMessage, ListOffsetsRequest,
+    ListOffsetsResponse, MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse, SearchRequest,
+    SearchResponse,
+};
+use vltava_transport::ResponseGuards;
+
+use super::{await_metadata, caller_of, consume, fetch, metadata, offsets, produce};
+
+pub type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// The `Log` service, for clients and other brokers.
+#[derive(Clone)]
+pub struct LogService {
+    state: Arc<BrokerState>,
+    transactions: Arc<TransactionCoordinators>,
+    searches: Searches,
+}
+
+impl LogService {
+    pub fn new(services: &Services) -> Self {
+        Self {
+            state: services.state.clone(),
+            transactions: services.transactions.clone(),
+            searches: Searches::default(),
+        }
+    }
+}
+
+/// A response whose messages hold memory permits until they are sent.
+pub fn with_guards<T>(guards: ResponseGuards, message: T) -> Response<T> {
+    let mut response = Response::new(message);
+    response.extensions_mut().insert(guards);
+    response
+}
+
+#[tonic::async_trait]
+impl Log for LogService {
+    type ProduceStream = BoxStream<ProduceResponse>;
+    type ConsumeStream = BoxStream<FetchResponse>;
+    type WatchMetadataStream = ReceiverStream<Result<MetadataResponse, Status>>;
+
+    async fn produce(
+        &self,
+        request: Request<Streaming<ProduceRequest>>,
+    ) -> Result<Response<Self::ProduceStream>, Status> {
+        let caller = caller_of(&request);
+        let (queue, in_flight) = mpsc::channel(produce::IN_FLIGHT_MAX);
+        tokio::spawn(produce::stream(self.transactions.clone(), caller, request.into_inner(), queue));
+        let state = self.state.clone();
+        let responses = ReceiverStream::new(in_flight).then(
+            move |in_flight: Result<produce::InFlightRequest, Status>| {
+                let state = state.clone();
+                async move { Ok(in_flight?.response(&state).await) }
+            },
+        );
+        Ok(Response::new(Box::pin(responses)))
+    }
+
+    async fn append(&self, request: Request<ProduceRequest>) -> Result<Response<ProduceResponse>, Status> {
+        let caller = caller_of(&request);
+        let response = produce::append_once(&self.transactions, &caller, request.into_inner()).await;
+        match response.error {
+            Some(error) => Err(status::from_detail(error)),
+            None => Ok(Response::new(response)),
+        }
+    }
+
+    async fn fetch(&self, request: Request<FetchRequest>) -> Result<Response<FetchResponse>, Status> {
+        let caller = caller_of(&request);
+        let request = request.into_inner();
+        await_metadata(&self.state, &caller, &request.topic_id, &request.topic, Some(request.partition))
+            .await;
+        let (fetched, permit) =
+            fetch::fetch(&self.state, &caller, request).await.map_err(status::from_refusal)?;
+        let guards = ResponseGuards::default();
+        guards.attach(permit);
+        Ok(with_guards(guards, fetched))
+    }
+
+    async fn consume(
+        &self,
+        request: Request<Streaming<ConsumeRequest>>,
+    ) -> Result<Response<Self::ConsumeStream>, Status> {
+        let caller = caller_of(&request);
+        let responses = consume::serve(self.state.clone(), caller, request.into_inner()).await?;
+        let guards = ResponseGuards::default();
+        let stream_guards = guards.clone();
+        let responses = ReceiverStream::new(responses).map(move |budgeted| {
+            let (response, permit) = budgeted?;
+            stream_guards.attach(permit);
+            Ok(response)
+        });
+        Ok(with_guards(guards, Box::pin(responses) as Self::ConsumeStream))
+    }
+
+    async fn search(&self, request: Request<SearchRequest>) -> Result<Response<SearchResponse>, Status> {
+        let caller = caller_of(&request);
+        let searched = super::search::search((&self.state, &self.searches), &caller, request.into_inner());
+        let (found, permit) = searched.await.map_err(status::from_refusal)?;
+        let guards = ResponseGuards::default();
+        guards.attach(permit);
+        Ok(with_guards(guards, found))
+    }
+
+    async fn list_offsets(
+        &self,
+        request: Request<ListOffsetsRequest>,
+    ) -> Result<Response<ListOffsetsResponse>, Status> {
+        let caller = caller_of(&request);
+        let request = request.into_inner();
+        await_metadata(&self.state, &caller, &request.topic_id, &request.topic, None).await;
+        Ok(Response::new(offsets::list(&self.state, &caller, request).await))
+    }
+
+    async fn metadata(
+        &self,
+        request: Request<MetadataRequest>,
+    ) -> Result<Response<MetadataResponse>, Status> {
+        let caller = caller_of(&request);
+        if metadata::lacks_topic(&self.state.image(), &caller, &request.get_ref().topics) {
+            self.state.read_index.catch_up().await;
+        }
+        metadata::build_response(&self.state, &caller, request.get_ref())
+            .map(Response::new)
+            .map_err(status::from_refusal)
+    }
+
+    async fn watch_metadata(
+        &self,
+        request: Request<MetadataRequest>,
+    ) -> Result<Response<Self::WatchMetadataStream>, Status> {
+        let caller = caller_of(&request);
+        let responses = metadata::watch(self.state.clone(), caller, request.into_inner());
+        Ok(Response::new(ReceiverStream::new(responses)))
+    }
+
+    async fn init_producer(
+        &self,
+        request: Request<InitProducerRequest>,
+    ) -> Result<Response<InitProducerResponse>, Status> {
+        authorise_producer(&caller_of(&request)).map_err(status::from_refusal)?;
+        let producer_id = self.state.producer_ids.next().await.map_err(status::from_refusal)?;
+        Ok(Response::new(InitProducerResponse { producer_id: producer_id.get(), producer_epoch: 0 }))
+    }
+}
+
+/// The service that followers replicate from.
+#[derive(Clone)]
+pub struct ReplicaService {
+    state: Arc<BrokerState>,
+}
+
+impl ReplicaService {
+    pub fn new(state: Arc<BrokerState>) -> Self {
+        Self { state }
+    }
+}
+
+#[tonic::async_trait]
+impl Replica for ReplicaService {
+    type ReplicateStream = ReceiverStream<Result<LeaderMessage, Status>>;
+
+    async fn replicate(
+        &self,
+        request: Request<Streaming<FollowerMessage>>,
+    ) -> Result<Response<Self::ReplicateStream>, Status> {
+        authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
+            .map_err(status::from_refusal)?;
+        let responses = replication::leader::serve(self.state.clone(), request.into_inner()).await?;
+        Ok(Response::new(ReceiverStream::new(responses)))
+    }
+
+    async fn describe_compaction(
+        &self,
+        request: Request<DescribeCompactionRequest>,
+    ) -> Result<Response<DescribeCompactionResponse>, Status> {
+        authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
+            .map_err(status::from_refusal)?;
+        compaction::describe(&self.state, &request.into_inner())
+            .map(Response::new)
+            .map_err(status::from_refusal)
+    }
+}

@@ -1,0 +1,123 @@
+//! Gives a group that a worker makes the configs that a queue needs, and its dead-letter topic: with that worker's
+//! permissions, since they decide where records are copied.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vltava_broker_core::channel;
+use vltava_broker_core::requests::{Caller, admin};
+use vltava_broker_core::state::BrokerState;
+use vltava_broker_services::groups::requests as groups;
+use vltava_coordinator::GroupId;
+use vltava_metadata::{ConfigTarget, TopicImage};
+use vltava_model::configs::share::{AUTO_OFFSET_RESET, DEAD_LETTER_COPY_RECORD, DEAD_LETTER_TOPIC};
+use vltava_model::configs::table::{DEAD_LETTER_GROUP_ENABLE, MAX_MESSAGE_BYTES};
+use vltava_model::{ErrorClass, ErrorCode, Refusal};
+use vltava_proto::status;
+use vltava_proto::v1::group_admin_client::GroupAdminClient;
+use vltava_proto::v1::{self, AlterConfigsRequest, CreateTopicsRequest, DescribeGroupRequest, NewTopic};
+
+/// The first group of a cluster waits for `__consumer_offsets`, and any for an election.
+const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// What a dead letter has beside its record.
+const HEADER_BYTES: u64 = 64 << 10;
+
+/// Changes nothing of a group that exists, and no config that is set.
+pub async fn prepare(
+    state: &BrokerState,
+    caller: &Caller,
+    group: &GroupId,
+    source: &TopicImage,
+) -> Result<(), Refusal> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let prepared = match exists(state, group).await {
+            Ok(false) => configure(state, caller, group, source).await,
+            known => known.map(drop),
+        };
+        match prepared {
+            Err(refusal) if refusal.code.class() != ErrorClass::GiveUp && Instant::now() < deadline => {
+                tokio::time::sleep(RETRY_BACKOFF).await;
+            }
+            prepared => return prepared,
+        }
+    }
+}
+
+async fn exists(state: &BrokerState, group: &GroupId) -> Result<bool, Refusal> {
+    let coordinator = groups::coordinator(state, &Caller::node(), group).await?;
+    let call = async |channel| {
+        let mut admin = GroupAdminClient::new(channel).max_decoding_message_size(channel::MAX_MESSAGE_BYTES);
+        admin.describe_group(DescribeGroupRequest { group_id: group.to_string() }).await
+    };
+    match state.peers.request(coordinator, REQUEST_TIMEOUT, call).await {
+        Err(refusal) if refusal.code == ErrorCode::GroupIdNotFound => Ok(false),
+        described => described.map(|_| true),
+    }
+}
+
+async fn configure(
+    state: &BrokerState,
+    caller: &Caller,
+    group: &GroupId,
+    source: &TopicImage,
+) -> Result<(), Refusal> {
+    // An administrator may have set them a moment ago.
+    state.read_index.catch_up().await;
+    let (image, target) = (state.image(), ConfigTarget::Group(group.as_str().into()));
+    let is_unset = |name: &str| image.configs().value(&target, name).is_none();
+    let topic = format!("dlq.{group}");
+    let mut set = HashMap::from([(AUTO_OFFSET_RESET.name().to_owned(), "earliest".to_owned())]);
+    if is_unset(DEAD_LETTER_TOPIC.name()) {
+        set.insert(DEAD_LETTER_TOPIC.name().to_owned(), topic.clone());
+        set.insert(DEAD_LETTER_COPY_RECORD.name().to_owned(), "true".to_owned());
+    }
+    set.retain(|name, _| is_unset(name));
+    let explain = |refusal: Refusal| {
+        let (reset, letters) = (AUTO_OFFSET_RESET.name(), DEAD_LETTER_TOPIC.name());
+        let message = format!(
+            "group '{group}' is new, and can't be set up: {}. A worker needs no more than Read if the group has the \
+             configs {reset} and {letters}: see `vltava configs alter --help`",
+            refusal.message
+        );
+        Refusal { message, ..refusal }
+    };
+    if set.contains_key(DEAD_LETTER_TOPIC.name()) && image.topic_named(&topic).is_none() {
+        create_dead_letter_topic(state, caller, topic, source).await.map_err(explain)?;
+    }
+    if !set.is_empty() {
+        let target = v1::ConfigTarget { resource: v1::ConfigResource::Group.into(), name: group.to_string() };
+        let request = AlterConfigsRequest { target: Some(target), set, ..AlterConfigsRequest::default() };
+        admin::alter_configs(state, caller, request).await.map_err(explain)?;
+    }
+    Ok(())
+}
+
+/// As safe as the records' own topic, and with room for them.
+async fn create_dead_letter_topic(
+    state: &BrokerState,
+    caller: &Caller,
+    name: String,
+    source: &TopicImage,
+) -> Result<(), Refusal> {
+    let bytes_max = state.topic_config(source.id).max_message_bytes.saturating_add(HEADER_BYTES);
+    let configs = HashMap::from([
+        (DEAD_LETTER_GROUP_ENABLE.name().to_owned(), "true".to_owned()),
+        (MAX_MESSAGE_BYTES.name().to_owned(), bytes_max.min(i32::MAX as u64).to_string()),
+    ]);
+    let replication_factor = source.replication_factor();
+    let topics =
+        vec![NewTopic { name, partition_count: 1, replication_factor, configs, ..NewTopic::default() }];
+    let created =
+        admin::create_topics(state, caller, CreateTopicsRequest { topics, ..Default::default() }).await?;
+    match created.topics.into_iter().find_map(|topic| topic.error) {
+        // Workers mostly start together.
+        Some(error) if status::code_of(&error) != ErrorCode::TopicAlreadyExists => {
+            Err(Refusal::new(status::code_of(&error), error.message))
+        }
+        _ => Ok(()),
+    }
+}

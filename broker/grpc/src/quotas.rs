@@ -1,0 +1,101 @@
+//! Quotas of gRPC clients. Kafka's clients get a throttle time and wait by themselves; these are served with
+//! a delay, which affects neither other clients nor other streams.
+
+use std::time::Duration;
+
+use vltava_broker_core::requests::{Caller, admin};
+use vltava_broker_core::state::BrokerState;
+use vltava_model::access::QuotaKey;
+use vltava_model::{ErrorCode, Refusal};
+use vltava_proto::v1::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse,
+};
+
+/// The longest delay for one request: clients treat a broker that is silent for long as down.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Records produced or fetched bytes. Returns how long the next request must wait.
+pub fn record_bytes(caller: &Caller, key: QuotaKey, bytes: usize) -> Duration {
+    caller.access.record_usage(key, caller, bytes as f64).min(WAIT_MAX)
+}
+
+/// Waits if the client is over its quota. The request runs afterwards, so it has no effect if the client
+/// gives up meanwhile.
+pub async fn wait(caller: &Caller, key: QuotaKey) {
+    let wait = record_bytes(caller, key, 0);
+    if !wait.is_zero() {
+        tokio::time::sleep(wait).await;
+    }
+}
+
+/// Limits the size of one response to the burst that the client's quota allows.
+pub fn limit_to_burst(caller: &Caller, bytes: usize) -> usize {
+    let most = caller.access.burst_limit(QuotaKey::ConsumerByteRate, caller);
+    // The cast saturates.
+    most.map_or(bytes, |most| bytes.min(most as usize))
+}
+
+/// Fails with `THROTTLING_QUOTA_EXCEEDED` if the client is over its mutation quota.
+fn admit_mutation(caller: &Caller) -> Result<(), Refusal> {
+    caller.access.admit_change(caller, 0.0).map_err(|wait| {
+        let message = format!(
+            "the client has created or deleted more partitions than its quota controller_mutation_rate allows: try again in {} s",
+            wait.as_secs() + 1
+        );
+        Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)
+    })
+}
+
+/// Records created or deleted partitions; only later changes are throttled for them.
+fn record_mutation(caller: &Caller, partitions: usize) {
+    caller.access.record_change(caller, partitions as f64);
+}
+
+/// Creates topics, within the client's quota.
+pub async fn create_topics(
+    state: &BrokerState,
+    caller: &Caller,
+    request: CreateTopicsRequest,
+) -> Result<CreateTopicsResponse, Refusal> {
+    admit_mutation(caller)?;
+    let validate_only = request.validate_only;
+    let response = admin::create_topics(state, caller, request).await?;
+    if !validate_only {
+        let created = response.topics.iter().filter(|topic| topic.error.is_none());
+        record_mutation(caller, created.map(|topic| topic.partition_count as usize).sum());
+    }
+    Ok(response)
+}
+
+/// Deletes topics, within the client's quota.
+pub async fn delete_topics(
+    state: &BrokerState,
+    caller: &Caller,
+    request: DeleteTopicsRequest,
+) -> Result<DeleteTopicsResponse, Refusal> {
+    admit_mutation(caller)?;
+    let before = state.image();
+    let response = admin::delete_topics(state, caller, request).await?;
+    let deleted = response.topics.iter().filter(|topic| topic.error.is_none());
+    let deleted = deleted.filter_map(|topic| before.topic_named(&topic.name));
+    record_mutation(caller, deleted.map(|topic| topic.partitions().count()).sum());
+    Ok(response)
+}
+
+/// Adds partitions to a topic, within the client's quota.
+pub async fn create_partitions(
+    state: &BrokerState,
+    caller: &Caller,
+    request: CreatePartitionsRequest,
+) -> Result<CreatePartitionsResponse, Refusal> {
+    admit_mutation(caller)?;
+    let validate_only = request.validate_only;
+    let total = request.total_count as usize;
+    let before = state.image().topic_named(&request.topic).map_or(0, |topic| topic.partitions().count());
+    let response = admin::create_partitions(state, caller, request).await?;
+    if !validate_only {
+        record_mutation(caller, total.saturating_sub(before));
+    }
+    Ok(response)
+}

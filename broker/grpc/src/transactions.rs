@@ -1,0 +1,113 @@
+//! The transaction services.
+//!
+//! | module | serves |
+//! |---|---|
+//! | [`producer`] | producers |
+//! | [`admin`] | administrators |
+//! | this one | other brokers |
+//! | [`errors`] | the action that a producer takes after an error |
+
+mod admin;
+pub mod errors;
+mod producer;
+
+use std::sync::Arc;
+
+use tonic::{Request, Response, Status};
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
+use vltava_broker_services::transactions::TransactionCoordinators;
+use vltava_broker_services::transactions::markers::{self, MarkerSpec};
+use vltava_broker_services::transactions::requests::{self, TransactionJoin};
+use vltava_coordinator::OffsetKey;
+use vltava_coordinator::transactions::Producer;
+use vltava_model::{ErrorCode, PartitionIndex, ProducerId};
+use vltava_proto::status;
+use vltava_proto::v1::transaction_peer_server::TransactionPeer;
+use vltava_proto::v1::{
+    EndTransactionRequest, EndTransactionResponse, FinishTransactionRequest, FinishTransactionResponse,
+    InitTransactionsRequest, InitTransactionsResponse, JoinTransactionRequest, JoinTransactionResponse,
+    NamedPartition, SendOffsetsRequest, SendOffsetsResponse,
+};
+
+use super::caller_of;
+
+#[derive(Clone)]
+pub struct TransactionService {
+    transactions: Arc<TransactionCoordinators>,
+}
+
+impl TransactionService {
+    pub fn new(transactions: Arc<TransactionCoordinators>) -> Self {
+        Self { transactions }
+    }
+}
+
+/// Handles a producer's request that another broker has authorised and forwarded.
+macro_rules! forwarded {
+    ($self:ident, $request:ident, $handler:path) => {{
+        authorise(&caller_of(&$request), Operation::ClusterAction, &Resource::Cluster)
+            .map_err(status::from_refusal)?;
+        let result = $handler(&$self.transactions, &Caller::node(), $request.into_inner()).await;
+        result.map(Response::new).map_err(status::from_refusal)
+    }};
+}
+
+#[tonic::async_trait]
+impl TransactionPeer for TransactionService {
+    async fn end_transaction(
+        &self,
+        request: Request<EndTransactionRequest>,
+    ) -> Result<Response<EndTransactionResponse>, Status> {
+        authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
+            .map_err(status::from_refusal)?;
+        let (end, partitions) = MarkerSpec::from_proto(request.get_ref())
+            .ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a topic id or an epoch is invalid"))?;
+        let results = markers::end_local(&self.transactions, end, partitions).await;
+        let error_codes = results.into_iter().map(markers::to_code).collect();
+        Ok(Response::new(EndTransactionResponse { error_codes }))
+    }
+
+    async fn join_transaction(
+        &self,
+        request: Request<JoinTransactionRequest>,
+    ) -> Result<Response<JoinTransactionResponse>, Status> {
+        authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
+            .map_err(status::from_refusal)?;
+        let request = request.into_inner();
+        let epoch = markers::epoch(request.producer_epoch).ok_or_else(|| {
+            status::status(ErrorCode::InvalidRequest, "a producer epoch must be below 32,768")
+        })?;
+        let join = TransactionJoin {
+            producer: Producer { id: ProducerId::new(request.producer_id), epoch },
+            partitions: request.partitions.into_iter().map(offset_key).collect(),
+            adds: !request.verify_only,
+        };
+        let joined = requests::join_local(&self.transactions, &request.transactional_id.into(), join).await;
+        joined.map(|()| Response::new(JoinTransactionResponse {})).map_err(status::from_refusal)
+    }
+
+    async fn forward_init(
+        &self,
+        request: Request<InitTransactionsRequest>,
+    ) -> Result<Response<InitTransactionsResponse>, Status> {
+        forwarded!(self, request, producer::init_local)
+    }
+
+    async fn forward_finish(
+        &self,
+        request: Request<FinishTransactionRequest>,
+    ) -> Result<Response<FinishTransactionResponse>, Status> {
+        forwarded!(self, request, producer::finish_local)
+    }
+
+    async fn forward_offsets(
+        &self,
+        request: Request<SendOffsetsRequest>,
+    ) -> Result<Response<SendOffsetsResponse>, Status> {
+        forwarded!(self, request, producer::commit_offsets_local)
+    }
+}
+
+fn offset_key(partition: NamedPartition) -> OffsetKey {
+    OffsetKey { topic: partition.topic.into(), partition: PartitionIndex::new(partition.partition) }
+}

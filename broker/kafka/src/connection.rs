@@ -1,0 +1,373 @@
+//! Serves one connection. Requests start as they arrive, so that appends are pipelined; responses are sent in
+//! request order. The client first passes [`authentication`].
+//!
+//! The number of requests in flight and their memory are limited, per connection and in total
+//! ([`vltava_broker_core::request_memory`]): a client that sends more waits.
+
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::Instant;
+use vltava_access::{Caller, ListenerAccess};
+use vltava_broker_core::request_memory::{self, MemoryPermit};
+use vltava_broker_core::state::BrokerState;
+use vltava_kafka::{ApiKey, Request};
+use vltava_transport::{Connection, client_log};
+
+use super::authentication::{self, AuthenticatedClient, AuthenticationError, FAILED_LOGIN_DELAY};
+use super::context::{Context, PendingReply, Reply};
+use super::frames::{self, FrameError};
+use super::login::{LoginAction, Reauthentication, RequestRole};
+use super::request::{self, RequestError};
+use super::server::KafkaServer;
+use super::throttle::Mute;
+use super::{dispatch, known_topics, produce, versions};
+
+/// The most requests in flight on one connection. Clients send five at once.
+const IN_FLIGHT_MAX: usize = 64;
+
+/// Memory for one connection's requests in flight, in KiB; a larger request is accepted alone.
+const CONNECTION_KIB_MAX: usize = 32 * 1024;
+
+/// A connection's only request needs no shared memory up to this size, in KiB, so that small requests get
+/// through whatever other clients do.
+const SMALL_REQUEST_KIB: usize = 64;
+
+/// A small request arrives by one system call, instead of one each for its length, its key and its body. The
+/// body of a larger one bypasses the buffer.
+const INPUT_BUFFER_BYTES: usize = 2048;
+
+/// A request that has started, with its memory permits.
+struct InFlightRequest {
+    reply: PendingReply,
+    /// Memory permits shared by all clients, released when the response is ready.
+    shared_permits: Vec<MemoryPermit>,
+    /// The connection's own permit, released when the response is sent.
+    _connection_permit: OwnedSemaphorePermit,
+}
+
+struct ConnectionState {
+    listener_access: Arc<ListenerAccess>,
+    caller: Caller,
+    reauthentication: Reauthentication,
+    mute: Mute,
+}
+
+/// Ends the share sessions of a connection, also when its task is aborted.
+struct ShareSessionsGuard<'a> {
+    server: &'a KafkaServer,
+    connection: u64,
+}
+
+impl Drop for ShareSessionsGuard<'_> {
+    fn drop(&mut self) {
+        self.server.share_sessions().end(self.connection);
+    }
+}
+
+/// Serves until the client disconnects or sends a request that gets no response.
+pub async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>, mut connection: Connection) {
+    let state = &server.services.state;
+    let client = connection.peer().map_or_else(|| "?".to_owned(), |address| address.to_string());
+    let host = connection.peer().map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip());
+    let AuthenticatedClient { caller, session } =
+        match authentication::authenticate_connection(&server, &listener_access, &mut connection).await {
+            Ok(authenticated) => authenticated,
+            Err(cause) => return log_rejection(&client, host, &cause),
+        };
+    caller.identify_connection();
+    let user_deleted = caller.user_deleted();
+    let share_sessions = ShareSessionsGuard { server: &server, connection: caller.connection };
+    let reauthentication = Reauthentication::new(session);
+    let mut peer = ConnectionState { listener_access, caller, reauthentication, mute: Mute::default() };
+    let (input, output) = tokio::io::split(connection);
+    let mut input = BufReader::with_capacity(INPUT_BUFFER_BYTES, input);
+    let (queue, in_flight) = mpsc::channel(IN_FLIGHT_MAX);
+    let reading = async {
+        let ended = read_requests(&server, &mut peer, &mut input, queue).await;
+        server.share_sessions().stop_fetching(share_sessions.connection);
+        let is_expired = matches!(ended, Err(RequestError::SessionExpired));
+        if let Err(cause) = ended {
+            match cause {
+                RequestError::Frame(FrameError::Io(error)) => {
+                    tracing::debug!(client, %error, "a Kafka client's connection broke")
+                }
+                RequestError::Idle
+                | RequestError::Muted
+                | RequestError::SessionExpired
+                | RequestError::ReauthenticationFailed(_) => {
+                    tracing::debug!(client, "closing a Kafka client's connection: {cause}")
+                }
+                RequestError::UnsupportedVersion { key, version } => {
+                    server.unsupported_clients.report(&client, &peer.caller, (key, version));
+                }
+                cause => warn(&client, host, &cause),
+            }
+        }
+        is_expired
+    };
+    // Requests in flight get their responses even if the client sends no more, unless its session has
+    // expired. A request that gets no response closes both directions.
+    let writing = write_responses(&client, output, in_flight, state.options.connections_idle_max);
+    tokio::pin!(reading, writing);
+    tokio::select! {
+        is_expired = &mut reading => if !is_expired { writing.await },
+        () = &mut writing => {}
+        () = user_deleted => tracing::info!(client, "closing a Kafka client's connection: its user was deleted"),
+    }
+}
+
+/// Logs why a connection was rejected.
+fn log_rejection(client: &str, host: IpAddr, cause: &AuthenticationError) {
+    // Refused logins are in the audit log, and failed handshakes were logged where they failed.
+    let is_usual = matches!(
+        cause,
+        AuthenticationError::Io(_)
+            | AuthenticationError::Refused(_)
+            | AuthenticationError::ConnectionRateExceeded
+            | AuthenticationError::Timeout
+    );
+    if is_usual {
+        tracing::debug!(client, "closing a Kafka client's connection: {cause}");
+    } else {
+        warn(client, host, cause);
+    }
+}
+
+/// Logs why a connection is closed; warnings are rate-limited per host.
+fn warn(client: &str, host: IpAddr, cause: &dyn std::fmt::Display) {
+    match client_log::admit(host) {
+        Some(left_out) => tracing::warn!(client, "closing a Kafka client's connection: {cause}{left_out}"),
+        None => tracing::debug!(client, "closing a Kafka client's connection: {cause}"),
+    }
+}
+
+async fn read_requests(
+    server: &Arc<KafkaServer>,
+    peer: &mut ConnectionState,
+    input: &mut (impl AsyncRead + Unpin),
+    queue: mpsc::Sender<InFlightRequest>,
+) -> Result<(), RequestError> {
+    let state = &server.services.state;
+    let connection_memory = Arc::new(Semaphore::new(CONNECTION_KIB_MAX));
+    loop {
+        // Reserve a slot first: a request that was read must start, and one that has started must get its
+        // response.
+        let Ok(slot) = queue.reserve().await else { return Ok(()) };
+        // A client that waits for a response is not idle.
+        let is_idle = || connection_memory.available_permits() == CONNECTION_KIB_MAX;
+        let length = next_length(state, input, is_idle).await?;
+        let Some(length) = length else { return Ok(()) };
+        let muted = tokio::time::timeout(state.options.connections_idle_max, peer.mute.wait_until_unmuted());
+        muted.await.map_err(|_| RequestError::Muted)?;
+        let number = frames::read_key(input, length).await?;
+        let key = request::key(number, length)?;
+        let weight = request::memory(key, length);
+        let kib = request_memory::kib(weight);
+        let is_small = kib <= SMALL_REQUEST_KIB && is_idle();
+        let permits = u32::try_from(kib.min(CONNECTION_KIB_MAX)).unwrap_or(u32::MAX);
+        let _connection_permit = connection_memory
+            .clone()
+            .acquire_many_owned(permits)
+            .await
+            .expect("the semaphore is never closed");
+        let mut shared_permits = Vec::new();
+        if !is_small {
+            shared_permits.push(state.memory.acquire(weight).await);
+        }
+        let frame = frames::read_rest(input, number, length).await?;
+        let (context, request) = request::decode(server, &mut peer.caller, &peer.mute, key, frame)?;
+        let (reply, refused) =
+            match (peer.reauthentication.classify(key, context.version, Instant::now()), request) {
+                (RequestRole::SessionExpired, _) => return Err(RequestError::SessionExpired),
+                (_, None) => (versions::unsupported(&context), None),
+                (RequestRole::Login(login), Some(request)) => {
+                    let (reply, next) =
+                        authentication::handle_login_request(login, &peer.listener_access, &context, request)
+                            .await;
+                    peer.apply_login_step(reply, next)
+                }
+                (RequestRole::Request, Some(request)) => {
+                    if waits_for_other_members(key) {
+                        shared_permits.clear();
+                    }
+                    shared_permits.extend(reserve_response_memory(state, &request)?);
+                    (begin(context, request).await, None)
+                }
+            };
+        slot.send(InFlightRequest { reply, shared_permits, _connection_permit });
+        if let Some(cause) = refused {
+            return Err(RequestError::ReauthenticationFailed(cause));
+        }
+    }
+}
+
+impl ConnectionState {
+    /// Applies the result of a re-authentication request. Returns the response, and the cause if the login
+    /// failed.
+    fn apply_login_step(
+        &mut self,
+        reply: Option<Reply>,
+        next: LoginAction,
+    ) -> (PendingReply, Option<String>) {
+        let reply = reply.unwrap_or(Reply::Nothing);
+        match next {
+            LoginAction::Refuse(cause) => {
+                let delayed = async move {
+                    tokio::time::sleep(FAILED_LOGIN_DELAY).await;
+                    reply
+                };
+                return (Box::pin(delayed), Some(cause));
+            }
+            LoginAction::Accept(session) => {
+                self.caller.expires = session.expires;
+                self.reauthentication.renewed(session);
+            }
+            LoginAction::Continue => {}
+        }
+        (Box::pin(std::future::ready(reply)), None)
+    }
+}
+
+/// The length of the next request; `None` when the client has disconnected.
+async fn next_length(
+    state: &BrokerState,
+    input: &mut (impl AsyncRead + Unpin),
+    is_idle: impl Fn() -> bool,
+) -> Result<Option<usize>, RequestError> {
+    let mut next = std::pin::pin!(frames::read_length(input, state.options.max_request_bytes));
+    loop {
+        match tokio::time::timeout(state.options.connections_idle_max, &mut next).await {
+            Ok(length) => return Ok(length?),
+            Err(_) if is_idle() => return Err(RequestError::Idle),
+            Err(_) => {}
+        }
+    }
+}
+
+/// Whether the response may wait for other members of a group. Such a request must not hold memory that those
+/// members need for theirs.
+fn waits_for_other_members(key: ApiKey) -> bool {
+    matches!(key, ApiKey::JoinGroup | ApiKey::SyncGroup)
+}
+
+/// Reserves memory for the per-partition results of a Produce request with many partitions.
+fn reserve_response_memory(
+    state: &BrokerState,
+    request: &Request,
+) -> Result<Option<MemoryPermit>, RequestError> {
+    let Request::Produce(request) = request else { return Ok(None) };
+    let partitions: usize = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum();
+    if partitions <= SMALL_REQUEST_KIB {
+        return Ok(None);
+    }
+    state.memory.take_for_partitions(partitions).map(Some).ok_or(RequestError::TooManyPartitions(partitions))
+}
+
+/// Starts a request once this broker knows the topics that it names, or has caught up and is sure that they
+/// don't exist. Produce waits for that in request order, and so delays the requests behind it.
+pub async fn begin(context: Context, request: Request) -> PendingReply {
+    let is_known = known_topics::are_known(&context.state.image(), &context.caller, &request);
+    let request = match request {
+        Request::Produce(request) => {
+            if !is_known {
+                context.state.read_index.catch_up().await;
+            }
+            return produce::begin(context, request).await;
+        }
+        request if is_known => return dispatch::begin(context, request),
+        request => request,
+    };
+    let state = context.state.clone();
+    Box::pin(async move {
+        state.read_index.catch_up().await;
+        dispatch::begin(context, request).await
+    })
+}
+
+async fn write_responses(
+    client: &str,
+    mut output: impl AsyncWrite + Unpin,
+    mut in_flight: mpsc::Receiver<InFlightRequest>,
+    idle_max: Duration,
+) {
+    while let Some(InFlightRequest { reply, shared_permits, _connection_permit }) = in_flight.recv().await {
+        let reply = reply.await;
+        drop(shared_permits);
+        let (mut parts, _permit) = match reply {
+            Reply::Send(pieces, permit) => (BufferChain::from(pieces.into_vec()), permit),
+            Reply::Nothing => continue,
+            Reply::Close(refusal) => {
+                tracing::debug!(client, %refusal, "closing a Kafka client's connection: a request with acks=0 failed");
+                break;
+            }
+        };
+        if let Err(error) = send(&mut output, &mut parts, idle_max).await {
+            tracing::debug!(client, %error, "a Kafka client's connection broke");
+            return;
+        }
+    }
+    // The client may have disconnected first.
+    let _ = output.shutdown().await;
+}
+
+/// Sends a response. Fails if the client reads nothing for as long as `timeout`.
+async fn send(
+    output: &mut (impl AsyncWrite + Unpin),
+    parts: &mut BufferChain,
+    timeout: Duration,
+) -> io::Result<()> {
+    while parts.has_remaining() {
+        if tokio::time::timeout(timeout, output.write_buf(parts)).await.map_err(timed_out)?? == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+    }
+    // TLS may still have bytes in its buffer.
+    tokio::time::timeout(timeout, output.flush()).await.map_err(timed_out)?
+}
+
+fn timed_out(_: tokio::time::error::Elapsed) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "the client does not read its responses")
+}
+
+/// Buffers that are sent in sequence without being copied into one.
+struct BufferChain(VecDeque<Bytes>);
+
+impl From<Vec<Bytes>> for BufferChain {
+    fn from(parts: Vec<Bytes>) -> Self {
+        Self(parts.into())
+    }
+}
+
+impl Buf for BufferChain {
+    fn remaining(&self) -> usize {
+        self.0.iter().map(Bytes::len).sum()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        self.0.front().map_or(&[], |part| part)
+    }
+
+    fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
+        let filled = slices.iter_mut().zip(&self.0);
+        filled.map(|(slice, part)| *slice = IoSlice::new(part)).count()
+    }
+
+    fn advance(&mut self, mut bytes: usize) {
+        while let Some(first) = self.0.front_mut() {
+            if first.len() > bytes {
+                first.advance(bytes);
+                return;
+            }
+            bytes -= first.len();
+            self.0.pop_front();
+        }
+        assert_eq!(bytes, 0, "advanced past the end of the response");
+    }
+}

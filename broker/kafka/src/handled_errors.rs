@@ -1,0 +1,290 @@
+//! The error codes that Kafka's clients handle, by API.
+//!
+//! A code that is retriable for one API is fatal for another: Java's consumer, for example, throws an
+//! `IllegalStateException` out of `poll()` when Fetch returns LEADER_NOT_AVAILABLE. So every response passes
+//! through [`client_code`], which knows what the clients of each API retry. The lists come from the handlers
+//! in Kafka's own clients, and from librdkafka's where these are stricter.
+
+use vltava_kafka::ApiKey;
+use vltava_model::ErrorClass;
+use vltava_model::ErrorCode::{
+    self, BrokerIdNotRegistered, BrokerNotAvailable, ConcurrentTransactions, CoordinatorLoadInProgress,
+    CoordinatorNotAvailable, CorruptMessage, EligibleLeadersNotAvailable, FencedLeaderEpoch,
+    FetchSessionIdNotFound, FetchSessionTopicIdError, InconsistentTopicId, InvalidFetchSessionEpoch,
+    InvalidRecordState, InvalidRequest, InvalidShareSessionEpoch, KafkaStorageError, LeaderNotAvailable,
+    ListenerNotFound, NotController, NotCoordinator, NotEnoughReplicas, NotEnoughReplicasAfterAppend,
+    NotLeaderOrFollower, OffsetNotAvailable, OffsetOutOfRange, PreferredLeaderNotAvailable, RequestTimedOut,
+    ShareSessionLimitReached, ShareSessionNotFound, StaleMemberEpoch, ThrottlingQuotaExceeded,
+    TopicAuthorizationFailed, UnknownLeaderEpoch, UnknownServerError, UnknownTopicId,
+    UnknownTopicOrPartition, UnstableOffsetCommit,
+};
+
+/// The transient errors that the clients of an API know.
+struct RetriableErrors {
+    /// Those that clients retry, or report as the state of a resource.
+    known: &'static [ErrorCode],
+    /// Sent in place of any other transient error: nothing was done, and clients retry.
+    fallback: ErrorCode,
+}
+
+/// `depth` is 0 for a code about the whole request.
+fn retriable_errors(key: ApiKey, depth: usize) -> RetriableErrors {
+    let (known, fallback): (&[_], _) = match key {
+        ApiKey::Produce => (
+            &[
+                UnknownTopicOrPartition,
+                LeaderNotAvailable,
+                NotLeaderOrFollower,
+                RequestTimedOut,
+                NotEnoughReplicas,
+                NotEnoughReplicasAfterAppend,
+                KafkaStorageError,
+                UnknownTopicId,
+                InconsistentTopicId,
+            ],
+            NotEnoughReplicas,
+        ),
+        ApiKey::Fetch if depth == 0 => (
+            &[FetchSessionIdNotFound, InvalidFetchSessionEpoch, FetchSessionTopicIdError],
+            FetchSessionIdNotFound,
+        ),
+        ApiKey::Fetch => (FETCH_PARTITION_ERRORS, NotLeaderOrFollower),
+        ApiKey::ShareFetch | ApiKey::ShareAcknowledge if depth == 0 => (
+            &[ShareSessionNotFound, InvalidShareSessionEpoch, ShareSessionLimitReached],
+            ShareSessionNotFound,
+        ),
+        ApiKey::ShareFetch | ApiKey::ShareAcknowledge => (SHARE_PARTITION_ERRORS, NotLeaderOrFollower),
+        ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch => (
+            &[
+                UnknownTopicOrPartition,
+                LeaderNotAvailable,
+                NotLeaderOrFollower,
+                KafkaStorageError,
+                FencedLeaderEpoch,
+                UnknownLeaderEpoch,
+                OffsetNotAvailable,
+            ],
+            NotLeaderOrFollower,
+        ),
+        ApiKey::DeleteRecords => (
+            &[UnknownTopicOrPartition, NotLeaderOrFollower, RequestTimedOut, KafkaStorageError],
+            NotLeaderOrFollower,
+        ),
+        ApiKey::DescribeProducers => (&[UnknownTopicOrPartition, NotLeaderOrFollower], NotLeaderOrFollower),
+        ApiKey::WriteTxnMarkers => {
+            (&[UnknownTopicOrPartition, NotLeaderOrFollower, BrokerNotAvailable], NotLeaderOrFollower)
+        }
+        ApiKey::Metadata | ApiKey::DescribeTopicPartitions => (
+            &[
+                UnknownTopicOrPartition,
+                LeaderNotAvailable,
+                ListenerNotFound,
+                UnknownTopicId,
+                InconsistentTopicId,
+            ],
+            LeaderNotAvailable,
+        ),
+        _ => return coordinator_errors(key, depth).unwrap_or_else(|| controller_errors(key)),
+    };
+    RetriableErrors { known, fallback }
+}
+
+/// All that Java's consumer handles for a partition: it treats any other code as a bug in the client.
+const FETCH_PARTITION_ERRORS: &[ErrorCode] = &[
+    OffsetOutOfRange,
+    CorruptMessage,
+    UnknownTopicOrPartition,
+    NotLeaderOrFollower,
+    TopicAuthorizationFailed,
+    KafkaStorageError,
+    FencedLeaderEpoch,
+    UnknownLeaderEpoch,
+    OffsetNotAvailable,
+    UnknownTopicId,
+    InconsistentTopicId,
+    UnknownServerError,
+];
+
+/// The same for Java's share consumer, and the two with which acknowledgements are refused.
+const SHARE_PARTITION_ERRORS: &[ErrorCode] = &[
+    CorruptMessage,
+    UnknownTopicOrPartition,
+    NotLeaderOrFollower,
+    TopicAuthorizationFailed,
+    FencedLeaderEpoch,
+    UnknownTopicId,
+    UnknownServerError,
+    InvalidRecordState,
+    InvalidRequest,
+];
+
+fn coordinator_errors(key: ApiKey, depth: usize) -> Option<RetriableErrors> {
+    const LOADING: ErrorCode = CoordinatorLoadInProgress;
+    let (known, fallback): (&[_], _) = match key {
+        ApiKey::FindCoordinator => (&[CoordinatorNotAvailable], CoordinatorNotAvailable),
+        ApiKey::ListGroups | ApiKey::ListTransactions => (&[LOADING, CoordinatorNotAvailable], LOADING),
+        // In a rebalance, members don't wait for a loading coordinator: they look it up again and rejoin.
+        ApiKey::SyncGroup | ApiKey::Heartbeat => (&[CoordinatorNotAvailable, NotCoordinator], NotCoordinator),
+        ApiKey::JoinGroup
+        | ApiKey::LeaveGroup
+        | ApiKey::DescribeGroups
+        | ApiKey::DeleteGroups
+        | ApiKey::ConsumerGroupHeartbeat
+        | ApiKey::ConsumerGroupDescribe
+        | ApiKey::ShareGroupHeartbeat
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::DescribeShareGroupOffsets => {
+            (&[LOADING, CoordinatorNotAvailable, NotCoordinator], NotCoordinator)
+        }
+        ApiKey::OffsetCommit => (
+            &[
+                LOADING,
+                CoordinatorNotAvailable,
+                NotCoordinator,
+                UnknownTopicOrPartition,
+                UnknownTopicId,
+                RequestTimedOut,
+                StaleMemberEpoch,
+            ],
+            NotCoordinator,
+        ),
+        // Codes about a group are less deeply nested than those about its partitions.
+        ApiKey::OffsetFetch if depth < 2 => {
+            (&[LOADING, CoordinatorNotAvailable, NotCoordinator, StaleMemberEpoch], NotCoordinator)
+        }
+        ApiKey::OffsetFetch => {
+            (&[UnknownTopicOrPartition, UnknownTopicId, UnstableOffsetCommit], UnstableOffsetCommit)
+        }
+        ApiKey::OffsetDelete | ApiKey::AlterShareGroupOffsets | ApiKey::DeleteShareGroupOffsets => {
+            (&[LOADING, CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition], NotCoordinator)
+        }
+        ApiKey::TxnOffsetCommit => (
+            &[
+                LOADING,
+                CoordinatorNotAvailable,
+                NotCoordinator,
+                UnknownTopicOrPartition,
+                UnknownTopicId,
+                RequestTimedOut,
+            ],
+            LOADING,
+        ),
+        ApiKey::AddPartitionsToTxn => (
+            &[
+                LOADING,
+                CoordinatorNotAvailable,
+                NotCoordinator,
+                ConcurrentTransactions,
+                UnknownTopicOrPartition,
+            ],
+            LOADING,
+        ),
+        ApiKey::InitProducerId | ApiKey::AddOffsetsToTxn | ApiKey::EndTxn => {
+            (&[LOADING, CoordinatorNotAvailable, NotCoordinator, ConcurrentTransactions], LOADING)
+        }
+        ApiKey::DescribeTransactions => (&[LOADING, CoordinatorNotAvailable, NotCoordinator], LOADING),
+        _ => return None,
+    };
+    Some(RetriableErrors { known, fallback })
+}
+
+fn controller_errors(key: ApiKey) -> RetriableErrors {
+    let (known, fallback): (&[_], _) = match key {
+        ApiKey::CreateTopics | ApiKey::DeleteTopics | ApiKey::CreatePartitions => (
+            &[
+                NotController,
+                RequestTimedOut,
+                ThrottlingQuotaExceeded,
+                UnknownTopicOrPartition,
+                UnknownTopicId,
+            ],
+            NotController,
+        ),
+        ApiKey::ElectLeaders => (
+            &[
+                NotController,
+                RequestTimedOut,
+                UnknownTopicOrPartition,
+                PreferredLeaderNotAvailable,
+                EligibleLeadersNotAvailable,
+            ],
+            NotController,
+        ),
+        ApiKey::AlterPartitionReassignments
+        | ApiKey::ListPartitionReassignments
+        | ApiKey::AlterUserScramCredentials => {
+            (&[NotController, RequestTimedOut, UnknownTopicOrPartition], NotController)
+        }
+        // Nothing is retried while a connection is being set up.
+        ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => (&[], UnknownServerError),
+        ApiKey::DescribeLogDirs => (&[RequestTimedOut, KafkaStorageError], RequestTimedOut),
+        // Clients report every error of these APIs. This one says that a retry may help.
+        _ => (&[RequestTimedOut, UnknownTopicOrPartition, BrokerIdNotRegistered], RequestTimedOut),
+    };
+    RetriableErrors { known, fallback }
+}
+
+/// The code to send for an error. A retriable error must not be fatal to the client; final ones are sent
+/// unchanged. `depth` is as for [`map_errors`](vltava_kafka::Encode::map_errors).
+pub fn client_code(key: ApiKey, depth: usize, code: ErrorCode) -> ErrorCode {
+    let RetriableErrors { known, fallback } = retriable_errors(key, depth);
+    match code {
+        code if known.contains(&code) => code,
+        // For transactions, clients know only the classic protocol's code.
+        StaleMemberEpoch if key == ApiKey::TxnOffsetCommit => ErrorCode::IllegalGeneration,
+        code if code.class() != ErrorClass::GiveUp => fallback,
+        _ if matches!(key, ApiKey::Fetch | ApiKey::ShareFetch) && depth > 0 => UnknownServerError,
+        code => code,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::versions::SERVED;
+
+    /// Codes about a request, a group, and a partition.
+    const DEPTHS: [usize; 3] = [0, 1, 2];
+
+    #[test]
+    fn clients_are_sent_only_what_they_handle() {
+        for key in SERVED {
+            for depth in DEPTHS {
+                let RetriableErrors { known, fallback } = retriable_errors(*key, depth);
+                assert!(
+                    known.contains(&fallback) || fallback == UnknownServerError,
+                    "{}: {fallback}",
+                    key.name()
+                );
+                for code in ErrorCode::ALL {
+                    let client_code = client_code(*key, depth, *code);
+                    let is_final =
+                        client_code.class() == ErrorClass::GiveUp && (*key != ApiKey::Fetch || depth == 0);
+                    assert!(
+                        known.contains(&client_code) || is_final,
+                        "{} {depth}: {code} as {client_code}",
+                        key.name()
+                    );
+                    let is_kept = code.class() == ErrorClass::GiveUp || client_code != UnknownServerError;
+                    assert!(
+                        is_kept || known.is_empty(),
+                        "{}: {code} is transient, but fatal to the client",
+                        key.name()
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_missing_controller_is_fatal_to_no_client() {
+        let code_for = |key| client_code(key, 2, BrokerNotAvailable);
+        assert_eq!(code_for(ApiKey::InitProducerId), CoordinatorLoadInProgress);
+        assert_eq!(code_for(ApiKey::OffsetCommit), NotCoordinator);
+        assert_eq!(code_for(ApiKey::CreateTopics), NotController);
+        assert_eq!(code_for(ApiKey::DescribeQuorum), RequestTimedOut);
+        assert_eq!(client_code(ApiKey::OffsetCommit, 2, LeaderNotAvailable), NotCoordinator);
+        assert_eq!(client_code(ApiKey::Fetch, 2, LeaderNotAvailable), NotLeaderOrFollower);
+        assert_eq!(client_code(ApiKey::Fetch, 2, ErrorCode::InvalidRequest), UnknownServerError);
+    }
+}

@@ -1,0 +1,67 @@
+//! Checks whether this broker's metadata has the topics and partitions that a request names.
+
+use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, may, target};
+use vltava_kafka::Request;
+use vltava_metadata::Image;
+use vltava_model::{PartitionIndex, TopicId};
+
+/// The config resource type of topics.
+const TOPIC: i8 = 2;
+
+/// Whether `image` has all topics and partitions that a request names. Requests that go to the controller are
+/// checked there. A topic that the caller may not describe counts as known: the response time must not reveal
+/// whether it exists.
+pub fn are_known(image: &Image, caller: &Caller, request: &Request) -> bool {
+    let is_known = |name: &str, id: &[u8; 16], partition: Option<i32>| {
+        let id = TopicId::from_slice(id).filter(|_| *id != [0; 16]);
+        let partition = partition.and_then(|index| u32::try_from(index).ok()).map(PartitionIndex::new);
+        target::is_known(image, TopicRef { id, name }, partition)
+            || id.is_none() && !may(caller, Operation::Describe, &Resource::Topic(name))
+    };
+    let is_named = |name: &str, partition: i32| is_known(name, &[0; 16], Some(partition));
+    match request {
+        Request::Produce(request) => request.topic_data.iter().all(|topic| {
+            let mut partitions = topic.partition_data.iter();
+            partitions.all(|partition| is_known(&topic.name, &topic.topic_id, Some(partition.index)))
+        }),
+        Request::Fetch(request) => request.topics.iter().all(|topic| {
+            let mut partitions = topic.partitions.iter();
+            partitions.all(|partition| is_known(&topic.topic, &topic.topic_id, Some(partition.partition)))
+        }),
+        Request::ShareFetch(request) => request.topics.iter().all(|topic| {
+            topic
+                .partitions
+                .iter()
+                .all(|partition| is_known("", &topic.topic_id, Some(partition.partition_index)))
+        }),
+        Request::AlterShareGroupOffsets(request) => request.topics.iter().all(|topic| {
+            topic.partitions.iter().all(|partition| is_named(&topic.topic_name, partition.partition_index))
+        }),
+        Request::ListOffsets(request) => request.topics.iter().all(|topic| {
+            topic.partitions.iter().all(|partition| is_named(&topic.name, partition.partition_index))
+        }),
+        Request::OffsetForLeaderEpoch(request) => request.topics.iter().all(|topic| {
+            topic.partitions.iter().all(|partition| is_named(&topic.topic, partition.partition))
+        }),
+        Request::DeleteRecords(request) => request.topics.iter().all(|topic| {
+            topic.partitions.iter().all(|partition| is_named(&topic.name, partition.partition_index))
+        }),
+        Request::DescribeProducers(request) => request
+            .topics
+            .iter()
+            .all(|topic| topic.partition_indexes.iter().all(|partition| is_named(&topic.name, *partition))),
+        Request::Metadata(request) => request
+            .topics
+            .iter()
+            .flatten()
+            .all(|topic| is_known(topic.name.as_deref().unwrap_or_default(), &topic.topic_id, None)),
+        Request::DescribeTopicPartitions(request) => {
+            request.topics.iter().all(|topic| is_known(&topic.name, &[0; 16], None))
+        }
+        Request::DescribeConfigs(request) => {
+            let mut topics = request.resources.iter().filter(|resource| resource.resource_type == TOPIC);
+            topics.all(|topic| is_known(&topic.resource_name, &[0; 16], None))
+        }
+        _ => true,
+    }
+}

@@ -1,0 +1,75 @@
+//! The view of the cluster's metadata for group coordinators: topics, and group configs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vltava_broker_core::options::GroupOptions;
+use vltava_broker_core::options::groups::config;
+use vltava_coordinator::{Cluster, GroupConfigs, GroupId, Topic};
+use vltava_metadata::{ConfigTarget, Image};
+use vltava_model::TopicId;
+use vltava_model::configs::share;
+use vltava_model::configs::table::{ASSIGNMENT_INTERVAL_MS, HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS};
+
+/// A metadata image as a [`Cluster`].
+#[derive(Debug)]
+pub struct ClusterView {
+    image: Arc<Image>,
+    /// The lower and upper limits of group configs.
+    allowed: (GroupConfigs, GroupConfigs),
+}
+
+impl ClusterView {
+    pub fn new(image: &Arc<Image>, options: &GroupOptions) -> Arc<Self> {
+        Arc::new(Self { image: image.clone(), allowed: options.allowed })
+    }
+}
+
+impl Cluster for ClusterView {
+    fn topic(&self, name: &str) -> Option<Topic> {
+        let topic = self.image.topic_named(name)?;
+        Some(Topic { id: topic.id, partitions: topic.partition_count() })
+    }
+
+    fn name(&self, topic: TopicId) -> Option<Arc<str>> {
+        self.image.topic(topic).map(|topic| topic.name.clone())
+    }
+
+    fn names(&self) -> Box<dyn Iterator<Item = Arc<str>> + '_> {
+        Box::new(self.image.topics().map(|topic| topic.name.clone()))
+    }
+
+    fn version(&self) -> u64 {
+        self.image.offset().get()
+    }
+
+    fn configs(&self, group: &GroupId) -> GroupConfigs {
+        let configs = self.image.configs();
+        // Fast path: this runs for each heartbeat, and there are nearly never any.
+        if !configs.has_groups() {
+            return GroupConfigs::default();
+        }
+        let target = ConfigTarget::Group(group.as_str().into());
+        let read = |name: &str| {
+            let value = configs.value(&target, name)?.parse().ok().map(Duration::from_millis)?;
+            // It may have been set under wider limits.
+            Some(value.clamp(config(&self.allowed.0, name)?, config(&self.allowed.1, name)?))
+        };
+        GroupConfigs {
+            session_timeout: read(SESSION_TIMEOUT_MS.cluster_name),
+            heartbeat_interval: read(HEARTBEAT_INTERVAL_MS.cluster_name),
+            assignment_interval: read(ASSIGNMENT_INTERVAL_MS.cluster_name),
+        }
+    }
+
+    fn share_configs(&self, group: &GroupId) -> GroupConfigs {
+        let target = ConfigTarget::Group(group.as_str().into());
+        let read =
+            |name| self.image.configs().value(&target, name)?.trim().parse().ok().map(Duration::from_millis);
+        GroupConfigs {
+            session_timeout: read(share::SESSION_TIMEOUT_MS.cluster_name),
+            heartbeat_interval: read(share::HEARTBEAT_INTERVAL_MS.cluster_name),
+            assignment_interval: None,
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Requests to share groups: of their members, and of the leaders of their partitions.
+
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
+use vltava_broker_core::state::BrokerState;
+use vltava_coordinator::{
+    ConsumerHeartbeatResult, GroupId, LoadedShareState, MemberId, Owner, ShareHeartbeat, ShareWrite,
+};
+use vltava_model::{ErrorCode, LeaderEpoch, Level, NodeId, PartitionIndex, Refusal, TopicId, TopicPartition};
+use vltava_proto::v1::group_peer_client::GroupPeerClient;
+use vltava_proto::v1::{
+    LoadShareStateRequest, LoadShareStateResponse, SharePartitionKey, StoreShareStateRequest,
+    StoreShareStateResponse,
+};
+
+use super::share_records::{progress_from_proto, progress_to_proto, records_from_proto, records_to_proto};
+use super::{GroupCoordinators, requests};
+
+/// The length of a UUID as text.
+const MEMBER_ID_MAX: usize = 36;
+
+pub fn member_id(id: &str) -> Result<MemberId, Refusal> {
+    match id.chars().count() {
+        1..=MEMBER_ID_MAX => Ok(id.into()),
+        _ => Err(invalid(&format!("a member's id has 1 to {MEMBER_ID_MAX} characters"))),
+    }
+}
+
+/// Checks that every node of the cluster knows share groups.
+pub fn check_level(state: &BrokerState) -> Result<(), Refusal> {
+    let image = state.image();
+    state.check_metadata(&image)?;
+    if image.level() >= Level::SHARE_GROUPS {
+        return Ok(());
+    }
+    let message = format!(
+        "share groups need feature level {}: run `vltava upgrade finalize` when all nodes are upgraded",
+        Level::SHARE_GROUPS
+    );
+    Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
+}
+
+/// Handles a heartbeat, by which a member also joins and leaves.
+///
+/// # Errors
+/// Like [`requests::ask`]; `TOPIC_AUTHORIZATION_FAILED` for a topic that the caller may not describe; or an error
+/// after which the member has to join again.
+pub async fn heartbeat(
+    groups: &GroupCoordinators,
+    caller: &Caller,
+    group: &GroupId,
+    heartbeat: ShareHeartbeat,
+) -> Result<ConsumerHeartbeatResult, Refusal> {
+    check_level(&groups.state)?;
+    for topic in heartbeat.topics.iter().flatten() {
+        authorise(caller, Operation::Describe, &Resource::Topic(topic))?;
+    }
+    let id = group.clone();
+    let response = requests::ask(groups, caller, Operation::Read, group, move |turn| {
+        turn.groups.share_heartbeat(&mut turn.context, &id, heartbeat, turn.output)
+    });
+    response.await?
+}
+
+/// Has a group's coordinator, on any broker, hand over the state of a partition that this broker leads.
+pub async fn load_state(
+    groups: &GroupCoordinators,
+    group: &GroupId,
+    partition: TopicPartition,
+    leader_epoch: LeaderEpoch,
+) -> Result<LoadedShareState, Refusal> {
+    let request =
+        LoadShareStateRequest { key: Some(key(group, partition)), leader_epoch: leader_epoch.get() };
+    let state = &groups.state;
+    let LoadShareStateResponse { owner, progress } = match remote_coordinator(state, group).await? {
+        None => load_state_here(groups, &Caller::node(), request).await?,
+        Some(node) => {
+            let call = async |channel| GroupPeerClient::new(channel).load_share_state(request).await;
+            state.peers.request(node, state.options.groups.commit_timeout, call).await?
+        }
+    };
+    Ok(LoadedShareState { owner: parse_owner(owner)?, progress: progress.map(progress_from_proto) })
+}
+
+/// Has it store that state. Returns when every in-sync replica has it.
+pub async fn store_state(
+    groups: &GroupCoordinators,
+    group: &GroupId,
+    partition: TopicPartition,
+    write: &ShareWrite,
+) -> Result<(), Refusal> {
+    let request = StoreShareStateRequest {
+        key: Some(key(group, partition)),
+        owner: write.owner.get(),
+        sequence: write.sequence,
+        records: Some(records_to_proto(&write.records)),
+    };
+    let state = &groups.state;
+    match remote_coordinator(state, group).await? {
+        None => store_state_here(groups, &Caller::node(), request).await.map(drop),
+        Some(node) => {
+            let call = async |channel| GroupPeerClient::new(channel).store_share_state(request).await;
+            state.peers.request(node, state.options.groups.commit_timeout, call).await.map(drop)
+        }
+    }
+}
+
+/// `None` if it is this broker.
+async fn remote_coordinator(state: &BrokerState, group: &GroupId) -> Result<Option<NodeId>, Refusal> {
+    Ok(Some(requests::coordinator(state, &Caller::node(), group).await?)
+        .filter(|node| *node != state.node_id))
+}
+
+/// [`load_state`] at the coordinator.
+pub async fn load_state_here(
+    groups: &GroupCoordinators,
+    caller: &Caller,
+    request: LoadShareStateRequest,
+) -> Result<LoadShareStateResponse, Refusal> {
+    authorise(caller, Operation::ClusterAction, &Resource::Cluster)?;
+    let (group, partition) = parse_key(request.key)?;
+    let (id, leader, node) =
+        (group.clone(), (partition, LeaderEpoch::new(request.leader_epoch)), Caller::node());
+    let loaded = requests::ask(groups, &node, Operation::Read, &group, move |turn| {
+        turn.groups.load_share_state(&mut turn.context, &id, leader, turn.output)
+    });
+    let LoadedShareState { owner, progress } = loaded.await??;
+    Ok(LoadShareStateResponse { owner: owner.get(), progress: progress.as_ref().map(progress_to_proto) })
+}
+
+/// [`store_state`] at the coordinator.
+pub async fn store_state_here(
+    groups: &GroupCoordinators,
+    caller: &Caller,
+    request: StoreShareStateRequest,
+) -> Result<StoreShareStateResponse, Refusal> {
+    authorise(caller, Operation::ClusterAction, &Resource::Cluster)?;
+    let (group, partition) = parse_key(request.key)?;
+    let records = records_from_proto(request.records.ok_or_else(|| invalid("the records are missing"))?);
+    let write = ShareWrite { owner: parse_owner(request.owner)?, sequence: request.sequence, records };
+    let (id, node) = (group.clone(), Caller::node());
+    let stored = requests::ask(groups, &node, Operation::Read, &group, move |turn| {
+        turn.groups.store_share_state(&mut turn.context, &id, (partition, write), turn.output)
+    });
+    stored.await?.map(|()| StoreShareStateResponse {})
+}
+
+fn key(group: &GroupId, partition: TopicPartition) -> SharePartitionKey {
+    let topic_id = partition.topic.to_bytes().to_vec().into();
+    SharePartitionKey { group_id: group.to_string(), topic_id, partition: partition.partition.get() }
+}
+
+fn parse_key(key: Option<SharePartitionKey>) -> Result<(GroupId, TopicPartition), Refusal> {
+    let key = key.unwrap_or_default();
+    let topic = TopicId::from_slice(&key.topic_id).ok_or_else(|| invalid("a topic id has 16 bytes"))?;
+    Ok((key.group_id.into(), TopicPartition::new(topic, PartitionIndex::new(key.partition))))
+}
+
+fn parse_owner(owner: u64) -> Result<Owner, Refusal> {
+    Owner::new(owner).ok_or_else(|| invalid("an owner is not 0"))
+}
+
+fn invalid(why: &str) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, why)
+}

@@ -1,0 +1,23 @@
+//! The services that a broker runs on top of its partitions, independent of the client protocol.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`coordinators`] | what all kinds of coordinators have in common |
+//! | [`groups`] | the consumer groups that this broker coordinates |
+//! | [`queues`] | the partitions that this broker leads, as share groups read them |
+//! | [`transactions`] | the transactions that this broker coordinates, and their end markers |
+//! | [`services`] | the state and the coordinators, for both protocols |
+//! | [`compaction`] | log compaction |
+//! | `backup` | exports for backups, and imports for restores |
+//! | [`schedules`] | scheduled delivery |
+//! | [`tiering`] | uploads to tiered storage, and remote retention |
+
+pub mod backup;
+pub mod compaction;
+pub mod coordinators;
+pub mod groups;
+pub mod queues;
+pub mod schedules;
+pub mod services;
+pub mod tiering;
+pub mod transactions;

@@ -1,0 +1,67 @@
+//! Scheduled delivery: the leader of each partition of a topic with `deliver.to` runs its
+//! [`Schedule`](vltava_schedule::Schedule), and keeps its state at a leader of `__schedule_state`.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`tasks`] | starts a task for each partition that this broker leads |
+//! | [`delivery`] | that task: indexes the log, saves and sends steps |
+//! | [`status`] | what waits and what is held up, for operators |
+//! | [`target`] | the topic that gets the records, and appends at its leaders |
+//! | [`log`] | reads committed batches for a schedule |
+//! | [`state_requests`] | loads and stores states, at any broker |
+//! | [`state_host`] | one partition of `__schedule_state` |
+//! | [`records`] | states as they are sent and stored |
+
+pub mod delivery;
+pub mod log;
+pub mod records;
+pub mod state_host;
+pub mod state_requests;
+pub mod status;
+pub mod target;
+pub mod tasks;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::time::Instant;
+use vltava_broker_core::state::BrokerState;
+use vltava_model::TopicPartition;
+use vltava_schedule::Summary;
+
+use self::state_host::{StateHost, States, TOPIC};
+use crate::coordinators::hosts::{self, Hosts};
+
+pub struct Schedules {
+    pub state: Arc<BrokerState>,
+    hosts: Hosts<States>,
+    /// Of the partitions that are led here, written by their tasks.
+    statuses: Mutex<BTreeMap<TopicPartition, Status>>,
+}
+
+#[derive(Clone, Default)]
+struct Status {
+    summary: Summary,
+    /// Whether its leader has indexed the log that it has found.
+    is_loaded: bool,
+    /// Since when and why nothing is delivered.
+    hold: Option<(Instant, String)>,
+    /// Records that were delivered in this leadership.
+    delivered: u64,
+}
+
+impl Schedules {
+    pub fn new(state: Arc<BrokerState>) -> Self {
+        Self { state, hosts: Hosts::default(), statuses: Mutex::default() }
+    }
+
+    fn statuses(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Status>> {
+        self.statuses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts and stops the keepers of states as the leadership of `__schedule_state` changes.
+    pub async fn keep_states(self: Arc<Self>) {
+        let hosts = hosts::run(self.state.clone(), &TOPIC, self.hosts.clone(), StateHost::new);
+        tokio::join!(hosts, TOPIC.keep_replicated(self.state.clone()));
+    }
+}

@@ -1,0 +1,200 @@
+//! One partition of `__schedule_state`: hands each state to the leader of its partition, and takes writes of that
+//! leader alone. Requests that arrive during an append share the next one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use vltava_broker_core::options::BrokerOptions;
+use vltava_model::seeded::{SeededBug, seeded};
+use vltava_model::{ErrorCode, LeaderEpoch, Refusal, TopicPartition};
+use vltava_proto::v1::{ScheduleProgress, StoredScheduleState};
+
+use super::records;
+use crate::coordinators::host::Host;
+use crate::coordinators::job::{Job, StateMachine};
+use crate::coordinators::log::{AppendOutcome, StateLog};
+use crate::coordinators::topic::{InternalTopic, MESSAGE_MAX, TopicSpec, record_max};
+
+pub static TOPIC: InternalTopic = InternalTopic { name: "__schedule_state", spec };
+
+/// Few, since each has its replicas and files in every cluster that schedules a record.
+const PARTITIONS_MAX: u32 = 8;
+/// A new leader reads about so much before deliveries go on.
+const SEGMENT_BYTES: u64 = 16 << 20;
+const JOBS_PER_TURN: usize = 256;
+/// How often the states of topics that are gone for good are looked for.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
+
+fn spec(options: &BrokerOptions) -> TopicSpec {
+    TopicSpec {
+        partitions: options.groups.topic_partitions.min(PARTITIONS_MAX),
+        replicas: options.groups.topic_replicas,
+        configs: vec![
+            ("cleanup.policy", "compact".to_owned()),
+            ("segment.bytes", SEGMENT_BYTES.to_string()),
+            ("max.message.bytes", MESSAGE_MAX.to_string()),
+            // Whatever the cluster's defaults are: a step that is forgotten is delivered twice.
+            ("flush.messages", "1".to_owned()),
+            ("unclean.leader.election.enable", "false".to_owned()),
+        ],
+    }
+}
+
+#[derive(Default)]
+pub struct States {
+    stored: BTreeMap<TopicPartition, StoredScheduleState>,
+    /// In this turn.
+    changed: BTreeSet<TopicPartition>,
+}
+
+impl StateMachine for States {
+    type Turn<'a> = Self;
+}
+
+impl States {
+    pub fn read(&self, partition: TopicPartition) -> StoredScheduleState {
+        self.stored.get(&partition).cloned().unwrap_or_default()
+    }
+
+    /// Refuses every write of those who loaded the state before.
+    pub fn load(
+        &mut self,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> Result<StoredScheduleState, Refusal> {
+        let stored = self.stored.entry(partition).or_default();
+        if epoch.get() < stored.leader_epoch {
+            let message = format!("a newer leader than that of epoch {epoch} delivers the records");
+            return Err(Refusal::new(ErrorCode::FencedLeaderEpoch, message));
+        }
+        (stored.leader_epoch, stored.generation, stored.sequence) = (epoch.get(), stored.generation + 1, 0);
+        self.changed.insert(partition);
+        Ok(stored.clone())
+    }
+
+    pub fn store(
+        &mut self,
+        partition: TopicPartition,
+        (generation, sequence): (u64, u64),
+        progress: ScheduleProgress,
+    ) -> Result<(), Refusal> {
+        let is_owned = |stored: &&mut StoredScheduleState| {
+            stored.generation == generation || seeded(SeededBug::StoresScheduleOfOldLeader)
+        };
+        let stored = self.stored.get_mut(&partition).filter(is_owned).ok_or_else(|| {
+            Refusal::new(ErrorCode::FencedStateEpoch, "another leader has taken over the schedule meanwhile")
+        })?;
+        if sequence > stored.sequence {
+            (stored.sequence, stored.progress) = (sequence, Some(progress));
+            self.changed.insert(partition);
+        }
+        Ok(())
+    }
+}
+
+pub struct StateHost {
+    log: StateLog,
+    /// Partitions whose topics the last sweep did not find. This broker may have yet to hear of a new one.
+    missing: BTreeSet<TopicPartition>,
+}
+
+impl StateHost {
+    pub const fn new(log: StateLog) -> Self {
+        Self { log, missing: BTreeSet::new() }
+    }
+
+    fn sweep(&mut self, states: &mut States) {
+        let (state, image) = (&self.log.state, self.log.state.image());
+        let is_missing = |it: &TopicPartition| image.stored_topic(it.topic).is_none();
+        if state.check_current(&image).is_ok() {
+            let missing: BTreeSet<_> = states.stored.keys().copied().filter(is_missing).collect();
+            for gone in missing.intersection(&self.missing) {
+                states.stored.remove(gone);
+                states.changed.insert(*gone);
+            }
+            self.missing = missing;
+        }
+    }
+}
+
+impl Host for StateHost {
+    type StateMachine = States;
+    const WHAT: &'static str = "the states of schedules";
+
+    fn log(&self) -> &StateLog {
+        &self.log
+    }
+
+    async fn load(&self) -> Result<States, Refusal> {
+        let mut states = States::default();
+        let replay = |_: &_, record: vltava_model::batch::Record| {
+            match records::decode(record.key, record.value)? {
+                (partition, Some(stored)) => states.stored.insert(partition, stored),
+                (partition, None) => states.stored.remove(&partition),
+            };
+            Ok::<_, records::UnreadableState>(())
+        };
+        self.log.read(replay).await?;
+        Ok(states)
+    }
+
+    async fn serve(&mut self, mut states: States, queue: &mut mpsc::Receiver<Job<States>>) {
+        let mut sweep_at = Instant::now() + SWEEP_INTERVAL;
+        loop {
+            let mut jobs = Vec::new();
+            if tokio::time::timeout_at(sweep_at, queue.recv_many(&mut jobs, JOBS_PER_TURN)).await == Ok(0) {
+                return;
+            }
+            let completions: Vec<_> = jobs.into_iter().filter_map(|job| job.run(&mut states)).collect();
+            if sweep_at <= Instant::now() {
+                self.sweep(&mut states);
+                sweep_at = Instant::now() + SWEEP_INTERVAL;
+            }
+            let changed = std::mem::take(&mut states.changed).into_iter();
+            let changes: Vec<_> = changed.map(|it| records::encode(it, states.stored.get(&it))).collect();
+            let options = &self.log.state.options;
+            let stored =
+                match self.log.store(changes, record_max(options), options.groups.commit_timeout).await {
+                    AppendOutcome::Durable => Ok(()),
+                    AppendOutcome::Rejected(code) | AppendOutcome::Unknown(code) => Err(code),
+                };
+            completions.into_iter().for_each(|complete| complete(stored));
+            if stored.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_model::{PartitionIndex, TopicId};
+
+    use super::*;
+
+    #[test]
+    fn only_the_last_load_stores_and_only_forwards() {
+        vltava_model::seeded::plant(std::env::var(vltava_model::seeded::VARIABLE).ok().as_deref()).unwrap();
+        let partition = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
+        let progress = |waiting| ScheduleProgress { waiting, ..ScheduleProgress::default() };
+        let mut states = States::default();
+        let old = states.load(partition, LeaderEpoch::new(1)).unwrap().generation;
+        states.store(partition, (old, 2), progress(2)).unwrap();
+        states.store(partition, (old, 1), progress(1)).unwrap();
+
+        let new = states.load(partition, LeaderEpoch::new(2)).unwrap();
+        assert_eq!(new.progress, Some(progress(2)), "the delayed write is ignored");
+        assert_eq!(
+            states.store(partition, (old, 3), progress(3)).unwrap_err().code,
+            ErrorCode::FencedStateEpoch
+        );
+        assert_eq!(
+            states.load(partition, LeaderEpoch::new(1)).unwrap_err().code,
+            ErrorCode::FencedLeaderEpoch
+        );
+        states.store(partition, (new.generation, 1), progress(4)).unwrap();
+        assert_eq!(states.read(partition).progress, Some(progress(4)));
+    }
+}

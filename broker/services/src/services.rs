@@ -1,0 +1,29 @@
+//! What the requests of both protocols use: the broker's state, and the coordinators that run here.
+
+use std::sync::Arc;
+
+use vltava_broker_core::state::BrokerState;
+
+use crate::groups::GroupCoordinators;
+use crate::queues::Queues;
+use crate::schedules::Schedules;
+use crate::transactions::TransactionCoordinators;
+
+#[derive(Clone)]
+pub struct Services {
+    pub state: Arc<BrokerState>,
+    pub groups: Arc<GroupCoordinators>,
+    pub queues: Arc<Queues>,
+    pub schedules: Arc<Schedules>,
+    pub transactions: Arc<TransactionCoordinators>,
+}
+
+impl Services {
+    pub fn new(state: Arc<BrokerState>) -> Self {
+        let groups = Arc::new(GroupCoordinators::new(state.clone()));
+        let transactions = Arc::new(TransactionCoordinators::new(groups.clone()));
+        let queues = Arc::new(Queues::new(groups.clone()));
+        let schedules = Arc::new(Schedules::new(state.clone()));
+        Self { state, groups, queues, schedules, transactions }
+    }
+}

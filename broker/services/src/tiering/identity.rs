@@ -1,0 +1,194 @@
+//! Checks periodically that the configured store is the cluster's own. Nothing is written to a store, or deleted because
+//! of it, unless the last verdict accepts it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vltava_broker_core::remote_store::{ExpectedStore, IdentityVerdict, RemoteStore};
+use vltava_broker_core::state::BrokerState;
+use vltava_metadata::Image;
+use vltava_model::seeded::{SeededBug, seeded};
+use vltava_model::{Level, StoreId};
+use vltava_remote_log::history::HistoryMismatch;
+use vltava_remote_log::layout::LogFolder;
+use vltava_remote_log::{StoreError, identity, layout};
+
+use super::claim;
+use super::error::{IdentityMismatch, TieringError};
+use super::replica::Backoff;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Limits the checks that failing partitions ask for.
+const RECHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// A refused claim has read the manifests of every partition, so it is repeated rarely if that took long.
+const CLAIM_PAUSE_FACTOR: u32 = 20;
+
+fn expected(image: &Image) -> ExpectedStore {
+    match image.tiers().store_id() {
+        Some(id) => ExpectedStore::Recorded(id),
+        None if image.level() < Level::STORE_IDENTITY => ExpectedStore::BeforeFinalize,
+        None => ExpectedStore::Unclaimed,
+    }
+}
+
+/// Runs for as long as the broker does.
+pub async fn run(state: Arc<BrokerState>) {
+    let Some(remote) = state.remote.clone() else { return std::future::pending().await };
+    let mut published = state.metadata_published();
+    if published.wait_for(|_| state.image().cluster_id().is_some()).await.is_err() {
+        return;
+    }
+    let proposal = StoreId::new(rand::random());
+    loop {
+        let current = expected(&state.image());
+        tokio::select! {
+            biased;
+            is_closed = async { published.wait_for(|_| expected(&state.image()) != current).await.is_err() } => {
+                if is_closed {
+                    return;
+                }
+            }
+            () = monitor(&state, &remote, current, proposal) => {}
+        }
+    }
+}
+
+async fn monitor(
+    state: &Arc<BrokerState>,
+    remote: &Arc<RemoteStore>,
+    expected: ExpectedStore,
+    proposal: StoreId,
+) {
+    let mut backoff = Backoff::default();
+    loop {
+        let began_at = Instant::now();
+        let result = match expected {
+            ExpectedStore::Unclaimed => match claim::claim(state, remote, proposal).await {
+                Ok(()) => return,
+                failed => failed,
+            },
+            _ => verify(state, remote).await,
+        };
+        publish(remote, expected, result.as_ref().err());
+        match result {
+            Ok(()) => {
+                backoff = Backoff::default();
+                tokio::time::sleep(RECHECK_INTERVAL_MIN).await;
+                // Either outcome means that the next check is due.
+                let _ = tokio::time::timeout(CHECK_INTERVAL, remote.recheck_identity.notified()).await;
+            }
+            Err(TieringError::History { .. }) => {
+                let earliest = began_at + CLAIM_PAUSE_FACTOR * began_at.elapsed();
+                tokio::time::sleep_until(backoff.next_attempt().max(earliest)).await;
+            }
+            Err(_) => tokio::time::sleep_until(backoff.next_attempt()).await,
+        }
+    }
+}
+
+fn publish(remote: &RemoteStore, expected: ExpectedStore, error: Option<&TieringError>) {
+    remote.identity.send_if_modified(|verdict| {
+        let previous = verdict.as_ref().filter(|it| it.expected == expected);
+        let is_outage = matches!(error, Some(TieringError::Store(StoreError::Failed { .. })));
+        if is_outage && previous.is_some_and(|it| it.error.is_none()) {
+            // An outage says nothing about the identity, and local retention has to free the disks meanwhile.
+            return false;
+        }
+        let since = previous.filter(|it| it.error.is_some() == error.is_some()).map(|it| it.since);
+        match error {
+            // Brokers race for the first claim, and their peers may still be starting.
+            Some(TieringError::Replica(_) | TieringError::Controller(_)) => {}
+            Some(error) if since.is_none() => {
+                tracing::warn!(%error, "the remote store can't be used: uploads and deletions are stopped")
+            }
+            None if since.is_none() => {
+                tracing::info!(store = remote.store.url(), "the remote store belongs to this cluster")
+            }
+            _ => {}
+        }
+        let error = error.map(ToString::to_string);
+        *verdict = Some(IdentityVerdict { expected, error, since: since.unwrap_or_else(Instant::now) });
+        since.is_none()
+    });
+}
+
+/// Reads the store's identity now, and compares it with the metadata.
+pub(super) async fn find_mismatch(
+    state: &BrokerState,
+    remote: &RemoteStore,
+) -> Result<Option<IdentityMismatch>, TieringError> {
+    let expected = expected(&state.image());
+    let found = identity::read(&remote.store, state.cluster_id()).await?;
+    Ok(match (expected, found) {
+        _ if seeded(SeededBug::TrustsAnyStore) => None,
+        (ExpectedStore::Recorded(id), Some(found)) => (found != id).then_some(IdentityMismatch::Foreign),
+        (ExpectedStore::Recorded(_), None) => Some(IdentityMismatch::Missing),
+        (ExpectedStore::Unclaimed, _) => claim::is_of_earlier_cluster(state, remote, found.is_some())
+            .await?
+            .then_some(IdentityMismatch::EarlierCluster),
+        (ExpectedStore::BeforeFinalize, Some(_)) => Some(IdentityMismatch::LaterLevel),
+        (ExpectedStore::BeforeFinalize, None) => {
+            let is_empty = has_remote_records(state)
+                && remote.store.folders(&layout::topics(state.cluster_id())).await?.is_empty();
+            is_empty.then_some(IdentityMismatch::Empty)
+        }
+    })
+}
+
+/// Whether some local replica starts at an offset that only uploads can explain.
+fn has_remote_records(state: &BrokerState) -> bool {
+    state.partitions().values().any(|handle| {
+        let tier = handle.shared().tier();
+        tier.is_enabled() && handle.shared().local_log_start() > tier.untiered_below()
+    })
+}
+
+pub(super) async fn verify(state: &BrokerState, remote: &RemoteStore) -> Result<(), TieringError> {
+    match find_mismatch(state, remote).await? {
+        None => Ok(()),
+        Some(mismatch) => Err(TieringError::Identity {
+            folder: remote.store.address(&state.cluster_id().to_string()),
+            mismatch,
+        }),
+    }
+}
+
+/// Returns the verdict for the current metadata without a request to the store, waiting for it if there is none yet.
+pub(super) async fn verdict(
+    state: &BrokerState,
+    remote: &RemoteStore,
+) -> Result<ExpectedStore, TieringError> {
+    let mut verdicts = remote.identity.subscribe();
+    let current =
+        verdicts.wait_for(|it| it.as_ref().is_some_and(|it| it.expected == expected(&state.image()))).await;
+    let verdict = current.ok().and_then(|it| it.clone()).expect("the sender lives as long as the store");
+    verdict.error.map_or(Ok(verdict.expected), |error| Err(TieringError::Unverified(error)))
+}
+
+/// Must pass before a change that no partition's manifest protects: a catalog, or the deletion of a topic's objects.
+pub async fn check_writable(state: &BrokerState, remote: &RemoteStore) -> Result<(), TieringError> {
+    verdict(state, remote).await?;
+    verify(state, remote).await?;
+    check_not_diverged(state, remote)?;
+    Ok(remote.check_conditions(state.cluster_id()).await?)
+}
+
+/// Fails from the discovery of another copy's changes until the store is adopted.
+pub(super) fn check_not_diverged(state: &BrokerState, remote: &RemoteStore) -> Result<(), TieringError> {
+    let image = state.image();
+    // Deleting the topic must not lift this: its objects may be another cluster's only copy.
+    let diverged = remote.diverged.borrow().filter(|it| {
+        image.tiers().store_id() == Some(it.store)
+            && (image.partition(it.partition).is_none()
+                || image.tiers().progress(it.partition) == Some(it.recorded))
+    });
+    if let Some(diverged) = diverged {
+        return Err(TieringError::History {
+            partition: "at least one partition".to_owned(),
+            folder: remote.store.address(&LogFolder::of(state.cluster_id(), diverged.partition).manifests()),
+            mismatch: HistoryMismatch::Diverged,
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,179 @@
+//! What belongs to no replica: the objects of deleted topics, and the disk space of the cache.
+//!
+//! That a topic is unknown is no reason to delete its objects: the metadata may be older than the store, or a new cluster
+//! may have been given the old one's id. So each broker that sees a topic go leaves a mark, and one deletes what is marked.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vltava_broker_core::remote_store::RemoteStore;
+use vltava_broker_core::state::{BrokerState, Configs};
+use vltava_metadata::{BrokerState as RegistrationState, Image};
+use vltava_model::configs::Tiering;
+use vltava_model::{MetadataOffset, TopicId, TopicPartition};
+use vltava_remote_log::layout::{self, LogFolder};
+use vltava_remote_log::{Manifest, StoreError};
+
+use super::identity;
+use super::replica::{Backoff, TieringError};
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
+/// For so long a topic's folder is emptied again: an upload may have been under way.
+const MARK_KEPT_MS: i64 = 24 * 3_600_000;
+
+struct RemovedTopic {
+    id: TopicId,
+    /// The numbers of the manifests that were last recorded; empty if no store was recorded.
+    manifests: BTreeMap<TopicPartition, u64>,
+    /// How many later manifests this cluster may have written itself.
+    unseen_max: u64,
+}
+
+impl RemovedTopic {
+    fn new(id: TopicId, before: &Image) -> Self {
+        let partitions = before
+            .stored_topic(id)
+            .into_iter()
+            .flat_map(|topic| topic.partitions().map(|(index, _)| topic.topic_partition(index)));
+        // A leader writes one manifest before it records it. The last record of a topic that was in use until now may also
+        // have arrived together with its removal.
+        let unseen_max = if before.topic(id).is_some() { 2 } else { 1 };
+        Self {
+            id,
+            unseen_max,
+            manifests: partitions
+                .filter_map(|of| Some((of, before.tiers().progress(of)?.manifest.number)))
+                .collect(),
+        }
+    }
+
+    /// Whether another copy of the cluster has continued the topic, so that its objects are not this cluster's to delete.
+    async fn is_continued(&self, state: &BrokerState, remote: &RemoteStore) -> Result<bool, StoreError> {
+        for (partition, recorded) in &self.manifests {
+            let newest =
+                Manifest::newest_number(&remote.store, &LogFolder::of(state.cluster_id(), *partition))
+                    .await?;
+            if newest > recorded.saturating_add(self.unseen_max) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Runs for as long as the broker does.
+pub async fn run(state: Arc<BrokerState>) {
+    let Some(remote) = state.remote.clone() else { return std::future::pending().await };
+    let cache = async {
+        remote.reader.clear_disk().await;
+        loop {
+            tokio::time::sleep(remote.config.task_interval).await;
+            remote.yield_disk_space().await;
+        }
+    };
+    let (gone, unmarked) = tokio::sync::mpsc::unbounded_channel();
+    tokio::select! {
+        biased;
+        () = watch_topics(&state, gone) => {}
+        () = delete_topics(&state, &remote, unmarked) => {}
+        () = cache => {}
+    }
+}
+
+/// Sends each topic that has used the store once it is gone for good.
+async fn watch_topics(state: &BrokerState, gone: tokio::sync::mpsc::UnboundedSender<RemovedTopic>) {
+    let mut published = state.metadata_published();
+    let (mut seen, mut tiered) = (Arc::<Configs>::default(), BTreeSet::new());
+    let mut last_image = state.image();
+    let mut last_offset = MetadataOffset::ZERO;
+    loop {
+        let offset = *published.borrow_and_update();
+        if offset < std::mem::replace(&mut last_offset, offset) {
+            // The metadata were replaced by older ones: what these lack was not deleted.
+            tiered.clear();
+        }
+        let configs = state.configs.load_full();
+        if !configs.ptr_eq(&seen) {
+            tiered.extend(
+                configs.iter().filter(|(_, config)| config.tiering != Tiering::Off).map(|(id, _)| *id),
+            );
+            seen = configs;
+        }
+        let image = state.image();
+        let before = std::mem::replace(&mut last_image, image.clone());
+        // The configs are published first, and may have a topic that this image is yet to get.
+        let is_gone = |id: &TopicId| !seen.contains_key(id) && image.stored_topic(*id).is_none();
+        if tiered.extract_if(.., is_gone).any(|id| gone.send(RemovedTopic::new(id, &before)).is_err())
+            || published.changed().await.is_err()
+        {
+            return;
+        }
+    }
+}
+
+async fn delete_topics(
+    state: &BrokerState,
+    remote: &RemoteStore,
+    mut gone: tokio::sync::mpsc::UnboundedReceiver<RemovedTopic>,
+) {
+    // Only then is the cluster's id known.
+    if state.activity().wait_for(|is_active| *is_active).await.is_err() {
+        return;
+    }
+    let (mut unmarked, mut backoff) = (Vec::new(), Backoff::default());
+    loop {
+        unmarked.extend(std::iter::from_fn(|| gone.try_recv().ok()));
+        let next_at = match remote.manifests.run(sweep(state, remote, &mut unmarked)).await {
+            Ok(()) => {
+                backoff = Backoff::default();
+                Instant::now() + SWEEP_INTERVAL
+            }
+            Err(error) => {
+                if !backoff.has_failed() && !matches!(error, TieringError::Unverified(_)) {
+                    tracing::warn!(%error, "the remote store can't be used");
+                }
+                backoff.next_attempt()
+            }
+        };
+        unmarked.extend(tokio::time::timeout_at(next_at, gone.recv()).await.ok().flatten());
+    }
+}
+
+async fn sweep(
+    state: &BrokerState,
+    remote: &RemoteStore,
+    unmarked: &mut Vec<RemovedTopic>,
+) -> Result<(), TieringError> {
+    let (store, cluster) = (&remote.store, state.cluster_id());
+    identity::check_writable(state, remote).await?;
+    while let Some(topic) = unmarked.last() {
+        if topic.is_continued(state, remote).await? {
+            let folder = store.address(&layout::topic(cluster, topic.id));
+            tracing::warn!(
+                folder,
+                "the objects of a deleted topic stay in the store: it has changes that this cluster did not make"
+            );
+        } else {
+            store.put(&layout::deletion_mark(cluster, topic.id), "The topic is deleted.\n".into()).await?;
+        }
+        unmarked.pop();
+    }
+    let image = state.image();
+    let active = image.brokers().filter(|broker| broker.state != RegistrationState::Fenced);
+    if active.map(|broker| broker.node_id).min() != Some(state.node_id) {
+        return Ok(());
+    }
+    for mark in store.list(&layout::deletion_marks(cluster)).await? {
+        let Some(topic) = mark.name.parse().ok().filter(|id| image.stored_topic(*id).is_none()) else {
+            continue;
+        };
+        store.delete_folder(&layout::topic(cluster, topic)).await?;
+        if state.clock.certain_ms().is_ok_and(|now_ms| now_ms.saturating_sub(mark.written_ms) > MARK_KEPT_MS)
+        {
+            store.delete(&[layout::deletion_mark(cluster, topic)]).await?;
+        }
+    }
+    Ok(())
+}

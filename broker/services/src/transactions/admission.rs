@@ -1,0 +1,71 @@
+//! Verifies with the transaction coordinator that partitions are part of a producer's transaction, before its
+//! first batches are appended: see [`requests::membership`](vltava_broker_core::requests::membership).
+
+use vltava_broker_core::requests::membership::{Membership, check_level, log_end};
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
+use vltava_broker_core::shard::handle::PartitionHandle;
+use vltava_broker_core::state::verified_partitions::LogEnd;
+use vltava_coordinator::transactions::Producer;
+use vltava_coordinator::{OffsetKey, TransactionalId};
+use vltava_model::Refusal;
+
+use super::TransactionCoordinators;
+use super::requests::{self, TransactionJoin};
+
+/// How often one request is verified while markers keep arriving in between.
+const ATTEMPTS: usize = 3;
+
+/// Verifies that locally led partitions are part of a producer's transaction, before its batches are
+/// appended. Returns the membership of each, in order. `adds` adds them to it, as [`TransactionJoin::adds`].
+///
+/// # Errors
+/// When they are not part of it, or the coordinator is unavailable.
+pub async fn admit(
+    coordinators: &TransactionCoordinators,
+    caller: &Caller,
+    id: &TransactionalId,
+    producer: Producer,
+    partitions: &[PartitionHandle],
+    adds: bool,
+) -> Result<Vec<Membership>, Refusal> {
+    authorise(caller, Operation::Write, &Resource::TransactionalId(id.as_str()))?;
+    let state = &coordinators.state;
+    check_level(state)?;
+    let verified = &state.verified_partitions;
+    let mut memberships = vec![Membership::Unverified; partitions.len()];
+    let mut remaining: Vec<usize> = (0..partitions.len()).collect();
+    // A producer continues as soon as its last transaction is decided, and the coordinator lets it once the
+    // markers are written. If a marker was written since the verification began, the log would reject the
+    // batch as late: verify again.
+    for _ in 0..ATTEMPTS {
+        let mut unverified = Vec::new();
+        for index in remaining {
+            let partition = partitions[index].partition();
+            // If another broker leads, the append reports it.
+            let Ok(end) = log_end(state, &partitions[index], None) else { continue };
+            let known = verified.confirmed(partition, producer, end.epoch);
+            if known.is_none() {
+                verified.begin_verification(partition, producer, end);
+                unverified.push((index, end));
+            }
+            memberships[index] = Membership::Confirmed(known.unwrap_or(end));
+        }
+        if unverified.is_empty() {
+            break;
+        }
+        let keys = unverified.iter().map(|(index, _)| partition_key(&partitions[*index])).collect();
+        requests::join(coordinators, id, TransactionJoin { producer, partitions: keys, adds }).await?;
+        let is_open =
+            |(index, end): &(usize, LogEnd)| verified.confirm(partitions[*index].partition(), producer, *end);
+        remaining = unverified
+            .into_iter()
+            .filter(|unverified| !is_open(unverified))
+            .map(|(index, _)| index)
+            .collect();
+    }
+    Ok(memberships)
+}
+
+fn partition_key(handle: &PartitionHandle) -> OffsetKey {
+    OffsetKey { topic: handle.shared().topic_name(), partition: handle.partition().partition }
+}

@@ -1,0 +1,109 @@
+//! Transactions: this broker coordinates those whose partition of `__transaction_state` it leads.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`host`] | one partition's transactional ids: loads them, runs requests on them, stores what changes |
+//! | [`markers`] | ends transactions in their partitions, on all brokers |
+//! | [`job`] | a request to transactional ids |
+//! | [`listing`] | all transactional ids of the cluster, for administrators |
+//! | [`partitions`] | the open transactions of partitions, and their owners |
+//! | [`hanging`] | ends a transaction that no coordinator knows of |
+//! | [`admission`] | verifies that partitions are part of a transaction before its first batches |
+//! | [`requests`] | requests to transactional ids that are coordinated here |
+//! | [`group_offsets`] | offsets that a consumer group commits in a transaction |
+//! | [`open`] | open transactions, for monitors and the log |
+//! | [`records`] | stored records, in Kafka's format |
+
+pub mod admission;
+mod deleted_topics;
+pub mod group_offsets;
+pub mod hanging;
+pub mod host;
+pub mod job;
+pub mod listing;
+pub mod markers;
+pub mod open;
+pub mod partitions;
+pub mod records;
+pub mod requests;
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use vltava_broker_core::options::BrokerOptions;
+use vltava_broker_core::state::BrokerState;
+use vltava_coordinator::transactions::{Settings, Transactions};
+use vltava_metadata::TopicImage;
+use vltava_model::Refusal;
+
+use self::host::TransactionHost;
+use self::markers::InFlightRequests;
+use self::open::OpenTransactionStats;
+use crate::coordinators::hosts::{self, Hosts};
+use crate::coordinators::topic::{InternalTopic, MESSAGE_MAX, TopicSpec, record_max};
+use crate::groups::GroupCoordinators;
+use crate::groups::topic::OFFSETS;
+
+/// Upper bound on a partition's size in a record, in bytes: numbers, and the topic's name if it is that
+/// topic's only partition.
+const PARTITION_BYTES: usize = 260;
+
+/// `__transaction_state`.
+pub static TOPIC: InternalTopic = InternalTopic { name: "__transaction_state", spec };
+
+fn spec(options: &BrokerOptions) -> TopicSpec {
+    let options = &options.transactions;
+    TopicSpec {
+        partitions: options.topic_partitions,
+        replicas: options.topic_replicas,
+        configs: vec![
+            ("cleanup.policy", "compact".to_owned()),
+            ("min.insync.replicas", options.topic_min_isr.to_string()),
+            ("segment.bytes", options.topic_segment_bytes.to_string()),
+            ("max.message.bytes", MESSAGE_MAX.to_string()),
+        ],
+    }
+}
+
+/// Checks that transactions may write to a topic. Of the internal topics only `__consumer_offsets` qualifies:
+/// in the others a marker would be read as a coordinator's record.
+pub fn check_topic(topic: &TopicImage) -> Result<(), Refusal> {
+    match !topic.is_internal || *topic.name == *OFFSETS.name {
+        true => Ok(()),
+        false => Err(Refusal::internal_topic(&topic.name)),
+    }
+}
+
+/// The transactions that this broker coordinates.
+pub struct TransactionCoordinators {
+    pub state: Arc<BrokerState>,
+    /// They receive the offsets that groups commit in transactions.
+    pub groups: Arc<GroupCoordinators>,
+    pub hosts: Hosts<Transactions>,
+    /// Marker requests to other brokers and to this one.
+    in_flight: InFlightRequests,
+    /// As of the last scan.
+    pub open: ArcSwap<OpenTransactionStats>,
+}
+
+impl TransactionCoordinators {
+    pub fn new(groups: Arc<GroupCoordinators>) -> Self {
+        let state = groups.state.clone();
+        Self {
+            state,
+            groups,
+            hosts: Hosts::default(),
+            in_flight: InFlightRequests::default(),
+            open: ArcSwap::default(),
+        }
+    }
+
+    /// Starts and stops coordinators as leadership changes.
+    pub async fn run(self: Arc<Self>) {
+        let settings = &self.state.options.transactions.settings;
+        let partitions_max = settings.partitions_max.min(record_max(&self.state.options) / PARTITION_BYTES);
+        let settings = Arc::new(Settings { partitions_max, ..settings.clone() });
+        let new = |log| TransactionHost::new(self.clone(), log, settings.clone());
+        hosts::run(self.state.clone(), &TOPIC, self.hosts.clone(), new).await;
+    }
+}
