@@ -17,6 +17,8 @@ pub(super) enum Harness {
     ClusterWithQueues,
     /// The same with tiered storage.
     ClusterWithTiers,
+    /// The same with only the topics that combine features.
+    ClusterWithCombinations,
     /// Log directories that are crashed.
     DirectoryCrashes,
     /// Log directories whose files are damaged.
@@ -71,7 +73,10 @@ impl Recipe {
 impl Harness {
     /// Whether it can repeat one seed by itself.
     pub(super) const fn has_single_seeds(self) -> bool {
-        matches!(self, Self::Cluster | Self::ClusterWithQueues | Self::ClusterWithTiers)
+        matches!(
+            self,
+            Self::Cluster | Self::ClusterWithQueues | Self::ClusterWithTiers | Self::ClusterWithCombinations
+        )
     }
 
     pub(super) fn recipe(self) -> Recipe {
@@ -111,6 +116,11 @@ impl Harness {
             Self::ClusterWithTiers => Recipe {
                 name: "cluster simulation with tiers",
                 tests: &["seeds_with_tiers_pass"],
+                ..Self::Cluster.recipe()
+            },
+            Self::ClusterWithCombinations => Recipe {
+                name: "cluster simulation with combined features",
+                tests: &["seeds_with_combined_features_pass"],
                 ..Self::Cluster.recipe()
             },
             Self::DirectoryCrashes => {
@@ -310,6 +320,9 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::SendsBeforeSaving
         | SeededBug::DeliversAborted
         | SeededBug::RetainsNothingThatWaits => &[Harness::ClusterWithQueues],
+        SeededBug::SkipsAddedPartitions | SeededBug::RedrivesOverNewerValues | SeededBug::RedrivesAborted => {
+            &[Harness::ClusterWithCombinations]
+        }
         SeededBug::CompactsLastValues
         | SeededBug::DropsTombstonesAtOnce
         | SeededBug::ForgetsGroups
