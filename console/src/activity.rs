@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
+use vltava_health::overview::{HistoryNames, Rates, Traffic};
 
-use crate::overview::{HistoryNames, Rates, Traffic};
 use crate::response::{ApiError, Json};
 use crate::sessions::{ApiRequest, BrowserSession, wait_at_most};
 

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use serde::Serialize;
 use vltava_client::{Admin, ClientError};
+use vltava_health::moves::Moves;
+use vltava_health::overview::{Rates, Traffic};
 use vltava_model::ErrorCode;
 use vltava_model::configs::table::REMOTE_STORAGE_ENABLE;
 use vltava_proto::v1::{BrokerMetadata, BrokerState, PartitionMetadata, RemoteRequests, TopicDescription};
 
 use crate::disks::{Directory, Disks};
 use crate::list::{Cell, Columns, Page, count, page};
-use crate::moves::Moves;
-use crate::overview::{Rates, Traffic};
 use crate::response::{ApiError, Json};
 use crate::sessions::{ApiRequest, BrowserSession};
 
@@ -233,8 +233,9 @@ fn replicas(broker: u32, topics: &[TopicDescription], disks: &Disks, moves: &Mov
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use vltava_proto::v1::PartitionDescription;
+
+    use super::*;
 
     #[test]
     fn a_broker_has_what_it_leads_and_what_it_follows() {

@@ -2,8 +2,8 @@
 
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
+use vltava_health::Health;
 
-use crate::health::Health;
 use crate::response::{ApiError, Json};
 use crate::sessions::ApiRequest;
 

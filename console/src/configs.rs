@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 use vltava_client::ClientError;
+use vltava_health::permissions::Resource;
 use vltava_model::access::AclOperation;
 use vltava_proto::v1::{ConfigEntry, ConfigResource, ConfigSource, ConfigTarget};
 
 use crate::list::{Cell, Columns, Page, page};
-use crate::permissions::Resource;
 use crate::response::{ApiError, Json};
 use crate::sessions::{ApiRequest, BrowserSession};
 

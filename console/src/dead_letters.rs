@@ -5,11 +5,11 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 use vltava_client::{ConsumedRecord, DeadLetterScan, ErrorCode, Offset, PartitionIndex, RecordHeader};
+use vltava_health::permissions::Resource;
 use vltava_model::access::AclOperation;
 use vltava_proto::v1::{DeadLetter, DeadLetterFilter, DeadLetterRange, DescribeDeadLettersResponse};
 
 use crate::list::{Cell, Columns, Page, page};
-use crate::permissions::Resource;
 use crate::records::record_view::RecordView;
 use crate::response::{ApiError, Json};
 use crate::sessions::{ApiRequest, BrowserSession};

@@ -1,12 +1,12 @@
 //! Deleted topics that can be restored.
 
 use serde::Serialize;
+use vltava_health::permissions::Resource;
 use vltava_model::TopicId;
 use vltava_model::access::acl::ANY;
 use vltava_proto::v1;
 
 use crate::list::{Cell, Columns, Page, page};
-use crate::permissions::Resource;
 use crate::response::{ApiError, Json};
 use crate::sessions::ApiRequest;
 

@@ -95,8 +95,9 @@ impl Directory {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use vltava_proto::v1::{ErrorDetail, LogDirReplica};
+
+    use super::*;
 
     #[test]
     fn partitions_count_once_and_the_worst_directory_is_shown_for_a_broker() {

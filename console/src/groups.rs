@@ -6,13 +6,13 @@ use std::sync::Arc;
 use serde::Serialize;
 use tokio::task::JoinSet;
 use vltava_client::{Admin, ClientError};
+use vltava_health::overview::{Rates, Trend, reason_text};
+use vltava_health::permissions::{Decision, Resource};
 use vltava_model::access::AclOperation;
 use vltava_model::access::acl::ANY;
 use vltava_proto::v1::{DescribeGroupResponse, GroupMember, GroupPartition, LagReason, ListedGroup};
 
 use crate::list::{Cell, Columns, Page, count, page};
-use crate::overview::{Rates, Trend, reason_text};
-use crate::permissions::{Decision, Resource};
 use crate::response::{ApiError, Json};
 use crate::sessions::{ApiRequest, BrowserSession};
 
@@ -343,8 +343,9 @@ fn partition_rows(found: &DescribeGroupResponse) -> Vec<Partition> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use vltava_proto::v1::NamedPartition;
+
+    use super::*;
 
     fn found() -> DescribeGroupResponse {
         let partition = |topic: &str, partition, lag, lag_ms| GroupPartition {

@@ -4,18 +4,15 @@
 //! |---|---|
 //! | `origin_check` | refuses requests from other sites; the security headers |
 //! | `sessions` | the client of each login |
-//! | `permissions` | what a user may do, asked before it is tried |
 //! | `assets` | the pages themselves: HTML, CSS and JavaScript without a build step |
 //! | `query`, `list`, `response` | a request's parameters; filtered, sorted and paginated lists; data and errors as JSON |
 //! | `node`, `cluster` | the data for the head of every page |
 //! | `topics`, `deleted_topics`, `configs`, `groups`, `dead_letters`, `brokers`, `moves`, `controllers`, `transactions` | the data of one page each |
 //! | `activity` | the overview's data, and rates for the rows of lists |
-//! | `changes`, `shell` | changes with their previews; the command lines that do the same |
+//! | `changes` | changes with their previews; the command lines that do the same |
 //! | `records` | the records of a topic, read from either end |
 //! | `search` | the records that meet conditions, found by the brokers |
 //! | `cache` | responses of the cluster that several requests share |
-//! | [`health`] | whether a cluster does its work, also for the command line |
-//! | [`overview`] | what is busy, falls behind or runs out, also for the command line |
 //!
 //! The console is a client like any other, and knows nothing of the node that serves it. Everything that
 //! users wrote, such as a group's id or a record's value, is sent as JSON and shown as text, never as markup.
@@ -32,20 +29,16 @@ mod dead_letters;
 mod deleted_topics;
 mod disks;
 mod groups;
-pub mod health;
 mod list;
 mod moves;
 mod node;
 mod origin_check;
-pub mod overview;
-mod permissions;
 mod pings;
 mod query;
 mod records;
 mod response;
 mod search;
 mod sessions;
-mod shell;
 mod topics;
 mod transactions;
 
@@ -54,13 +47,10 @@ use std::sync::Arc;
 use axum::Router;
 use axum::middleware;
 use axum::routing::{get, post};
-
 pub use changes::ChangePolicy;
-pub use moves::obstacle;
-pub use sessions::{Connect, Login};
-
 use origin_check::OriginCheck;
 use sessions::BrowserSessions;
+pub use sessions::{Connect, Login};
 
 /// What the console needs of the node that serves it.
 pub struct Options {

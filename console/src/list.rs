@@ -3,10 +3,10 @@
 use std::cmp::Ordering;
 
 use serde::Serialize;
+use vltava_health::permissions::{MissingPermission, Resource};
 use vltava_model::access::AclOperation;
 use vltava_model::topic_name::RESERVED;
 
-use crate::permissions::{MissingPermission, Resource};
 use crate::query::Query;
 use crate::response::ApiError;
 use crate::sessions::BrowserSession;

@@ -4,9 +4,9 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use vltava_client::ClientError;
+use vltava_health::permissions::MissingPermission;
+use vltava_health::permissions::is_forbidden;
 use vltava_model::{ErrorClass, ErrorCode};
-
-use crate::permissions::MissingPermission;
 
 /// The header that makes a browser ask for a user and a password.
 pub const CHALLENGE: (header::HeaderName, &str) =
@@ -69,17 +69,6 @@ impl ApiError {
             _ => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
-}
-
-/// Whether the user lacks a permission.
-pub fn is_forbidden(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::TopicAuthorizationFailed
-            | ErrorCode::GroupAuthorizationFailed
-            | ErrorCode::TransactionalIdAuthorizationFailed
-            | ErrorCode::ClusterAuthorizationFailed
-    )
 }
 
 impl IntoResponse for ApiError {

@@ -7,12 +7,12 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout, timeout_at};
 use vltava_client::{ClientError, Isolation};
 use vltava_filter::{parse_field, parse_header};
+use vltava_health::permissions::Resource;
 use vltava_model::ErrorCode;
 use vltava_model::access::AclOperation;
 use vltava_proto::v1::{SearchFilter, SearchText};
 use vltava_search::{Order, Ranges, SearchError, SearchOptions, Searcher};
 
-use crate::permissions::Resource;
 use crate::query::Query;
 use crate::records::record_view::RecordView;
 use crate::records::{READERS, REQUEST_TIMEOUT};

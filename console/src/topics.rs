@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use vltava_client::{ClientError, TopicSchedule};
+use vltava_health::moves::Moves;
+use vltava_health::overview::Traffic;
+use vltava_health::permissions::Resource;
 use vltava_model::ErrorCode;
 use vltava_model::access::AclOperation;
 use vltava_model::access::acl::ANY;
@@ -12,9 +15,6 @@ use vltava_proto::v1::{PartitionDescription, PartitionMetadata, RemoteLog, Topic
 use crate::activity;
 use crate::disks::Disks;
 use crate::list::{Cell, Columns, Page, count, page};
-use crate::moves::Moves;
-use crate::overview::Traffic;
-use crate::permissions::Resource;
 use crate::response::{ApiError, Json};
 use crate::sessions::{ApiRequest, BrowserSession};
 

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use vltava_health::permissions::Resource;
 use vltava_model::access::AclOperation;
 use vltava_model::access::acl::ANY;
 use vltava_proto::v1::{
@@ -11,7 +12,6 @@ use vltava_proto::v1::{
 };
 
 use crate::list::{Cell, Columns, Page, page};
-use crate::permissions::Resource;
 use crate::response::{ApiError, Json};
 use crate::sessions::ApiRequest;
 
@@ -134,8 +134,9 @@ fn partitions(found: &DescribeTransactionResponse, open: &[PartitionTransactions
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use vltava_proto::v1::OpenTransaction;
+
+    use super::*;
 
     #[test]
     fn readers_wait_for_the_transaction_that_began_first() {

@@ -6,9 +6,8 @@ use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use vltava_commands::exit::{CliError, CliResult};
 use vltava_node::config::{Config, ConfigErrors, Environment, ListenerName, Setting};
-
-use crate::exit::{CliError, CliResult};
 
 const FILE_NAME: &str = "dev.json";
 

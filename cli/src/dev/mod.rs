@@ -2,66 +2,26 @@
 
 mod dev_cluster;
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use vltava_commands::exit::{CliError, CliResult};
+use vltava_commands::node_args::DevArgs;
+use vltava_commands::output::{self, Rows};
 use vltava_node::config::{Config, ListenerName};
 use vltava_node::fatal::FatalHandler;
 use vltava_node::limits::Descriptors;
 use vltava_node::shutdown::Shutdown;
 use vltava_node::{limits, memory, telemetry};
+use vltava_server::{NodeHandle, run_node};
 
 use crate::allocator;
-use crate::exit::{CliError, CliResult};
-use crate::output::{self, Rows};
-use crate::server::{self, LogFormat, NodeHandle, run_node};
+use crate::server;
 
 /// After this time, nodes that are not ready are reported.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The port of commands without `--server`.
 const GRPC_PORT: u16 = 7092;
-
-/// Run a whole cluster in one process, ready in seconds
-#[derive(Args, Debug)]
-#[command(arg = crate::args::hide_server_flag())]
-#[command(
-    long_about = "\
-Runs a development cluster in this process. Each node is both controller and broker, and has its own \
-ports. The command prints the addresses and some commands to try. Ctrl-C stops the cluster; its data is \
-kept for the next start.",
-    after_help = "\
-Examples:
-  vltava dev
-  vltava dev --nodes 1 --data-dir /tmp/vltava
-  vltava dev --port-offset 100 --data-dir ./second      a second cluster on the same machine
-  vltava dev --first-port 20000 --data-dir ./third      a third, on the ports from 20000 to 20011
-
-Node I, counted from 0, uses these ports: Kafka 9092+I, gRPC 7092+I, controller 7193+I, HTTP 8092+I. With \
---first-port, the Kafka ports of all nodes come first, followed by the gRPC, controller and HTTP ports."
-)]
-pub struct DevArgs {
-    /// Number of nodes
-    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
-    nodes: u16,
-
-    /// Data directory for all nodes
-    #[arg(long, default_value = "./vltava-data", value_name = "DIR")]
-    data_dir: PathBuf,
-
-    /// Add this to every port
-    #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u16).range(..=50_000))]
-    port_offset: u16,
-
-    /// Use consecutive ports starting at this one, four per node
-    #[arg(long, value_name = "PORT", conflicts_with = "port_offset", value_parser = clap::value_parser!(u16).range(1..=65_500))]
-    first_port: Option<u16>,
-
-    /// Log format (VLTAVA_LOG sets the level; the default is warnings)
-    #[arg(long, value_enum, default_value_t)]
-    log_format: LogFormat,
-}
 
 pub fn run(args: DevArgs) -> CliResult {
     telemetry::init(args.log_format.into(), "warn").map_err(CliError::usage)?;
@@ -88,7 +48,7 @@ async fn serve(args: &DevArgs, configs: Vec<Config>, descriptors: Descriptors) -
     let begun = Instant::now();
     let mut nodes = Vec::new();
     for config in configs {
-        match run_node(config, descriptors, FatalHandler::process()).await {
+        match run_node(config, crate::VERSION, descriptors, FatalHandler::process()).await {
             Ok(node) => nodes.push(node),
             Err(error) => {
                 stop(nodes).await;
@@ -157,14 +117,14 @@ fn introduction(args: &DevArgs, nodes: &[NodeHandle]) -> String {
         args.nodes,
         grpc.map_or(GRPC_PORT, |grpc| grpc.port),
         &program(),
-        crate::contexts::is_default_replaced(),
+        vltava_commands::is_default_replaced(),
     );
     let console = nodes.first().and_then(|node| node.listeners().get(&ListenerName::Http));
     let console = console.map(ToString::to_string).unwrap_or_default();
     format!(
         "Vltava {version}: {count} {noun} in this process, data in {data}\n\n{table}\nSee it in a browser: http://{console}/\n\n\
          Try in another terminal:\n\n{commands}\n",
-        version = crate::args::VERSION,
+        version = crate::VERSION,
         data = args.data_dir.display(),
     )
 }

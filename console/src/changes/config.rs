@@ -1,13 +1,13 @@
 //! Sets or clears one config of a topic or a broker.
 
 use serde::Deserialize;
+use vltava_health::shell::CommandLine;
 use vltava_model::access::AclOperation;
 use vltava_proto::v1::AlterConfigsRequest;
 
 use super::{Change, Report, row};
 use crate::configs::Owner;
 use crate::response::ApiError;
-use crate::shell::CommandLine;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -7,15 +7,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use vltava_client::{DeadLetterScan, TopicId};
+use vltava_health::permissions::Resource;
+use vltava_health::shell::CommandLine;
 use vltava_model::access::AclOperation;
 use vltava_proto::v1::{DeadLetterFilter, DeadLetterPartition, DeadLetterRange};
 
 use super::offsets::in_utc;
 use super::{Change, Report, counted};
 use crate::dead_letters::range_of;
-use crate::permissions::Resource;
 use crate::response::ApiError;
-use crate::shell::CommandLine;
 
 const REQUEST_TIME: Duration = Duration::from_secs(1);
 const PREVIEW_TIME: Duration = Duration::from_secs(5);

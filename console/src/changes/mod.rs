@@ -25,12 +25,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use subtle::ConstantTimeEq;
 use vltava_client::{Admin, Certainty, ClientError};
+use vltava_health::permissions::{Decision, Resource};
+use vltava_health::shell::CommandLine;
 use vltava_model::access::AclOperation;
 
-use crate::permissions::{Decision, Resource};
 use crate::response::{ApiError, Json};
 use crate::sessions::{ApiRequest, BrowserSession};
-use crate::shell::CommandLine;
 
 /// The header with the session's token. Pages of other sites can neither read the token nor set a header.
 const TOKEN: &str = "x-vltava-token";

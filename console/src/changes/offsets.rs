@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use chrono::{DateTime, SecondsFormat};
 use serde::Deserialize;
+use vltava_health::permissions::Resource;
+use vltava_health::shell::CommandLine;
 use vltava_model::access::AclOperation;
 use vltava_proto::v1::new_group_offset::To;
 use vltava_proto::v1::{AlteredGroupOffset, NewGroupOffset};
 
 use super::{Change, Report, counted, row};
-use crate::permissions::Resource;
 use crate::response::ApiError;
-use crate::shell::CommandLine;
 use crate::topics::find;
 
 /// Partitions in the table of a report. The file of old offsets has all.

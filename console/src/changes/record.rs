@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 use vltava_client::{PartitionIndex, Producer, ProducerOptions, Record, RecordHeader, TopicId};
+use vltava_health::permissions::Resource;
+use vltava_health::shell::{self, CommandLine};
 use vltava_model::access::AclOperation;
 
 use super::{CHANGE_TIMEOUT, Change, Report, counted};
-use crate::permissions::Resource;
 use crate::response::ApiError;
-use crate::shell::{self, CommandLine};
 use crate::topics::find;
 
 #[derive(Deserialize)]

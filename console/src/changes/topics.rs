@@ -5,6 +5,9 @@ use std::num::NonZeroU32;
 
 use serde::Deserialize;
 use vltava_client::{ClientError, DeleteOptions, NewTopic, TopicId};
+use vltava_health::duration_text;
+use vltava_health::permissions::Resource;
+use vltava_health::shell::CommandLine;
 use vltava_model::access::AclOperation;
 use vltava_model::configs::ConfigValue;
 use vltava_model::configs::table::DELETE_PROTECTION;
@@ -12,10 +15,7 @@ use vltava_model::{ErrorCode, topic_name};
 use vltava_proto::v1::{DeletedTopic, DescribeClientsRequest, TopicDescription, TopicProducer};
 
 use super::{Change, Report, counted};
-use crate::health::duration_text;
-use crate::permissions::Resource;
 use crate::response::ApiError;
-use crate::shell::CommandLine;
 use crate::topics::find;
 
 /// Producers, and groups, that a preview names.

@@ -141,8 +141,9 @@ impl RecordMerger {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use vltava_model::{Offset, PartitionIndex};
+
+    use super::*;
 
     fn record(partition: u32, offset: u64, time: i64) -> ConsumedRecord {
         ConsumedRecord {

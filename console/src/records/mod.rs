@@ -25,6 +25,7 @@ use tokio::sync::Semaphore;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 use vltava_client::{ClientError, Consumer, ConsumerOptions, StartAt};
+use vltava_health::permissions::Resource;
 use vltava_model::ErrorCode;
 use vltava_model::access::AclOperation;
 
@@ -32,7 +33,6 @@ use self::merge::{Direction, RecordMerger};
 use self::range_reader::UnreadPartition;
 use self::record_view::RecordView;
 use self::request::{RecordsRequest, Start};
-use crate::permissions::Resource;
 use crate::response::{ApiError, Json};
 use crate::sessions::{ApiRequest, BrowserSession};
 use crate::topics;

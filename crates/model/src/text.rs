@@ -1,4 +1,4 @@
-//! Decodes text files from any system: configs, passwords, certificates.
+//! Decodes text files from any system: configs, passwords, certificates. Escapes text for terminals.
 //!
 //! Windows editors begin UTF-8 with a byte order mark, and PowerShell writes UTF-16.
 
@@ -30,6 +30,29 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, Te
         Ok(text) if odd.is_empty() => Ok(text.into()),
         _ => Err(TextEncodingError),
     }
+}
+
+/// Escapes control characters in names from other users, so that they break no line of a table and do not
+/// control the terminal.
+pub fn one_line(text: &str) -> String {
+    printable(text.as_bytes())
+}
+
+/// Also what turns the direction of the rest of a line.
+pub fn controls_terminal(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// As [`one_line`], and bytes that are not UTF-8 as `\xff`.
+pub fn printable(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            if controls_terminal(c) { text.extend(c.escape_default()) } else { text.push(c) }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text
 }
 
 #[cfg(test)]

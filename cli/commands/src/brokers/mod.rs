@@ -1,0 +1,81 @@
+//! `vltava brokers`: lists, drains, decommissions and unregisters brokers.
+
+mod decommission;
+mod drain;
+mod show;
+mod unregister;
+
+use clap::{Args, Subcommand};
+use vltava_client::{Admin, ClientError};
+use vltava_model::configs::ConfigKey;
+use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget};
+
+pub use self::show::state;
+use crate::context::Context;
+use crate::exit::CliResult;
+
+/// Show brokers, empty them, and let them leave
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  vltava brokers list
+  vltava brokers drain 3             move leadership away until `--undo`
+  vltava brokers decommission 3      move its replicas away and remove it")]
+pub struct BrokersArgs {
+    #[command(subcommand)]
+    command: BrokersCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum BrokersCommand {
+    /// List brokers with their leader and replica counts
+    #[command(after_help = "\
+Examples:
+  vltava brokers list
+  vltava brokers list --output json
+
+A cordoned broker receives no new replicas. A drained broker leads a partition only if no other in-sync \
+replica can.")]
+    List,
+    /// Show one broker and the partitions on it
+    #[command(after_help = "Example:\n  vltava brokers describe 2")]
+    Describe {
+        /// The broker's `node.id`
+        id: u32,
+    },
+    /// Move leadership off a broker, leaving its replicas in place
+    Drain(drain::DrainArgs),
+    /// Move all replicas off a broker and remove it from the cluster
+    Decommission(decommission::DecommissionArgs),
+    /// Remove the registration of an empty broker that is permanently gone
+    Unregister(unregister::UnregisterArgs),
+}
+
+impl BrokersArgs {
+    /// Whether it may wait for copies of replicas, and not only for a response.
+    pub const fn moves_replicas(&self) -> bool {
+        matches!(self.command, BrokersCommand::Drain(_) | BrokersCommand::Decommission(_))
+    }
+}
+
+/// Sets or clears a config of one broker.
+async fn configure(admin: &Admin, id: u32, key: &ConfigKey, value: Option<&str>) -> Result<(), ClientError> {
+    let name = key.cluster_name.to_owned();
+    let request = AlterConfigsRequest {
+        target: Some(ConfigTarget { resource: ConfigResource::Broker.into(), name: id.to_string() }),
+        clear: if value.is_none() { vec![name.clone()] } else { Vec::new() },
+        set: value.map(|value| (name, value.to_owned())).into_iter().collect(),
+        validate_only: false,
+    };
+    admin.alter_configs(request).await.map(drop)
+}
+
+pub async fn run(args: BrokersArgs, context: &Context) -> CliResult {
+    match args.command {
+        BrokersCommand::List => show::list(context).await,
+        BrokersCommand::Describe { id } => show::describe(id, context).await,
+        BrokersCommand::Drain(args) => drain::run(args, context).await,
+        BrokersCommand::Decommission(args) => decommission::run(args, context).await,
+        BrokersCommand::Unregister(args) => unregister::run(args, context).await,
+    }
+}

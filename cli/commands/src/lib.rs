@@ -1,0 +1,256 @@
+//! The commands of `vltava`. Each command has a module: its flags, its requests, and its output.
+//!
+//! Commands use a cluster through `vltava-client` only.
+
+mod acls;
+mod aliases;
+mod args;
+mod backup;
+mod brokers;
+mod client;
+mod cluster;
+mod command_timeout;
+mod completions;
+mod configs;
+mod confirmation;
+mod connections;
+mod consume;
+mod context;
+mod contexts;
+mod dead_letters;
+mod disk_usage;
+pub mod exit;
+mod files;
+mod find;
+mod global_flags;
+mod groups;
+mod health;
+mod home;
+mod inspect;
+mod moves;
+pub mod node_args;
+pub mod output;
+mod perf;
+mod produce;
+mod producers;
+mod progress_line;
+mod query;
+mod quorum;
+mod quotas;
+mod rebalance;
+mod schema_registry;
+mod searching;
+mod security;
+mod signals;
+mod store;
+mod support_bundle;
+mod table;
+mod text;
+mod times;
+mod top;
+mod topics;
+mod transactions;
+mod upgrade;
+mod users;
+mod watch;
+mod work;
+
+use std::process::ExitCode;
+
+use clap::CommandFactory;
+
+use crate::args::{Cli, Command};
+use crate::command_timeout::WaitMode::{Response, Stream};
+use crate::command_timeout::{WaitMessage, run_with_timeout};
+use crate::context::Context;
+pub use crate::contexts::is_default_replaced;
+use crate::exit::{CliError, CliResult};
+use crate::node_args::{DevArgs, ServerArgs};
+use crate::signals::{cancel_on_signal, exit_on_signal};
+
+/// What only the binary knows.
+pub struct Program {
+    /// The release, and the commit if it is known.
+    pub version: &'static str,
+    pub run_server: fn(ServerArgs) -> CliResult,
+    pub run_dev: fn(DevArgs) -> CliResult,
+}
+
+/// Runs the command line of this process.
+pub fn main(program: &Program) -> ExitCode {
+    let mut message = WaitMessage::default();
+    let result = run(program, Cli::of_process(program.version), |reason| message.show(reason));
+    drop(message);
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("vltava: {error}");
+            error.exit_code()
+        }
+    }
+}
+
+/// Runs a command. `on_wait` gets the reason while it waits.
+fn run(program: &Program, cli: Cli, on_wait: impl FnMut(&str)) -> CliResult {
+    let context = &cli.secured_context()?;
+    if let Some(name) = &context.name {
+        confirmation::name_context(name);
+        if cli.flags.invocation.is_read_only {
+            return dispatch(program, cli, context, on_wait).map_err(|error| context.named(error));
+        }
+        eprintln!("vltava: context {name} ({})", context.servers.join(","));
+    }
+    dispatch(program, cli, context, on_wait)
+}
+
+fn dispatch(program: &Program, cli: Cli, context: &Context, on_wait: impl FnMut(&str)) -> CliResult {
+    match cli.command {
+        // These have their own runtime, or need none.
+        Command::Server(args) => (program.run_server)(args),
+        Command::Dev(args) => (program.run_dev)(args),
+        Command::Inspect(args) => inspect::run(args, context.format),
+        Command::Completions(args) => completions::run(&args, Cli::command()),
+        Command::Context(args) => contexts::run(&args, &cli.flags),
+        Command::Security(args) => security::run(args, context.format),
+        Command::Topics(args) if args.moves_replicas() => {
+            block_on(run_with_timeout(context, Stream, cancel_on_signal(topics::run(args, context)), on_wait))
+        }
+        Command::Topics(args) if args.asks_for_confirmation() => {
+            block_on(run_with_timeout(context, Stream, exit_on_signal(topics::run(args, context)), on_wait))
+        }
+        Command::Topics(args) => {
+            block_on(run_with_timeout(context, Response, exit_on_signal(topics::run(args, context)), on_wait))
+        }
+        Command::Produce(args) => {
+            block_on(run_with_timeout(context, Stream, produce::run(args, context), on_wait))
+        }
+        Command::Consume(args) => {
+            block_on(run_with_timeout(context, Stream, consume::run(args, context), on_wait))
+        }
+        Command::Find(args) => block_on(run_with_timeout(context, Stream, find::run(args, context), on_wait)),
+        // `--timeout` ends a statement: the thread that runs it needs the runtime until then.
+        Command::Query(args) => block_on(run_with_timeout(
+            &context.without_timeout(),
+            Stream,
+            exit_on_signal(query::run(args, cli.flags.output, context)),
+            on_wait,
+        )),
+        Command::Work(args) => {
+            // Here `--timeout` is that of a job.
+            let context = &context.without_timeout();
+            block_on(run_with_timeout(context, Stream, work::run(args, context), on_wait))
+        }
+        Command::Groups(args) => {
+            block_on(run_with_timeout(context, Response, exit_on_signal(groups::run(args, context)), on_wait))
+        }
+        Command::DeadLetters(args) => block_on(run_with_timeout(
+            context,
+            Stream,
+            exit_on_signal(dead_letters::run(args, context)),
+            on_wait,
+        )),
+        // It tries each step again until `--timeout`.
+        Command::Backup(args) => block_on(run_with_timeout(
+            &context.without_timeout(),
+            Stream,
+            Box::pin(backup::run(args, context)),
+            on_wait,
+        )),
+        Command::Transactions(args) => block_on(run_with_timeout(
+            context,
+            Response,
+            exit_on_signal(transactions::run(args, context)),
+            on_wait,
+        )),
+        Command::Brokers(args) if args.moves_replicas() => block_on(run_with_timeout(
+            context,
+            Stream,
+            cancel_on_signal(brokers::run(args, context)),
+            on_wait,
+        )),
+        Command::Brokers(args) => block_on(run_with_timeout(
+            context,
+            Response,
+            exit_on_signal(brokers::run(args, context)),
+            on_wait,
+        )),
+        Command::Rebalance(args) => block_on(run_with_timeout(
+            context,
+            Stream,
+            cancel_on_signal(rebalance::run(args, context)),
+            on_wait,
+        )),
+        Command::Quorum(args) => {
+            block_on(run_with_timeout(context, Response, exit_on_signal(quorum::run(args, context)), on_wait))
+        }
+        Command::Configs(args) => block_on(run_with_timeout(
+            context,
+            Response,
+            exit_on_signal(configs::run(args, context)),
+            on_wait,
+        )),
+        Command::Users(args) => {
+            // Before the timeout begins: it does not limit the user.
+            let args = args.with_password()?;
+            block_on(run_with_timeout(context, Response, exit_on_signal(users::run(args, context)), on_wait))
+        }
+        Command::Acls(args) => {
+            // It may wait for a confirmation, which `--timeout` does not limit.
+            block_on(run_with_timeout(context, Stream, exit_on_signal(acls::run(args, context)), on_wait))
+        }
+        Command::Quotas(args) => {
+            block_on(run_with_timeout(context, Response, exit_on_signal(quotas::run(args, context)), on_wait))
+        }
+        // These go on while the cluster does not answer, and say so themselves.
+        Command::Top(args) if args.is_live(context) => block_on(top::show_live(args, context, on_wait)),
+        Command::Cluster(args) if args.runs_until_stopped() => {
+            block_on(exit_on_signal(cluster::run(args, context)))
+        }
+        Command::Top(args) => block_on(run_with_timeout(
+            context,
+            Response,
+            exit_on_signal(top::print_once(args, context)),
+            on_wait,
+        )),
+        Command::Connections(args) => block_on(run_with_timeout(
+            context,
+            Stream,
+            exit_on_signal(connections::run(args, context)),
+            on_wait,
+        )),
+        Command::Cluster(args) => block_on(run_with_timeout(
+            context,
+            Response,
+            exit_on_signal(cluster::run(args, context)),
+            on_wait,
+        )),
+        Command::Store(args) => {
+            block_on(run_with_timeout(context, Response, exit_on_signal(store::run(args, context)), on_wait))
+        }
+        Command::Upgrade(args) => block_on(run_with_timeout(
+            context,
+            Response,
+            exit_on_signal(upgrade::run(args, context)),
+            on_wait,
+        )),
+        Command::SupportBundle(args) => block_on(run_with_timeout(
+            context,
+            Stream,
+            exit_on_signal(support_bundle::run(args, program.version, context)),
+            on_wait,
+        )),
+        Command::Perf(args) => {
+            block_on(run_with_timeout(context, Stream, exit_on_signal(perf::run(args, context)), on_wait))
+        }
+    }
+}
+
+/// Runs a client command on its own runtime.
+fn block_on(command: impl Future<Output = CliResult>) -> CliResult {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| CliError::failed(format!("threads cannot be started: {error}")))?;
+    let result = runtime.block_on(command);
+    // Does not wait for a thread that still reads standard input.
+    runtime.shutdown_background();
+    result
+}

@@ -1,0 +1,102 @@
+//! The flags of `vltava server` and `vltava dev`. The binary runs these commands, so that this crate does not depend on the broker.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use vltava_node::telemetry;
+
+use crate::text;
+
+/// Run one node: controller, broker or both
+#[derive(Args, Debug)]
+#[command(arg = crate::global_flags::hide_server_flag())]
+#[command(
+    long_about = "\
+Runs one node. SIGTERM or SIGINT transfers its partition leadership and shuts it down; a second signal \
+exits immediately.
+
+The config file is TOML with Kafka's property names. See docs/reference/configuration.md for all \
+properties and deploy/examples/ for a three-node cluster. There is no format step: the cluster forms when \
+all voters first start.",
+    after_help = "\
+Examples:
+  vltava server --config deploy/examples/node1.toml
+  vltava server --config /etc/vltava/node.toml --log-format json
+  vltava server --config node.toml --override broker.rack=r1 --override log.retention.ms=1d
+  vltava server --config node.toml --check"
+)]
+pub struct ServerArgs {
+    /// The node's config file
+    #[arg(long, short, value_name = "FILE")]
+    pub config: PathBuf,
+
+    /// Override a property of the config file (repeatable)
+    #[arg(long = "override", value_name = "NAME=VALUE", value_parser = text::pair)]
+    pub overrides: Vec<(String, String)>,
+
+    /// Log format
+    #[arg(long, value_enum, default_value_t)]
+    pub log_format: LogFormat,
+
+    /// Validate the config file and its certificates, print warnings and exit
+    #[arg(long)]
+    pub check: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
+pub enum LogFormat {
+    /// Human-readable lines
+    #[default]
+    Human,
+    /// One JSON object per line
+    Json,
+}
+
+impl From<LogFormat> for telemetry::LogFormat {
+    fn from(format: LogFormat) -> Self {
+        match format {
+            LogFormat::Human => Self::Human,
+            LogFormat::Json => Self::Json,
+        }
+    }
+}
+
+/// Run a whole cluster in one process, ready in seconds
+#[derive(Args, Debug)]
+#[command(arg = crate::global_flags::hide_server_flag())]
+#[command(
+    long_about = "\
+Runs a development cluster in this process. Each node is both controller and broker, and has its own \
+ports. The command prints the addresses and some commands to try. Ctrl-C stops the cluster; its data is \
+kept for the next start.",
+    after_help = "\
+Examples:
+  vltava dev
+  vltava dev --nodes 1 --data-dir /tmp/vltava
+  vltava dev --port-offset 100 --data-dir ./second      a second cluster on the same machine
+  vltava dev --first-port 20000 --data-dir ./third      a third, on the ports from 20000 to 20011
+
+Node I, counted from 0, uses these ports: Kafka 9092+I, gRPC 7092+I, controller 7193+I, HTTP 8092+I. With \
+--first-port, the Kafka ports of all nodes come first, followed by the gRPC, controller and HTTP ports."
+)]
+pub struct DevArgs {
+    /// Number of nodes
+    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
+    pub nodes: u16,
+
+    /// Data directory for all nodes
+    #[arg(long, default_value = "./vltava-data", value_name = "DIR")]
+    pub data_dir: PathBuf,
+
+    /// Add this to every port
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u16).range(..=50_000))]
+    pub port_offset: u16,
+
+    /// Use consecutive ports starting at this one, four per node
+    #[arg(long, value_name = "PORT", conflicts_with = "port_offset", value_parser = clap::value_parser!(u16).range(1..=65_500))]
+    pub first_port: Option<u16>,
+
+    /// Log format (VLTAVA_LOG sets the level; the default is warnings)
+    #[arg(long, value_enum, default_value_t)]
+    pub log_format: LogFormat,
+}

@@ -1,0 +1,76 @@
+//! What `find` and `query` share: how they read topics, and what they say about it.
+
+use std::time::Duration;
+
+use clap::Args;
+use vltava_search::{SearchError, Searcher, Totals};
+
+use crate::client;
+use crate::consume::IsolationArg;
+use crate::context::Context;
+use crate::disk_usage::size_text;
+use crate::exit::{CliError, CliResult};
+use crate::output::{counted, grouped};
+use crate::schema_registry::RegistryArgs;
+use crate::text::one_line;
+
+/// For a partition's next leader, without `--timeout`.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Args, Debug)]
+pub struct ReadArgs {
+    /// Isolation level: `read_committed` skips aborted transactions and stops at the first open one
+    #[arg(long, value_name = "LEVEL", value_enum, default_value_t = IsolationArg::ReadUncommitted)]
+    isolation: IsolationArg,
+
+    #[command(flatten)]
+    registry: RegistryArgs,
+}
+
+impl ReadArgs {
+    pub fn searcher(&self, context: &Context) -> CliResult<Searcher> {
+        let (isolation, decoder) = (self.isolation.into(), self.registry.decoder());
+        Ok(Searcher {
+            client: client::connect(context)?,
+            isolation,
+            decoder,
+            retry_timeout: context.timeout.unwrap_or(RETRY_TIMEOUT),
+        })
+    }
+
+    /// As they were given.
+    pub fn flags(&self) -> Vec<(&'static str, String)> {
+        let isolation = (self.isolation == IsolationArg::ReadCommitted)
+            .then(|| ("isolation", "read_committed".to_owned()));
+        isolation.into_iter().chain(self.registry.url().map(|url| ("schema-registry", url))).collect()
+    }
+}
+
+impl From<SearchError> for CliError {
+    fn from(error: SearchError) -> Self {
+        match error {
+            SearchError::Filter(error) => Self::usage(error),
+            SearchError::Client(error) => error.into(),
+        }
+    }
+}
+
+pub fn searched(totals: &Totals) -> String {
+    format!("{} ({})", counted(totals.searched_records, "record"), size_text(Some(totals.read_bytes)))
+}
+
+/// A line for each reason why records may be missing from a result, or be null in it.
+pub fn remarks(totals: &Totals) -> String {
+    let why = totals.why_not_decoded.as_deref().map(one_line).unwrap_or_default();
+    let remarks = [
+        (totals.values_not_json, "Values that are not JSON", String::new()),
+        (totals.values_without_field, "Values without the field", String::new()),
+        (totals.deleted_offsets, "Offsets that were deleted before they were searched", String::new()),
+        (totals.not_decoded, "Records that are not decoded", format!(", the first for {why}")),
+    ];
+    remarks
+        .iter()
+        .filter(|(count, ..)| *count > 0)
+        .map(|(count, what, more)| format!("{what}: {}{more}\n", grouped(*count)))
+        .collect()
+}

@@ -1,0 +1,62 @@
+//! `vltava users`: creates, lists and deletes users with passwords. The cluster gets keys that are derived
+//! here, never the password.
+
+mod create;
+mod delete;
+mod leftovers;
+mod list;
+mod password;
+
+use clap::{Args, Subcommand};
+use vltava_metadata::access::mechanism_from_proto;
+use vltava_proto::v1::UserCredential;
+
+use crate::context::Context;
+use crate::exit::CliResult;
+
+/// Create, list and delete users that log in with a password
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  vltava users create alice
+  vltava users list
+  vltava users delete alice
+
+With an authorizer, a new user has no permissions until you run `vltava acls add`. Clients that use mTLS \
+need no user: their principal is the certificate's subject, such as CN=alice.")]
+pub struct UsersArgs {
+    #[command(subcommand)]
+    command: UsersCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum UsersCommand {
+    /// Create a user or change a password
+    Create(create::CreateArgs),
+    /// List users and their SASL mechanisms
+    List(list::ListArgs),
+    /// Delete users and close their connections
+    Delete(delete::DeleteArgs),
+}
+
+impl UsersArgs {
+    /// Reads the password for `create`, before the command uses the cluster.
+    pub fn with_password(self) -> CliResult<Self> {
+        Ok(match self.command {
+            UsersCommand::Create(args) => Self { command: UsersCommand::Create(args.with_password()?) },
+            command => Self { command },
+        })
+    }
+}
+
+pub async fn run(args: UsersArgs, context: &Context) -> CliResult {
+    match args.command {
+        UsersCommand::Create(args) => create::run(args, context).await,
+        UsersCommand::List(_) => list::run(context).await,
+        UsersCommand::Delete(args) => delete::run(args, context).await,
+    }
+}
+
+fn mechanism(credential: &UserCredential) -> &'static str {
+    mechanism_from_proto(credential.mechanism).map_or("unknown", |mechanism| mechanism.name())
+}

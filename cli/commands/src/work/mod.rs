@@ -1,0 +1,77 @@
+//! `vltava work`: a pool of workers from any program.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `pool` | takes jobs, extends their locks, and says what has become of them |
+//! | `program` | runs the program for one job |
+//! | `environment` | what the program is told of a record |
+
+mod environment;
+mod pool;
+mod program;
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use vltava_proto::v1::JoinQueue;
+
+use self::program::Program;
+use crate::client;
+use crate::context::Context;
+use crate::exit::CliResult;
+use crate::global_flags::seconds;
+use crate::signals::Signals;
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Run a program for each record of a queue
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  vltava work jobs --group thumbnails -- ./make-thumbnail
+  vltava work jobs --group mail --parallel 8 --timeout 30s -- python3 send.py
+  vltava work jobs --group log -- sh -c 'echo \"$VLTAVA_RECORD_KEY: $(cat)\"'
+
+The program gets the record's value on standard input, and in its environment VLTAVA_RECORD_KEY, _TOPIC, _PARTITION, \
+_OFFSET, _TIMESTAMP, _ATTEMPT, and VLTAVA_RECORD_HEADER_TRACE_ID for a header trace-id. Its exit code decides:
+  0         the record is done
+  65        it is rejected, with the last line of standard error as the reason
+  126, 127  the program can't be started: the worker stops, and the attempt does not count
+  other     it is retried, and dead-lettered with that reason after the last attempt
+
+Many workers can share a group, and delivery is at least once. A new group starts at the earliest record \
+and uses the dead-letter topic dlq.GROUP: see `vltava dead-letters`. Ctrl-C waits for running jobs; a \
+second Ctrl-C kills them.")]
+pub struct WorkArgs {
+    /// The topics to read
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+
+    /// The share group: each record goes to one of its workers
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    group: String,
+
+    /// Number of jobs to run concurrently
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    parallel: u32,
+
+    /// Kill and retry a job that runs longer than this, in seconds or with a unit [default: 10m]
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    timeout: Option<Duration>,
+
+    /// The program and its arguments; no shell is involved
+    #[arg(last = true, required = true, value_name = "PROGRAM")]
+    command: Vec<OsString>,
+}
+
+pub async fn run(args: WorkArgs, context: &Context) -> CliResult {
+    let signals = Signals::handle()?;
+    let program = Program::find(args.command, args.timeout.unwrap_or(DEFAULT_TIMEOUT))?;
+    let client_id = "vltava-work".to_owned();
+    let member_id = format!("{:032x}", rand::random::<u128>());
+    let join =
+        JoinQueue { member_id, group_id: args.group, topics: args.topics, grant: args.parallel, client_id };
+    pool::run(client::connect(context)?, join, program, &signals).await
+}

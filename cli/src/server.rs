@@ -1,0 +1,117 @@
+//! `vltava server`: reads the config file, and runs one node until a signal.
+
+use std::io;
+use std::time::{Duration, SystemTime};
+
+use vltava_commands::exit::{CliError, CliResult};
+use vltava_commands::node_args::ServerArgs;
+use vltava_commands::output;
+use vltava_node::config::{Config, Environment, Setting};
+use vltava_node::fatal::FatalHandler;
+use vltava_node::limits::Descriptors;
+use vltava_node::shutdown::Shutdown;
+use vltava_node::{limits, notify, telemetry};
+use vltava_server::{Security, SecurityError, StartError, run_node};
+
+use crate::allocator;
+
+pub fn run(args: ServerArgs) -> CliResult {
+    let overrides = args.overrides.iter().map(|(name, value)| (name.clone(), Setting::from_text(value)));
+    let environment = Environment::of_process();
+    let config =
+        Config::load_with(&args.config, overrides.collect(), &environment).map_err(CliError::usage)?;
+    if args.check {
+        let security = Security::check(&config).map_err(|error| config_error(&config, &error))?;
+        let ending = security.certificates.warning(SystemTime::now());
+        let warnings = config
+            .warnings
+            .iter()
+            .chain(&security.warnings)
+            .chain(&ending)
+            .map(|warning| format!("warning: {warning}\n"));
+        let text = warnings.chain([format!("{} is in order\n", config.origin)]).collect::<String>();
+        return output::write_out(text.as_bytes());
+    }
+    telemetry::init(args.log_format.into(), "info").map_err(CliError::usage)?;
+    limits::refuse_huge_pages();
+    allocator::start_purging().map_err(thread_error)?;
+    let descriptors = Descriptors::share(limits::raise_open_files(), 1);
+    let runtime = runtime(config.limits.network_threads)?;
+    let result = runtime.block_on(serve(config, descriptors));
+    runtime.shutdown_timeout(Duration::from_secs(5));
+    result
+}
+
+/// The runtime that serves connections.
+pub fn runtime(threads: usize) -> CliResult<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads)
+        .thread_name("vltava-net")
+        .on_thread_park(vltava_threads::run_idle_hook)
+        .enable_all()
+        .build()
+        .map_err(thread_error)
+}
+
+pub fn thread_error(error: io::Error) -> CliError {
+    CliError::failed(format!("threads cannot be started: {error}"))
+}
+
+/// An error in files or values that the config file names counts as an error of the config file.
+fn config_error(config: &Config, error: &SecurityError) -> CliError {
+    CliError::usage(format!("{}: {error}", config.origin))
+}
+
+async fn serve(config: Config, descriptors: Descriptors) -> CliResult {
+    let shutdown = Shutdown::new();
+    shutdown.on_signals().map_err(|error| CliError::failed(format!("signals cannot be handled: {error}")))?;
+    let (node, version) = (config.node_id, crate::VERSION);
+    tracing::info!(%node, version, config = %config.origin, roles = ?config.roles, "starting");
+    let started = run_node(config.clone(), version, descriptors, FatalHandler::process());
+    let node = tokio::select! {
+        node = started => node.map_err(|error| match error {
+            StartError::Security(error) => config_error(&config, &error),
+            error => CliError::failed(error),
+        })?,
+        reason = shutdown.requested() => {
+            tracing::info!("{reason} before the node had started");
+            return Ok(());
+        }
+    };
+    // Reported before the node is ready: otherwise `systemctl start` of the first node would wait for the
+    // others, which are started after it. `/health/ready` has the real state.
+    notify::ready("waiting for the cluster");
+    tokio::select! {
+        () = node.health().wait_ready() => {
+            tracing::info!("ready");
+            notify::status("ready");
+            shutdown.requested().await;
+        }
+        _ = shutdown.requested() => {}
+    }
+    notify::stopping();
+    node.stop().await;
+    tracing::info!("stopped");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_commands::exit::Failure;
+    use vltava_commands::node_args::LogFormat;
+
+    use super::*;
+
+    #[test]
+    fn a_missing_certificate_is_a_config_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = dir.path().join("node.toml");
+        let file = "node.id = 1\nlog.dirs = [\"d\"]\ncontroller.quorum.voters = [\"1@127.0.0.1:7093\"]\n\
+                    listener.security.protocol.map = \"KAFKA:SSL\"\nssl.keystore.location = \"node.pem\"\n";
+        std::fs::write(&config, file).unwrap();
+        let args = ServerArgs { config, overrides: Vec::new(), log_format: LogFormat::Human, check: true };
+        let error = run(args).unwrap_err();
+        assert_eq!(error.failure(), Failure::Usage);
+        assert!(error.to_string().contains("KAFKA: ") && error.to_string().contains("node.pem"), "{error}");
+    }
+}

@@ -1,0 +1,287 @@
+//! Whether clients can work with a cluster, how many more nodes may fail, and what to do about problems: in
+//! words for people, for the console and `vltava cluster health`.
+//!
+//! Pure functions derive all of it from a [`ClusterSnapshot`]:
+//!
+//! | module | answers |
+//! |---|---|
+//! | `quorum` | which controllers can vote |
+//! | `brokers` | which brokers and log directories serve |
+//! | `partitions` | which partitions take reads and writes, and how many replicas they have to tolerance |
+//! | `restores` | which topics are closed by an unfinished restore |
+//! | `warnings` | what will become a problem |
+//! | [`stop`] | whether one node may stop now |
+//! | [`moves`] | which replicas are being reassigned |
+//! | [`overview`] | what is busy, lags or is running out |
+//! | [`permissions`], [`shell`] | what the user may see; the commands that remedies suggest |
+
+mod brokers;
+pub mod moves;
+pub mod overview;
+mod partitions;
+pub mod permissions;
+mod quorum;
+mod restores;
+pub mod shell;
+mod snapshot;
+pub mod stop;
+mod warnings;
+
+use std::collections::BTreeSet;
+
+pub use restores::is_restoring;
+use serde::Serialize;
+pub use snapshot::ClusterSnapshot;
+use vltava_client::{Admin, ClientError, TopicSurvey};
+use vltava_model::ErrorCode;
+pub(crate) use warnings::CERTIFICATE_WARNING_MS;
+pub use warnings::duration_text;
+
+use crate::permissions::is_forbidden;
+
+/// The kind of a problem that only means that the user lacks the permission to see a part of the cluster.
+pub const FORBIDDEN: &str = "forbidden";
+
+/// The kind of a problem that only means that a request failed.
+const UNKNOWN: &str = "unknown";
+
+/// Partitions, topics or groups that the text of a problem names.
+const NAMES_MAX: usize = 5;
+
+/// A cluster's health. `None` is unknown.
+#[derive(Serialize, PartialEq, Debug)]
+pub struct Health {
+    /// Whether there are no problems.
+    pub healthy: bool,
+    pub state: State,
+    /// Whether clients can work, in words.
+    pub clients: String,
+    /// How many more nodes may fail, whichever they are, before requests are refused.
+    pub nodes_that_may_fail: Option<usize>,
+    /// `nodes_that_may_fail` in words, with the reason for the limit.
+    pub redundancy: String,
+    /// `node.id`.
+    pub active_controller: Option<u32>,
+    /// Voters. One that can't vote is not healthy.
+    pub controllers: Option<Count>,
+    /// Registered brokers.
+    pub brokers: Option<Count>,
+    /// A healthy partition has a leader, and all replicas in sync, except new ones that still copy it.
+    pub partitions: Option<Count>,
+    /// Partitions that take reads and writes.
+    pub writable_partitions: Option<usize>,
+    /// Partitions with a reassignment.
+    pub moving_partitions: usize,
+    /// A healthy directory takes records.
+    pub log_directories: Option<Count>,
+    /// Causes come before their consequences.
+    pub problems: Vec<Problem>,
+    /// What will become a problem.
+    pub warnings: Vec<Problem>,
+}
+
+/// What a cluster's health means for clients.
+#[derive(Serialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(rename_all = "kebab-case")]
+pub enum State {
+    /// There are no problems.
+    Healthy,
+    /// Clients can work, but fewer nodes may fail than usual.
+    ReducedRedundancy,
+    /// Some requests are refused.
+    RequestsRefused,
+    /// No problem is known, but a part of the cluster could not be examined.
+    Unknown,
+}
+
+#[derive(Serialize, Clone, Copy, PartialEq, Debug)]
+pub struct Count {
+    pub all: usize,
+    pub healthy: usize,
+}
+
+#[derive(Serialize, Clone, PartialEq, Debug)]
+pub struct Problem {
+    /// A fixed word for scripts, such as `leaderless`.
+    pub kind: &'static str,
+    /// What is wrong, and where.
+    pub what: String,
+    /// What to do about it, with commands between backticks.
+    pub remedy: String,
+    /// Whether requests are refused because of it.
+    pub refuses_requests: bool,
+}
+
+impl Problem {
+    /// A problem that does not refuse requests.
+    fn new(kind: &'static str, what: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { kind, what: what.into(), remedy: remedy.into(), refuses_requests: false }
+    }
+
+    /// A problem because of which requests are refused.
+    fn refusing(kind: &'static str, what: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { refuses_requests: true, ..Self::new(kind, what, remedy) }
+    }
+
+    /// A part of the cluster that could not be examined.
+    fn unknown(what: &str, error: &ClientError) -> Self {
+        let (kind, remedy) = match error.code() {
+            code if is_forbidden(code) => (FORBIDDEN, "ask as a user that may describe the cluster"),
+            ErrorCode::UnsupportedVersion => (UNKNOWN, "upgrade the brokers"),
+            _ => (UNKNOWN, "see whether the cluster runs, and whether --server names its brokers"),
+        };
+        Self::new(kind, format!("nothing is known of the {what}: {error}"), remedy)
+    }
+
+    /// Whether it only means that something could not be examined.
+    pub fn is_unknown(&self) -> bool {
+        self.kind == UNKNOWN || self.kind == FORBIDDEN
+    }
+}
+
+/// How many more nodes may fail, for one part of the cluster.
+struct FaultTolerance {
+    nodes: usize,
+    /// The reason why not more may fail.
+    limit: String,
+}
+
+impl Health {
+    /// # Errors
+    /// When every request failed.
+    pub async fn ask(admin: &Admin, survey: &TopicSurvey) -> Result<Self, ClientError> {
+        let snapshot = ClusterSnapshot::ask(admin, survey).await;
+        match snapshot.unreachable() {
+            Some(error) => Err(error.clone()),
+            None => Ok(Self::of(&snapshot)),
+        }
+    }
+
+    pub fn of(snapshot: &ClusterSnapshot) -> Self {
+        let mut problems = Vec::new();
+        let quorum = value_or_problem(&snapshot.quorum, "controllers", &mut problems).map(quorum::Quorum::of);
+        problems.extend(quorum.iter().flat_map(quorum::Quorum::problems));
+        let active_controller = quorum.as_ref().and_then(|quorum| quorum.leader);
+        let mut others = Vec::new();
+        let unavailable = snapshot.unavailable();
+        let mut expired = quorum.as_ref().map(quorum::Quorum::with_expired_certificate).unwrap_or_default();
+        expired.extend(brokers::with_expired_certificate(&snapshot.conditions));
+        let brokers = value_or_problem(&snapshot.cluster, "brokers", &mut others)
+            .map(|cluster| brokers::check(cluster, &expired, snapshot.replicas_max(), &mut others));
+        let directories = value_or_problem(&snapshot.disks, "log directories", &mut others)
+            .map(|disks| brokers::check_directories(disks, &snapshot.leaders(), &mut others));
+        let partitions = value_or_problem(&snapshot.topics, "partitions", &mut others)
+            .map(|topics| partitions::Partitions::of(topics, &snapshot.moves));
+        others.extend(partitions.iter().flat_map(|partitions| partitions.problems(&unavailable)));
+        others.extend(snapshot.topics.as_ref().ok().and_then(|topics| restores::problem(topics)));
+        // Without an active controller other requests fail as well: its absence is reported already.
+        problems.extend(others.into_iter().filter(|it| active_controller.is_some() || it.kind != UNKNOWN));
+        let tolerance = quorum.as_ref().zip(partitions.as_ref()).map(|(quorum, partitions)| {
+            let all = quorum.tolerance().into_iter().chain(partitions.tolerance());
+            all.min_by_key(|tolerance| tolerance.nodes)
+                .unwrap_or(FaultTolerance { nodes: 0, limit: String::new() })
+        });
+        Self {
+            healthy: problems.is_empty(),
+            state: State::of(&problems),
+            clients: clients(partitions.as_ref(), &problems),
+            nodes_that_may_fail: tolerance.as_ref().map(|tolerance| tolerance.nodes),
+            redundancy: redundancy(tolerance.as_ref()),
+            active_controller,
+            controllers: quorum.as_ref().map(quorum::Quorum::count),
+            brokers,
+            partitions: partitions.as_ref().map(partitions::Partitions::count),
+            writable_partitions: partitions.as_ref().map(partitions::Partitions::writable),
+            moving_partitions: snapshot.moves.iter().count(),
+            log_directories: directories,
+            problems,
+            warnings: warnings::warnings(snapshot),
+        }
+    }
+
+    /// Whether the only problem is that the caller lacks permissions.
+    pub fn is_hidden(&self) -> bool {
+        !self.healthy && self.problems.iter().all(|problem| problem.kind == FORBIDDEN)
+    }
+}
+
+impl State {
+    fn of(problems: &[Problem]) -> Self {
+        if problems.is_empty() {
+            Self::Healthy
+        } else if problems.iter().any(|problem| problem.refuses_requests) {
+            Self::RequestsRefused
+        } else if problems.iter().all(Problem::is_unknown) {
+            Self::Unknown
+        } else {
+            Self::ReducedRedundancy
+        }
+    }
+}
+
+/// The value of a response. An error is added to the problems.
+fn value_or_problem<'a, T>(
+    answer: &'a Result<T, ClientError>,
+    what: &str,
+    problems: &mut Vec<Problem>,
+) -> Option<&'a T> {
+    answer.as_ref().map_err(|error| problems.push(Problem::unknown(what, error))).ok()
+}
+
+fn clients(partitions: Option<&partitions::Partitions<'_>>, problems: &[Problem]) -> String {
+    let Some(partitions) = partitions else {
+        return "it is not known whether clients can work".to_owned();
+    };
+    let (all, writable) = (partitions.count().all, partitions.writable());
+    let is_refused =
+        |kind: &str| problems.iter().any(|problem| problem.kind == kind && problem.refuses_requests);
+    let mut refused = Vec::new();
+    if writable < all {
+        refused.push(format!("{} of {all} partitions take no writes", all - writable));
+    }
+    if is_refused(brokers::FULL_DISK) {
+        refused.push("a full disk takes no records".to_owned());
+    }
+    if is_refused(restores::UNFINISHED_RESTORE) {
+        refused.push("topics that are being restored are closed to clients".to_owned());
+    }
+    if is_refused(quorum::NO_LEADER) {
+        refused.push("nothing can be created or changed without an active controller".to_owned());
+    }
+    match (refused.is_empty(), all) {
+        (true, 0) => "clients can work".to_owned(),
+        (true, 1) => "clients can work: the partition takes reads and writes".to_owned(),
+        (true, _) => format!("clients can work: all {all} partitions take reads and writes"),
+        (false, _) => format!("some requests are refused: {}", refused.join("; ")),
+    }
+}
+
+fn redundancy(tolerance: Option<&FaultTolerance>) -> String {
+    match tolerance {
+        None => "it is not known how many more nodes may fail".to_owned(),
+        Some(FaultTolerance { nodes: 0, limit }) => format!("no other node may fail: {limit}"),
+        Some(FaultTolerance { nodes: 1, .. }) => "one more node may fail, whichever it is".to_owned(),
+        Some(FaultTolerance { nodes, .. }) => format!("{nodes} more nodes may fail, whichever they are"),
+    }
+}
+
+/// `broker 3`, `brokers 2 and 3`.
+fn named_nodes(what: &str, nodes: &BTreeSet<u32>) -> String {
+    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    match ids.as_slice() {
+        [one] => format!("{what} {one}"),
+        [others @ .., last] => format!("{what}s {} and {last}", others.join(", ")),
+        [] => format!("no {what}"),
+    }
+}
+
+fn some_of(names: &[impl ToString]) -> String {
+    let named = names.iter().take(NAMES_MAX).map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(NAMES_MAX) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,15 @@
+//! Assembles a node from its config: controller, broker, listeners, security, metrics and the console.
+
+mod certificates;
+mod condition;
+mod console_access;
+mod diagnostics;
+mod disk_metrics;
+mod file_access;
+mod metrics;
+mod node;
+mod options;
+mod security;
+
+pub use node::{NodeHandle, StartError, run_node};
+pub use security::{Security, SecurityError};

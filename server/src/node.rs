@@ -1,0 +1,375 @@
+//! Assembles a node: listeners, HTTP, controller and broker. They are stopped in the opposite order.
+//!
+//! `server` runs one node, `dev` several. Each component gets all of its dependencies here.
+
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use vltava_access::Access;
+use vltava_broker::{Broker, BrokerHandle};
+use vltava_broker_core::options::{BrokerOptions, TieringOptions};
+use vltava_controller::{Controller, ControllerHandle};
+use vltava_model::NodeId;
+use vltava_node::bind::{self, BindError};
+use vltava_node::config::{Address, Config, ListenerName, Listeners};
+use vltava_node::fatal::FatalHandler;
+use vltava_node::health::{Component, Health, Readiness};
+use vltava_node::http::{self, Pages};
+use vltava_node::limits::Descriptors;
+use vltava_node::metrics::Metrics;
+use vltava_node::shutdown::Stages;
+use vltava_node::watchdog::Watchdog;
+use vltava_remote_log::Store;
+use vltava_storage::{FilePool, RealStorage};
+use vltava_transport::Listener;
+
+use super::console_access::ConsoleAccess;
+use super::disk_metrics::{self, DiskMetrics};
+use super::file_access::{self, ForbiddenFiles};
+use super::security::{Security, SecurityError};
+use super::{diagnostics, metrics, options};
+
+/// The interval of readiness checks while a component is not ready.
+const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval while it is ready.
+const HEALTH_INTERVAL_READY: Duration = Duration::from_millis(500);
+/// The limit for closing a broker, after its leaderships were handed over.
+const CLOSE_BROKER_TIMEOUT: Duration = Duration::from_secs(30);
+const CLOSE_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(20);
+/// The limit for HTTP responses that are being sent.
+const CLOSE_HTTP_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Security(#[from] SecurityError),
+    #[error(transparent)]
+    Ownership(#[from] ForbiddenFiles),
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    #[error("a listener cannot be used, or a thread not be started: {0}")]
+    Listener(#[from] io::Error),
+    #[error("the controller did not start: {0}")]
+    Controller(#[from] vltava_controller::StartError),
+    #[error("{0}: check remote.log.storage.url, and the settings for it in the environment")]
+    RemoteStore(#[from] vltava_remote_log::StoreError),
+    #[error("the broker did not start: {0}")]
+    Broker(#[from] vltava_broker::StartError),
+    #[error("the node did not start: {0}")]
+    Interrupted(#[from] tokio::task::JoinError),
+}
+
+/// A component that other tasks read until [`Self::take`] removes it to be stopped.
+struct SharedComponent<T>(Arc<Mutex<Option<T>>>);
+
+impl<T> Clone for SharedComponent<T> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<T> SharedComponent<T> {
+    fn new(part: Option<T>) -> Self {
+        Self(Arc::new(Mutex::new(part)))
+    }
+
+    fn set(&self, part: T) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(part);
+    }
+
+    /// `None` after the component was removed.
+    fn read<R>(&self, read: impl FnOnce(&T) -> R) -> Option<R> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(read)
+    }
+
+    fn take(&self) -> Option<T> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+pub struct NodeHandle {
+    id: NodeId,
+    listeners: Listeners,
+    health: Health,
+    components: Vec<Component>,
+    watchers: Vec<JoinHandle<()>>,
+    controller: SharedComponent<ControllerHandle>,
+    broker: SharedComponent<BrokerHandle>,
+    http: Option<HttpServer>,
+    hand_over_limit: Duration,
+    /// Runs until it is dropped.
+    _watchdog: Watchdog,
+}
+
+struct HttpServer {
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+/// Starts a node. Its listeners are open when this returns; `health()` has its readiness. `descriptors`
+/// limits its open files and connections.
+pub fn run_node(
+    config: Config,
+    version: &'static str,
+    descriptors: Descriptors,
+    fatal: FatalHandler,
+) -> LocalBoxFuture<'static, Result<NodeHandle, StartError>> {
+    // Unless it is boxed, a future is compiled in the crate that polls it, and the binary is recompiled for every commit.
+    Box::pin(start(config, version, descriptors, fatal))
+}
+
+async fn start(
+    mut config: Config,
+    version: &'static str,
+    descriptors: Descriptors,
+    fatal: FatalHandler,
+) -> Result<NodeHandle, StartError> {
+    let configured = config.clone();
+    let (security, console) = vltava_threads::offload_waiting(move || {
+        let security = Security::open(&configured)?;
+        file_access::check(&configured.storage)?;
+        Ok::<_, StartError>((security, ConsoleAccess::open(&configured)?))
+    })
+    .await??;
+    for warning in config.warnings.iter().chain(&security.warnings) {
+        tracing::warn!(node = %config.node_id, "{warning}");
+    }
+    // Listeners first, so that a port in use is reported before any file is opened.
+    let http = open(&mut config, &ListenerName::Http).await?;
+    let grpc = open(&mut config, &ListenerName::Grpc).await?;
+    let mut kafka = Vec::new();
+    for name in config.listeners.kafka().cloned().collect::<Vec<_>>() {
+        match open(&mut config, &name).await {
+            Err(error) if !config.needs_kafka_port => {
+                tracing::warn!(node = %config.node_id, "going on without a listener for Kafka's clients: {error}");
+                config.listeners.remove(&name);
+                config.advertised.remove(&name);
+            }
+            opened => kafka.extend(opened?.map(|listener| (name, listener))),
+        }
+    }
+    let control = open(&mut config, &ListenerName::Controller).await?;
+    let health = Health::new();
+    // Register all components before HTTP serves the health, so that the node is not ready before a slow one
+    // is.
+    let controller_health = control.is_some().then(|| health.component("controller"));
+    let broker_health = grpc.is_some().then(|| health.component("broker"));
+    let metrics = Metrics::new();
+    let watchdog = Watchdog::start(&Handle::current(), &metrics)?;
+    let diagnostics = diagnostics::hook(&config, version, health.clone(), metrics.clone());
+    // One each, since controller and broker follow the metadata by themselves.
+    let control = control.map(|listener| (listener, security.access()));
+    let grpc = grpc.map(|listener| (listener, security.access()));
+    let rules: Vec<Arc<Access>> = grpc.iter().chain(&control).map(|(_, access)| access.clone()).collect();
+    let metrics_check = rules.first().and_then(|access| security.metrics_check(access));
+    let controller = SharedComponent::new(None);
+    let console = console.map(|console| {
+        let controller = controller.clone();
+        let image = move || controller.read(|controller: &ControllerHandle| controller.published().image());
+        vltava_console::router(console.options(&config, image))
+    });
+    let pages = Pages { health: health.clone(), metrics: metrics.clone(), metrics_check, console };
+    let certificates = &security.certificates;
+    let http = http.map(|listener| serve_http(certificates.secure(&ListenerName::Http, listener), pages));
+    let mut components = Vec::new();
+    let mut watchers = Vec::new();
+    metrics.source(move || metrics::access(&rules));
+    if !certificates.is_empty() {
+        let shown = certificates.clone();
+        metrics.source(move || shown.samples());
+        watchers.push(tokio::spawn(certificates.clone().watch()));
+    }
+
+    let tiering = match config.tiering.clone().filter(|_| config.roles.broker()) {
+        Some(config) => Some(TieringOptions { store: Store::open(&config.url)?, config }),
+        None => None,
+    };
+    let files = FilePool::new(RealStorage::shared(), descriptors.files, std::thread::sleep);
+    if let Some((listener, access)) = control {
+        let options = options::controller(
+            &config,
+            &security,
+            &access,
+            files.storage(),
+            listener,
+            &diagnostics,
+            &fatal,
+        )?;
+        controller.set(Controller::start(options).await?);
+    }
+    if let Some(component) = controller_health {
+        components.push(component.clone());
+        let (watched, counted) = (controller.clone(), controller.clone());
+        watchers.push(watch_readiness(component, move || watched.read(ControllerHandle::readiness)));
+        metrics.source(move || counted.read(metrics::controller).unwrap_or_default());
+    }
+
+    let broker = SharedComponent::new(match grpc {
+        None => None,
+        Some((listener, access)) => {
+            let options = options::broker(
+                &config,
+                &security,
+                &access,
+                files,
+                descriptors.connections,
+                &diagnostics,
+                &fatal,
+            );
+            let options = BrokerOptions { tiering, ..options };
+            let listener = certificates.secure(&ListenerName::Grpc, listener);
+            // Reads journals, which blocks.
+            let start = tokio::task::spawn_blocking(move || Broker::start(options, listener));
+            let started = start.await.map_err(StartError::from).and_then(|started| Ok(started?));
+            let mut broker = match started {
+                Ok(broker) => broker,
+                Err(error) => {
+                    if let Some(controller) = controller.take() {
+                        controller.shutdown().await;
+                    }
+                    return Err(error);
+                }
+            };
+            for (name, listener) in kafka {
+                broker.serve_kafka(
+                    security.listener_access(&name, &access),
+                    certificates.secure(&name, listener),
+                );
+            }
+            Some(broker)
+        }
+    });
+    if let Some(component) = broker_health {
+        components.push(component.clone());
+        let (watched, counted) = (broker.clone(), broker.clone());
+        watchers.push(watch_readiness(component, move || watched.read(BrokerHandle::ready)));
+        metrics.source(move || counted.read(metrics::broker).unwrap_or_default());
+        let (measured, shown) = (DiskMetrics::default(), broker.clone());
+        watchers.push(tokio::spawn(measure(broker.clone(), measured.clone())));
+        // Only while the broker runs.
+        metrics.source(move || shown.read(|_| measured.samples()).unwrap_or_default());
+    }
+
+    for listener in config.listeners.iter() {
+        tracing::info!(node = %config.node_id, "listening on {listener}");
+    }
+    Ok(NodeHandle {
+        id: config.node_id,
+        listeners: config.listeners,
+        health,
+        components,
+        watchers,
+        controller,
+        broker,
+        http,
+        hand_over_limit: config.broker.controlled_shutdown_timeout,
+        _watchdog: watchdog,
+    })
+}
+
+/// Opens a listener of the config. With port 0, the config gets the port that the system has chosen.
+async fn open(config: &mut Config, name: &ListenerName) -> Result<Option<TcpListener>, BindError> {
+    let Some(asked) = config.listeners.get(name).cloned() else {
+        return Ok(None);
+    };
+    let listener = bind::bind(name, &asked).await?;
+    let bound = bind::bound_address(&asked, &listener);
+    let advertised = config.advertised.get(name).filter(|address| address.port == 0);
+    if let Some(host) = advertised.map(|address| address.host.clone()) {
+        config.advertised.set(name.clone(), Address::new(host, bound.port));
+    }
+    config.listeners.set(name.clone(), bound);
+    Ok(Some(listener))
+}
+
+fn serve_http(listener: Listener, pages: Pages) -> HttpServer {
+    let (stop, stopped) = oneshot::channel();
+    let task = tokio::spawn(async move {
+        let stopped = async {
+            // A dropped sender also means stop.
+            let _ = stopped.await;
+        };
+        if let Err(error) = http::serve(listener, pages, stopped).await {
+            tracing::error!(%error, "the HTTP listener failed");
+        }
+    });
+    HttpServer { stop, task }
+}
+
+/// Measures the broker's disks until the broker is stopped.
+async fn measure(broker: SharedComponent<BrokerHandle>, sizes: DiskMetrics) {
+    while let Some(measuring) = broker.read(BrokerHandle::measure) {
+        sizes.set(measuring.await);
+        tokio::time::sleep(disk_metrics::MEASURE_INTERVAL).await;
+    }
+}
+
+/// Updates the readiness of a component until the component is stopped.
+fn watch_readiness(
+    component: Component,
+    ask: impl Fn() -> Option<Result<(), String>> + Send + 'static,
+) -> JoinHandle<()> {
+    tokio::spawn(async move {
+        loop {
+            let pause = match ask() {
+                Some(Ok(())) => {
+                    component.set(Readiness::Ready);
+                    HEALTH_INTERVAL_READY
+                }
+                Some(Err(reason)) => {
+                    component.set(Readiness::NotReady(reason));
+                    HEALTH_INTERVAL
+                }
+                None => return,
+            };
+            tokio::time::sleep(pause).await;
+        }
+    })
+}
+
+impl NodeHandle {
+    pub fn id(&self) -> NodeId {
+        self.id
+    }
+
+    pub fn listeners(&self) -> &Listeners {
+        &self.listeners
+    }
+
+    pub fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// Hands over leaderships, and stops the broker. The node is not ready from then on.
+    pub async fn stop_broker(&mut self) {
+        self.watchers.drain(..).for_each(|watcher| watcher.abort());
+        self.components.iter().for_each(|component| component.not_ready("stopping"));
+        let Some(broker) = self.broker.take() else { return };
+        let limit = self.hand_over_limit + CLOSE_BROKER_TIMEOUT;
+        // The broker has logged whether all leaderships were handed over.
+        let close = async move { _ = broker.shutdown().await };
+        Stages::new().then("handing over and closing the broker", limit, close).run().await;
+    }
+
+    /// Stops the broker, then the controller, then HTTP.
+    pub async fn stop(mut self) {
+        self.stop_broker().await;
+        let mut stages = Stages::new();
+        if let Some(controller) = self.controller.take() {
+            stages = stages.then("closing the controller", CLOSE_CONTROLLER_TIMEOUT, controller.shutdown());
+        }
+        if let Some(HttpServer { stop, task }) = self.http.take() {
+            stages = stages.then("closing HTTP", CLOSE_HTTP_TIMEOUT, async {
+                let _ = stop.send(());
+                let _ = task.await;
+            });
+        }
+        stages.run().await;
+    }
+}
