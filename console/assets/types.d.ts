@@ -167,7 +167,7 @@ interface OverviewData {
   brokers: (Traffic & { broker: number })[];
   topics: (Traffic & { topic: string })[];
   clients: (Traffic & { principal: string; client_id: string; host: string })[];
-  groups: { group: string; lag: number; lag_ms: number; reason: string | null; trend: string; trend_text: string }[];
+  groups: { group: string; lag: number; lag_ms: number; is_lag_time_unknown: boolean; reason: string | null; trend: string; trend_text: string }[];
   disks: { broker: number; path: string; has_failed: boolean; total_bytes: number; free_bytes: number; full_in_seconds: number | null }[] | null;
   certificates: { node: number; listener: string; expires_in_seconds: number }[];
   missing_brokers: number[];

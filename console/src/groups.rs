@@ -279,12 +279,12 @@ impl From<ListedGroup> for Group {
 
 impl From<DescribeGroupResponse> for Group {
     fn from(found: DescribeGroupResponse) -> Self {
-        let mut lag_by_topic: BTreeMap<String, Lag> = BTreeMap::new();
+        let mut by_topic: BTreeMap<String, Vec<&GroupPartition>> = BTreeMap::new();
         for at in &found.partitions {
-            lag_by_topic.entry(at.topic.clone()).or_default().add(at);
+            by_topic.entry(at.topic.clone()).or_default().push(at);
         }
-        let mut lag = Lag { lag: Some(0), lag_ms: Some(0) };
-        found.partitions.iter().for_each(|at| lag.add(at));
+        let lag_by_topic = by_topic.into_iter().map(|(topic, all)| (topic, Lag::default().plus(all))).collect();
+        let lag = Lag { lag: Some(0), lag_ms: Some(0) }.plus(&found.partitions);
         let has_reason = |at: &&GroupPartition| at.lag_reason() != LagReason::None;
         let oldest = found.partitions.iter().filter(has_reason).max_by_key(|at| at.lag_ms);
         let lag_reason = oldest.and_then(|at| reason_text(at.lag_reason()));
@@ -294,10 +294,15 @@ impl From<DescribeGroupResponse> for Group {
 }
 
 impl Lag {
-    /// Unknown values do not count.
-    fn add(&mut self, at: &GroupPartition) {
-        self.lag = at.lag.map(|lag| lag + self.lag.unwrap_or(0)).or(self.lag);
-        self.lag_ms = self.lag_ms.max(at.lag_ms);
+    /// The age is the largest known one, but unknown rather than 0 if some records are of unknown age.
+    fn plus<'a>(mut self, partitions: impl IntoIterator<Item = &'a GroupPartition>) -> Self {
+        let mut has_unknown_age = false;
+        for at in partitions {
+            self.lag = at.lag.map(|lag| lag + self.lag.unwrap_or(0)).or(self.lag);
+            self.lag_ms = self.lag_ms.max(at.lag_ms);
+            has_unknown_age |= at.lag > Some(0) && at.lag_ms.is_none();
+        }
+        Self { lag_ms: self.lag_ms.filter(|age_ms| *age_ms > 0 || !has_unknown_age), ..self }
     }
 }
 
@@ -374,6 +379,17 @@ mod tests {
                 partition("silent", 0, None, None),
             ],
         }
+    }
+
+    #[test]
+    fn an_unknown_lag_time_is_not_zero() {
+        let mut found = found();
+        found.partitions[0].lag_ms = Some(0);
+        found.partitions[1].lag_ms = Some(0);
+        let group = Group::from(found);
+        assert_eq!(group.lag.lag_ms, None);
+        assert_eq!(group.lag_by_topic["orders"].lag_ms, None);
+        assert_eq!(group.lag_by_topic["audit"].lag_ms, Some(0));
     }
 
     #[test]

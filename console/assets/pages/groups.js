@@ -17,7 +17,7 @@ const GROUP = {
   actions: (params) => changeButton("Reset offsets", () => resetOffsets(nameIn(params))),
   facts: (about) => [
     ["State", state(about.state)],
-    ["Lag", `${count(about.lag, "record")}, ${duration(about.lag_ms)}`],
+    ["Lag", `${count(about.lag, "record")}, ${about.lag_ms === null ? "time unknown" : duration(about.lag_ms)}`],
     Boolean(about.lag_reason ?? about.trend) && ["Reason", heldUpBy(about)],
     ...queueFacts(about),
     about.type === "share" && ["Failed records", to("dead-letters", { name: about.group }, "Dead letters")],
@@ -44,7 +44,7 @@ export const heldUpBy = ({ lag_reason: reason, trend }) => (reason ? [warned(rea
 /** @type {Column<Lag>[]} */
 const LAG = [
   { name: "lag", label: "Lag", show: (row) => number(row.lag), number: true },
-  { name: "lag_ms", label: "Time lag", show: (row) => duration(row.lag_ms), number: true, wide: 1 },
+  { name: "lag_ms", label: "Time lag", show: (row) => (row.lag && row.lag_ms === null ? "unknown" : duration(row.lag_ms)), number: true, wide: 1 },
   { name: "lag_reason", label: "Reason", show: heldUpBy, width: "why" },
 ];
 

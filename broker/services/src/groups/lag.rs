@@ -188,10 +188,13 @@ impl Lags {
             let reasons =
                 lags.iter().map(|lag| (age_ms(lag), lag.reader.lag_reason(lag.offset, &lag.backlog)));
             let oldest = reasons.filter(|(_, reason)| *reason != LagReason::None).max();
+            let lag_ms = lags.iter().map(age_ms).max().unwrap_or(0);
+            let lacks_age = |lag: &Lag| lag.records() > 0 && lag.backlog.age_ms(lag.offset, now_ms).is_none();
             GroupRates {
                 group_id: lags[0].group.to_string(),
                 lag: lags.iter().map(Lag::records).sum(),
-                lag_ms: lags.iter().map(age_ms).max().unwrap_or(0),
+                lag_ms,
+                is_lag_time_unknown: lag_ms == 0 && lags.iter().any(lacks_age),
                 reason: oldest.map_or(LagReason::None, |(_, reason)| reason).into(),
                 committed_records: lags.iter().map(|lag| lag.committed_rate).sum(),
                 ..GroupRates::default()
@@ -310,6 +313,9 @@ mod tests {
         let [active] = &lags.active_groups(3_500)[..] else { panic!("there is one group") };
         assert_eq!((active.lag, active.lag_ms, active.committed_records), (7, 2_500, 1.5));
         assert_eq!(active.reason(), LagReason::NoMembers);
+        assert!(!active.is_lag_time_unknown);
+        let ageless = Lags { all: vec![lag(1, 10, None), lag(2, 9, None)], ..Lags::default() };
+        assert!(ageless.active_groups(3_500)[0].is_lag_time_unknown);
         assert_eq!(lags.abandoned(3_500), [], "it may only have restarted");
         let group = AbandonedGroup { group_id: "g\"".into(), lag: 7, lag_ms: 600_000 };
         assert_eq!(lags.abandoned(601_000), [group]);

@@ -185,7 +185,10 @@ fn groups(overview: &Overview, name: impl Fn(&str) -> String) -> Table {
         vec![
             name(&row.group),
             grouped(progress.lag),
-            duration_text(progress.lag_ms / 1000),
+            match progress.is_lag_time_unknown {
+                true => "unknown".to_owned(),
+                false => duration_text(progress.lag_ms / 1000),
+            },
             records(progress.committed_records),
             name_or_dash(words.join(", ")),
             sparkline(&progress.lag_history),

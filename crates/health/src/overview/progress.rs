@@ -14,6 +14,8 @@ pub struct GroupProgress {
     pub lag: u64,
     /// The age of the oldest of them.
     pub lag_ms: u64,
+    /// If set, `lag_ms` is 0 and has no meaning.
+    pub is_lag_time_unknown: bool,
     /// What holds it up, if that is known.
     pub reason: Option<&'static str>,
     /// Per second.
@@ -42,11 +44,12 @@ pub enum Trend {
 impl From<&GroupRates> for GroupProgress {
     fn from(group: &GroupRates) -> Self {
         let reason = reason_text(group.reason());
+        let is_recent = !group.is_lag_time_unknown && group.lag_ms < BEHIND_AFTER_MS;
         let trend = match group.lag_growth {
             _ if group.lag == 0 => Trend::KeepsUp,
             Some(growth) if growth > 0.0 => Trend::Growing,
             Some(growth) if growth < 0.0 => Trend::Shrinking,
-            _ if reason.is_none() && group.lag_ms < BEHIND_AFTER_MS => Trend::KeepsUp,
+            _ if reason.is_none() && is_recent => Trend::KeepsUp,
             Some(_) => Trend::Steady,
             None => Trend::Unknown,
         };
@@ -62,6 +65,7 @@ impl From<&GroupRates> for GroupProgress {
         Self {
             lag: group.lag,
             lag_ms: group.lag_ms,
+            is_lag_time_unknown: group.is_lag_time_unknown,
             reason,
             committed_records: group.committed_records,
             trend,
@@ -85,6 +89,12 @@ pub const fn reason_text(reason: LagReason) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lag_of_unknown_age_does_not_count_as_keeping_up() {
+        let group = GroupRates { lag: 400, is_lag_time_unknown: true, ..Default::default() };
+        assert_eq!(GroupProgress::from(&group).trend, Trend::Unknown);
+    }
 
     #[test]
     fn a_trend_is_put_into_words() {
