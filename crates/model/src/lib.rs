@@ -20,6 +20,7 @@
 //! | [`time`] | monotonic time as an argument |
 //! | [`error`] | every error that a client can see, with what to do about it |
 //! | [`refusal`] | a request's error, with details for the client |
+//! | [`value_types`] | the types of values in decoded JSON, such as decimals and timestamps |
 
 #![warn(missing_docs)]
 
@@ -42,6 +43,7 @@ pub mod text;
 pub mod tier;
 pub mod time;
 pub mod topic_name;
+pub mod value_types;
 
 #[cfg(test)]
 mod testing;
