@@ -49,6 +49,7 @@ impl Field {
             Comparison::Equal => {
                 has(&value) || (matches!(json, "true" | "false" | "null") && has(&Scalar::Text(json.into())))
             }
+            Comparison::NotEqual => !has(&value),
             Comparison::Less => against(self.operands.last()).is_some_and(Ordering::is_lt),
             Comparison::AtMost => against(self.operands.last()).is_some_and(Ordering::is_le),
             Comparison::Greater => against(self.operands.first()).is_some_and(Ordering::is_gt),

@@ -52,6 +52,7 @@ fn bounds(comparison: Comparison, numbers: &[i64]) -> Option<(i64, i64)> {
     let (min, max) = (*numbers.iter().min()?, *numbers.iter().max()?);
     Some(match comparison {
         Comparison::Equal => (min, max),
+        Comparison::NotEqual => return None,
         Comparison::Less => (i64::MIN, max.saturating_sub(1)),
         Comparison::AtMost => (i64::MIN, max),
         Comparison::Greater => (min.saturating_add(1), i64::MAX),

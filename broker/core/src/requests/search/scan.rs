@@ -110,6 +110,7 @@ impl Scan {
         }
         let stop = if self.offsets.is_empty() { SearchStop::End } else { self.stop };
         SearchResponse {
+            filter_version: 0,
             records,
             start_offset: self.offsets.start.get(),
             end_offset: self.offsets.end.get(),
