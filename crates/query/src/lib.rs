@@ -18,6 +18,7 @@ mod columns;
 mod conditions;
 mod functions;
 mod kept;
+mod math;
 mod permitted;
 mod source;
 mod statement;

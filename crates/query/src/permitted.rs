@@ -1,6 +1,7 @@
 //! What a statement may do: select, read topics, and call functions that are known to touch nothing else.
 
 use rusqlite::hooks::AuthAction;
+use rusqlite::{Connection, ffi};
 
 const FUNCTIONS: [&str; 6] = [
     "abs char coalesce concat concat_ws format glob hex if ifnull iif instr length like lower ltrim max min nullif \
@@ -8,7 +9,8 @@ const FUNCTIONS: [&str; 6] = [
     "avg count group_concat median percentile percentile_cont percentile_disc string_agg sum total",
     "cume_dist dense_rank first_value lag last_value lead nth_value ntile percent_rank rank row_number",
     "current_date current_time current_timestamp date datetime julianday strftime time timediff unixepoch",
-    "acos asin atan atan2 ceil ceiling cos degrees exp floor ln log log10 log2 mod pi pow power radians sin sqrt tan trunc",
+    "acos acosh asin asinh atan atan2 atanh ceil ceiling cos cosh degrees exp floor ln log log10 log2 mod pi pow power \
+     radians sin sinh sqrt tan tanh trunc",
     "-> ->> json json_array json_array_length json_extract json_group_array json_group_object json_insert json_object \
      json_patch json_pretty json_quote json_remove json_replace json_set json_type json_valid",
 ];
@@ -30,5 +32,22 @@ pub fn refusal(action: &AuthAction<'_>) -> Option<String> {
             (!is_known).then(|| format!("the function {function_name} is not allowed"))
         }
         _ => Some(ONLY_SELECT.to_owned()),
+    }
+}
+
+/// Turns off extension loading and drops the bundled virtual tables, such as `dbstat`, which would hide topics of the
+/// same name. SQLite registers `json_each` and `json_tree` on first use, so they remain available.
+pub fn remove_extensions(connection: &Connection) -> rusqlite::Result<()> {
+    // SAFETY: the handle is open for the duration of both calls, and a null list means that no module is kept.
+    let codes = unsafe {
+        let handle = connection.handle();
+        [
+            ffi::sqlite3_enable_load_extension(handle, 0),
+            ffi::sqlite3_drop_modules(handle, std::ptr::null_mut()),
+        ]
+    };
+    match codes.into_iter().find(|code| *code != ffi::SQLITE_OK) {
+        Some(code) => Err(rusqlite::Error::SqliteFailure(ffi::Error::new(code), None)),
+        None => Ok(()),
     }
 }

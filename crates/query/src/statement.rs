@@ -20,7 +20,7 @@ use crate::functions::{self, NullCounter, Nulls};
 use crate::source::{BoxError, Selection, Topics};
 use crate::table::{self, Topic};
 use crate::times::{self, ParseTime, Times};
-use crate::{permitted, text};
+use crate::{math, permitted, text};
 
 /// Fields are taken from so many of a topic's newest records.
 const SAMPLE_RECORDS: u64 = 200;
@@ -151,6 +151,8 @@ fn connect(run: &Arc<Run>, topics: &[Topic]) -> rusqlite::Result<Connection> {
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
     connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
     connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, TEXT_BYTES_MAX)?;
+    permitted::remove_extensions(&connection)?;
+    math::register(&connection)?;
     functions::register(&connection, run)?;
     topics.iter().try_for_each(|topic| table::register(&connection, topic, run))?;
     let [comparing, checking, authorising] = std::array::from_fn(|_| run.clone());
