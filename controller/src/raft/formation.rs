@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use tonic::Status;
-use vltava_model::{ClusterId, DirectoryId, Level};
+use vltava_model::{Backoff, ClusterId, DirectoryId, Level};
 use vltava_proto::v1::IdentifyResponse;
 use vltava_proto::{levels, status};
 use vltava_raft_store::{VoterId, VoterNode};
@@ -23,8 +23,7 @@ use super::peers::Peers;
 use crate::options::ConfiguredVoter;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_millis(1000);
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(1000));
 /// Attempts to query the feature levels of a new cluster's voters. Few, so that a voter that died since the
 /// cluster was formed does not delay it for long.
 const ATTEMPTS: u32 = 5;
@@ -55,7 +54,7 @@ pub(crate) async fn form(
     before_first_write: impl Fn() -> bool + Send,
 ) {
     let mut last_logged = None;
-    let mut pause = PAUSE_MIN;
+    let mut backoff = POLL_BACKOFF;
     loop {
         match raft.is_initialized().await {
             Ok(false) => {}
@@ -77,11 +76,10 @@ pub(crate) async fn form(
             if let Err(error) = raft.initialize(members.clone()).await {
                 tracing::info!(%error, "the cluster is not formed by this controller");
             }
-            pause = PAUSE_MIN;
+            backoff.reset();
         }
         last_logged = Some(action);
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

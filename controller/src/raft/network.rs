@@ -203,7 +203,7 @@ impl RaftNetwork<TypeConfig> for PeerClient {
     }
 
     fn backoff(&self) -> Backoff {
-        let growing = std::iter::successors(Some(BACKOFF_MIN), |last| Some((*last * 2).min(BACKOFF_MAX)));
-        Backoff::new(growing)
+        let mut backoff = vltava_model::Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
+        Backoff::new(std::iter::repeat_with(move || backoff.next_delay()))
     }
 }

@@ -10,6 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use vltava_model::Backoff;
 use vltava_remote_log::Store;
 
 use crate::BackupError;
@@ -17,8 +18,7 @@ use crate::BackupError;
 /// Each has up to 24 MiB in memory.
 pub(crate) const PARTITIONS_AT_ONCE: usize = 8;
 pub(crate) const REQUESTS_AT_ONCE: usize = 32;
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 /// How long an interrupted command may take to save its progress.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(20);
 
@@ -147,7 +147,8 @@ impl Job {
         &self,
         mut step: impl AsyncFnMut() -> Result<T, E>,
     ) -> Result<T, BackupError> {
-        let (mut first_failure, mut pause) = (None, BACKOFF_MIN);
+        let mut first_failure = None;
+        let mut backoff = BACKOFF;
         loop {
             let error = match step().await.map_err(Into::into) {
                 Err(error) if error.may_pass() => error,
@@ -163,9 +164,8 @@ impl Job {
                 return Err(BackupError::GaveUp { seconds: waited.as_secs(), last: error.into() });
             }
             self.progress().waiting_for = Some(error.to_string());
-            let jitter = self.rng().random_range(0.8..1.2);
-            tokio::time::sleep(pause.mul_f64(jitter).min(self.retry_timeout - waited)).await;
-            pause = (2 * pause).min(BACKOFF_MAX);
+            let pause = backoff.next_delay_with_jitter(self.rng().random());
+            tokio::time::sleep(pause.min(self.retry_timeout - waited)).await;
         }
     }
 }

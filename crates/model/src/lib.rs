@@ -18,6 +18,7 @@
 //! | [`text`] | decoding of text files in UTF-8 or UTF-16 |
 //! | [`topic_name`] | which names a topic may have |
 //! | [`time`] | monotonic time as an argument |
+//! | [`Backoff`] | exponential backoff for retries |
 //! | [`error`] | every error that a client can see, with what to do about it |
 //! | [`refusal`] | a request's error, with details for the client |
 //! | [`value_types`] | the types of values in decoded JSON, such as decimals and timestamps |
@@ -26,6 +27,7 @@
 
 pub mod access;
 pub mod address;
+mod backoff;
 pub mod batch;
 pub mod configs;
 pub mod epochs;
@@ -49,6 +51,7 @@ pub mod value_types;
 mod testing;
 
 pub use address::Address;
+pub use backoff::Backoff;
 pub use error::{ErrorClass, ErrorCode};
 pub use ids::*;
 pub use level::{Level, LevelRange};

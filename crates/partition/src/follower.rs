@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset};
+use vltava_model::{Backoff, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use crate::Time;
 use crate::context::Context;
@@ -17,11 +17,9 @@ use crate::event::{AppendStatus, Durability, LeaderData, LeaderRecovery, Unclean
 /// A subscription without a response is retried after this time.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The first backoff before the suspension notice is sent again: the leader may not have learned of its
-/// election yet, or the connection broke. It doubles each time.
-const SUSPEND_BACKOFF_MIN: Duration = Duration::from_millis(200);
-
-const SUSPEND_BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// The backoff before the suspension notice is sent again: the leader may not have learned of its
+/// election yet, or the connection broke.
+const SUSPEND_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 
 /// The state of a follower's subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,7 +29,7 @@ enum SubscriptionState {
     /// Batches are being received.
     Following,
     /// It does not follow, and repeats the suspension notice with a backoff.
-    Suspended { reason: SuspendReason, resend_at: Time, backoff: Duration },
+    Suspended { reason: SuspendReason, resend_at: Time, backoff: Backoff },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,7 +74,7 @@ impl Follower {
         }
         match ctx.append_status {
             AppendStatus::Writable => follower.subscribe(ctx),
-            AppendStatus::Blocked => follower.suspend(ctx, SuspendReason::CannotAppend, SUSPEND_BACKOFF_MIN),
+            AppendStatus::Blocked => follower.suspend(ctx, SuspendReason::CannotAppend, SUSPEND_BACKOFF),
         }
         follower
     }
@@ -99,14 +97,15 @@ impl Follower {
                 SubscriptionState::Suspended { reason: SuspendReason::CannotAppend, .. },
             ) => self.subscribe(ctx),
             (AppendStatus::Blocked, SubscriptionState::Subscribing { .. } | SubscriptionState::Following) => {
-                self.suspend(ctx, SuspendReason::CannotAppend, SUSPEND_BACKOFF_MIN);
+                self.suspend(ctx, SuspendReason::CannotAppend, SUSPEND_BACKOFF);
             }
             _ => {}
         }
     }
 
-    fn suspend(&mut self, ctx: &mut Context, reason: SuspendReason, backoff: Duration) {
-        self.phase = SubscriptionState::Suspended { reason, resend_at: ctx.now.after(backoff), backoff };
+    fn suspend(&mut self, ctx: &mut Context, reason: SuspendReason, mut backoff: Backoff) {
+        let resend_at = ctx.now.after(backoff.next_delay());
+        self.phase = SubscriptionState::Suspended { reason, resend_at, backoff };
         ctx.emit(Effect::Suspend { leader: self.leader, leader_epoch: self.epoch });
     }
 
@@ -155,9 +154,7 @@ impl Follower {
             return;
         }
         match self.phase {
-            SubscriptionState::Suspended { reason, backoff, .. } => {
-                self.suspend(ctx, reason, (backoff * 2).min(SUSPEND_BACKOFF_MAX))
-            }
+            SubscriptionState::Suspended { reason, backoff, .. } => self.suspend(ctx, reason, backoff),
             SubscriptionState::Subscribing { .. } | SubscriptionState::Following => self.subscribe(ctx),
         }
     }
@@ -348,7 +345,7 @@ impl Follower {
 
     fn halt(&mut self, ctx: &mut Context, alarm: Alarm) {
         ctx.emit(Effect::Alarm(alarm));
-        self.suspend(ctx, SuspendReason::Halted, SUSPEND_BACKOFF_MIN);
+        self.suspend(ctx, SuspendReason::Halted, SUSPEND_BACKOFF);
     }
 }
 

@@ -7,15 +7,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{BrokerEpoch, ErrorCode, NodeId, PartitionEpoch};
+use vltava_model::{Backoff, BrokerEpoch, ErrorCode, NodeId, PartitionEpoch};
 
 use crate::Time;
 use crate::event::{PartitionState, ProposalId};
 
-/// The first backoff before a rejected or lost proposal is retried; it doubles each time.
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The backoff before a rejected or lost proposal is retried.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// The members of a proposed ISR, with the broker epochs that the leader saw.
 pub(crate) type Members = Vec<(NodeId, BrokerEpoch)>;
@@ -182,7 +180,7 @@ impl Isr {
         now: Time,
         timeout: Duration,
     ) {
-        let delay = backoff(self.failures);
+        let delay = BACKOFF.delay(self.failures);
         let Some(change) = self.change() else { return };
         let Attempt::Sent { proposal, at } = change.attempt else { return };
         if proposal != responded {
@@ -222,8 +220,4 @@ impl Isr {
     pub(crate) fn backoff_until(&self) -> Time {
         self.backoff_until
     }
-}
-
-fn backoff(failures: u32) -> Duration {
-    BACKOFF_MIN.saturating_mul(1 << failures.min(10)).min(BACKOFF_MAX)
 }

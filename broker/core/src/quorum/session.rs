@@ -13,7 +13,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 use vltava_metadata::METADATA_VERSION;
-use vltava_model::{BrokerEpoch, ClusterId, ErrorCode, Level, LevelRange, MetadataOffset};
+use vltava_model::{Backoff, BrokerEpoch, ClusterId, ErrorCode, Level, LevelRange, MetadataOffset};
 use vltava_proto::status;
 use vltava_proto::v1::controller_client::ControllerClient;
 use vltava_proto::v1::{
@@ -54,7 +54,7 @@ pub struct SessionControl {
 /// Runs sessions until the task is aborted.
 pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut control: SessionControl) {
     let mut locator = Locator::new(&state.options.controllers, state.options.dialer.clone());
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
     let max_term = AtomicU64::new(0);
     let mut reported = None;
     let mut hang_detector = HangDetector::new(stall_max(&state));
@@ -92,11 +92,10 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
                 }
             }
             if started.elapsed() > BACKOFF_MAX {
-                backoff = BACKOFF_MIN;
+                backoff.reset();
             }
         }
-        tokio::time::sleep(backoff).await;
-        backoff = (backoff * 2).min(BACKOFF_MAX);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

@@ -16,7 +16,7 @@ use tonic::Status;
 use vltava_metadata::Image;
 use vltava_model::batch::{Batch, BatchError};
 use vltava_model::{
-    BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition,
+    Backoff, BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition,
 };
 use vltava_proto::status;
 use vltava_proto::v1::replica_client::ReplicaClient;
@@ -33,8 +33,7 @@ use crate::replication_window::{ReleasedBytes, WindowPermit};
 use crate::shard::command::{Command, LeaderResponse, LeaderStart};
 use crate::shard::handle::ShardHandle;
 
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_millis(1000);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(1000));
 
 /// The backoff after a refused subscription: the leader may not know of its election yet.
 const REFUSED_BACKOFF: Duration = Duration::from_millis(20);
@@ -244,7 +243,7 @@ impl Slots {
 }
 
 async fn run(stream: Arc<Stream>, context: Arc<FollowerContext>) {
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = BACKOFF;
     loop {
         if lock(&stream.pending).ended {
             return;
@@ -264,8 +263,7 @@ async fn run(stream: Arc<Stream>, context: Arc<FollowerContext>) {
             Ok(StreamEnd::Closed) => return,
             Err(status) => {
                 tracing::debug!(leader = %stream.leader, %status, "replication stream lost");
-                tokio::time::sleep(backoff).await;
-                backoff = (backoff * 2).min(BACKOFF_MAX);
+                tokio::time::sleep(backoff.next_delay()).await;
             }
         }
     }
@@ -292,7 +290,7 @@ async fn connection(
     stream: &Arc<Stream>,
     context: &FollowerContext,
     slots: &mut Slots,
-    backoff: &mut Duration,
+    backoff: &mut Backoff,
 ) -> Result<StreamEnd, Status> {
     let address = broker_address(&context.image.load(), stream.leader)
         .ok_or_else(|| Status::unavailable("the leader's address is not known yet"))?;
@@ -337,7 +335,7 @@ async fn connection(
             }
             message = inbound.message() => {
                 let message = message?.ok_or_else(|| Status::unavailable("the leader closed the stream"))?;
-                *backoff = BACKOFF_MIN;
+                backoff.reset();
                 receive(stream, context, slots, message).await?;
             }
             () = tokio::time::sleep(IDLE_TIMEOUT), if idle => return Ok(StreamEnd::Idle),

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use vltava_broker_core::tier_state::LostSegment;
+use vltava_model::Backoff;
 use vltava_remote_log::{Manifest, RemoteSegment, UploadError, lost_segments};
 
 use super::replica::{TieredReplica, TieringError};
@@ -16,15 +17,16 @@ pub async fn run(replica: TieredReplica) {
     let interval = replica.remote.config.check_interval;
     // Many leaders begin together.
     wait(&replica, interval.mul_f64(rand::random())).await;
-    let mut retry = FIRST_RETRY;
+    let mut backoff = Backoff::new(FIRST_RETRY, interval);
     loop {
         if let Err(error) = check(&replica).await {
             tracing::warn!(partition = replica.handle.shared().name(), %error, "the segments in the remote store can't be checked");
         }
-        let pause;
-        (pause, retry) = match replica.tier().status().lost {
-            Some(_) => (retry.min(interval), retry.saturating_mul(2)),
-            None => (interval, FIRST_RETRY),
+        let pause = if replica.tier().status().lost.is_some() {
+            backoff.next_delay()
+        } else {
+            backoff.reset();
+            interval
         };
         wait(&replica, pause).await;
     }

@@ -36,21 +36,21 @@ pub struct TieredReplica {
 }
 
 /// The pauses between the attempts of one task.
-#[derive(Default)]
-pub struct Backoff {
-    failures: u32,
+pub struct Backoff(vltava_model::Backoff);
+
+impl Default for Backoff {
+    fn default() -> Self {
+        Self(vltava_model::Backoff::new(BACKOFF_MIN, BACKOFF_MAX))
+    }
 }
 
 impl Backoff {
     pub fn next_attempt(&mut self) -> Instant {
-        self.failures = self.failures.saturating_add(1);
-        let pause = (BACKOFF_MIN * (1 << (self.failures - 1).min(8))).min(BACKOFF_MAX);
-        // Partitions that fail together are not to return together.
-        Instant::now() + pause.mul_f64(0.8 + 0.4 * rand::random::<f64>())
+        Instant::now() + self.0.next_delay_with_jitter(rand::random())
     }
 
     pub const fn has_failed(&self) -> bool {
-        self.failures > 0
+        self.0.has_failed()
     }
 }
 

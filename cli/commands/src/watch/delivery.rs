@@ -9,13 +9,14 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::Serialize;
 use tokio::sync::broadcast::{self, error::RecvError};
+use vltava_model::Backoff;
 use vltava_transport::{ClientTls, Dialer, WebAddress};
 
 /// The time for one attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pause after the first failed attempt; it doubles with each.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
+/// The number of attempts limits the delay.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::MAX);
 
 /// About eight minutes. Then the next notification has its turn.
 const ATTEMPTS_MAX: u32 = 10;
@@ -70,7 +71,7 @@ impl Receiver {
             if attempt == ATTEMPTS_MAX {
                 return eprintln!("vltava: {name}: {cause}; given up: {}", notification.text);
             }
-            let pause = FIRST_PAUSE * 2_u32.pow(attempt - 1);
+            let pause = BACKOFF.delay(attempt - 1);
             eprintln!("vltava: {name}: {cause}; trying again in {} s", pause.as_secs());
             tokio::time::sleep(pause).await;
         }

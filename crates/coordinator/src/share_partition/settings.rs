@@ -71,12 +71,12 @@ impl Backoff {
             Self::Fixed(delay) => delay,
             Self::Exponential { first, max } => {
                 let doubled =
-                    first.saturating_mul(2_u32.saturating_pow(u32::from(deliveries.saturating_sub(1))));
+                    vltava_model::Backoff::new(first, max).delay(deliveries.saturating_sub(1).into());
                 // Fibonacci hashing spreads neighbouring offsets, and needs no source of random numbers.
                 let hash =
                     (offset.get() ^ u64::from(deliveries) << 48).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
                 let percent = 100 - JITTER_PERCENT + ((hash * (2 * JITTER_PERCENT + 1)) >> 32);
-                (doubled.min(max) / 100).saturating_mul(percent as u32).min(max)
+                (doubled / 100).saturating_mul(percent as u32).min(max)
             }
         }
     }

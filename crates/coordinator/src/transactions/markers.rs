@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
-use vltava_model::Time;
+use vltava_model::{Backoff, Time};
 
 use super::request::Outcome;
 use crate::offsets::OffsetKey;
 
 /// A marker is requested again after this long without an outcome.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(30);
-/// Doubles with each further failure.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
 
 #[derive(Clone, Debug)]
 pub(super) struct PendingMarkers {
@@ -45,7 +43,7 @@ impl PendingMarkers {
     }
 
     pub fn record_outcomes(&mut self, outcomes: Vec<(OffsetKey, Outcome)>, now: Time) {
-        let backoff = INITIAL_BACKOFF.saturating_mul(1 << (self.attempts.clamp(1, 16) - 1)).min(MAX_BACKOFF);
+        let backoff = BACKOFF.delay(self.attempts.saturating_sub(1));
         for (partition, outcome) in outcomes {
             match outcome {
                 Outcome::Written => _ = self.missing.remove(&partition),

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use vltava_model::Backoff;
+
 use super::backend::{Backend, Request, Response};
 use super::error::RequestError;
 use super::{RequestKind, Store, StoreError};
@@ -10,7 +12,7 @@ use super::{RequestKind, Store, StoreError};
 pub(super) const LARGE_BYTES: usize = 256 << 10;
 /// Enough for the window's timeout to double up to its maximum.
 const ATTEMPTS_MAX: u32 = 4;
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::MAX);
 
 impl Store {
     pub(super) async fn transfer<T: Send + 'static>(
@@ -46,7 +48,7 @@ impl Store {
                 return Err(error);
             }
             tracing::debug!(%error, attempts, "retrying a part of an upload");
-            tokio::time::sleep(RETRY_PAUSE * (1 << attempts)).await;
+            tokio::time::sleep(BACKOFF.delay(attempts)).await;
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tonic::Status;
 use vltava_commitlog::log::{ReadBatches, ReadError};
-use vltava_model::{ErrorCode, Offset};
+use vltava_model::{Backoff, ErrorCode, Offset};
 use vltava_proto::status;
 use vltava_proto::v1::{FollowReply, LeaderMessage, LogStart, ReplicaData, Watermark, follow_reply};
 
@@ -31,8 +31,8 @@ const MESSAGE_BYTES: usize = 512 * 1024;
 /// A new watermark is sent with the next data, or alone if no data came for this time.
 const WATERMARK_DELAY: Duration = Duration::from_millis(3);
 
-/// While sent data stays uncommitted, the watermark is polled with a backoff of up to this time.
-const WATERMARK_DELAY_MAX: Duration = Duration::from_millis(48);
+/// While sent data stays uncommitted, the watermark is polled with this backoff.
+const POLL_BACKOFF: Backoff = Backoff::new(WATERMARK_DELAY, Duration::from_millis(48));
 
 /// The bytes that the follower has granted.
 #[derive(Default)]
@@ -84,8 +84,8 @@ pub(super) struct Sender {
     pending_watermarks: BTreeSet<u32>,
     /// Slots that the shard ended before their `Join` arrived.
     ended: BTreeSet<u32>,
-    /// The current polling interval for `pending_watermarks`.
-    poll_interval: Duration,
+    /// How many consecutive polls of `pending_watermarks` found nothing to send.
+    idle_polls: u32,
     wake: Arc<WakeSet>,
     credit: Arc<Credit>,
     copier: Copier,
@@ -103,11 +103,10 @@ impl Sender {
         out: mpsc::Sender<Result<LeaderMessage, Status>>,
     ) -> Self {
         let slots = BTreeMap::new();
-        let poll_interval = WATERMARK_DELAY;
         let backlog = BTreeSet::new();
         let pending_watermarks = BTreeSet::new();
         let ended = BTreeSet::new();
-        Self { slots, backlog, pending_watermarks, ended, poll_interval, wake, credit, copier, out }
+        Self { slots, backlog, pending_watermarks, ended, idle_polls: 0, wake, credit, copier, out }
     }
 
     /// Runs until the control channel or the outgoing stream closes.
@@ -153,7 +152,7 @@ impl Sender {
                 (copy, copy_at) = self.begin_copy();
             }
             if !self.pending_watermarks.is_empty() {
-                let poll_at = Instant::now() + self.poll_interval;
+                let poll_at = Instant::now() + POLL_BACKOFF.delay(self.idle_polls);
                 flush_at = Some(flush_at.map_or(poll_at, |at| at.min(poll_at)));
             }
             if message != LeaderMessage::default() && self.out.send(Ok(message)).await.is_err() {
@@ -320,7 +319,7 @@ impl Sender {
         (subscription.next, subscription.log_end) = (end, end);
         subscription.last_sent = Instant::now();
         self.pending_watermarks.insert(slot);
-        self.poll_interval = WATERMARK_DELAY;
+        self.idle_polls = 0;
         message.data.extend(pieces.into_iter().map(|batches| ReplicaData {
             slot,
             batches,
@@ -376,9 +375,9 @@ impl Sender {
             subscription.awaits_watermark()
         });
         ended.into_iter().for_each(|slot| self.drop_slot(slot, message));
-        self.poll_interval = match message.watermarks.len() > sent {
-            true => WATERMARK_DELAY,
-            false => (2 * self.poll_interval).min(WATERMARK_DELAY_MAX),
+        self.idle_polls = match message.watermarks.len() > sent {
+            true => 0,
+            false => self.idle_polls.saturating_add(1),
         };
     }
 }
