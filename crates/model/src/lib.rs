@@ -19,6 +19,7 @@
 //! | [`topic_name`] | which names a topic may have |
 //! | [`time`] | monotonic time as an argument |
 //! | [`Backoff`] | exponential backoff for retries |
+//! | [`durations`], [`timestamps`] | the parsers of durations and of points in time |
 //! | [`error`] | every error that a client can see, with what to do about it |
 //! | [`refusal`] | a request's error, with details for the client |
 //! | [`value_types`] | the types of values in decoded JSON, such as decimals and timestamps |
@@ -30,6 +31,7 @@ pub mod address;
 mod backoff;
 pub mod batch;
 pub mod configs;
+pub mod durations;
 pub mod epochs;
 pub mod error;
 pub mod fields;
@@ -44,6 +46,7 @@ pub mod store_url;
 pub mod text;
 pub mod tier;
 pub mod time;
+pub mod timestamps;
 pub mod topic_name;
 pub mod value_types;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::table::{cluster as group, integer, keys};
 use super::{ConfigError, ConfigKey, ConfigKind, ConfigValue, Layer, Resolver};
+use crate::durations::parse_java_duration;
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -168,31 +169,9 @@ impl OffsetReset {
         match text {
             "latest" => Some(Self::Latest),
             "earliest" => Some(Self::Earliest),
-            _ => iso_duration(text.strip_prefix("by_duration:")?).map(Self::ByDuration),
+            _ => parse_java_duration(text.strip_prefix("by_duration:")?).map(Self::ByDuration),
         }
     }
-}
-
-/// `PnDTnHnMn.nS`, of which every part but one may be missing.
-fn iso_duration(text: &str) -> Option<Duration> {
-    let text = text.to_ascii_uppercase();
-    let text = text.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
-    let (days, time) = text.split_once('T').unwrap_or((text, ""));
-    let seconds =
-        seconds(days, &[('D', 86_400.0)])? + seconds(time, &[('H', 3_600.0), ('M', 60.0), ('S', 1.0)])?;
-    Duration::try_from_secs_f64(seconds).ok()
-}
-
-/// The sum of numbers that are each followed by one of these units, in their order.
-fn seconds(mut text: &str, units: &[(char, f64)]) -> Option<f64> {
-    let mut sum = 0.0;
-    for (unit, length) in units {
-        let Some((number, rest)) = text.split_once(*unit) else { continue };
-        let is_plain = number.bytes().all(|byte| byte.is_ascii_digit() || (byte == b'.' && *unit == 'S'));
-        sum += length * number.parse::<f64>().ok().filter(|_| is_plain)?;
-        text = rest;
-    }
-    text.is_empty().then_some(sum)
 }
 
 #[cfg(test)]

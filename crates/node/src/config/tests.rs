@@ -140,7 +140,7 @@ fn parts_that_do_not_fit_together_are_errors() {
         ("cup.of.tea = 1", "docs/reference/configuration.md lists all names"),
         ("log.retention.ms = 1.5", "is a fraction"),
         (
-            "log.retention.ms = \"7 weeks\"",
+            "log.retention.ms = \"7 months\"",
             "write an integer of at least 0, or -1 for no limit, or a duration",
         ),
         ("num.partitions = \"3\"", "write 3 without quotes"),

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-const DURATIONS: &[(&str, i64)] =
-    &[("ms", 1), ("s", 1000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+use vltava_model::durations::parse_duration_ms;
+
 const SIZES: &[(&str, i64)] = &[
     ("b", 1),
     ("kib", 1 << 10),
@@ -18,7 +18,7 @@ const SIZES: &[(&str, i64)] = &[
 
 /// Reads a duration with a unit, as milliseconds.
 pub(crate) fn millis(text: &str) -> Option<i64> {
-    with_unit(text, DURATIONS)
+    parse_duration_ms(text).ok()
 }
 
 /// Reads a size with a unit, as bytes.
@@ -29,10 +29,8 @@ pub(crate) fn bytes(text: &str) -> Option<i64> {
 /// Reads a duration as a user would write it on a command line: a number of milliseconds, or a number with a
 /// unit.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let number = text.trim().parse::<u64>().ok().or_else(|| millis(text).map(i64::cast_unsigned));
-    number
-        .map(Duration::from_millis)
-        .ok_or_else(|| format!("`{text}` is not a duration, as in 500ms, 10s or 2h"))
+    let ms = text.trim().parse::<u64>().or_else(|_| parse_duration_ms(text).map(i64::cast_unsigned));
+    ms.map(Duration::from_millis).map_err(|error| error.to_string())
 }
 
 /// Reads a size as a user would write it on a command line: a number of bytes, or a number with a unit.
@@ -77,6 +75,7 @@ mod tests {
     fn configs_with_a_unit_take_others() {
         for (name, value, becomes) in [
             ("retention.ms", "7d", "604800000"),
+            ("retention.ms", "1h30m", "5400000"),
             ("retention.ms", "-1", "-1"),
             ("retention.ms", "soon", "soon"),
             ("segment.bytes", "1GiB", "1073741824"),
