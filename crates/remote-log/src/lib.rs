@@ -25,7 +25,6 @@ pub mod adoption;
 pub mod backup_log;
 pub mod catalog;
 mod checked_json;
-#[cfg(any(test, feature = "faulty-store"))]
 pub mod faulty_store;
 pub mod history;
 pub mod identity;

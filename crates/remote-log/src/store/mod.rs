@@ -3,7 +3,6 @@
 
 mod backend;
 mod bucket;
-#[cfg(any(test, feature = "faulty-store"))]
 mod buffered_uploads;
 mod counters;
 mod directory;
@@ -118,13 +117,11 @@ impl Store {
     }
 
     /// For tests.
-    #[cfg(any(test, feature = "faulty-store"))]
     pub fn in_memory(objects: Arc<object_store::memory::InMemory>) -> Self {
         Self::with_client(objects, "memory:")
     }
 
     /// A store without threads of its own. `url` names it in errors.
-    #[cfg(any(test, feature = "faulty-store"))]
     pub(crate) fn with_client(client: Arc<dyn object_store::ObjectStore>, url: &str) -> Self {
         let uploads = Arc::new(buffered_uploads::BufferedUploads::new(client.clone()));
         let bucket = bucket::Bucket::new(client, uploads, object_store::path::Path::default());
