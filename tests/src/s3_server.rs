@@ -120,7 +120,7 @@ impl S3Server {
         lock(&self.bucket).link = Some(Link { bytes_per_second, busy_until: Instant::now() });
     }
 
-    /// Keeps only the names of segments from now on.
+    /// Keeps only the names and sizes of segments from now on.
     pub fn discard_segments(&self) {
         lock(&self.bucket).is_discarding_segments = true;
     }
@@ -155,6 +155,7 @@ async fn serve(State(bucket): State<Arc<Mutex<Bucket>>>, request: Request) -> Re
     let is_discarded = is_segment && lock(&bucket).is_discarding_segments;
     let mut chunks = body.into_data_stream();
     let mut content = Vec::new();
+    let mut length = 0;
     while let Some(chunk) = chunks.next().await {
         let Ok(chunk) = chunk else { return error(StatusCode::BAD_REQUEST, "IncompleteBody") };
         let arrival = lock(&bucket).link.as_mut().map(|link| link.reserve(chunk.len()));
@@ -164,9 +165,14 @@ async fn serve(State(bucket): State<Arc<Mutex<Bucket>>>, request: Request) -> Re
         if is_segment {
             lock(&bucket).segment_bytes += chunk.len() as u64;
         }
+        length += chunk.len();
         if !is_discarded {
             content.extend_from_slice(&chunk);
         }
+    }
+    if is_discarded {
+        // A broker uploads a segment again unless it has the right size. Zeroes that nobody reads take no memory.
+        content = vec![0; length];
     }
     let mut bucket = lock(&bucket);
     bucket.requests += 1;
@@ -230,7 +236,11 @@ impl Bucket {
                 let Some(parts) = self.parts.remove(&upload) else {
                     return error(StatusCode::NOT_FOUND, "NoSuchUpload");
                 };
-                self.objects.insert(key.to_owned(), Vec::from_iter(parts.into_values()).concat().into());
+                let object = match self.is_discarding_segments {
+                    true => vec![0; parts.values().map(Bytes::len).sum()],
+                    false => Vec::from_iter(parts.into_values()).concat(),
+                };
+                self.objects.insert(key.to_owned(), object.into());
                 return result("<ETag>1</ETag>");
             }
             (Method::DELETE, Some(upload)) => drop(self.parts.remove(&upload)),

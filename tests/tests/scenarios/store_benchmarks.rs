@@ -30,8 +30,9 @@ fn upload_latency() {
     create(&cluster, PROBED, 1, 1, &[]);
     for topic in ["first", "second", "third"] {
         fill(&cluster, topic);
-        let quiet = steady_p99(&cluster);
         let earlier_bytes = server.segment_bytes();
+        let quiet = steady_p99(&cluster);
+        assert_eq!(server.segment_bytes(), earlier_bytes, "uploads ran during the baseline");
         let began_at = Instant::now();
         cluster.cli(&["configs", "alter", "--topic", topic, "--add-config", ENABLE]).ok();
         let busy = produce_p99(&cluster, || {
