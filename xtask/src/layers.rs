@@ -40,46 +40,31 @@ const GRAPH: &[(&str, &[&str])] = &[
             "model",
         ],
     ),
-    (
-        "broker",
-        &[
-            "access",
-            "kafka",
-            "coordinator",
-            "schedule",
-            "filter",
-            "remote-log",
-            "security",
-            "partition",
-            "commitlog",
-            "storage",
-            "metadata",
-            "node",
-            "threads",
-            "transport",
-            "proto",
-            "model",
-        ],
-    ),
+    ("broker/core", &[]),
+    ("broker/testing", &["broker-core"]),
+    ("broker/services", &["broker-core", "broker-testing"]),
+    ("broker/kafka", &["broker-services", "broker-core", "broker-testing"]),
+    ("broker/grpc", &["broker-services", "broker-core", "broker-testing"]),
+    ("broker", &["broker-grpc", "broker-kafka", "broker-services", "broker-core"]),
     ("client", &["transport", "proto", "model"]),
     ("crates/backup", &["client", "remote-log", "commitlog", "proto", "model"]),
     ("crates/search", &["client", "schemas", "filter", "proto", "model"]),
     ("crates/query", &["filter", "proto", "model"]),
-    ("console", &["search", "schemas", "filter", "client", "proto", "model"]),
+    ("crates/health", &["client", "proto", "model"]),
+    ("console", &["health", "search", "schemas", "filter", "client", "proto", "model"]),
     (
-        "cli",
+        "cli/commands",
         &[
+            "health",
             "backup",
             "query",
             "search",
             "schedule",
             "schemas",
             "filter",
-            "console",
             "planner",
             "remote-log",
             "client",
-            "broker",
             "controller",
             "access",
             "security",
@@ -94,6 +79,32 @@ const GRAPH: &[(&str, &[&str])] = &[
             "model",
         ],
     ),
+    (
+        "server",
+        &[
+            "console",
+            "schemas",
+            "client",
+            "broker",
+            "broker-services",
+            "broker-core",
+            "controller",
+            "access",
+            "security",
+            "remote-log",
+            "node",
+            "metadata",
+            "commitlog",
+            "storage",
+            "raft-store",
+            "threads",
+            "transport",
+            "proto",
+            "model",
+        ],
+    ),
+    ("cli", &["commands", "server", "schemas", "node", "threads"]),
+    ("crates/features", &["kafka", "threads"]),
     ("tests/cluster", &[]),
     ("tests/history", &["model"]),
     ("tests/load", &["history", "client", "kafka", "security", "transport", "proto", "model"]),
@@ -101,7 +112,8 @@ const GRAPH: &[(&str, &[&str])] = &[
         "tests/fuzz",
         &[
             "history",
-            "broker",
+            "broker-grpc",
+            "broker-services",
             "coordinator",
             "schedule",
             "security",
@@ -144,6 +156,8 @@ const GRAPH: &[(&str, &[&str])] = &[
             "history",
             "client",
             "broker",
+            "broker-services",
+            "broker-core",
             "controller",
             "access",
             "node",
@@ -157,8 +171,28 @@ const GRAPH: &[(&str, &[&str])] = &[
             "model",
         ],
     ),
-    ("tests/crash", &["raft-store", "broker", "commitlog", "storage", "threads", "model"]),
+    ("tests/crash", &["raft-store", "broker-core", "commitlog", "storage", "threads", "model"]),
     ("xtask", &["node"]),
+];
+
+/// What every crate of the broker may depend on, in addition to its entry in the graph.
+const BELOW_BROKER: &[&str] = &[
+    "access",
+    "kafka",
+    "coordinator",
+    "schedule",
+    "filter",
+    "remote-log",
+    "security",
+    "partition",
+    "commitlog",
+    "storage",
+    "metadata",
+    "node",
+    "threads",
+    "transport",
+    "proto",
+    "model",
 ];
 
 /// Compares every manifest with the graph.
@@ -170,10 +204,17 @@ fn check_crate(root: &Path, folder: &str, allowed: &[&str]) -> Vec<String> {
     let path = root.join(folder).join("Cargo.toml");
     let name = folder.rsplit('/').next().unwrap_or(folder);
     match fs::read_to_string(&path) {
+        Ok(manifest) if name != "features" && !edges(&manifest).any(|edge| edge == "features") => {
+            vec![format!(
+                "{}: add the dev-dependency vltava-features, so that its tests share the workspace's build",
+                path.display()
+            )]
+        }
         Ok(manifest) => edges(&manifest)
             // A crate's tests may depend on the crate itself to enable a feature.
-            .filter(|edge| edge != name && !allowed.contains(&edge.as_str()))
-            .map(|edge| format!("{}: vltava-{name} may not depend on vltava-{edge}", path.display()))
+            .filter(|edge| edge != name && edge != "features" && !allowed.contains(&edge.as_str()))
+            .filter(|edge| !(folder.starts_with("broker") && BELOW_BROKER.contains(&edge.as_str())))
+            .map(|edge| format!("{}: this crate may not depend on vltava-{edge}", path.display()))
             .collect(),
         Err(error) => vec![format!("{}: {error}", path.display())],
     }

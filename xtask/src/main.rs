@@ -3,6 +3,7 @@
 
 mod cargo;
 mod dependencies;
+mod features;
 mod fuzz;
 mod instructions;
 mod layers;
@@ -24,7 +25,7 @@ cargo xtask <chore>
   modules  check the imports between the broker's modules against the order of its layers
   tidy     check every source file against the house rules
   deps     check the lock file's dependencies against the list of licences and sources
-  check    all four
+  check    all four, and that Cargo features are unified
   crash    crash and damage logs, and count what is lost; `cargo xtask crash --help`
   chaos    break a cluster of real processes and check what it promised; `cargo xtask chaos --help`
   mutants  put known bugs back in and check that the tests find them; `--list` names them
@@ -41,7 +42,7 @@ fn main() -> ExitCode {
         "modules" => modules::check(&root),
         "tidy" => tidy::check(&root),
         "deps" => dependencies::check(&root),
-        "check" => [layers::check, modules::check, tidy::check, dependencies::check]
+        "check" => [layers::check, modules::check, tidy::check, dependencies::check, features::check]
             .iter()
             .flat_map(|check| check(&root))
             .collect(),

@@ -1,4 +1,4 @@
-//! Checks the order of the broker's modules: which may import which, and that there are no import cycles.
+//! Checks the order of the broker's modules, and that neither they nor the commands have import cycles.
 //!
 //! Paths are found in the source text: those that begin with `crate`, `super` or `self`, or with a module
 //! that the file declares. Macro expansions are not seen. Tests may import everything.
@@ -7,7 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-const SOURCES: &str = "broker/src";
+const LAYERED_SOURCES: [&str; 2] = ["broker/core/src", "broker/services/src"];
+/// These are checked for cycles only.
+const OTHER_SOURCES: [&str; 5] =
+    ["broker/kafka/src", "broker/grpc/src", "broker/src", "server/src", "cli/commands/src"];
 
 /// The layers, lowest first. A module imports modules of its own layer and of lower ones. A submodule that is
 /// listed separately is lower than the rest of its folder: it is the interface that others use to talk to the
@@ -45,21 +48,23 @@ const LAYERS: &[&[&str]] = &[
     &["queues", "schedules", "tiering", "transactions"],
     &["backup", "compaction"],
     &["services"],
-    &["grpc", "kafka", "sampler"],
-    &["listener"],
-    &["broker"],
 ];
 
-/// Compares the imports between the broker's files with the order of its layers.
 pub fn check(root: &Path) -> Vec<String> {
+    LAYERED_SOURCES.into_iter().chain(OTHER_SOURCES).flat_map(|sources| check_crate(root, sources)).collect()
+}
+
+fn check_crate(root: &Path, sources: &str) -> Vec<String> {
     let mut files = BTreeMap::new();
-    if let Err(error) = read(&root.join(SOURCES), &[], &mut files) {
-        return vec![format!("{SOURCES}: {error}")];
+    if let Err(error) = read(&root.join(sources), &[], &mut files) {
+        return vec![format!("{sources}: {error}")];
     }
     let imports = imports(&files);
-    let mut problems = layer_violations(&imports, LAYERS);
-    problems.extend(cycles(&imports));
-    problems
+    let mut problems = cycles(&imports);
+    if LAYERED_SOURCES.contains(&sources) {
+        problems.extend(layer_violations(&imports, LAYERS));
+    }
+    problems.iter().map(|problem| format!("{sources}/{problem}")).collect()
 }
 
 /// A module's path below the crate's root.
@@ -239,7 +244,7 @@ fn reachable<'a>(imports: &'a Imports, from: &Module) -> BTreeSet<&'a Module> {
 }
 
 fn file(module: &Module) -> String {
-    format!("{SOURCES}/{}", module.join("/"))
+    module.join("/")
 }
 
 fn list(names: &BTreeSet<String>) -> String {
@@ -291,7 +296,7 @@ mod tests {
         ]);
         let imports = imports(&all);
         let upwards = layer_violations(&imports, &[&["low", "alone"], &["middle", "high"]]);
-        assert_eq!(upwards, ["broker/src/low: may not import from broker/src/high: High"]);
+        assert_eq!(upwards, ["low: may not import from high: High"]);
         assert_eq!(cycles(&imports).len(), 3);
         assert_eq!(layer_violations(&imports, &[&["low", "high", "middle"]]).len(), 1, "one has no layer");
     }

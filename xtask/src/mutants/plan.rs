@@ -199,7 +199,7 @@ impl Harness {
                 &["tests::simulation::nothing_saved_is_lost_and_nothing_deleted_comes_back"],
             ),
             Self::ScheduleStates => unit_tests(
-                ("states of schedules", "broker", "vltava_broker"),
+                ("states of schedules", "services", "vltava_broker_services"),
                 &["schedules::state_host::tests::only_the_last_load_stores_and_only_forwards"],
             ),
             Self::ScheduleCleaner => unit_tests(
