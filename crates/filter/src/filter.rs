@@ -5,10 +5,12 @@ use std::ops::{AddAssign, RangeInclusive, Sub};
 
 use bytes::Bytes;
 use vltava_model::batch::NO_TIMESTAMP;
+use vltava_model::value_types::{ValueType, ValueTypes};
 use vltava_proto::v1::{Header, SearchFilter};
 
 use crate::fields::Field;
-use crate::json::{self, Lookup};
+use crate::json::Lookup;
+use crate::path::PathError;
 use crate::text_finder::TextFinder;
 
 /// Of keys, and of one field.
@@ -22,8 +24,10 @@ pub enum FilterError {
     TooMany(&'static str, usize),
     #[error("a field has an unknown comparison, or an operand without a value")]
     UnknownComparison,
-    #[error("write a field and its value, as in customer.id=17; `vltava query` has other comparisons")]
+    #[error("write a field, one of = != < <= > >=, and a value, as in customer.id=17")]
     NoField,
+    #[error(transparent)]
+    Path(#[from] PathError),
 }
 
 pub struct Filter {
@@ -96,12 +100,13 @@ impl Filter {
         if texts.iter().any(|it| it.text.len() > TEXT_BYTES_MAX) {
             return Err(FilterError::TooMany("bytes in a text", TEXT_BYTES_MAX));
         }
-        let of_content = keys.iter().filter(|_| keys.len() == 1).map(|key| (&key[..], false));
+        let of_content = keys.iter().filter(|_| keys.len() == 1).map(|key| TextFinder::exact(key));
         let of_content = of_content
-            .chain(texts.iter().map(|it| (&it.text[..], it.ignores_case)))
+            .chain(texts.iter().map(|it| TextFinder::new(&it.text, it.ignores_case)))
             .filter(|_| !passes_encoded);
-        let of_headers = headers.iter().map(|it| (it.value.as_deref().unwrap_or(it.key.as_bytes()), false));
-        let needle = of_content.chain(of_headers).max_by_key(|(text, _)| text.len());
+        let of_headers =
+            headers.iter().map(|it| TextFinder::exact(it.value.as_deref().unwrap_or(it.key.as_bytes())));
+        let needle = of_content.chain(of_headers).max_by_key(TextFinder::text_bytes);
         Ok(Self {
             keys: keys.iter().cloned().collect(),
             texts: texts.iter().map(|it| TextFinder::new(&it.text, it.ignores_case)).collect(),
@@ -112,7 +117,7 @@ impl Filter {
             }),
             batch_span_ms: *batch_span_ms,
             passes_encoded: *passes_encoded,
-            needle: needle.map(|(text, ignores_case)| TextFinder::new(text, ignores_case)),
+            needle,
         })
     }
 
@@ -127,11 +132,37 @@ impl Filter {
 
     /// Whether a matching record can be among these, by their bytes as a batch has them.
     pub(crate) fn may_match_in(&self, records: &[u8]) -> bool {
-        self.needle.as_ref().is_none_or(|needle| needle.is_in(records))
+        self.needle.as_ref().is_none_or(|needle| needle.may_be_in(records))
     }
 
     #[inline]
     pub fn matches<'a, H>(&self, record: &RecordParts<'a, H>, counts: &mut Counts) -> bool
+    where
+        H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone,
+    {
+        self.matches_record(record, None, counts)
+    }
+
+    /// Like [`Self::matches`], for a decoded record whose value has these `types`.
+    pub fn matches_typed<'a, H>(
+        &self,
+        record: &RecordParts<'a, H>,
+        types: &ValueTypes,
+        counts: &mut Counts,
+    ) -> bool
+    where
+        H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone,
+    {
+        self.matches_record(record, Some(types), counts)
+    }
+
+    #[inline]
+    fn matches_record<'a, H>(
+        &self,
+        record: &RecordParts<'a, H>,
+        types: Option<&ValueTypes>,
+        counts: &mut Counts,
+    ) -> bool
     where
         H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone,
     {
@@ -149,15 +180,22 @@ impl Filter {
             return false;
         }
         (self.passes_encoded && record.may_have_schema())
-            || self.matches_content(record.key, record.value, counts)
+            || self.matches_content(record.key, record.value, types, counts)
     }
 
-    fn matches_content(&self, key: Option<&[u8]>, value: Option<&[u8]>, counts: &mut Counts) -> bool {
+    fn matches_content(
+        &self,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        types: Option<&ValueTypes>,
+        counts: &mut Counts,
+    ) -> bool {
+        let type_of = |json: &str| -> Option<ValueType> { types?.of(value?, json.as_bytes()) };
         let has_key = self.keys.is_empty() || key.is_some_and(|key| self.keys.contains(key));
         has_key
             && self.texts.iter().all(|text| [value, key].into_iter().flatten().any(|part| text.is_in(part)))
-            && self.fields.iter().all(|field| match value.map(|value| json::lookup(value, &field.path)) {
-                Some(Lookup::Found(json)) => field.is_met_by(json),
+            && self.fields.iter().all(|field| match value.map(|value| field.path.lookup(value)) {
+                Some(Lookup::Found(json)) => field.is_met_by(json, type_of(json)),
                 found => {
                     counts.values_not_json += u64::from(found == Some(Lookup::NotJson));
                     counts.values_without_field += u64::from(found == Some(Lookup::Missing));

@@ -2,11 +2,17 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::collections::VecDeque;
 use std::fmt;
 
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
+use vltava_model::value_types::ValueType;
+
+use crate::spelling;
+
+pub(crate) const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// Each name of a path is a level of recursion.
 pub const PATH_NAMES_MAX: usize = 32;
@@ -28,10 +34,50 @@ pub enum Scalar<'a> {
     Text(Cow<'a, str>),
 }
 
-/// For duplicate keys, the first one wins. Within an array, a name is an index from 0.
+/// For duplicate keys, the first one wins. Within an array, a name is an index from 0, or `#-1` for the last item.
+/// A byte order mark, `NaN` and `Infinity` are accepted, because common producers write them.
 pub fn lookup<'a>(json: &'a [u8], path: &[String]) -> Lookup<'a> {
     // Checked at once, which is faster than for each string.
     let Ok(json) = std::str::from_utf8(json) else { return Lookup::NotJson };
+    let json = json.trim_start_matches(BYTE_ORDER_MARK);
+    let found = lookup_strict(json, path);
+    if found != Lookup::NotJson {
+        return found;
+    }
+    let Some(strict) = mask_non_finite(json) else { return found };
+    match lookup_strict(&strict, path) {
+        Lookup::Found(field) => {
+            let start = field.as_ptr().addr() - strict.as_ptr().addr();
+            Lookup::Found(&json[start..start + field.len()])
+        }
+        Lookup::Missing => Lookup::Missing,
+        Lookup::NotJson => Lookup::NotJson,
+    }
+}
+
+/// Overwrites `NaN` and `Infinity` with digits, so that all offsets stay valid. `None` if there is neither.
+fn mask_non_finite(json: &str) -> Option<String> {
+    const WORDS: [&str; 2] = ["NaN", "Infinity"];
+    if !json.trim_start().starts_with(['{', '[']) || !WORDS.iter().any(|word| json.contains(word)) {
+        return None;
+    }
+    let mut masked = json.as_bytes().to_vec();
+    for (at, (_, is_in_string)) in spelling::mark_strings(json.as_bytes(), false).enumerate() {
+        if !is_in_string
+            && let Some(word) = WORDS.iter().find(|word| masked[at..].starts_with(word.as_bytes()))
+        {
+            masked[at..at + word.len()].fill(b'1');
+        }
+    }
+    String::from_utf8(masked).ok()
+}
+
+/// Removes the whitespace between tokens.
+pub fn minify(json: &str) -> String {
+    String::from_utf8_lossy(&spelling::minify(json.as_bytes(), false)).into_owned()
+}
+
+fn lookup_strict<'a>(json: &'a str, path: &[String]) -> Lookup<'a> {
     let mut parser = serde_json::Deserializer::from_str(json);
     match Path(path).deserialize(&mut parser).and_then(|found| parser.end().map(|()| found)) {
         Ok(Some(field)) => Lookup::Found(field),
@@ -42,7 +88,10 @@ pub fn lookup<'a>(json: &'a [u8], path: &[String]) -> Lookup<'a> {
 
 /// The names of an object's members; none for anything else.
 pub fn names(json: &[u8]) -> Vec<String> {
-    let members: Result<std::collections::BTreeMap<String, IgnoredAny>, _> = serde_json::from_slice(json);
+    let json = str::from_utf8(json).unwrap_or_default().trim_start_matches(BYTE_ORDER_MARK);
+    let masked = mask_non_finite(json);
+    let members: Result<std::collections::BTreeMap<String, IgnoredAny>, _> =
+        serde_json::from_str(masked.as_deref().unwrap_or(json));
     members.map(|members| members.into_keys().collect()).unwrap_or_default()
 }
 
@@ -50,13 +99,31 @@ impl<'a> Scalar<'a> {
     /// Takes what [`lookup`] has found. Objects, arrays and integers beyond 64 bits become their text.
     pub fn of_json(json: &'a str) -> Self {
         match json.as_bytes() {
-            b"null" => Self::Null,
+            b"null" | b"NaN" => Self::Null,
+            b"Infinity" => Self::Real(f64::INFINITY),
+            b"-Infinity" => Self::Real(f64::NEG_INFINITY),
             b"true" => Self::Integer(1),
             b"false" => Self::Integer(0),
             [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => Self::Text(json[1..json.len() - 1].into()),
             // Half of a surrogate pair stays as it is written.
             [b'"', ..] => Self::Text(serde_json::from_str::<String>(json).map_or(json.into(), Cow::Owned)),
             _ => Self::of_number(json).unwrap_or(Self::Text(json.into())),
+        }
+    }
+
+    /// Converts a string that a schema declares to be a number.
+    #[must_use]
+    pub fn with_type(self, value_type: Option<ValueType>) -> Self {
+        match (&self, value_type) {
+            (Self::Text(text), Some(ValueType::Decimal | ValueType::Number)) => {
+                Self::of_number(text).unwrap_or(self)
+            }
+            (Self::Text(text), Some(ValueType::Float)) => match text.parse::<f64>() {
+                Ok(number) if number.is_nan() => Self::Null,
+                Ok(number) => Self::Real(number),
+                Err(_) => self,
+            },
+            _ => self,
         }
     }
 
@@ -142,6 +209,20 @@ impl<'de> Visitor<'de> for Path<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
+        if let Some(from_end) = self.0[0].strip_prefix("#-").and_then(|it| it.parse::<u16>().ok()) {
+            let mut last = VecDeque::new();
+            while let Some(item) = items.next_element::<&RawValue>()? {
+                last.push_back(item.get());
+                if last.len() > usize::from(from_end) {
+                    last.pop_front();
+                }
+            }
+            let item = last.front().copied().filter(|_| last.len() == usize::from(from_end));
+            return Ok(match item.map(|item| lookup_strict(item, &self.0[1..])) {
+                Some(Lookup::Found(field)) => Some(field),
+                _ => None,
+            });
+        }
         let (wanted, mut found) = (self.0[0].parse::<usize>().ok(), None);
         for place in 0.. {
             let has_more = match Some(place) == wanted {

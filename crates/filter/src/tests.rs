@@ -38,6 +38,27 @@ fn fields_are_found_however_they_are_written() {
         (r#"id="17""#, r#"{"id":17}"#, false),
         ("items[1].name=b=c", r#"{"items":[{"name":"a"},{"name":"b=c"}]}"#, true),
         ("$.name=Novák", r#"{"n\u0061me":"Nov\u00e1k"}"#, true),
+        ("id = 4711", r#"{"id":4711}"#, true),
+        ("note= x", r#"{"note":" x"}"#, true),
+        ("a>b=1", r#"{"a>b":1}"#, true),
+        ("$ref=1", r#"{"$ref":1}"#, true),
+        ("a.0[b]=1", r#"{"a":[{"b":1}]}"#, true),
+        ("log.level=error", r#"{"log.level":"error"}"#, true),
+        ("log.level=error", r#"{"log.level":"error","log":{"level":"info"}}"#, false),
+        (r#"a."b.c=d"=1"#, r#"{"a":{"b.c=d":1}}"#, true),
+        ("a[#-1].b=2", r#"{"a":[{"b":1},{"b":2}]}"#, true),
+        ("a[#-3]=1", r#"{"a":[1,1]}"#, false),
+        ("NaN=x", "\u{feff}{\"a\":NaN,\"b\":-Infinity,\"NaN\":\"x\"}", true),
+        ("amount >= 100", r#"{"amount":100}"#, true),
+        ("amount>100", r#"{"amount":"40"}"#, false),
+        ("amount<100", r#"{"amount":"40"}"#, true),
+        ("amount>100", r#"{"amount":"many"}"#, false),
+        ("amount>100000000000000000000", r#"{"amount":20000000000000000000}"#, false),
+        ("day<2026-12-01", r#"{"day":"2026-11-30"}"#, true),
+        ("day<2026-12-01", r#"{"day":5}"#, false),
+        ("id!=7", r#"{"id":"7"}"#, false),
+        ("id!=7", r#"{"id":8}"#, true),
+        ("id!=7", "{}", false),
         ("ok=true", r#"{"ok":true}"#, true),
         ("ok=true", r#"{"ok":1}"#, false),
         ("note=null", r#"{"note":null}"#, true),
@@ -48,8 +69,8 @@ fn fields_are_found_however_they_are_written() {
     ] {
         assert_eq!(matches(&field(condition), value).0, is_met, "{condition} in {value}");
     }
-    for wrong in ["id", "=1", "a..b=1", "amount>=5", "a!=b", "a==b"] {
-        assert_eq!(parse_field(wrong), Err(FilterError::NoField), "{wrong}");
+    for wrong in ["id", "=1", "a..b=1", "amount>", "a<>b", "a[*]=1", "a[0=1", "a==b"] {
+        assert!(parse_field(wrong).is_err(), "{wrong}");
     }
 }
 
@@ -148,6 +169,7 @@ fn plain_loop(filter: &SearchFilter, record: &Record) -> bool {
             };
             match field.comparison() {
                 Comparison::Equal => number == *operand,
+                Comparison::NotEqual => unreachable!("the test generates no inequality"),
                 Comparison::Less => number < *operand,
                 Comparison::AtMost => number <= *operand,
                 Comparison::Greater => number > *operand,
@@ -213,4 +235,28 @@ fn batches_give_what_a_plain_loop_gives() {
         found_any += u32::from(!found.is_empty());
     }
     assert!(found_any > 300, "{found_any}");
+}
+
+#[test]
+fn decoded_fields_compare_by_their_types() {
+    use vltava_model::value_types::{TimeUnit, ValueType};
+    for (condition, json, value_type, is_met) in [
+        ("a=9.5", r#""9.50""#, ValueType::Decimal, true),
+        (r#"a="9.50""#, r#""9.50""#, ValueType::Decimal, true),
+        ("a>=2026-12-01", "1796083200000000", ValueType::Timestamp(TimeUnit::Micros), true),
+        ("a>2026-12-01", "1796083200000000", ValueType::Timestamp(TimeUnit::Micros), false),
+        ("a<1970-01-03", "1", ValueType::Date, true),
+        ("a<2026-12-01", r#""2026-12-01T01:00:00+02:00""#, ValueType::TimestampText, true),
+    ] {
+        let value = format!(r#"{{"a":{json}}}"#);
+        let record = RecordParts {
+            timestamp_ms: 1,
+            key: None,
+            value: Some(value.as_bytes()),
+            headers: std::iter::empty(),
+        };
+        let types = [(5, value_type)].into_iter().collect();
+        let filter = Filter::new(&field(condition)).unwrap();
+        assert_eq!(filter.matches_typed(&record, &types, &mut Counts::default()), is_met, "{condition}");
+    }
 }

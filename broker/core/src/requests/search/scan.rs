@@ -110,7 +110,7 @@ impl Scan {
         }
         let stop = if self.offsets.is_empty() { SearchStop::End } else { self.stop };
         SearchResponse {
-            filter_version: 0,
+            filter_version: vltava_filter::FILTER_VERSION,
             records,
             start_offset: self.offsets.start.get(),
             end_offset: self.offsets.end.get(),
