@@ -9,6 +9,7 @@
 //! | `search` | runs the requests, and counts |
 
 mod merge;
+mod older_brokers;
 mod ranges;
 mod request;
 mod search;

@@ -22,7 +22,7 @@ pub async fn send(
 ) -> Result<SearchResponse, SearchError> {
     let (began, mut wait) = (Instant::now(), None);
     loop {
-        let error = match leader.search(request.clone()).await {
+        let error = match crate::older_brokers::search(leader, &request).await {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
