@@ -362,15 +362,15 @@ impl BrokerHandle {
         let leading = leader_count(&self.state);
         samples.push(gauge(
             "vltava_broker_partitions",
-            "Partitions held here.",
+            "Replicas on this broker.",
             (partitions.len() - deleted) as f64,
         ));
         samples.push(gauge(
             "vltava_broker_deleted_partitions",
-            "Partitions of deleted topics that are kept here, so that they can be restored.",
+            "Replicas of deleted topics that can still be restored.",
             deleted as f64,
         ));
-        samples.push(gauge("vltava_broker_leaders", "Partitions led here.", leading as f64));
+        samples.push(gauge("vltava_broker_leaders", "Partitions led by this broker.", leading as f64));
         let offset = image.offset().get() as f64;
         samples.push(gauge(
             "vltava_broker_metadata_offset",
@@ -378,9 +378,9 @@ impl BrokerHandle {
             offset,
         ));
         let depth: usize = self.shards.iter().map(ShardHandle::depth).sum();
-        samples.push(gauge("vltava_broker_shard_queue", "Commands that wait for a shard.", depth as f64));
+        samples.push(gauge("vltava_broker_shard_queue", "Commands waiting for a shard.", depth as f64));
         let failed = self.state.failed_directories().len() as f64;
-        samples.push(gauge("vltava_broker_failed_directories", "Log directories that failed.", failed));
+        samples.push(gauge("vltava_broker_failed_directories", "Failed log directories.", failed));
         samples.push(gauge(
             "vltava_broker_damaged_replicas",
             "Corrupted replicas that are offline and not yet being rebuilt.",
@@ -388,12 +388,12 @@ impl BrokerHandle {
         ));
         samples.push(gauge(
             "vltava_broker_retention_on_hold",
-            "Whether no record is deleted for its age, because the time is in doubt: see the log.",
+            "1 while time-based retention is paused because the time is uncertain.",
             f64::from(self.state.clock.certain_ms().is_err()),
         ));
         samples.push(gauge(
             "vltava_broker_clock_error_seconds",
-            "How far this machine's clock is ahead of the time that the brokers agree on.",
+            "Clock skew: this machine's time minus the cluster time.",
             self.state.clock.error_ms() as f64 / 1000.0,
         ));
         samples.extend(self.services.groups.lags.load().samples(self.state.clock.now_ms()));
@@ -407,18 +407,26 @@ impl BrokerHandle {
         let sum = |of: fn(&vltava_commitlog::durability::JournalMetricsSnapshot) -> u64| {
             journals.iter().map(|(_, metrics)| of(metrics)).sum::<u64>()
         };
-        samples.push(counter("vltava_journal_groups_total", "Groups made durable.", sum(|m| m.groups)));
-        samples.push(counter("vltava_journal_frames_total", "Changes made durable.", sum(|m| m.frames)));
+        samples.push(counter(
+            "vltava_journal_groups_total",
+            "Group commits, each with one fsync.",
+            sum(|m| m.groups),
+        ));
+        samples.push(counter(
+            "vltava_journal_frames_total",
+            "Changes written to journals.",
+            sum(|m| m.frames),
+        ));
         samples.push(counter("vltava_journal_bytes_total", "Bytes written to journals.", sum(|m| m.bytes)));
         let seconds = sum(|m| m.sync_nanos) as f64 / 1e9;
         samples.push(Sample {
             name: "vltava_journal_sync_seconds_total",
-            help: "Time spent in the groups' syncs, in seconds.",
+            help: "Time spent in journal fsyncs, in seconds.",
             value: MetricValue::Counter(seconds),
         });
         samples.push(counter(
             "vltava_journal_stalls_total",
-            "Groups that waited for room.",
+            "Groups that waited for journal space because the disk is too slow.",
             sum(|m| m.stalls),
         ));
         samples
@@ -506,15 +514,15 @@ fn leader_count(state: &BrokerState) -> usize {
 
 fn file_samples(files: &FilePoolMetrics) -> Vec<Sample> {
     vec![
-        gauge("vltava_files_open", "Files of logs that are open.", files.open as f64),
-        gauge("vltava_files_max", "Files of logs that may be open at once.", files.max as f64),
-        counter("vltava_files_closed_total", "Files of logs that were closed to open others.", files.closed),
+        gauge("vltava_files_open", "Open log files.", files.open as f64),
+        gauge("vltava_files_max", "Limit of open log files.", files.max as f64),
+        counter("vltava_files_closed_total", "Log files closed to open others.", files.closed),
+        counter("vltava_files_synced_total", "Files fsynced in order to close them.", files.synced),
         counter(
-            "vltava_files_synced_total",
-            "Files that had to be synced before they were closed.",
-            files.synced,
+            "vltava_files_exhausted_total",
+            "Times that no file descriptor was available.",
+            files.exhausted,
         ),
-        counter("vltava_files_exhausted_total", "Times that the system gave no descriptor.", files.exhausted),
     ]
 }
 

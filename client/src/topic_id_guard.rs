@@ -78,7 +78,7 @@ impl TopicIdGuard {
 
     fn recreated_error(&self) -> ClientError {
         let message = format!(
-            "topic '{}' was deleted and created anew: the topic of this name no longer has id {}",
+            "topic '{}' was deleted and re-created: the topic of this name no longer has id {}",
             self.name, self.id
         );
         ClientError::new(ErrorCode::UnknownTopicId, message)

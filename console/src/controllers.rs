@@ -61,7 +61,7 @@ fn view(quorum: DescribeQuorumResponse) -> (QuorumSummary, Vec<Controller>) {
             address: replica.address,
             silence: replica.silence.or_else(|| {
                 let is_other = !replica.answering_directory_id.is_empty();
-                is_other.then(|| "its disk was replaced: nobody casts its vote".to_owned())
+                is_other.then(|| "its disk was replaced: it can't vote".to_owned())
             }),
         }
     };

@@ -156,7 +156,7 @@ async fn fence(queue: &Queue, active_term: &Arc<ActiveTerm>, node: NodeId) {
             }
             // A fenced broker that reconnects and expires again is not logged twice.
             if is_still_expired && done.response == FenceOutcome::Fenced {
-                tracing::warn!(broker = %node, "a broker's session is over: it is fenced");
+                tracing::warn!(broker = %node, "a broker's session has expired: it is fenced");
             }
         }
         Ok(_) | Err(QueueError::NotActive { .. }) => {}

@@ -26,9 +26,9 @@ pub enum StartError {
     Identity(#[from] IdentityError),
     /// The Raft log and the identity contradict each other.
     #[error(
-        "{} is damaged: {what}. This controller must not vote again as the one it was. With a quorum of other controllers \
-         alive: run `vltava quorum remove` for this node on one of them, delete the directory, start this node, then run \
-         `vltava quorum add`",
+        "{} is damaged: {what}. This controller must not vote again under its old identity. With a quorum \
+         of other controllers alive: run `vltava quorum remove` for this node on one of them, delete the \
+         directory, start this node, then run `vltava quorum add`",
         directory.display()
     )]
     Damaged {

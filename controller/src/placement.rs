@@ -55,7 +55,7 @@ pub enum PlacementError {
         registered: usize,
     },
     /// More replicas than brokers that are not cordoned.
-    #[error("{wanted} replicas need as many brokers, and {open} can be given any: {cordoned}")]
+    #[error("{wanted} replicas need as many brokers, but only {open} can accept new replicas: {cordoned}")]
     TooFewUncordoned {
         /// The replication factor.
         wanted: usize,

@@ -113,7 +113,7 @@ impl Sessions {
         let Ok(Ok(Some(BrokerMessage { message: Some(broker_message::Message::Register(register)) }))) =
             first
         else {
-            let text = "a session begins with a registration";
+            let text = "a session must begin with a registration";
             return Err(SessionEnd::Error(status::detail(ErrorCode::InvalidRequest, text)));
         };
         let mut active_terms = self.queue.active_term();
@@ -140,7 +140,7 @@ impl Sessions {
     ) -> Result<Session, SessionEnd> {
         let node = NodeId::new(register.node_id);
         let incarnation = IncarnationId::from_slice(&register.incarnation_id).ok_or_else(|| {
-            SessionEnd::Error(status::detail(ErrorCode::InvalidRequest, "an incarnation id is 16 bytes"))
+            SessionEnd::Error(status::detail(ErrorCode::InvalidRequest, "an incarnation id must be 16 bytes"))
         })?;
         // The broker counts as alive from now on, so that a fencing that waits in the queue can't overtake
         // it.

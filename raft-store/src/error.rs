@@ -50,9 +50,10 @@ pub enum OpenError {
     /// Acknowledged data is missing or corrupt. Starting without it would break Raft's guarantees to the
     /// other voters, so this voter must be replaced.
     #[error(
-        "the Raft log in {dir} is damaged: {what}. This controller must not vote again as the one it was. With a quorum \
-         of other controllers alive: run `vltava quorum remove` for this node on one of them, delete {dir}, start this \
-         node, then run `vltava quorum add`. Without one: restore {dir} from a backup.",
+        "the Raft log in {dir} is damaged: {what}. This controller must not vote again under its old \
+         identity. With a quorum of other controllers alive: run `vltava quorum remove` for this node on \
+         one of them, delete {dir}, start this node, then run `vltava quorum add`. Without one: restore \
+         {dir} from a backup.",
         dir = directory.display()
     )]
     Damaged { directory: PathBuf, what: String },

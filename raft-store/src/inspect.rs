@@ -96,7 +96,7 @@ pub fn inspect(directory: &Path) -> Result<Inspection, OpenError> {
     let uncovered = record.purged.filter(|purged| covered.is_none_or(|covered| covered < purged.index));
     let damage = log.damage().map(str::to_owned).or_else(|| {
         uncovered.map(|purged| {
-            format!("no whole snapshot reaches to the beginning of the log, after entry {purged}")
+            format!("no intact snapshot reaches the beginning of the log, after entry {purged}")
         })
     });
     Ok(Inspection {

@@ -124,7 +124,7 @@ impl<L: MetaLog> LogThread<L> {
                 Err(LogError::DiskFull) if !self.failure.space_waits().is_given_up() => {}
                 done => {
                     if has_waited && done.is_ok() {
-                        tracing::info!("the metadata log has room again: changes go on");
+                        tracing::info!("the metadata log has room again: changes resume");
                     }
                     return done;
                 }

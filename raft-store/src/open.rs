@@ -102,8 +102,9 @@ pub fn open_with_log<L: MetaLog, M: StateMachine>(
     if let Some(purged) = log.bounds().purged
         && covered.is_none_or(|covered| covered < purged.index)
     {
-        let what =
-            format!("the log begins after entry {purged}, but the newest whole snapshot ends at {covered:?}");
+        let what = format!(
+            "the log begins after entry {purged}, but the newest intact snapshot ends at {covered:?}"
+        );
         return Err(OpenError::damaged(directory, what));
     }
     let (reporter, failure) = FailureReporter::new();

@@ -29,14 +29,18 @@ impl DiskMetrics {
             Some((vec![replica.topic.to_string(), replica.partition.to_string()], replica.bytes? as f64))
         });
         vec![
-            of_directories("vltava_directory_disk_bytes", "Size of the log directory's disk.", |it| it.total),
-            of_directories("vltava_directory_free_bytes", "What is free of that disk.", |it| it.free),
-            of_directories("vltava_directory_log_bytes", "What the directory's replicas take.", |it| {
+            of_directories("vltava_directory_disk_bytes", "Capacity of the log directory's disk.", |it| {
+                it.total
+            }),
+            of_directories("vltava_directory_free_bytes", "Free space on the log directory's disk.", |it| {
+                it.free
+            }),
+            of_directories("vltava_directory_log_bytes", "Size of all logs in the directory.", |it| {
                 it.replicas.iter().filter_map(|replica| replica.bytes).sum()
             }),
             Sample {
                 name: "vltava_partition_log_bytes",
-                help: "What this broker's replica of a partition takes.",
+                help: "Size of this broker's replica of a partition.",
                 value: MetricValue::Gauges { labels: &["topic", "partition"], values: replicas.collect() },
             },
         ]

@@ -18,18 +18,18 @@ pub fn controller(controller: &ControllerHandle) -> Vec<Sample> {
     vec![
         gauge(
             "vltava_controller_active",
-            "1 where this controller is the active one.",
+            "1 on the active controller, otherwise 0.",
             f64::from(u8::from(metrics.is_active)),
         ),
-        gauge("vltava_controller_term", "The term of the quorum.", metrics.term as f64),
+        gauge("vltava_controller_term", "Raft term of the quorum.", metrics.term as f64),
         gauge(
             "vltava_controller_last_log_index",
-            "The last entry of the Raft log; -1 without one.",
+            "Index of the last Raft log entry, or -1.",
             index(metrics.last_log_index),
         ),
         gauge(
             "vltava_controller_last_applied_index",
-            "The last entry that was applied; -1 without one.",
+            "Index of the last applied entry, or -1.",
             index(metrics.last_applied_index),
         ),
         gauge(
@@ -37,15 +37,15 @@ pub fn controller(controller: &ControllerHandle) -> Vec<Sample> {
             "Metadata records applied.",
             metrics.metadata_offset.get() as f64,
         ),
-        count("vltava_controller_voters", "Controllers that vote.", metrics.voters),
-        count("vltava_controller_queue", "Requests that wait to be decided.", metrics.queue_depth),
-        count("vltava_controller_brokers", "Brokers that are registered.", metrics.brokers),
-        count("vltava_controller_active_brokers", "Brokers that may lead.", metrics.active_brokers),
+        count("vltava_controller_voters", "Voting controllers.", metrics.voters),
+        count("vltava_controller_queue", "Requests queued at the controller.", metrics.queue_depth),
+        count("vltava_controller_brokers", "Registered brokers.", metrics.brokers),
+        count("vltava_controller_active_brokers", "Unfenced brokers.", metrics.active_brokers),
         count("vltava_controller_topics", "Topics.", metrics.topics),
         count("vltava_controller_partitions", "Partitions.", metrics.partitions),
         count(
             "vltava_controller_leaderless_partitions",
-            "Partitions without a leader.",
+            "Offline partitions, which have no leader.",
             metrics.leaderless_partitions,
         ),
         count(
@@ -55,7 +55,7 @@ pub fn controller(controller: &ControllerHandle) -> Vec<Sample> {
         ),
         count(
             "vltava_controller_reassigned_partitions",
-            "Partitions that are on the way to other replicas.",
+            "Partitions that are being reassigned.",
             metrics.reassigning_partitions,
         ),
     ]
@@ -71,15 +71,19 @@ pub fn access(rules: &[Arc<Access>]) -> Vec<Sample> {
         |figure: fn(AccessCounters) -> u64| rules.iter().map(|access| figure(access.counters())).sum::<u64>();
     let counter = |name, help, count: u64| Sample { name, help, value: MetricValue::Counter(count as f64) };
     vec![
-        counter("vltava_logins_total", "Logins that succeeded.", sum(|counters| counters.logins)),
+        counter(
+            "vltava_logins_total",
+            "Successful authentications, including each gRPC call with a password or token.",
+            sum(|counters| counters.logins),
+        ),
         counter(
             "vltava_refused_logins_total",
-            "Logins that were refused.",
+            "Failed authentications.",
             sum(|counters| counters.refused_logins),
         ),
         counter(
             "vltava_refused_requests_total",
-            "Requests that were refused because the client may not make them.",
+            "Requests denied by authorization.",
             sum(|counters| counters.refused_requests),
         ),
     ]

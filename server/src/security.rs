@@ -218,7 +218,8 @@ fn why_no_super_user(config: &SecurityConfig, subject: &str) -> Option<String> {
     listeners.find_map(|(name, listener)| match listener.names.name(subject).map(|own| Principal::user(&own)) {
         Ok(own) if config.super_users.contains(&own) => None,
         Ok(own) => Some(format!(
-            "by its certificate this one is {own} at {name}, which is none of `super.users`; add it there, on all nodes"
+            "by its certificate this one is {own} at {name}, which is not in `super.users`; add it there, \
+             on all nodes"
         )),
         Err(error) => Some(format!("{name} refuses this one's certificate for {subject}: {error}")),
     })

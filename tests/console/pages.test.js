@@ -41,7 +41,7 @@ suite(async () => {
 
 test("the start page says whether clients can work, and what is busy", async () => {
   await page.goto(tab.address);
-  await tab.sees(/^Clients can work: all \d+ partitions take reads and writes\.$/, "One more node may fail", /^Healthy/, "Broker 3", /iB free/);
+  await tab.sees(/^Clients can work: all \d+ partitions accept reads and writes\.$/, "One more node may fail", /^Healthy/, "Broker 3", /iB free/);
   assert.equal(await page.title(), "Overview – <b>test – Vltava");
   assert.equal(await page.locator("#head .cluster").innerText(), "<b>test");
   const load = cluster.spawn(["perf", "produce", "busy", "--create-partitions", "1", "--rate", "100"]);
@@ -213,7 +213,7 @@ test("a move that is held up says by what", async () => {
   await tab.part("Reassignments");
   await tab.sees("orders", "1, 2, 4", "broker 4 is down");
   await tab.link("Broker 4 is lost");
-  await tab.sees(/^Broker 4 does not run/, /^Partitions do not get to other brokers, since broker 4 is down: orders-1/);
+  await tab.sees(/^Broker 4 does not run/, /^Reassignments are stalled, since broker 4 is down: orders-1/);
   assert.equal(await page.getByText("not in sync").count(), 0, "the partition has all replicas that it had");
   await tab.shoot("problems");
   await tab.link(/^1 partition being reassigned/);

@@ -31,12 +31,12 @@ pub fn samples(connection_limits: &ConnectionLimits) -> Vec<Sample> {
         },
         Sample {
             name: "vltava_connections_max",
-            help: "Connections that may be open at once.",
+            help: "Maximum number of open connections.",
             value: MetricValue::Gauges { labels: LABELS, values: max },
         },
         Sample {
             name: "vltava_connections_refused_total",
-            help: "Connections that were closed at once, because as many were open as may be.",
+            help: "Connections rejected at the connection limit.",
             value: MetricValue::Counters { labels: LABELS, values: refused },
         },
     ]

@@ -99,8 +99,8 @@ pub fn handle_read_error(
     tracing::error!(
         partition = shared.name(),
         %error,
-        "the replica is damaged, and no other is in sync that it could be copied from: it is served up to the damage. \
-         Bring another replica back, or restore the file"
+        "the replica is corrupted, and there is no other in-sync replica to rebuild it from: it is served \
+         up to the corruption. Bring another replica back, or restore the file"
     );
 }
 

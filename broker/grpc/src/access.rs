@@ -109,7 +109,7 @@ async fn check(
 ) -> Result<CheckAccessResponse, Refusal> {
     let operation = operation_from_proto(request.operation).map_err(invalid)?;
     if operation == Operation::All {
-        return Err(invalid("nobody asks for All: name one operation"));
+        return Err(invalid("All can't be checked: name one operation"));
     }
     let resource = resource(resource_from_proto(request.resource).map_err(invalid)?, &request.name)?;
     if request.principal.is_empty() {
@@ -125,7 +125,7 @@ async fn check(
     let principal: Principal = request.principal.parse().map_err(invalid)?;
     let host = match &*request.host {
         "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        host => host.parse().map_err(|_| invalid(format!("'{host}' is no IP address")))?,
+        host => host.parse().map_err(|_| invalid(format!("'{host}' is not an IP address")))?,
     };
     let explained = access::explain(state, caller, (&principal, host), operation, &resource)?;
     Ok(CheckAccessResponse {

@@ -57,14 +57,14 @@ fn topic_ref<'a>(id: &[u8], name: &'a str) -> Result<TopicRef<'a>, Refusal> {
         return Ok(TopicRef::named(name));
     }
     let id = TopicId::from_slice(id)
-        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes"))?;
+        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id must be 16 bytes"))?;
     Ok(TopicRef { id: Some(id), name })
 }
 
 /// The partition that a message names by its topic's id.
 fn partition_with_id(id: &[u8], partition: u32) -> Result<TopicPartition, Refusal> {
     let id = TopicId::from_slice(id)
-        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes"))?;
+        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id must be 16 bytes"))?;
     Ok(TopicPartition::new(id, PartitionIndex::new(partition)))
 }
 

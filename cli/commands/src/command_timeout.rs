@@ -54,7 +54,7 @@ pub async fn run_with_timeout<T>(
         };
         let why = waiting.map_or_else(|| "no answer yet".to_owned(), |waiting| waiting.to_string());
         if context.timeout.is_some_and(|timeout| lasts > timeout.saturating_add(GRACE_PERIOD)) {
-            let message = format!("given up after {} s: {why}", lasts.as_secs());
+            let message = format!("gave up after {} s: {why}", lasts.as_secs());
             return Err(CliError::new(Failure::Unavailable, message));
         }
         if lasts >= MESSAGE_INTERVAL && said_at.elapsed() >= MESSAGE_INTERVAL {

@@ -136,16 +136,16 @@ fn table(health: &Health) -> String {
     };
     let moving = match health.moving_partitions {
         0 => String::new(),
-        count => format!(", {count} on their way to other brokers"),
+        count => format!(", {count} being reassigned"),
     };
-    for (what, count, well, more) in [
-        ("controllers", health.controllers, "well", controller.as_str()),
-        ("brokers", health.brokers, "well", ""),
+    for (what, count, condition, more) in [
+        ("controllers", health.controllers, "healthy", controller.as_str()),
+        ("brokers", health.brokers, "healthy", ""),
         ("partitions", health.partitions, "have all replicas in sync", moving.as_str()),
-        ("log directories", health.log_directories, "well", ""),
+        ("log directories", health.log_directories, "healthy", ""),
     ] {
         text.push_str(&match count {
-            Some(Count { all, healthy }) => format!("  {what}: {healthy} of {all} {well}{more}\n"),
+            Some(Count { all, healthy }) => format!("  {what}: {healthy} of {all} {condition}{more}\n"),
             None => format!("  {what}: not known\n"),
         });
     }
@@ -215,10 +215,10 @@ mod tests {
 The cluster is NOT healthy: redundancy is reduced.
   clients can work
   one more node may fail
-  controllers: 3 of 3 well, controller 1 is active
-  brokers: 2 of 3 well
-  partitions: 9 of 9 have all replicas in sync, 4 on their way to other brokers
-  log directories: 4 of 4 well
+  controllers: 3 of 3 healthy, controller 1 is active
+  brokers: 2 of 3 healthy
+  partitions: 9 of 9 have all replicas in sync, 4 being reassigned
+  log directories: 4 of 4 healthy
 
 broker 2 is gone
   -> start it

@@ -164,9 +164,8 @@ fn check_leader(quorum: &Quorum) -> CliResult {
     let silent: Vec<_> = silent.collect();
     let (all, needed) = (quorum.voters.len(), quorum.voters.len() / 2 + 1);
     let why = match silent.is_empty() {
-        true => {
-            "an election is under way, or the controllers do not reach one another: see their logs".to_owned()
-        }
+        true => "an election is in progress, or the controllers do not reach one another: see their logs"
+            .to_owned(),
         false => format!("there is no answer from {}", silent.join(", ")),
     };
     let message = format!(
@@ -240,8 +239,9 @@ fn table(quorum: &Quorum) -> String {
     for Replica { id, directory_id, address, answering_directory_id, .. } in &quorum.voters {
         if answering_directory_id.is_some() {
             text.push_str(&format!(
-                "Controller {id} has another disk now, and nobody casts its vote. To give it to the new disk:\n  \
-                 vltava quorum remove {id} --directory-id {directory_id}\n  vltava quorum add {id}@{address}\n"
+                "Controller {id} has another disk now, and can't vote. To give it to the new disk:\n  \
+                 vltava quorum remove {id} --directory-id {directory_id}\n  vltava quorum add \
+                 {id}@{address}\n"
             ));
         }
     }

@@ -62,7 +62,7 @@ pub async fn cancel_all(context: &Context) -> CliResult {
         Operation::Move => moves::cancel(context, |_| true).await?.print(context),
         decommission @ Operation::Decommission(broker) => {
             let message = format!(
-                "what is under way is the decommission of broker {broker}: `{}`",
+                "the reassignment in progress is the decommission of broker {broker}: `{}`",
                 decommission.cancel()
             );
             Err(CliError::failed(message))

@@ -154,8 +154,8 @@ fn table(upgrade: &Upgrade) -> String {
     let verdict = match (level == highest, ready) {
         (true, _) => "nothing to finalize".to_owned(),
         (false, true) => format!(
-            "every node can follow to {highest}: run `vltava upgrade finalize` when you are sure that no node has to go back to the \
-             release before"
+            "every node can follow to {highest}: run `vltava upgrade finalize` when you are sure that no \
+             node needs a rollback to the previous release"
         ),
         (false, false) => format!("not every node can follow to {highest}"),
     };

@@ -248,7 +248,7 @@ impl Admin {
             }
             () = tokio::time::sleep_until(until) => {}
         }
-        let message = format!("{reason}; given up after {} s", sent_at.elapsed().as_secs());
+        let message = format!("{reason}; gave up after {} s", sent_at.elapsed().as_secs());
         Err(ClientError::new(ErrorCode::RequestTimedOut, message))
     }
 

@@ -1,4 +1,4 @@
-// Partitions on their way to other brokers.
+// Partitions being reassigned.
 
 import { bytes, count, number } from "../format.js";
 import { listPage } from "../list.js";

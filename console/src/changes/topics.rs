@@ -72,8 +72,8 @@ pub(super) async fn create(change: &Change<'_>, wanted: Creation) -> Result<Repo
     }
     let stops_with_one_broker =
         created.min_insync_replicas.is_some_and(|needed| needed >= created.replication_factor);
-    let warning = "It takes no writes with acks=all while one of its brokers is down: it has no more replicas than \
-                   min.insync.replicas.";
+    let warning = "It rejects writes with acks=all while one of its brokers is down: it has no more replicas than \
+         min.insync.replicas.";
     Ok(Report {
         summary: format!(
             "{} topic {name} with {} and {} of each.",
@@ -102,7 +102,7 @@ pub(super) async fn delete(
         }
         let summary = match deleted.restorable_ms {
             Some(ms) => format!("Deleted topic {name}. It can be restored for {}.", duration_text(ms / 1000)),
-            None => format!("Deleted topic {name} for good."),
+            None => format!("Deleted topic {name} permanently."),
         };
         return Ok(Report { summary, command, ..Report::default() });
     }

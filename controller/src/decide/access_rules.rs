@@ -14,7 +14,8 @@ pub(super) fn check_level(view: &View) -> Result<(), Refusal> {
     if view.image.level() < Level::ACCESS_CONTROL {
         return Err(Refusal::new(
             ErrorCode::UnsupportedVersion,
-            "there are ACLs, users and quotas when the upgrade is final: `vltava upgrade finalize`",
+            "ACLs, users and quotas are not available until the upgrade is finalized: run `vltava upgrade \
+             finalize`",
         ));
     }
     Ok(())
@@ -40,5 +41,5 @@ pub(super) fn malformed(error: RecordError) -> Refusal {
 
 /// POLICY_VIOLATION for an exceeded limit.
 pub(super) fn too_many(limit: usize, what: &str) -> Refusal {
-    Refusal::new(ErrorCode::PolicyViolation, format!("a cluster has at most {limit} {what}"))
+    Refusal::new(ErrorCode::PolicyViolation, format!("a cluster can have at most {limit} {what}"))
 }

@@ -109,8 +109,8 @@ fn check_internal(
     }
     let allowed: Vec<&str> = INTERNAL_TOPIC_CONFIGS.iter().map(|key| key.name()).collect();
     let what = format!(
-        "{} can't be changed: {topic} is a topic of the cluster's own, which could lose offsets or transactions by it. Leave it out: only \
-         {} can be",
+        "{} can't be changed: {topic} is an internal topic, and the change could lose offsets or \
+         transactions. Only {} can be changed",
         refused.join(", "),
         allowed.join(", ")
     );
@@ -146,8 +146,10 @@ pub(super) fn check_value(view: &View, scope: ConfigScope, name: &str, value: &s
             && !(gated.is_readable)(gated.key, value)
     };
     if GATED_CONFIGS.iter().any(is_unreadable) {
-        let what =
-            format!("{name} can be set to {value} when the upgrade is final: `vltava upgrade finalize`");
+        let what = format!(
+            "{name} can't be set to {value} until the upgrade is finalized: run `vltava upgrade \
+                 finalize`"
+        );
         return Err(invalid(what));
     }
     Ok(())
@@ -214,7 +216,7 @@ fn read_target(view: &View, request: &AlterConfigsRequest) -> Result<(ConfigTarg
         {
             Err(Refusal::new(
                 ErrorCode::ResourceNotFound,
-                format!("broker {node} is not registered: it can have configs when it has been started once"),
+                format!("broker {node} is not registered: start it once before setting its configs"),
             ))
         }
         ConfigTarget::Topic(_) => Ok((target, ConfigScope::Topic)),
@@ -222,11 +224,11 @@ fn read_target(view: &View, request: &AlterConfigsRequest) -> Result<(ConfigTarg
         ConfigTarget::Cluster => Ok((target, ConfigScope::Cluster)),
         ConfigTarget::Group(_) if view.image.level() < Level::GROUP_CONFIGS => Err(Refusal::new(
             ErrorCode::UnsupportedVersion,
-            "groups can have configs when the upgrade is final: `vltava upgrade finalize`",
+            "group configs are not available until the upgrade is finalized: run `vltava upgrade finalize`",
         )),
         ConfigTarget::Group(id) if id.len() > MAX_GROUP_BYTES => Err(Refusal::new(
             ErrorCode::InvalidRequest,
-            format!("a group's id has at most {MAX_GROUP_BYTES} bytes"),
+            format!("a group id can have at most {MAX_GROUP_BYTES} bytes"),
         )),
         // Only its coordinator knows whether the group exists, and it may be created later.
         ConfigTarget::Group(_) => Ok((target, ConfigScope::Group)),

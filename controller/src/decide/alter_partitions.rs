@@ -80,7 +80,7 @@ fn new_leader_elected(leader: NodeId) -> Refusal {
 
 fn alter(view: &View, node: NodeId, proposal: &AlterPartition) -> Result<AlterOutcome, Refusal> {
     let id = TopicId::from_slice(&proposal.topic_id)
-        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id is 16 bytes"))?;
+        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id must be 16 bytes"))?;
     let of = TopicPartition::new(id, PartitionIndex::new(proposal.partition));
     let topic = view
         .image
@@ -196,7 +196,7 @@ fn check_recovery(image: &PartitionImage, isr: &[NodeId], recovery: LeaderRecove
         return Err(invalid("the leader has recovered already"));
     }
     if recovery == LeaderRecovery::Recovering && isr.len() > 1 {
-        return Err(invalid("a leader that recovers is alone in the ISR"));
+        return Err(invalid("a recovering leader must be the only member of the ISR"));
     }
     Ok(())
 }
@@ -218,7 +218,10 @@ fn check_step_down(
     }
     let min_isr = usize::try_from(rules.min_insync_replicas).unwrap_or(usize::MAX);
     if isr.len() < min_isr.min(image.effective_replica_count()).max(1) {
-        return Err(ineligible_replica(format!("{} others are too few to step down for", isr.len())));
+        return Err(ineligible_replica(format!(
+            "the leader can't step down with only {} other in-sync replicas",
+            isr.len()
+        )));
     }
     for member in isr {
         if !image.isr.contains(member) {

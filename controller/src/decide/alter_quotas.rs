@@ -35,7 +35,10 @@ pub fn decide(view: &View, request: &AlterQuotasRequest) -> Result<Decision<Alte
     let new = changes.iter().filter(is_new).count();
     // Quotas that this request removes make room only for the next request.
     if new > 0 && known.quota_count() + new > QUOTAS_MAX {
-        return Err(too_many(QUOTAS_MAX, "quotas: one for all users or client ids stands for many"));
+        return Err(too_many(
+            QUOTAS_MAX,
+            "quotas: replace several with a default quota for all users or client ids",
+        ));
     }
     let records = match request.validate_only {
         true => Vec::new(),
@@ -57,7 +60,7 @@ fn check(quota: &QuotaRecord) -> Result<(QuotaEntity, QuotaKey, Option<f64>), Re
     );
     match value {
         Some(value) if is_whole && value.fract() != 0.0 => {
-            Err(invalid(format!("{} is a whole number, not {value}", key.name())))
+            Err(invalid(format!("{} must be an integer, not {value}", key.name())))
         }
         _ => Ok((entity, key, value)),
     }

@@ -91,7 +91,7 @@ pub(super) fn login_secret(view: &View) -> Option<MetadataRecord> {
 fn mechanism(number: i32) -> Result<ScramMechanism, Refusal> {
     mechanism_from_proto(number).map_err(|_| {
         let names: Vec<_> = ScramMechanism::ALL.iter().map(|mechanism| mechanism.name()).collect();
-        let what = format!("there is no such mechanism: there are {}", names.join(", "));
+        let what = format!("unknown mechanism: choose from {}", names.join(", "));
         Refusal::new(ErrorCode::UnsupportedSaslMechanism, what)
     })
 }
@@ -101,11 +101,11 @@ pub(super) fn check(change: &ScramRecord) -> Result<ScramCredential, Refusal> {
     mechanism(change.mechanism)?;
     let name = &*change.name;
     if name.is_empty() || name.len() > MAX_NAME || name.contains('\0') {
-        return Err(unacceptable(format!("a user's name has 1 to {MAX_NAME} bytes, none of them zero")));
+        return Err(unacceptable(format!("a user name must have 1 to {MAX_NAME} bytes, none of them zero")));
     }
     if name == Principal::anonymous().name() {
         return Err(unacceptable(format!(
-            "{name} stands for all who have not logged in: choose another name"
+            "{name} is reserved for unauthenticated clients: choose another name"
         )));
     }
     if !ALLOWED_ITERATIONS.contains(&change.iterations) {
@@ -117,7 +117,7 @@ pub(super) fn check(change: &ScramRecord) -> Result<ScramCredential, Refusal> {
         )));
     }
     if change.salt.len() > MAX_SALT {
-        return Err(unacceptable(format!("a salt has at most {MAX_SALT} bytes")));
+        return Err(unacceptable(format!("a salt can have at most {MAX_SALT} bytes")));
     }
     match credential_from_proto(change) {
         Ok((_, credential)) => Ok(credential),

@@ -45,9 +45,9 @@ pub fn decide(
 
 fn read(assignment: &DirectoryAssignment) -> Result<(TopicPartition, DirectoryId), Refusal> {
     let topic = TopicId::from_slice(&assignment.topic_id);
-    let topic = topic.ok_or_else(|| invalid("a topic id is 16 bytes"))?;
+    let topic = topic.ok_or_else(|| invalid("a topic id must be 16 bytes"))?;
     let directory = DirectoryId::from_slice(&assignment.directory_id);
-    let directory = directory.ok_or_else(|| invalid("a directory id is 16 bytes"))?;
+    let directory = directory.ok_or_else(|| invalid("a directory id must be 16 bytes"))?;
     Ok((TopicPartition::new(topic, PartitionIndex::new(assignment.partition)), directory))
 }
 

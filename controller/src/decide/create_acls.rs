@@ -28,7 +28,7 @@ pub fn decide(view: &View, request: &CreateAclsRequest) -> Result<Decision<Creat
             return Ok(());
         }
         if known.acl_count() + new.len() >= ACLS_MAX {
-            return Err(too_many(ACLS_MAX, "ACLs: one with a prefix or * stands for many"));
+            return Err(too_many(ACLS_MAX, "ACLs: replace several with a prefixed or wildcard ACL"));
         }
         new.insert(acl);
         Ok(())
@@ -51,8 +51,8 @@ fn check(view: &View, acl: &v1::Acl) -> Result<Acl, Refusal> {
     let acl = acl_from_proto(acl).map_err(malformed)?;
     if canonical_host(&acl.host).is_none() && view.image.level() < Level::ACL_HOST_NAMES {
         let what = format!(
-            "{} is no IP address: an entry can name a host otherwise when the upgrade is final (`vltava upgrade finalize`), and concerns no \
-             client then",
+            "{} is not an IP address: other hosts are accepted only after `vltava upgrade finalize`, and \
+             never match a client",
             acl.host
         );
         return Err(invalid(what));

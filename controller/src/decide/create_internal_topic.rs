@@ -32,7 +32,7 @@ pub fn decide(
         return Err(Refusal::new(ErrorCode::UnsupportedVersion, what));
     }
     if !topic_name::RESERVED.contains(&name.as_str()) {
-        let what = format!("{name} is no name of a topic of the cluster's own");
+        let what = format!("{name} is not the name of an internal topic");
         return Err(Refusal::new(ErrorCode::InvalidRequest, what));
     }
     let records = match view.image.topic_named(name) {

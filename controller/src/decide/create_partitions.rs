@@ -38,7 +38,7 @@ pub fn decide(
     if added > limit {
         return Err(Refusal::new(
             ErrorCode::PolicyViolation,
-            format!("a request creates at most {limit} partitions: add them in several steps"),
+            format!("a request can create at most {limit} partitions: add them in several steps"),
         ));
     }
     let factor = topic.replication_factor();

@@ -70,7 +70,7 @@ pub(super) fn check_name(view: &View, name: &str) -> Result<(), Refusal> {
 
 fn check_not_reserved(name: &str) -> Result<(), Refusal> {
     if topic_name::RESERVED.contains(&name) {
-        let what = format!("{name} is a topic of the cluster's own, which makes it when it needs it");
+        let what = format!("{name} is an internal topic, which the cluster creates on demand");
         return Err(Refusal::new(ErrorCode::InvalidTopicException, what));
     }
     Ok(())
@@ -196,7 +196,7 @@ impl<'a> TopicCreator<'a> {
         let limit = self.view.settings.max_partitions_per_request;
         Refusal::new(
             ErrorCode::PolicyViolation,
-            format!("a request creates at most {limit} partitions: send the rest in another one"),
+            format!("a request can create at most {limit} partitions: send the rest in another one"),
         )
     }
 

@@ -37,7 +37,8 @@ pub fn decide(view: &View, request: &DeleteAclsRequest) -> Result<Decision<Delet
     }
     if scans.len() > SCANS_MAX {
         return Err(invalid(format!(
-            "a request deletes by at most {SCANS_MAX} filters that do not specify every field of an ACL: send several requests"
+            "a request can have at most {SCANS_MAX} filters that do not specify every field of an ACL: \
+             send several requests"
         )));
     }
     if !scans.is_empty() {

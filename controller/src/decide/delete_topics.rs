@@ -26,8 +26,8 @@ fn check_deletable<'a>(view: &View, topic: &'a TopicImage) -> Result<&'a TopicIm
     };
     if config.map_err(unreadable)?.is_delete_protected {
         let what = format!(
-            "topic {name} is protected against deletion: to delete it all the same, first run `vltava configs alter --topic {name} \
-             --delete-config delete.protection`",
+            "topic {name} is protected against deletion: to delete it anyway, first run `vltava configs \
+             alter --topic {name} --delete-config delete.protection`",
             name = topic.name
         );
         return Err(Refusal::new(ErrorCode::PolicyViolation, what));
@@ -50,7 +50,7 @@ fn find_by_name<'a>(view: &View<'a>, name: &str) -> Result<&'a TopicImage, Refus
 /// The topic's name, empty if it does not exist, and its id.
 fn find_by_id<'a>(view: &View<'a>, id: &[u8]) -> (String, Result<&'a TopicImage, Refusal>) {
     let Some(id) = TopicId::from_slice(id) else {
-        return (String::new(), Err(Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes")));
+        return (String::new(), Err(Refusal::new(ErrorCode::InvalidRequest, "a topic id must be 16 bytes")));
     };
     match view.image.topic(id) {
         Some(topic) => (topic.name.to_string(), check_deletable(view, topic)),

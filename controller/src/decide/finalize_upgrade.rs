@@ -31,10 +31,11 @@ impl NodeLevels {
         match (self.levels, self.role) {
             (Some(levels), _) => levels.incompatibility(level),
             (None, NodeRole::Broker) => Some(format!(
-                "it is not connected: start it, or run `vltava brokers unregister {id}` if it is gone for good"
+                "it is not connected: start it, or run `vltava brokers unregister {id}` if it is \
+                 permanently lost"
             )),
             (None, _) => Some(format!(
-                "it does not answer: start it, or run `vltava quorum remove {id}` if it is gone for good"
+                "it does not answer: start it, or run `vltava quorum remove {id}` if it is permanently lost"
             )),
         }
     }

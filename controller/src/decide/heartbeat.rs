@@ -62,5 +62,5 @@ pub fn decide(
 
 fn directories(raw: &[bytes::Bytes]) -> Result<Vec<DirectoryId>, Refusal> {
     let ids: Option<Vec<_>> = raw.iter().map(|bytes| DirectoryId::from_slice(bytes)).collect();
-    ids.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a directory id is 16 bytes"))
+    ids.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a directory id must be 16 bytes"))
 }

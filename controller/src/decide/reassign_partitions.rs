@@ -44,7 +44,7 @@ pub fn decide(
     }
     let limit = view.settings.max_partitions_per_request;
     if request.partitions.len() > limit as usize {
-        let what = format!("a request reassigns at most {limit} partitions: send the rest in another one");
+        let what = format!("a request can reassign at most {limit} partitions: send the rest in another one");
         return Err(Refusal::new(ErrorCode::PolicyViolation, what));
     }
     let mut reassigner = Reassigner::new(view, request);
@@ -166,7 +166,8 @@ impl<'a> Reassigner<'a> {
             }
         };
         let what = format!(
-            "{what} is under way: wait for it with `vltava topics reassign --list --wait`, or cancel it with `{cancel}`"
+            "{what} is in progress: wait for it with `vltava topics reassign --list --wait`, or cancel it \
+             with `{cancel}`"
         );
         Err(Refusal::new(ErrorCode::ReassignmentInProgress, what))
     }

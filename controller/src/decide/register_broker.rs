@@ -177,7 +177,7 @@ fn check_level(view: &View, request: &RegisterBroker) -> Result<(), Refusal> {
 /// Validates a request. The broker epoch is not assigned yet.
 fn read(request: &RegisterBroker) -> Result<BrokerImage, Refusal> {
     let incarnation = IncarnationId::from_slice(&request.incarnation_id)
-        .ok_or_else(|| invalid("an incarnation id is 16 bytes".into()))?;
+        .ok_or_else(|| invalid("an incarnation id must be 16 bytes".into()))?;
     let endpoints = request.endpoints.iter().map(Endpoint::from_proto).collect::<Result<Vec<_>, _>>();
     let directories =
         request.directories.iter().map(|bytes| directory_id(bytes)).collect::<Result<Vec<_>, _>>()?;
@@ -201,7 +201,7 @@ fn read(request: &RegisterBroker) -> Result<BrokerImage, Refusal> {
 fn directory_id(bytes: &[u8]) -> Result<DirectoryId, Refusal> {
     DirectoryId::from_slice(bytes)
         .filter(|id| *id != DirectoryId::default())
-        .ok_or_else(|| invalid("a directory id is 16 bytes, not all zero".into()))
+        .ok_or_else(|| invalid("a directory id must be 16 bytes, not all zero".into()))
 }
 
 fn invalid(what: String) -> Refusal {

@@ -58,7 +58,7 @@ fn apply_report(
     report: &ReplicaReport,
 ) -> Result<Option<MetadataRecord>, Refusal> {
     let id = TopicId::from_slice(&report.topic_id)
-        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id is 16 bytes"))?;
+        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id must be 16 bytes"))?;
     let of = TopicPartition::new(id, PartitionIndex::new(report.partition));
     let topic = view
         .image

@@ -82,7 +82,7 @@ pub(super) fn find<'a>(
     name: &str,
     id: &[u8],
 ) -> Result<Vec<(&'a Arc<TopicImage>, &'a Deletion)>, Refusal> {
-    let malformed = || Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes");
+    let malformed = || Refusal::new(ErrorCode::InvalidRequest, "a topic id must be 16 bytes");
     let id = (!id.is_empty()).then(|| TopicId::from_slice(id).ok_or_else(malformed)).transpose()?;
     let named = view.image.deleted_topics_named(name);
     let mut found: Vec<_> = named.filter(|(topic, _)| id.is_none_or(|id| id == topic.id)).collect();
@@ -91,7 +91,7 @@ pub(super) fn find<'a>(
         return Ok(found);
     }
     let why = if view.image.level() < Level::UNDELETE {
-        "deleted topics are kept when the upgrade is final: `vltava upgrade finalize`"
+        "deleted topics are not retained until the upgrade is finalized: run `vltava upgrade finalize`"
     } else if view.cluster_config().deleted_topic_retention_ms == 0 {
         "deleted.topic.retention.ms is 0"
     } else {

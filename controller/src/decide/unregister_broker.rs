@@ -37,8 +37,8 @@ pub fn decide(
             many => format!(" and holds {many} replicas"),
         };
         let what = format!(
-            "broker {node} is running{replica_note}: stop it first, or run `vltava brokers decommission {node}`, which moves all that it holds \
-             to others"
+            "broker {node} is running{replica_note}: stop it first, or run `vltava brokers decommission \
+             {node}`, which moves its replicas to other brokers"
         );
         return Err(Refusal::new(ErrorCode::InvalidRequest, what));
     }

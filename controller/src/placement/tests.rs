@@ -167,8 +167,8 @@ fn a_cordoned_broker_keeps_its_replicas_and_gets_no_new_ones() {
     check_each(&[&brokers[1..3], &brokers[4..]].concat(), &placed, 2);
     assert_eq!(
         placement.place(1, 4).unwrap_err().to_string(),
-        "4 replicas need as many brokers, and 3 can be given any: brokers 0, 3 are cordoned and given no new replicas until their \
-         `cordoned.log.dirs` is cleared"
+        "4 replicas need as many brokers, but only 3 can accept new replicas: brokers 0, 3 are cordoned \
+         and given no new replicas until their `cordoned.log.dirs` is cleared"
     );
 
     let sorted = |mut nodes: Vec<NodeId>| {

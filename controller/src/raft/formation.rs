@@ -220,7 +220,8 @@ fn log_action(local: &LocalNode, action: &FormationAction) {
         FormationAction::Wait(why) => tracing::info!("the cluster is not formed yet: {why}"),
         FormationAction::Initialise(members) => tracing::info!(voters = ?members, "forming the cluster"),
         FormationAction::Observe => tracing::warn!(
-            "this controller is no voter of its cluster; to make it one, run `vltava quorum add {id}@{address}`"
+            "this controller is not a voter of its cluster; to make it one, run `vltava quorum add \
+             {id}@{address}`"
         ),
         FormationAction::Replaced(old) => tracing::error!(
             "this controller's metadata directory is new (directory id {}), but the cluster's voter {id} has directory \

@@ -243,7 +243,8 @@ impl Members {
         let learner = membership.learner_ids().find(|voter| is_target(&voter));
         let Some(learner) = learner else {
             let known: Vec<_> = voters.iter().map(|voter| voter.to_string()).collect();
-            let text = format!("controller {node} is no such voter; the voters are {}", known.join(", "));
+            let text =
+                format!("controller {node} does not match any voter; the voters are {}", known.join(", "));
             return Err(Refusal::new(ErrorCode::VoterNotFound, text));
         };
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([learner])), true).await
@@ -392,7 +393,7 @@ impl Members {
 fn busy() -> Refusal {
     Refusal::new(
         ErrorCode::ThrottlingQuotaExceeded,
-        "another change of the voters is under way: try again when it is done",
+        "another change of the voters is in progress: try again when it is done",
     )
 }
 

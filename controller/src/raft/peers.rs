@@ -105,7 +105,7 @@ impl Peers {
             return Ok(channel.clone());
         }
         let created = network::channel(&self.dialer, address)
-            .map_err(|error| Status::unavailable(format!("`{address}` is no address: {error}")))?;
+            .map_err(|error| Status::unavailable(format!("`{address}` is not a valid address: {error}")))?;
         if channels.len() < CHANNELS_MAX {
             channels.insert(address.to_owned(), created.clone());
         }

@@ -127,11 +127,11 @@ fn explain(caller: &Caller, request: &CheckAccessRequest) -> Result<CheckAccessR
     let principal: Principal = request.principal.parse().map_err(invalid)?;
     let host = match &*request.host {
         "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        host => host.parse().map_err(|_| invalid(format!("'{host}' is no IP address")))?,
+        host => host.parse().map_err(|_| invalid(format!("'{host}' is not an IP address")))?,
     };
     let operation = operation_from_proto(request.operation).map_err(invalid)?;
     if operation == Operation::All {
-        return Err(invalid("no request needs All: name one operation"));
+        return Err(invalid("All can't be checked: name one operation"));
     }
     let name = &*request.name;
     let resource = match resource_from_proto(request.resource).map_err(invalid)? {

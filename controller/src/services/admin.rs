@@ -57,7 +57,8 @@ impl Admin for AdminService {
         request: Request<ListDeletedTopicsRequest>,
     ) -> Result<Response<ListDeletedTopicsResponse>, Status> {
         admit(&request, Operation::Describe)?;
-        let text = "a controller does not know how much time is left: send this to a broker's GRPC listener";
+        let text =
+            "a controller does not know when deleted topics expire: send this to a broker's GRPC listener";
         Err(status::status(ErrorCode::InvalidRequest, text))
     }
 
@@ -191,10 +192,9 @@ impl Admin for AdminService {
         let RemoveVoterRequest { node_id, directory_id } = request.into_inner();
         let directory = match directory_id.is_empty() {
             true => None,
-            false => Some(
-                DirectoryId::from_slice(&directory_id)
-                    .ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a directory id is 16 bytes"))?,
-            ),
+            false => Some(DirectoryId::from_slice(&directory_id).ok_or_else(|| {
+                status::status(ErrorCode::InvalidRequest, "a directory id must be 16 bytes")
+            })?),
         };
         let removed = self.members.remove(NodeId::new(node_id), directory).await;
         removed.map_err(|refusal| refused(&refusal))?;

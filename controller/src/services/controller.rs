@@ -173,7 +173,7 @@ impl Controller for ControllerService {
         self.sessions.queue.active().map_err(|error| status_of(&error))?;
         let ObserveRequest { node_id, directory_id, cluster_id, address } = request.into_inner();
         let directory = DirectoryId::from_slice(&directory_id)
-            .ok_or_else(|| status(ErrorCode::InvalidRequest, "a directory id is 16 bytes"))?;
+            .ok_or_else(|| status(ErrorCode::InvalidRequest, "a directory id must be 16 bytes"))?;
         if !cluster_id.is_empty() && ClusterId::from_slice(&cluster_id) != self.sessions.local.cluster() {
             return Err(status(ErrorCode::InconsistentClusterId, "this is another cluster"));
         }

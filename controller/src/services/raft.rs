@@ -69,7 +69,7 @@ impl Server {
         }
         if !request.cluster_id.is_empty() {
             let theirs = ClusterId::from_slice(&request.cluster_id)
-                .ok_or_else(|| invalid("a cluster id is 16 bytes"))?;
+                .ok_or_else(|| invalid("a cluster id must be 16 bytes"))?;
             if let Some(ours) = self.local.cluster().filter(|ours| *ours != theirs) {
                 let text = format!("controller {sender} belongs to cluster {theirs}, this one to {ours}");
                 return Err(status::status(ErrorCode::InconsistentClusterId, text));

@@ -47,7 +47,7 @@ pub enum BackupError {
         "the cluster deletes or compacts the records faster than they are copied: raise --rate, or the topic's retention"
     )]
     TooSlow,
-    #[error("given up after {seconds} s: {last}")]
+    #[error("gave up after {seconds} s: {last}")]
     GaveUp { seconds: u64, last: Box<Self> },
     #[error("{what}: {cause}")]
     In { what: String, cause: Box<Self> },

@@ -83,7 +83,7 @@ pub(super) fn check_directories(
             } else if directory.free_bytes < directory.min_free_bytes.max(1) {
                 let (free, least) = (size(directory.free_bytes), size(directory.min_free_bytes));
                 let what = format!(
-                    "log directory {path} of broker {id} takes no records: {free} are free, {least} are needed"
+                    "log directory {path} of broker {id} rejects writes: {free} are free, {least} are needed"
                 );
                 let problem = Problem::new(FULL_DISK, what, FREE_SPACE);
                 problems.push(Problem { refuses_requests: leaders.contains(&id), ..problem });

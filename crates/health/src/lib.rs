@@ -237,10 +237,10 @@ fn clients(partitions: Option<&partitions::Partitions<'_>>, problems: &[Problem]
         |kind: &str| problems.iter().any(|problem| problem.kind == kind && problem.refuses_requests);
     let mut refused = Vec::new();
     if writable < all {
-        refused.push(format!("{} of {all} partitions take no writes", all - writable));
+        refused.push(format!("{} of {all} partitions reject writes", all - writable));
     }
     if is_refused(brokers::FULL_DISK) {
-        refused.push("a full disk takes no records".to_owned());
+        refused.push("a full disk rejects writes".to_owned());
     }
     if is_refused(restores::UNFINISHED_RESTORE) {
         refused.push("topics that are being restored are closed to clients".to_owned());
@@ -250,8 +250,8 @@ fn clients(partitions: Option<&partitions::Partitions<'_>>, problems: &[Problem]
     }
     match (refused.is_empty(), all) {
         (true, 0) => "clients can work".to_owned(),
-        (true, 1) => "clients can work: the partition takes reads and writes".to_owned(),
-        (true, _) => format!("clients can work: all {all} partitions take reads and writes"),
+        (true, 1) => "clients can work: the partition accepts reads and writes".to_owned(),
+        (true, _) => format!("clients can work: all {all} partitions accept reads and writes"),
         (false, _) => format!("some requests are refused: {}", refused.join("; ")),
     }
 }

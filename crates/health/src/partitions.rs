@@ -101,7 +101,7 @@ impl<'a> Partitions<'a> {
         let leaderless = select(&|it| !it.has_leader);
         if !leaderless.is_empty() {
             let cause = Cause::of(&leaderless, unavailable);
-            let what = format!("partitions without a leader serve nobody{}: {}", cause.since(), cause.names);
+            let what = format!("partitions without a leader are offline{}: {}", cause.since(), cause.names);
             let remedy =
                 cause.remedy("`vltava topics describe` names the brokers that hold them: see their logs. If all replicas of a tiered partition are lost, run `vltava store recover`");
             problems.push(Problem::refusing("leaderless", what, remedy));
@@ -110,7 +110,8 @@ impl<'a> Partitions<'a> {
         if !refusing.is_empty() {
             let cause = Cause::of(&refusing, unavailable);
             let what = format!(
-                "partitions with fewer in-sync replicas than min.insync.replicas take no records with acks=all{}: {}",
+                "partitions with fewer in-sync replicas than min.insync.replicas reject writes with \
+                 acks=all{}: {}",
                 cause.since(),
                 cause.names
             );

@@ -122,8 +122,8 @@ impl Voter {
                 let remedy = match is_expiry(why) {
                     true => RENEW_CERTIFICATES.to_owned(),
                     false => format!(
-                        "start it: `systemctl start vltava` on its machine, or see its log there; if the machine is lost, take its vote: \
-                         `vltava quorum remove {id}`"
+                        "start it: `systemctl start vltava` on its machine, or see its log there; if the \
+                         machine is lost, remove it from the quorum: `vltava quorum remove {id}`"
                     ),
                 };
                 (format!("controller {id} at {address} does not answer ({why})"), remedy)
@@ -148,8 +148,8 @@ impl Voter {
 }
 
 /// What to do about an expired certificate.
-pub(super) const RENEW_CERTIFICATES: &str = "make new certificates with `vltava security renew`, and copy them over the old ones on each node: they \
-                                  hold within seconds, without a restart";
+pub(super) const RENEW_CERTIFICATES: &str = "make new certificates with `vltava security renew`, and copy them over the old ones on each node: \
+     they take effect within seconds, without a restart";
 
 /// Whether the TLS error of a connection means that a certificate has expired.
 pub(super) fn is_expiry(why: &str) -> bool {

@@ -142,7 +142,8 @@ fn partition_obstacles(partitions: &Partitions<'_>, node: u32) -> Vec<Obstacle> 
     }
     if !complete.is_empty() {
         let what = format!(
-            "partitions take no writes whenever one of their brokers stops, as min.insync.replicas is the number of their replicas: {}",
+            "partitions reject writes whenever one of their brokers stops, as min.insync.replicas is the \
+             number of their replicas: {}",
             some_of(&complete)
         );
         let remedy = "give them another replica (`vltava topics alter NAME --replication-factor 3`), or let them pause: \

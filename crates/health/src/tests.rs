@@ -97,7 +97,7 @@ fn all_is_well() {
     assert!(health.healthy && health.warnings.is_empty(), "{health:?}");
     assert_eq!((health.active_controller, health.brokers), (Some(1), Some(Count { all: 3, healthy: 3 })));
     assert_eq!((health.state, health.nodes_that_may_fail), (State::Healthy, Some(1)));
-    assert_eq!(health.clients, "clients can work: the partition takes reads and writes");
+    assert_eq!(health.clients, "clients can work: the partition accepts reads and writes");
     assert_eq!(health.redundancy, "one more node may fail, whichever it is");
 }
 
@@ -233,7 +233,7 @@ fn each_early_warning_has_its_command() {
     let half = |snapshot: &mut ClusterSnapshot| {
         snapshot.conditions[0].levels = Some(LevelRange { lowest: 1, highest: 3 })
     };
-    assert!(warned(half).contains("brokers 2 and 3 can't follow to feature level 3"));
+    assert!(warned(half).contains("brokers 2 and 3 can't support feature level 3"));
     assert!(warned(|snapshot| topic(snapshot).min_insync_replicas = Some(3)).starts_with("min-insync: "));
     let observer = |snapshot: &mut ClusterSnapshot| {
         let quorum = snapshot.quorum.as_mut().unwrap();

@@ -132,7 +132,8 @@ fn wrong_clock(role: &str, node: u32, error_ms: i64) -> Option<Problem> {
 fn broker_clock(broker: &BrokerCondition) -> Option<Problem> {
     let id = broker.broker_id;
     wrong_clock("broker", id, broker.clock_error_ms).or_else(|| {
-        let what = format!("broker {id} deletes no record for its age: {}", broker.retention_hold.as_ref()?);
+        let what =
+            format!("broker {id} has paused time-based retention: {}", broker.retention_hold.as_ref()?);
         let remedy =
             "compare the machines' clocks, and have them follow a time server: `timedatectl set-ntp true`";
         Some(Problem::new("clock", what, remedy))
@@ -205,11 +206,19 @@ fn unfinished_upgrade(cluster: &DescribeClusterResponse, conditions: &[BrokerCon
     let old: BTreeSet<u32> = highest.iter().filter(|(_, it)| **it < newest).map(|(id, _)| *id).collect();
     let (what, remedy) = match old.is_empty() {
         true => (
-            format!("an upgrade is not finalized: the cluster is at feature level {level}, and its nodes can follow to {newest}"),
-            "when no node has to go back to the release before: `vltava upgrade check`, then `vltava upgrade finalize`".to_owned(),
+            format!(
+                "an upgrade is not finalized: the cluster is at feature level {level}, and its nodes \
+                 support level {newest}"
+            ),
+            "when no node needs a rollback to the previous release: `vltava upgrade check`, then `vltava \
+             upgrade finalize`"
+                .to_owned(),
         ),
         false => (
-            format!("an upgrade is not finished: {} can't follow to feature level {newest}", named_nodes("broker", &old)),
+            format!(
+                "an upgrade is not finished: {} can't support feature level {newest}",
+                named_nodes("broker", &old)
+            ),
             "install the new release there, then `vltava upgrade finalize`".to_owned(),
         ),
     };
@@ -254,8 +263,8 @@ fn topics_without_spare_replica(brokers: usize, topics: &[TopicDescription], mov
     }
     let warning = |(replicas, names): (usize, Vec<String>)| {
         let what = format!(
-            "topics take no writes as soon as one of their brokers stops, as min.insync.replicas is the number of their replicas ({replicas}): \
-             {}",
+            "topics reject writes as soon as one of their brokers stops, as min.insync.replicas is the \
+             number of their replicas ({replicas}): {}",
             some_of(&names)
         );
         let first = &names[0];
@@ -267,8 +276,8 @@ fn topics_without_spare_replica(brokers: usize, topics: &[TopicDescription], mov
                 )
             }
             false => format!(
-                "add a broker and a replica, or be content with fewer copies of what is acknowledged: `vltava configs alter --topic {first} \
-                 --add-config min.insync.replicas={}`",
+                "add a broker and a replica, or accept fewer copies of acknowledged records: `vltava \
+                 configs alter --topic {first} --add-config min.insync.replicas={}`",
                 replicas - 1
             ),
         };
@@ -286,8 +295,8 @@ fn blocked_moves(moves: &Moves) -> Vec<Problem> {
         obstacles.into_iter().for_each(|why| waiting.entry(why).or_default().push(at.clone()));
     }
     let problem = |(why, names): (String, Vec<String>)| {
-        let what = format!("partitions do not get to other brokers, since {why}: {}", some_of(&names));
-        let remedy = "see to that, or let them stay where they were: `vltava topics reassign --cancel`";
+        let what = format!("reassignments are stalled, since {why}: {}", some_of(&names));
+        let remedy = "fix the cause, or cancel the reassignments: `vltava topics reassign --cancel`";
         Problem::new("held-up-move", what, remedy)
     };
     waiting.into_iter().map(problem).collect()
@@ -303,7 +312,7 @@ fn abandoned_groups(conditions: &[BrokerCondition]) -> Option<Problem> {
         some_of(&names)
     );
     let remedy = format!(
-        "start their consumers, or delete those that nobody needs any more: `{}`",
+        "start their consumers, or delete those that are no longer needed: `{}`",
         CommandLine::new("groups delete").operand(&oldest.group_id)
     );
     Some(Problem::new("abandoned-group", what, remedy))
@@ -330,7 +339,8 @@ fn tiering_problems(conditions: &[BrokerCondition]) -> impl Iterator<Item = Prob
         let (topics, cause) = (some_of(&Vec::from_iter(topics)), &worst.cause);
         if is_read {
             let what = format!("broker {broker} can't read old records of {topics} from the remote store: {cause}");
-            let advice = "mend the store, or put the object back; `vltava topics delete-records` gives up its records and all before them";
+            let advice = "repair the store or restore the object; otherwise `vltava topics delete-records` discards \
+                 its records and all earlier ones";
             return Some(Problem::new("remote-read", what, advice));
         }
         let unsaved = brokers::size(found.iter().map(|(_, it)| it.unsaved_bytes).sum());
@@ -362,7 +372,7 @@ fn outdated_catalog(conditions: &[BrokerCondition]) -> Option<Problem> {
     Some(Problem::new(
         "remote-catalog",
         what,
-        "mend that: until then, a restore from the store would bring back older ones",
+        "fix the cause: until then, a restore from the store would bring back older ones",
     ))
 }
 
@@ -429,7 +439,7 @@ fn throttled_clients(conditions: &[BrokerCondition]) -> Option<Problem> {
     let names: BTreeSet<String> = names.collect();
     let names: Vec<String> = names.into_iter().collect();
     (!names.is_empty()).then(|| {
-        let what = format!("clients have to wait because of their quotas: {}", some_of(&names));
+        let what = format!("clients are throttled by their quotas: {}", some_of(&names));
         Problem::new(
             "throttled",
             what,

@@ -152,11 +152,11 @@ pub fn credential_from_proto(record: &v1::ScramRecord) -> Result<(Arc<str>, Scra
         (record.iterations == 0, "password: it was never hashed"),
         (
             record.stored_key.len() != key_bytes(mechanism),
-            "password: its stored key has another length than the hash",
+            "password: its stored key does not have the length of the hash",
         ),
         (
             record.server_key.len() != key_bytes(mechanism),
-            "password: its server key has another length than the hash",
+            "password: its server key does not have the length of the hash",
         ),
     ];
     if let Some((_, what)) = wrong.into_iter().find(|(is_wrong, _)| *is_wrong) {
@@ -223,11 +223,11 @@ fn entity_of(record: &v1::QuotaRecord) -> Result<QuotaEntity, RecordError> {
             None => Ok(QuotaEntity::Ip(None)),
             Some(text) => {
                 let address =
-                    address_of(text).ok_or(RecordError::Malformed("quota: that is no IP address"))?;
+                    address_of(text).ok_or(RecordError::Malformed("quota: the IP address is invalid"))?;
                 Ok(QuotaEntity::Ip(Some(address)))
             }
         },
-        _ => Err(RecordError::Malformed("quota: an IP address has no user and no client id")),
+        _ => Err(RecordError::Malformed("quota: an IP address can't be combined with a user or client id")),
     }
 }
 

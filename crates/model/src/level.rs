@@ -138,7 +138,8 @@ impl LevelRange {
         }
         (level < self.lowest).then(|| {
             format!(
-                "it reads feature levels from {} on, not {level}: run `vltava upgrade finalize` with the release before it first",
+                "it reads feature levels from {} on, not {level}: run `vltava upgrade finalize` with the \
+                 previous release first",
                 self.lowest
             )
         })

@@ -35,7 +35,7 @@ impl Refusal {
 
     /// The error for a client that tries to write, change or delete an internal topic.
     pub fn internal_topic(name: &str) -> Self {
-        let what = format!("topic {name} is one of the cluster's own: clients can only read it");
+        let what = format!("topic {name} is an internal topic: clients can only read it");
         Self::new(ErrorCode::InvalidTopicException, what)
     }
 

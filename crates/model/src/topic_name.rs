@@ -7,16 +7,16 @@ pub const MAX_TOPIC_NAME_LEN: usize = 249;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TopicNameError {
     /// It has no characters.
-    #[error("a topic's name is not empty")]
+    #[error("a topic name must not be empty")]
     Empty,
     /// It is `.` or `..`.
-    #[error("a topic's name is neither \".\" nor \"..\"")]
+    #[error("a topic name must not be \".\" or \"..\"")]
     Dots,
     /// It has more than [`MAX_TOPIC_NAME_LEN`] characters.
-    #[error("a topic's name has at most 249 characters, this one has {0}")]
+    #[error("a topic name can have at most 249 characters, but this one has {0}")]
     TooLong(usize),
     /// It holds a character that is not allowed.
-    #[error("a topic's name is made of ASCII letters, digits, '.', '_' and '-', not {0:?}")]
+    #[error("a topic name can contain only ASCII letters, digits, '.', '_' and '-', not {0:?}")]
     Character(char),
 }
 

@@ -88,12 +88,12 @@ fn explain(address: &Address, error: &io::Error) -> String {
     match error.kind() {
         // `ss` shows outgoing connections only with `-a`.
         io::ErrorKind::AddrInUse => format!(
-            "port {port} is in use (`ss -tanp 'sport = :{port}'` shows by which process); stop that, or change the port in \
-             `listeners`. An outgoing connection can hold it, too, where it lies in the range of `sysctl \
-             net.ipv4.ip_local_port_range`: take one outside"
+            "port {port} is in use (`ss -tanp 'sport = :{port}'` shows by which process); stop that, or \
+             change the port in `listeners`. An outgoing connection can also occupy a port in the range of \
+             `sysctl net.ipv4.ip_local_port_range`: choose one outside it"
         ),
         io::ErrorKind::PermissionDenied => {
-            format!("port {port} may not be opened by this user; take one above 1023 in `listeners`")
+            format!("port {port} may not be opened by this user; choose one above 1023 in `listeners`")
         }
         io::ErrorKind::AddrNotAvailable => {
             format!("{} is not an address of this machine; correct `listeners`", address.host)

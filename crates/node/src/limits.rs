@@ -54,7 +54,7 @@ pub fn raise_open_files() -> Option<u64> {
 /// many pages has all of them in memory: three times the memory of an idle node.
 pub fn refuse_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::warn!(%error, "cannot refuse huge pages: the node may take more memory than it needs");
+        tracing::warn!(%error, "cannot disable transparent huge pages: the node may use more memory than it needs");
     }
 }
 

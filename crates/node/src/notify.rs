@@ -22,6 +22,6 @@ fn send(state: &[NotifyState<'_>]) {
         return;
     }
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "systemd could not be told");
+        tracing::warn!(%error, "systemd could not be notified");
     }
 }

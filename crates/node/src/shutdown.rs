@@ -121,7 +121,7 @@ impl Stages {
             let end = match tokio::time::timeout(limit, work).await {
                 Ok(()) => StageEnd::Done,
                 Err(_) => {
-                    tracing::warn!("stopping: {name} took longer than {limit:?} and was given up");
+                    tracing::warn!("stopping: {name} took longer than {limit:?} and was abandoned");
                     StageEnd::TimedOut
                 }
             };

@@ -100,7 +100,7 @@ impl Worker {
             if !self.is_counted {
                 self.is_counted = true;
                 counters.stalls.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!("a worker of the runtime has been at one thing for {stalled_for:?}");
+                tracing::warn!("a task has blocked a runtime worker for {stalled_for:?}");
             }
         }
     }
@@ -112,12 +112,12 @@ impl StallCounters {
         vec![
             Sample {
                 name: "vltava_runtime_stalls_total",
-                help: "How often a worker of the runtime was at one thing for more than 50 ms.",
+                help: "Times that one task blocked a network thread for more than 50 ms.",
                 value: MetricValue::Counter(self.stalls.load(Ordering::Relaxed) as f64),
             },
             Sample {
                 name: "vltava_runtime_longest_stall_seconds",
-                help: "The longest such time since the start, in seconds.",
+                help: "Longest network thread stall since startup, in seconds.",
                 value: MetricValue::Gauge(longest.as_secs_f64()),
             },
         ]

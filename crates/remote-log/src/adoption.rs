@@ -157,7 +157,7 @@ impl fmt::Display for RecordLoss {
                 stored.as_deref().unwrap_or("(the default)")
             ),
             Self::NotTiered => out.write_str(
-                "The store's records are given up, unless you first set remote.storage.enable=true.",
+                "The store's records are discarded, unless you first set remote.storage.enable=true.",
             ),
             Self::TopicDeleted => out
                 .write_str("The topic is deleted here, so its records expire unless you first undelete it."),

@@ -167,7 +167,7 @@ impl ConnectionLimits {
         counts.refused.fetch_add(1, Ordering::Relaxed);
         let is_own = self.subset.as_ref().is_some_and(|subset| subset.free.available_permits() == 0);
         let max = if is_own { counts.max } else { self.all.max };
-        client_log::refused(peer, &format!("as many connections are open as may be, {max}: {remedy}"));
+        client_log::refused(peer, &format!("the connection limit is reached, {max}: {remedy}"));
         true
     }
 }

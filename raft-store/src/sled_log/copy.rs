@@ -39,7 +39,7 @@ impl LogCopy {
         let witness_path = directory.join(witness::FILE);
         let witnessed = match witness::read(directory) {
             Ok(slots) => {
-                witness::newest(slots).ok_or_else(|| "neither slot of the file `witness` is whole".into())
+                witness::newest(slots).ok_or_else(|| "neither slot of the file `witness` is intact".into())
             }
             Err(e) if [io::ErrorKind::NotFound, io::ErrorKind::InvalidData].contains(&e.kind()) => {
                 Err(format!("{}: {e}", witness_path.display()))

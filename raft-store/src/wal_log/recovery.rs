@@ -210,7 +210,7 @@ impl Recovery {
             Some((_, number)) => {
                 let change = self.state.record.change;
                 Err(self.damaged(format!(
-                    "file {number} ends with change {change}, but file {} goes on after change {}",
+                    "file {number} ends with change {change}, but file {} continues after change {}",
                     header.number, header.state.change
                 )))
             }

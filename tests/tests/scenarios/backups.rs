@@ -291,7 +291,7 @@ fn a_lost_cluster_is_rebuilt_from_its_remote_store() {
     assert_eq!(shape(&new, "local"), json!([[[0, 0]], {"retention.ms": "1234567"}]));
     assert_eq!(new.cli(&["quotas", "list"]).ok(), quotas);
     assert!(new.cli(&["configs", "describe", "--cluster"]).ok().contains("num.partitions"));
-    assert_eq!(backup(&new, "verify", &url, &[]).ok().matches("is whole").count(), 2);
+    assert_eq!(backup(&new, "verify", &url, &[]).ok().matches("is intact").count(), 2);
     new.assert_healthy();
 }
 
@@ -586,7 +586,7 @@ fn mistakes_and_damage_are_named_and_cost_no_other_topic() {
     backup(&cluster, "restore", &url, &[]).ok();
     assert_eq!(records(&cluster, ORDERS).len(), 9);
     assert!(backup(&cluster, "prune", &url, &["--keep", "1"]).ok().starts_with("Deleted 1 backup (1)"));
-    assert_eq!(backup(&cluster, "verify", &url, &[]).ok().matches("is whole").count(), 1);
+    assert_eq!(backup(&cluster, "verify", &url, &[]).ok().matches("is intact").count(), 1);
     cluster.assert_healthy();
 }
 

@@ -61,7 +61,7 @@ fn commands_explain_what_an_unhealthy_cluster_lacks() {
     assert!(lines.last().is_some_and(|line| line.contains(reason)), "{}", refused.err);
     let (sick, _) = timed(&cluster, &["cluster", "health"]);
     assert_eq!(sick.code, Some(1), "{}", sick.err);
-    for expected in ["controller 3 at ", "broker 3 does not run", "min.insync.replicas take no records"] {
+    for expected in ["controller 3 at ", "broker 3 does not run", "min.insync.replicas reject writes"] {
         assert!(sick.out.contains(expected), "{expected}\n{}", sick.out);
     }
 

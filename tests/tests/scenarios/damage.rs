@@ -174,7 +174,7 @@ fn the_scrubber_finds_damage_in_unread_records() {
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
     assert!(
-        cluster.log(left).contains("no other is in sync that it could be copied from"),
+        cluster.log(left).contains("no other in-sync replica to rebuild it from"),
         "{}",
         cluster.log(left)
     );
@@ -232,7 +232,7 @@ fn a_leader_that_is_damaged_while_it_runs() {
         assert_intact(&cluster, &lines, &format!("{place:?}"));
         wait_repaired(&cluster, leader, if place == DamageSite::Check { 1 } else { times }, 3);
         let log = cluster.log(leader);
-        assert!(log.contains("the replica is damaged"), "{log}");
+        assert!(log.contains("the replica is corrupted"), "{log}");
     }
     assert_intact(&cluster, &lines, "after the repairs");
     cluster.assert_healthy();

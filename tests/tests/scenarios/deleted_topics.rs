@@ -208,7 +208,7 @@ fn the_oldest_deleted_topic_makes_way_before_a_disk_refuses_writes() {
     cluster.cli(&["topics", "undelete", "newer"]).ok();
     assert_eq!(committed(&cluster, "newer").len(), 30);
     let log = cluster.log(1);
-    assert!(log.contains("before their time") && !log.contains("the disk is full"), "{log}");
+    assert!(log.contains("purged early") && !log.contains("the disk is full"), "{log}");
     drop(cluster);
     drop(disk);
 }

@@ -103,7 +103,7 @@ fn kafka_connections_leave_room_for_grpc() {
     let (kafka, grpc) = (cluster.node(1).kafka[0], cluster.node(1).grpc);
     let crowd: Vec<_> =
         (0..60).map(|_| TcpStream::connect(("127.0.0.1", kafka)).expect("the system takes it")).collect();
-    let told = || match cluster.log(1).contains("as many connections are open as may be") {
+    let told = || match cluster.log(1).contains("the connection limit is reached") {
         true => Ok(()),
         false => Err("it took all".to_owned()),
     };

@@ -125,7 +125,7 @@ fn an_interrupted_move_goes_on_by_itself_until_it_is_cancelled() {
     begun.unwrap_or_else(|error| panic!("{error}"));
     let (code, said) = interrupt(command);
     assert_eq!(code, Some(130), "{said}");
-    assert!(said.contains("It goes on by itself"), "{said}");
+    assert!(said.contains("It continues in the background"), "{said}");
     assert!(
         said.contains("--list --wait --throttle 1\n") && said.contains("alter orders --cancel"),
         "{said}"

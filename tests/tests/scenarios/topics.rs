@@ -123,7 +123,7 @@ fn clients_do_not_continue_in_a_recreated_topic() {
         let record = || Record::new(TOPIC).partition(0);
         let refused = send(&producer, record().value("for the old one")).await.expect_err("it is gone");
         assert_eq!(refused.code(), ErrorCode::UnknownTopicId, "{refused}");
-        assert!(refused.message().contains("deleted and created anew"), "{refused}");
+        assert!(refused.message().contains("deleted and re-created"), "{refused}");
         // From here on the client knows of the new one.
         let refused = send(&producer, record().topic_id(old).value("for the old one")).await;
         assert_eq!(refused.map_err(|error| error.code()), Err(ErrorCode::UnknownTopicId));

@@ -59,7 +59,7 @@ fn internal_topics_are_read_only_for_clients() {
         &["topics", "create", "__transaction_state"],
     ] {
         let ran = cluster.cli(refused);
-        assert!(ran.code == Some(1) && ran.err.contains("of the cluster's own"), "{refused:?}: {ran:?}");
+        assert!(ran.code == Some(1) && ran.err.contains("is an internal topic"), "{refused:?}: {ran:?}");
     }
     let read = cluster.cli(&["consume", name, "--from-beginning", "--timeout-ms", "500"]);
     assert_eq!(read.ok(), "");

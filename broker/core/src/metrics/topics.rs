@@ -30,10 +30,7 @@ const METRIC_NAMES: [[(&str, &str); 2]; FIGURES] = [
         ("vltava_topic_produced_bytes_total", "Bytes appended by clients, by topic."),
     ],
     [
-        (
-            "vltava_broker_fetches_total",
-            "Reads of a partition by clients, also those that found nothing new.",
-        ),
+        ("vltava_broker_fetches_total", "Partition fetches by clients, including empty ones."),
         ("vltava_topic_fetches_total", "Reads of a partition by clients, by topic."),
     ],
     [

@@ -117,14 +117,14 @@ async fn expire(state: &BrokerState, time_ms: Option<i64>, to_free: &[TopicId]) 
         tracing::info!(
             topics = expired.len(),
             first,
-            "deleted topics are removed for good: their time is over"
+            "deleted topics are purged: their retention has expired"
         );
     }
     if let Some(first) = freed.first() {
         tracing::warn!(
             topics = freed.len(),
             first,
-            "deleted topics are removed for good before their time: less than twice log.dir.free.bytes.min is free"
+            "deleted topics are purged early: less than twice log.dir.free.bytes.min is free"
         );
     }
     state.wait_for_metadata(MetadataOffset::new(metadata_offset)).await;

@@ -170,7 +170,7 @@ pub async fn delete_topics(
     }
     refused.extend(remove_refused(&mut request.topic_ids, |id| {
         let id = TopicId::from_slice(id).map(TopicRef::with_id);
-        let id = id.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes"));
+        let id = id.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id must be 16 bytes"));
         let found = id.and_then(|id| target::topic(state, &image, caller, Operation::Delete, id));
         Some(failed_topic("", found.err()?))
     }));

@@ -191,7 +191,7 @@ pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) 
         }
         ErrorCode::KafkaStorageError if state.directories.is_disk_full(partition) => {
             format!(
-                "the disk of node {} is full: {what} takes no writes there until it has room",
+                "the disk of node {} is full: {what} rejects writes there until it has room",
                 state.node_id
             )
         }

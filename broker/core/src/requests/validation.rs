@@ -163,7 +163,7 @@ fn compress(
         }
         None if summary.is_portable => return Ok(batch),
         None => {
-            let reason = format!("anew, since not every client could read the {sent} data that were sent");
+            let reason = format!("again, since not every client could read the {sent} data that were sent");
             (batch.recompressed()?, reason)
         }
     };

@@ -88,8 +88,8 @@ impl GroupPeer for GroupService {
             .map_err(status::from_refusal)?;
         let queries =
             request.into_inner().partitions.iter().map(Query::from_proto).collect::<Option<Vec<_>>>();
-        let queries =
-            queries.ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a topic id has 16 bytes"))?;
+        let queries = queries
+            .ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a topic id must be 16 bytes"))?;
         let partitions = backlog::measure_local(&self.groups.state, queries)
             .await
             .into_iter()
@@ -107,7 +107,7 @@ impl GroupPeer for GroupService {
         let ListCommittedRequest { group_ids, topic_ids } = request.into_inner();
         let topics = topic_ids.iter().map(|id| TopicId::from_slice(id)).collect::<Option<Vec<_>>>();
         let topics =
-            topics.ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a topic id has 16 bytes"))?;
+            topics.ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a topic id must be 16 bytes"))?;
         let found =
             consumed::list_local(&self.groups, group_ids.into_iter().map(GroupId::from), &topics).await;
         Ok(Response::new(ListCommittedResponse {

@@ -87,7 +87,7 @@ async fn append(state: &BrokerState, handle: &PartitionHandle, batches: &[Batch]
         appended.map_err(|failure| match failure.code() {
             code @ ErrorCode::OutOfOrderSequenceNumber => {
                 let (name, end) = (handle.shared().name(), handle.shared().log_end());
-                Refusal::new(code, format!("{name} ends at offset {end}, and the batches do not go on there"))
+                Refusal::new(code, format!("{name} ends at offset {end}, and the batches do not start there"))
             }
             code => target::explain(state, partition, code),
         })?;

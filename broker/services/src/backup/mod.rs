@@ -43,7 +43,7 @@ fn check_restoring(state: &BrokerState, topic: &TopicImage) -> Result<(), Refusa
 }
 
 fn topic_id(id: &[u8]) -> Result<TopicId, Refusal> {
-    TopicId::from_slice(id).ok_or_else(|| invalid("a topic id has 16 bytes"))
+    TopicId::from_slice(id).ok_or_else(|| invalid("a topic id must be 16 bytes"))
 }
 
 /// Catches up with the controller if the topic is unknown: a restore has only just created it.

@@ -150,7 +150,7 @@ pub fn describe(
     }
     let end = |query: &CompactionQuery| {
         let topic = TopicId::from_slice(&query.topic_id)
-            .ok_or_else(|| invalid_request("a topic id has 16 bytes".to_owned()))?;
+            .ok_or_else(|| invalid_request("a topic id must be 16 bytes".to_owned()))?;
         Ok(compacted_end(state, TopicPartition::new(topic, PartitionIndex::new(query.partition)))
             .map_or(0, Offset::get))
     };

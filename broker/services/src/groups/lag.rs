@@ -222,22 +222,22 @@ impl Lags {
             },
             Sample {
                 name: "vltava_group_lag_seconds",
-                help: "How old the first of them is by its timestamp, in seconds.",
+                help: "Age of the first uncommitted record by its timestamp, in seconds.",
                 value: gauges(LABELS, self.all.iter().filter_map(seconds).collect()),
             },
             Sample {
                 name: "vltava_group_lag_left_out",
-                help: "Partitions of groups whose lag is not shown, since there are too many.",
+                help: "Lag series omitted because there are too many.",
                 value: MetricValue::Gauge(self.left_out as f64),
             },
             Sample {
                 name: "vltava_group_lag_reason_records",
-                help: "The same records where it is known what keeps the group from reading them.",
+                help: "Lag in records, labelled with its cause if that is known.",
                 value: gauges(REASON_LABELS, self.all.iter().filter_map(reason_series).collect()),
             },
             Sample {
                 name: "vltava_throttled_client_seconds",
-                help: "How long a client last had to wait because of its quotas, if that was within a minute.",
+                help: "Most recent throttle time of each client throttled in the last minute.",
                 value: gauges(CLIENT_LABELS, self.throttled.iter().map(throttle_series).collect()),
             },
         ]

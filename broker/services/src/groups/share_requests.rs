@@ -151,7 +151,7 @@ fn key(group: &GroupId, partition: TopicPartition) -> SharePartitionKey {
 
 fn parse_key(key: Option<SharePartitionKey>) -> Result<(GroupId, TopicPartition), Refusal> {
     let key = key.unwrap_or_default();
-    let topic = TopicId::from_slice(&key.topic_id).ok_or_else(|| invalid("a topic id has 16 bytes"))?;
+    let topic = TopicId::from_slice(&key.topic_id).ok_or_else(|| invalid("a topic id must be 16 bytes"))?;
     Ok((key.group_id.into(), TopicPartition::new(topic, PartitionIndex::new(key.partition))))
 }
 

@@ -54,7 +54,7 @@ pub fn samples(queues: &Queues) -> Vec<Sample> {
         },
         Sample {
             name: "vltava_share_group_records_total",
-            help: "What has happened to records in a share group since its members began to fetch from this leader.",
+            help: "Records of a share group on this leader, by event.",
             value: MetricValue::Counters { labels: EVENT_LABELS, values: by_event },
         },
     ]

@@ -12,7 +12,7 @@ use super::{Schedules, records};
 use crate::coordinators::job::Job;
 
 fn unavailable(code: ErrorCode) -> Refusal {
-    Refusal::new(code, format!("a partition of {} has no leader, or takes no writes now", TOPIC.name))
+    Refusal::new(code, format!("a partition of {} has no leader, or rejects writes now", TOPIC.name))
 }
 
 /// `None` if it is this broker.

@@ -126,12 +126,12 @@ pub fn samples(schedules: &Schedules) -> Vec<Sample> {
         ),
         gauge(
             "vltava_schedule_refused_records",
-            "Scheduled records that the target does not take.",
+            "Scheduled records that the target topic rejects.",
             series(&|it| it.summary.refused as f64),
         ),
         gauge(
             "vltava_schedule_overdue_seconds",
-            "For how long the next scheduled record has been due.",
+            "Time by which the next scheduled record is overdue.",
             series(&|it| overdue_ms(it) as f64 / 1000.0),
         ),
         Sample {

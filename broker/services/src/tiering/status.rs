@@ -130,12 +130,12 @@ pub fn samples(state: &BrokerState) -> Vec<Sample> {
         gauge("vltava_remote_local_log_start_offset", "The first offset on the leader's disk.", &|it| {
             Some(it.local_log_start().get() as f64)
         }),
-        gauge("vltava_remote_unsaved_bytes", "Bytes that are not in the remote store yet.", &|it| {
+        gauge("vltava_remote_unsaved_bytes", "Bytes awaiting upload.", &|it| {
             Some(it.tier().status().unsaved_bytes as f64)
         }),
         gauge(
             "vltava_remote_unsaved_age_seconds",
-            "For how long the oldest record that is not in the remote store has waited, at most.",
+            "Upper bound on the age of the oldest record awaiting upload.",
             &|it| Some(unsaved_age_ms(state, it) as f64 / 1000.0),
         ),
         counter("vltava_remote_requests_total", "Requests to the remote store.", |it| it.requests),
@@ -149,7 +149,8 @@ pub fn samples(state: &BrokerState) -> Vec<Sample> {
         ),
         Sample {
             name: "vltava_remote_catalog_age_seconds",
-            help: "Since the remote store last had the cluster's topics, permissions and positions of groups; 0 on all brokers but the one that writes them.",
+            help: "Time since the remote store's catalog was last current; 0 except on the broker that \
+                 writes it.",
             value: MetricValue::Gauge(
                 state
                     .remote
@@ -165,7 +166,7 @@ pub fn samples(state: &BrokerState) -> Vec<Sample> {
         },
         Sample {
             name: "vltava_remote_cache_bytes",
-            help: "What was read from the remote store, and is kept on the disk.",
+            help: "Size of the disk cache for remote reads.",
             value: MetricValue::Gauge(state.remote.as_ref().map_or(0, |it| it.reader.cached_bytes()) as f64),
         },
     ]

@@ -150,7 +150,7 @@ impl OpenTransactionStats {
             },
             Sample {
                 name: "vltava_transactions_oldest_seconds",
-                help: "How long ago the oldest of them began, in seconds.",
+                help: "Age of the oldest open transaction, in seconds.",
                 value: MetricValue::Gauge(age_ms as f64 / 1000.0),
             },
         ]

@@ -147,8 +147,9 @@ fn warning(wanted: &Acl, names: &BTreeSet<String>, users: &BTreeSet<String>) -> 
     };
     let prefixed = if wanted.pattern == PatternType::Prefixed { " --prefixed" } else { "" };
     format!(
-        "no entry named {what} until now, so everybody could use it (allow.everyone.if.no.acl.found). From now on only those can whom an \
-         entry allows it. {users} To let all others go on: vltava acls add --allow '*' --operation all {flag}{prefixed}"
+        "no entry named {what} until now, so everybody could use it (allow.everyone.if.no.acl.found). From \
+         now on, only users that an ACL allows can use it. {users} To keep access for all others: vltava \
+         acls add --allow '*' --operation all {flag}{prefixed}"
     )
 }
 

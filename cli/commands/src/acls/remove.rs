@@ -163,7 +163,8 @@ pub async fn run(args: RemoveArgs, context: &Context) -> CliResult {
 /// When the user declines, or there is no terminal.
 async fn confirm(entries: &[Entry]) -> CliResult {
     if !confirmation::is_possible() {
-        let message = "nobody can be asked here: add --yes, or --dry-run to see what would go";
+        let message =
+            "there is no terminal for confirmation: add --yes, or --dry-run to see what would be removed";
         return Err(CliError::usage(message));
     }
     let these = match entries.len() {

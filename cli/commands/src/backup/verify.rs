@@ -43,7 +43,8 @@ pub async fn run(args: VerifyArgs, context: &Context) -> CliResult {
     match verified.iter().filter(|it| !it.problems.is_empty()).count() as u64 {
         0 => Ok(()),
         count => Err(CliError::failed(format!(
-            "{} can't be restored whole: put the objects back, or run `vltava backup create --full`, since later backups would share the damage",
+            "{} can't be fully restored: put the objects back, or run `vltava backup create --full`, since \
+             later backups would share the damage",
             counted(count, "backup")
         ))),
     }
@@ -56,7 +57,7 @@ fn text(verified: &VerifiedBackup) -> String {
     }
     if problems.is_empty() {
         let (partitions, segments) = (counted(*partitions, "partition"), counted(*segments, "segment"));
-        return format!("Backup {backup} is whole: {partitions}, {segments}, {}.\n", DecimalBytes(*bytes));
+        return format!("Backup {backup} is intact: {partitions}, {segments}, {}.\n", DecimalBytes(*bytes));
     }
     let lines: String =
         problems.iter().take(PROBLEMS_MAX).map(|problem| format!("  {}\n", one_line(problem))).collect();

@@ -268,7 +268,7 @@ impl<R: Read> BatchReader<R> {
             return Err("zeroes".into());
         }
         let header = BatchHeader::peek(&bytes[..read]).map_err(|error| error.to_string())?;
-        let header = header.ok_or_else(|| format!("the last {read} bytes are no whole batch"))?;
+        let header = header.ok_or_else(|| format!("the last {read} bytes are not a complete batch"))?;
         if header.length > MAX_BATCH_BYTES || header.length < HEADER_BYTES {
             return Err(format!("a batch of {} bytes", header.length));
         }
@@ -396,7 +396,7 @@ mod tests {
         let (read, what) = walk(&bytes[..first + 65]);
         assert!(read == 1 && what.clone().unwrap().contains("cut off after 65"), "{what:?}");
         let (read, what) = walk(&bytes[..first + 10]);
-        assert!(read == 1 && what.clone().unwrap().contains("no whole batch"), "{what:?}");
+        assert!(read == 1 && what.clone().unwrap().contains("not a complete batch"), "{what:?}");
         let last = bytes.len() - 1;
         bytes[last] ^= 1;
         let (read, what) = walk(&bytes);

@@ -54,8 +54,8 @@ pub fn run(args: &SnapshotArgs, format: Format) -> CliResult {
     if bytes.starts_with(b"VLSNAP") {
         let path = path.display();
         return Err(CliError::usage(format!(
-            "{path} is a snapshot of the metadata: `vltava inspect image` with the controller's `metadata.log.dir` shows \
-             it, and `inspect raft` whether it is whole"
+            "{path} is a snapshot of the metadata: `vltava inspect image` with the controller's \
+             `metadata.log.dir` shows it, and `inspect raft` whether it is intact"
         )));
     }
     let place = segment_path::segment_or_error(path)?;

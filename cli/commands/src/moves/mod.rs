@@ -90,7 +90,11 @@ pub struct NextCommands {
 impl fmt::Display for NextCommands {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { wait, cancel } = self;
-        write!(f, "It goes on by itself.\n  to wait for the end: {wait}\n  to cancel it:        {cancel}\n")
+        write!(
+            f,
+            "It continues in the background.\n  to wait for the end: {wait}\n  to cancel it:        \
+             {cancel}\n"
+        )
     }
 }
 
@@ -210,7 +214,7 @@ impl<'a> Mover<'a> {
     fn mention_reassignments(&self, input: &PlannerInput) {
         if !input.reassignments.is_empty() {
             eprintln!(
-                "vltava: {} is under way\n  to wait for it: {}",
+                "vltava: {} is in progress\n  to wait for it: {}",
                 reassignments::describe(input),
                 self.next_commands.wait
             );
@@ -451,7 +455,7 @@ impl Cancellation {
 
     pub fn sentence(&self) -> String {
         match (self.cancelled, self.done) {
-            (0, _) => "Nothing was under way.\n".to_owned(),
+            (0, _) => "No reassignment was in progress.\n".to_owned(),
             (count, true) => {
                 format!("Cancelled: {} went back to the brokers that they had.\n", partitions(count))
             }

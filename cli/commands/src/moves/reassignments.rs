@@ -57,7 +57,8 @@ pub fn describe(input: &PlannerInput) -> String {
 /// The error of another move, which can't begin now.
 pub fn refusal(input: &PlannerInput) -> CliError {
     CliError::failed(format!(
-        "{} is under way; one at a time\n  to wait for it: vltava topics reassign --list --wait\n  to cancel it:   {}",
+        "{} is in progress; one at a time\n  to wait for it: vltava topics reassign --list --wait\n  to \
+         cancel it:   {}",
         describe(input),
         Operation::of(input).cancel()
     ))
@@ -111,7 +112,7 @@ mod tests {
         input.reassignments = (0..5).map(|at| reassignment(at, &[])).collect();
         let error = refusal(&input).to_string();
         assert!(
-            error.starts_with("a move of 5 partitions (t-0, t-1, t-2 and 2 more) is under way"),
+            error.starts_with("a move of 5 partitions (t-0, t-1, t-2 and 2 more) is in progress"),
             "{error}"
         );
         assert!(error.ends_with("vltava topics reassign --cancel"), "{error}");
@@ -128,7 +129,7 @@ mod tests {
         assert_eq!(Operation::of(&input), Operation::Move, "broker 2 loses nothing");
         input.cluster.brokers = vec![broker(2, true), broker(3, true)];
         let error = refusal(&input).to_string();
-        assert!(error.starts_with("the decommission of broker 3 (5 partitions) is under way"), "{error}");
+        assert!(error.starts_with("the decommission of broker 3 (5 partitions) is in progress"), "{error}");
         assert!(error.ends_with("vltava brokers decommission 3 --cancel"), "{error}");
     }
 

@@ -101,8 +101,8 @@ impl Utf16 {
             all => all,
         };
         let no_text = || {
-            let message = "it begins with the byte-order mark of UTF-16 and goes on with something else: take `--input \
-                           bytes` to send its bytes as they are";
+            let message = "it begins with the byte-order mark of UTF-16 but is not valid UTF-16: use `--input bytes` \
+                 to send its bytes as they are";
             io::Error::new(io::ErrorKind::InvalidData, message)
         };
         for character in char::decode_utf16(whole.iter().map(unit)) {

@@ -235,7 +235,8 @@ impl<R: Read, F: FnMut(&R) -> bool> LineParser<R, F> {
     /// The note about an incomplete line when reading is stopped: it is not sent.
     fn incomplete_line(&mut self) -> Option<Block> {
         let bytes = self.rest.len();
-        let note = format!("the last {bytes} bytes that were read are no whole line yet: they were not sent");
+        let note =
+            format!("the last {bytes} bytes that were read are not a complete line: they were not sent");
         (bytes > 0).then(|| Block { lines: Vec::new(), position: self.position, note: Some(note) })
     }
 }

@@ -120,17 +120,19 @@ fn warning(topic: &CreatedTopic, brokers: usize) -> Option<String> {
     match (*replicas, brokers) {
         (_, 0 | 1) => None,
         (1, _) => Some(format!(
-            "warning: topic {name} has 1 replica: it takes no writes while that broker is down, and is lost with its disk, whatever \
-             min.insync.replicas says\n  {more} gives it more"
+            "warning: topic {name} has 1 replica: it rejects writes while that broker is down, and is lost \
+             with its disk, whatever min.insync.replicas says\n  {more} gives it more"
         )),
         (replicas, _) if (replicas as usize) < brokers => Some(format!(
-            "warning: topic {name} takes no writes with acks=all while one of its brokers is down: min.insync.replicas is as large as its \
-             number of replicas, {replicas}\n  {more} lets it go on"
+            "warning: topic {name} rejects writes with acks=all while one of its brokers is down: \
+             min.insync.replicas is as large as its number of replicas, {replicas}\n  {more} keeps it \
+             writable"
         )),
         (replicas, _) => Some(format!(
-            "warning: topic {name} takes no writes with acks=all while one of its brokers is down: min.insync.replicas is as large as its \
-             number of replicas, {replicas}\n  a cluster of more brokers could give it more replicas; `vltava topics alter {name} --config \
-             min.insync.replicas={}` lets it go on as well, and a second failure may cost records then",
+            "warning: topic {name} rejects writes with acks=all while one of its brokers is down: \
+             min.insync.replicas is as large as its number of replicas, {replicas}\n  a cluster of more \
+             brokers could give it more replicas; `vltava topics alter {name} --config \
+             min.insync.replicas={}` also keeps it writable, but a second failure can then lose records",
             replicas - 1
         )),
     }

@@ -52,7 +52,7 @@ pub async fn run(args: PurgeArgs, context: &Context) -> CliResult {
             || format!("every deleted topic named {name}"),
             |id| format!("the deleted topic {name} with id {id}"),
         );
-        if !confirmation::ask(format!("Remove {which} for good? [y/N] ")).await? {
+        if !confirmation::ask(format!("Remove {which} permanently? [y/N] ")).await? {
             return Err(CliError::failed("nothing was purged"));
         }
     }

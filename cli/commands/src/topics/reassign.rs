@@ -199,7 +199,7 @@ async fn list(args: &ReassignArgs, context: &Context) -> CliResult {
 
 fn table(view: &ReassignmentList) -> String {
     if view.partitions.is_empty() {
-        return "Nothing is under way.\n".to_owned();
+        return "No reassignment is in progress.\n".to_owned();
     }
     let throttle = view.throttle.as_ref().map(|text| format!(", {}", throttle::with_config_name(text)));
     let throttle = throttle.unwrap_or_default();
@@ -278,7 +278,7 @@ mod tests {
             max_bytes_per_second: Some(1_000_000),
             partitions: (0..count).map(row).collect(),
         };
-        assert_eq!(table(&view(0)), "Nothing is under way.\n");
+        assert_eq!(table(&view(0)), "No reassignment is in progress.\n");
         let text = table(&view(3000));
         assert!(
             text.starts_with("Under way: a move, at most 1MB/s (leader.replication.throttled.rate)\n"),

@@ -419,7 +419,7 @@ fn a_broker_cannot_be_cordoned_before_its_first_start() {
     let cluster = Cluster::of(&[1]);
     let refusal = alter_configs::decide(&cluster.view(), &cordon(9, true)).unwrap_err();
     assert_eq!(refusal.code, ErrorCode::ResourceNotFound);
-    assert!(refusal.message.contains("when it has been started once"), "{refusal}");
+    assert!(refusal.message.contains("start it once before"), "{refusal}");
 }
 
 #[test]

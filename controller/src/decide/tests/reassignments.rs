@@ -270,14 +270,14 @@ fn an_exclusive_request_names_the_reassignments_in_progress() {
     let text = refusal(&cluster);
     assert!(text.starts_with("a move of 4 partitions (") && text.contains("-0, "), "{text}");
     assert!(
-        text.contains(" and 1 more) is under way") && text.ends_with("`vltava topics reassign --cancel`"),
+        text.contains(" and 1 more) is in progress") && text.ends_with("`vltava topics reassign --cancel`"),
         "{text}"
     );
 
     let cordoned = alter_configs::decide(&cluster.view(), &cordon(1, true)).unwrap();
     cluster.commit(cordoned);
     let text = refusal(&cluster);
-    assert!(text.starts_with("the decommission of broker 1 (4 partitions) is under way"), "{text}");
+    assert!(text.starts_with("the decommission of broker 1 (4 partitions) is in progress"), "{text}");
     assert!(text.ends_with("`vltava brokers decommission 1 --cancel`"), "{text}");
 }
 
@@ -310,7 +310,7 @@ fn a_cordoned_broker_keeps_its_replicas_and_gets_no_new_ones() {
     };
     let placed = create(&[], 2).error.unwrap();
     assert!(
-        placed.message.contains("1 can be given any: brokers 1, 3, 4 are cordoned"),
+        placed.message.contains("1 can accept new replicas: brokers 1, 3, 4 are cordoned"),
         "{}",
         placed.message
     );

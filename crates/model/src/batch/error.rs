@@ -32,15 +32,13 @@ pub enum BatchError {
         computed: u32,
     },
     /// The format's version is not 2.
-    #[error(
-        "record batch version {0} is not supported, only 2 is: clients write it that know Kafka 0.11 or later"
-    )]
+    #[error("record batch version {0} is not supported, only 2 is: use a client for Kafka 0.11 or later")]
     Magic(i8),
     /// The attributes name a compression that does not exist.
     #[error("compression type {0} is not known")]
     UnknownCompression(u8),
     /// The compressed part cannot be decompressed.
-    #[error("{compression} data is damaged: {reason}")]
+    #[error("{compression} data is corrupted: {reason}")]
     Decompress {
         /// The codec in the header.
         compression: Compression,

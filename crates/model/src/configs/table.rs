@@ -131,7 +131,7 @@ keys! {
     RETENTION_MS = per_broker_default("retention.ms", "log.retention.ms", ConfigKind::Limit { min: 0 },
         "604800000", "30d",
         "The minimum time that records are kept, in milliseconds since their append. Older segments are \
-         deleted; -1 keeps them for ever. Unlike in Kafka, a producer's timestamp can't shorten it.");
+         deleted; -1 keeps them forever. Unlike in Kafka, a producer's timestamp can't shorten it.");
     LOCAL_RETENTION_MS = per_broker_default("local.retention.ms", "log.local.retention.ms",
         integer(-2, i64::MAX), "-2", "1d",
         "The time that uploaded records of a tiered topic also stay on local disk, in milliseconds; -2 \
@@ -172,7 +172,7 @@ keys! {
     FILE_DELETE_DELAY_MS = per_broker_default("file.delete.delay.ms", "log.segment.delete.delay.ms",
         integer(0, i64::MAX), "60000", "10m",
         "How long the files of a deleted segment stay on disk, in milliseconds, so that reads in progress \
-         can finish. They are removed at once if the disk is full or the topic was deleted.");
+         can finish. They are removed immediately if the disk is full or the topic was deleted.");
     PREALLOCATE = per_broker_default("preallocate", "log.preallocate", ConfigKind::Boolean, "false", "true",
         "Whether a segment allocates all its disk space when it is created, so that a full disk is noticed \
          before records are accepted.");
@@ -229,8 +229,8 @@ keys! {
         "The minimum time that a record stays uncompacted, in milliseconds since its append.");
     MAX_COMPACTION_LAG_MS = cluster_wide_default("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms",
         integer(1, i64::MAX), NEVER_MS, "7d",
-        "The maximum time that a record waits for compaction, in milliseconds since its append, whatever \
-         min.cleanable.dirty.ratio says. The active segment is sealed by the first append after that time.");
+        "The maximum time that a record waits for compaction, in milliseconds since its append, regardless \
+         of min.cleanable.dirty.ratio. The active segment is sealed by the first append after that time.");
     UNCLEAN_LEADER_ELECTION_ENABLE = cluster_wide_default("unclean.leader.election.enable",
         "unclean.leader.election.enable",
         ConfigKind::Boolean, "false", "false",

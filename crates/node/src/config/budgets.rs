@@ -85,7 +85,7 @@ impl ConfigBuilder {
         if wanted > allowed && self.values.contains_key(BATCH) {
             let reason = match allowed == request {
                 true => format!("no request may be larger (`{REQUEST}`)"),
-                false => "that is the largest batch there can be".to_owned(),
+                false => "that is the maximum batch size".to_owned(),
             };
             warnings.push(format!("`{BATCH}` is {wanted}, and batches may have {allowed} bytes: {reason}"));
         }
@@ -108,8 +108,9 @@ impl ConfigBuilder {
             let bytes = self.unsigned(name);
             if bytes > memory && self.values.remove(name).is_some() {
                 warnings.push(format!(
-                    "`{name}` is {bytes} bytes, more than the {memory} bytes of memory that this node may take, so it is \
-                     lowered to its default for that memory: lower or remove the setting, or give the node more memory"
+                    "`{name}` is {bytes} bytes, more than the {memory} bytes of memory that this node may \
+                     use, so it is lowered to its default for that memory: lower or remove the setting, or \
+                     give the node more memory"
                 ));
             }
         }
@@ -128,8 +129,9 @@ pub(super) fn check_sum(config: &Config, memory: Option<u64>) -> Option<String> 
     let memory = memory.filter(|memory| sum > *memory)?;
     let mib = |bytes| bytes >> 20;
     Some(format!(
-        "requests, answers, replication and compaction may take {} MiB together, and this node may take {} MiB: lower `{QUEUED}`, \
-         `{REQUEST}`, `{BATCH}` or `log.cleaner.dedupe.buffer.size`, or give it more memory",
+        "requests, responses, replication and compaction may use {} MiB together, but this node is limited \
+         to {} MiB: lower `{QUEUED}`, `{REQUEST}`, `{BATCH}` or `log.cleaner.dedupe.buffer.size`, or give \
+         it more memory",
         mib(sum),
         mib(memory)
     ))
@@ -179,7 +181,7 @@ mod tests {
             assert_eq!(lowered.storage.cleaner_buffer_bytes, 8 << 20);
         }
         let warnings = config(256 * MIB, &[("queued.max.request.bytes", 200 << 20)]).unwrap().warnings;
-        assert!(warnings[0].contains("may take 256 MiB"), "{warnings:?}");
+        assert!(warnings[0].contains("is limited to 256 MiB"), "{warnings:?}");
     }
 
     #[test]
@@ -200,7 +202,7 @@ mod tests {
         let warnings = |settings| config(64 << 30, settings).unwrap().warnings.join("\n");
         let of_request = [("message.max.bytes", 50_000_000), ("socket.request.max.bytes", 20 << 20)];
         assert!(warnings(&of_request).contains("may have 20971520 bytes: no request may be larger"));
-        assert!(warnings(&[("message.max.bytes", 100 << 20)]).contains("the largest batch there can be"));
+        assert!(warnings(&[("message.max.bytes", 100 << 20)]).contains("the maximum batch size"));
         assert_eq!(warnings(&[("socket.request.max.bytes", 1 << 20)]), "");
     }
 }

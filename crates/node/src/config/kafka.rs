@@ -21,15 +21,15 @@ const NO_ZOOKEEPER: Replacement =
     Nothing("there is no ZooKeeper: `controller.quorum.voters` names the controllers");
 const NO_PASSWORD: Replacement =
     Nothing("PEM files have no password; let only the node's user read them (`chmod 600`)");
-const BUILT_IN: Replacement = Nothing("TLS 1.3 and 1.2 are built in, with nothing that is known to be weak");
+const BUILT_IN: Replacement = Nothing("TLS 1.3 and 1.2 are built in, without weak cipher suites");
 const BY_CERTIFICATES: Replacement =
-    Nothing("nodes show each other certificates (`ssl.keystore.location`) and log in by nothing else");
+    Nothing("nodes authenticate to each other only with certificates (`ssl.keystore.location`)");
 const USERS: Replacement = Nothing(
-    "users are no part of the configuration: `vltava users create` makes them while the cluster runs",
+    "users are not part of the configuration: `vltava users create` adds them while the cluster runs",
 );
-const CLIENTS: Replacement = Nothing("it belongs into the configuration of clients");
+const CLIENTS: Replacement = Nothing("it is a client property");
 const NO_KERBEROS: Replacement =
-    Nothing("there is no Kerberos: `sasl.enabled.mechanisms` has the ways to log in");
+    Nothing("there is no Kerberos: `sasl.enabled.mechanisms` lists the authentication mechanisms");
 const NO_DELEGATION: Replacement =
     Nothing("there are no delegation tokens: give programs users of their own, or tokens by OAUTHBEARER");
 const NO_CLASSES: Replacement = Nothing("no Java classes are loaded");
@@ -38,18 +38,16 @@ const NO_SHARE_COORDINATOR: Replacement =
 const NO_SHARE_LIMITS: Replacement =
     Nothing("a share group's configs take every value that Kafka can be set to allow");
 const NO_STREAMS_GROUPS: Replacement = Nothing("there are no streams groups yet");
-const NO_TWO_PHASES: Replacement = Nothing(
-    "no other system can have a part in transactions yet: they end by one request, or when their time is over",
-);
+const NO_TWO_PHASES: Replacement = Nothing("two-phase commit with an external coordinator is not supported");
 const NO_PLUGINS: Replacement =
     Nothing("tiered storage needs no plugins and no topic of metadata, only `remote.log.storage.url`");
 const QUOTAS: Replacement =
-    Nothing("quotas are no part of the configuration: `vltava quotas` sets them while the cluster runs");
+    Nothing("quotas are not part of the configuration: `vltava quotas` sets them while the cluster runs");
 const NO_FILE: Replacement =
     Nothing("it is set while the cluster runs: `vltava configs alter --broker ID --add-config NAME=VALUE`");
 const BY_NAME: Replacement =
     Nothing("a listener's name in `listeners` says what it is for: GRPC, KAFKA, CONTROLLER or HTTP");
-const AUTOMATIC: Replacement = Nothing("Vltava sees to that itself");
+const AUTOMATIC: Replacement = Nothing("Vltava manages this automatically");
 const METRICS: Replacement = Nothing("the HTTP listener serves `/metrics` to Prometheus");
 
 /// By name, or by prefix if a `*` follows it. The first match counts.
@@ -126,7 +124,7 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
     ("create.topic.policy.class.name", NO_CLASSES),
     ("alter.config.policy.class.name", NO_CLASSES),
     ("connection.failed.authentication.delay.ms", AUTOMATIC),
-    ("max.connections", Nothing("as many connections are taken as the limit of open files allows")),
+    ("max.connections", Nothing("the open file limit determines the number of connections")),
     ("max.connections.per.ip.overrides", Property("max.connections.per.ip")),
     ("max.connection.creation.rate", QUOTAS),
     ("offsets.load.buffer.size", AUTOMATIC),
@@ -163,7 +161,7 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
     ("kafka.metrics.*", METRICS),
     ("auto.include.jmx.reporter", METRICS),
     ("delete.topic.enable", Nothing("topics can always be deleted")),
-    ("inter.broker.protocol.version", Nothing("nodes agree on what they speak")),
+    ("inter.broker.protocol.version", Nothing("nodes negotiate their protocol version")),
     ("log.message.format.version", Nothing("records are stored in Kafka's format 2")),
     ("log.message.downconversion.enable", Nothing("records are stored in Kafka's format 2")),
     ("background.threads", AUTOMATIC),
@@ -200,8 +198,8 @@ const UNSUPPORTED_VALUES: &[(&str, &str)] = &[
     ),
     ("PKCS12", "make a PEM file of it: `openssl pkcs12 -in STORE -nodes -out store.pem`, and name that one"),
     ("GSSAPI", "there is no Kerberos: write SCRAM-SHA-512, PLAIN or OAUTHBEARER"),
-    ("SASL_PLAINTEXT", "nodes show each other certificates instead of logging in: write SSL"),
-    ("SASL_SSL", "nodes show each other certificates instead of logging in: write SSL"),
+    ("SASL_PLAINTEXT", "nodes authenticate to each other with certificates, not SASL: write SSL"),
+    ("SASL_SSL", "nodes authenticate to each other with certificates, not SASL: write SSL"),
     ("kafka.security.authorizer.AclAuthorizer", "write StandardAuthorizer"),
     ("kafka.security.auth.SimpleAclAuthorizer", "write StandardAuthorizer"),
 ];
@@ -296,7 +294,7 @@ mod tests {
     fn unknown_listener_properties_get_advice() {
         for (name, advice) in [
             ("external.ssl.client.atuh", "did you mean `listener.name.external.ssl.client.auth`?"),
-            ("external.scram-sha-512.sasl.jaas.config", "leave it out: users are no part"),
+            ("external.scram-sha-512.sasl.jaas.config", "leave it out: users are not part"),
             (
                 "external.plain.sasl.enabled.mechanisms",
                 "write `listener.name.external.sasl.enabled.mechanisms`",

@@ -153,8 +153,8 @@ impl ConfigBuilder {
         let is_plain = secured(ListenerName::Http).is_some_and(|http| !http.protocol.has_tls());
         if is_served && has_users && is_plain && !is_loopback(http) {
             warnings.push(
-                "the console asks for a login, and HTTP takes it without encryption: let HTTP use SSL \
-                 (`listener.security.protocol.map`), or set `console.enable = false`"
+                "the console requires authentication, and HTTP accepts credentials without encryption: let \
+                 HTTP use SSL (`listener.security.protocol.map`), or set `console.enable = false`"
                     .into(),
             );
         }
@@ -217,7 +217,7 @@ impl ConfigBuilder {
         }
         if !voters.is_empty() && voters.len().is_multiple_of(2) {
             warnings.push(format!(
-                "{} voters survive no more failures than {}: 1, 3 or 5 are the numbers that make sense",
+                "{} voters survive no more failures than {}: use 1, 3 or 5",
                 voters.len(),
                 voters.len() - 1
             ));

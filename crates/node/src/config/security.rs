@@ -123,8 +123,8 @@ impl ConfigBuilder {
         self.check_node_permissions(&config, warnings);
         if !config.metrics_open && http == Some(SecurityProtocol::Plaintext) {
             warnings.push(
-                "`/metrics` asks for a login, and HTTP takes it without encryption: let HTTP use SSL \
-                 (`listener.security.protocol.map`), or set `metrics.anonymous.enable = true`"
+                "`/metrics` requires authentication, and HTTP accepts credentials without encryption: let \
+                 HTTP use SSL (`listener.security.protocol.map`), or set `metrics.anonymous.enable = true`"
                     .into(),
             );
         }
@@ -164,8 +164,8 @@ impl ConfigBuilder {
         let key = self.protocol_property(first);
         self.reject(
             key,
-            format!("TLS takes a private key and a certificate, and there are none for {all}"),
-            "set `ssl.keystore.location` to a PEM file with both: `vltava security init` makes some",
+            format!("TLS requires a private key and a certificate, and there are none for {all}"),
+            "set `ssl.keystore.location` to a PEM file with both: `vltava security init` creates them",
         );
     }
 
@@ -218,7 +218,7 @@ impl ConfigBuilder {
             }
         };
         if name.is_empty() || name.len() > MAX_NAME {
-            self.reject(NAME, "is no user's name", format!("write 1 to {MAX_NAME} bytes"));
+            self.reject(NAME, "is not a valid user name", format!("write 1 to {MAX_NAME} bytes"));
         }
         if password.is_empty() || password.len() > MAX_PASSWORD {
             self.reject(PASSWORD, "is no password", format!("write 1 to {MAX_PASSWORD} bytes"));

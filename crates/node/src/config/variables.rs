@@ -129,8 +129,10 @@ fn read(all: &[(String, String)], entries: &[RawProperty]) -> (Vec<Variable>, Ve
         let set = entries.iter().find(|entry| entry.key == found.name);
         if let Some(set) = set {
             if found.kind.check(&set.value).is_ok_and(|set| set != value) {
-                let reason =
-                    format!("the config file or the command line sets `{}`, which goes before", found.name);
+                let reason = format!(
+                    "the config file or the command line sets `{}`, which takes precedence",
+                    found.name
+                );
                 warnings.push(ignored(name, &reason));
             }
         } else if !usable.iter().any(|known| known.property.name == found.name) {

@@ -30,7 +30,7 @@ const RESIDENT: (&str, &str) = ("process_resident_memory_bytes", "Bytes of memor
 const VIRTUAL: (&str, &str) = ("process_virtual_memory_bytes", "Bytes of address space.");
 const THREADS: (&str, &str) = ("process_threads", "Threads.");
 const OPEN_FILES: (&str, &str) = ("process_open_fds", "Open file descriptors.");
-const MAX_FILES: (&str, &str) = ("process_max_fds", "The most file descriptors that the system allows.");
+const MAX_FILES: (&str, &str) = ("process_max_fds", "Maximum number of open file descriptors.");
 const START_TIME: (&str, &str) =
     ("process_start_time_seconds", "When the process started, in seconds since 1970.");
 

@@ -32,7 +32,7 @@ enum LoginKind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvalidCredentials {
     /// Empty, too long, or with a zero byte.
-    #[error("a user's name has 1 to {most} bytes, none of them zero", most = MAX_NAME)]
+    #[error("a user name must have 1 to {most} bytes, none of them zero", most = MAX_NAME)]
     Name,
     /// Empty, too long, or with a zero byte.
     #[error("a password has 1 to {most} bytes, none of them zero", most = MAX_PASSWORD)]

@@ -88,7 +88,7 @@ pub enum TokenError {
     Issuer(Option<String>),
     #[error("it is for {0:?}, none of which is expected")]
     Audience(Vec<String>),
-    #[error("its claim {0:?} is no user's name")]
+    #[error("its claim {0:?} is not a valid user name")]
     Subject(String),
 }
 

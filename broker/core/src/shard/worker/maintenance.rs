@@ -162,7 +162,7 @@ impl Worker {
                     self.state.directories.mark_unclosed(directory, partition);
                 }
                 Err(LogError::Corrupt(damage)) => {
-                    tracing::error!(partition = replica.name(), %damage, "the replica is damaged");
+                    tracing::error!(partition = replica.name(), %damage, "the replica is corrupted");
                     self.mark_damaged(directory, &replica, &damage.to_string());
                 }
                 Err(error) => {

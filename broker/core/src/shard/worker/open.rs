@@ -250,7 +250,7 @@ impl Worker {
                     tracing::error!(
                         partition = replica.name(),
                         what,
-                        "the replica is damaged: it is served no more, and copied anew from another"
+                        "the replica is corrupted: it is taken offline and rebuilt from another"
                     );
                 }
                 self.mark_damaged(directory, replica, what);
@@ -258,9 +258,9 @@ impl Worker {
             Cause::NewerFormat if is_new => tracing::error!(
                 partition = replica.name(),
                 what,
-                "a later release wrote this replica: it is not served here and left as it is, and leadership goes to another; all \
-                 other replicas go on. Start the later release on this node. (A start of either release copies the replica anew \
-                 where another one leads.)"
+                "a later release wrote this replica: it is not served here and left as it is, and \
+                 leadership goes to another; all other replicas are unaffected. Start the later release on \
+                 this node. (A start of either release rebuilds the replica if another one leads.)"
             ),
             Cause::NewerFormat => {}
         }
@@ -280,7 +280,7 @@ impl Worker {
         self.points.retain(|(_, of, _)| *of != partition);
         match self.state.directories.recreate_replica(directory, partition) {
             Ok(()) => {
-                tracing::info!(partition = assign.shared.name(), leader = ?assign.image.leader, "deleted the damaged replica: copying it anew from its leader");
+                tracing::info!(partition = assign.shared.name(), leader = ?assign.image.leader, "deleted the corrupted replica: rebuilding it from its leader");
                 self.state.metrics.recreated.add(1);
                 self.state.damages.recreated(partition, assign.image.partition_epoch);
                 self.open(assign, directory, ScanMode::Needed);
@@ -312,9 +312,10 @@ impl Worker {
         tracing::error!(
             partition = assign.shared.name(),
             %what,
-            "the replica is damaged and nobody leads: it stays offline. Start a broker that has a whole replica; or stop this \
-             one, restore the file, remove {} and start it; or give up what only this replica has: vltava topics elect-leaders \
-             {topic} --partition {} --election-type unclean",
+            "the replica is corrupted and the partition has no leader: it stays offline. Start a broker \
+             that has an intact replica; or stop this one, restore the file, remove {} and start it; or \
+             accept the loss of records that only this replica has: vltava topics elect-leaders {topic} \
+             --partition {} --election-type unclean",
             mark.display(),
             partition.partition,
         );

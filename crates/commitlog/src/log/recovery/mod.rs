@@ -291,7 +291,7 @@ fn truncate_compaction(
 }
 
 fn frame_damage(location: &LogLocation) -> Damage {
-    Damage::of_file(location.dir.clone(), "a frame of the journal holds no whole batches")
+    Damage::of_file(location.dir.clone(), "a journal frame contains an incomplete batch")
 }
 
 /// Finishes [`super::Log::delete_all_and_start_at`], or does the same for a deleted log.

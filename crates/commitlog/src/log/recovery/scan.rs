@@ -489,7 +489,7 @@ impl RecoveryScan {
             && open.scanner.position() < open.scanner.file_len()
             && self.next < self.input.trusted
         {
-            return Err(self.damage_at_cursor("something stands between two segments").into());
+            return Err(self.damage_at_cursor("there are extra bytes between two segments").into());
         }
         self.close_current()?;
         let open = self.open_from_its_start(base)?;

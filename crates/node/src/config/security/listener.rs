@@ -48,11 +48,11 @@ impl ConfigBuilder {
     fn check_protocol(&mut self, listener: &ListenerName, protocol: SecurityProtocol) {
         let (reason, advice) = match listener {
             ListenerName::Controller if protocol.has_logins() => (
-                "only nodes connect there, and they show certificates instead of logging in",
+                "only nodes connect there, and they authenticate with certificates, not SASL",
                 "CONTROLLER:SSL",
             ),
             ListenerName::Grpc if protocol == SecurityProtocol::SaslPlaintext => {
-                ("nodes connect there, too, and the certificates that they show take TLS", "GRPC:SASL_SSL")
+                ("nodes connect there, too, and their certificates require TLS", "GRPC:SASL_SSL")
             }
             ListenerName::Http if protocol.has_logins() => {
                 ("it takes PLAINTEXT or SSL; `metrics.anonymous.enable = false` asks for logins", "HTTP:SSL")
@@ -84,7 +84,8 @@ impl ConfigBuilder {
         let plaintext_too = self.accepts_plaintext(listener);
         if plaintext_too {
             warnings.push(format!(
-                "{listener} also takes connections without TLS: take out `ssl.plaintext.enable` once nothing needs them"
+                "{listener} also accepts connections without TLS: remove `ssl.plaintext.enable` once \
+                 nothing needs them"
             ));
         }
         Some(ServerTlsOptions { keystore, truststore, client_auth, plaintext_too })
@@ -132,7 +133,7 @@ impl ConfigBuilder {
         if mechanisms.is_empty() {
             self.reject(
                 key,
-                format!("is empty, so nobody could log in to {listener}"),
+                format!("is empty, so no client could authenticate on {listener}"),
                 "write at least one, as in [\"SCRAM-SHA-512\"]",
             );
         }
@@ -145,7 +146,8 @@ impl ConfigBuilder {
         }
         if mechanisms.contains(&Mechanism::Plain) && !protocol.has_tls() {
             warnings.push(format!(
-                "{listener} takes passwords without encryption (PLAIN): let it use SASL_SSL, or take PLAIN out of `{key}`"
+                "{listener} accepts passwords without encryption (PLAIN): use SASL_SSL, or remove PLAIN \
+                 from `{key}`"
             ));
         }
         mechanisms

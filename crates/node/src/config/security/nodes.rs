@@ -40,15 +40,15 @@ impl ConfigBuilder {
             let (problem, advice) = match (uses_tls, protocol) {
                 (true, SecurityProtocol::Plaintext) => (
                     format!("nodes connect to each other by TLS, which {name} does not have"),
-                    "let GRPC and CONTROLLER use SSL both, or neither",
+                    "use SSL for both GRPC and CONTROLLER, or for neither",
                 ),
                 (false, SecurityProtocol::Ssl) if !self.accepts_plaintext(name) => (
-                    format!("nodes connect to each other without TLS, which {name} does not take"),
+                    format!("nodes connect to each other without TLS, which {name} does not accept"),
                     "leave it out, or set `ssl.plaintext.enable = true` until all nodes connect by TLS",
                 ),
                 (false, SecurityProtocol::SaslSsl) => (
                     format!(
-                        "without TLS nodes have no certificates to show, and {name} lets nobody in without one or a login"
+                        "without TLS nodes can't present certificates, and {name} requires authentication"
                     ),
                     "leave it out, or let GRPC use SSL until all nodes connect by TLS",
                 ),
@@ -74,7 +74,8 @@ impl ConfigBuilder {
         let anonymous = Principal::anonymous();
         if config.super_users.contains(&anonymous) {
             warnings.push(format!(
-                "`super.users` has {anonymous}: everybody may do everything who reaches a listener that asks for no login"
+                "`super.users` has {anonymous}: any client of a listener without authentication has every \
+                 permission"
             ));
             return;
         }
@@ -121,7 +122,8 @@ fn obstacle(config: &SecurityConfig) -> Option<(String, String)> {
     let anonymous = Principal::anonymous();
     Some((
         format!(
-            "they show no certificates at {anonymous_listeners}, so they are {anonymous}, which is none of `super.users`"
+            "they show no certificates at {anonymous_listeners}, so they are {anonymous}, which is not in \
+             `super.users`"
         ),
         format!("let GRPC and CONTROLLER use SSL in `{PROTOCOLS}`, with `ssl.client.auth = \"requested\"`"),
     ))

@@ -164,7 +164,7 @@ fn invalid_security_settings_are_errors() {
         (map("GRPC:SSL") + with_store, "nodes connect to each other by TLS, which CONTROLLER does not have"),
         (
             map("GRPC:SSL,CONTROLLER:SSL") + with_store + "security.inter.broker.protocol = \"PLAINTEXT\"\n",
-            "without TLS, which GRPC does not take; leave it out, or set `ssl.plaintext.enable = true`",
+            "without TLS, which GRPC does not accept; leave it out, or set `ssl.plaintext.enable = true`",
         ),
         (
             map("KAFKA:SSL") + with_store + "ssl.client.auth = \"requested\"\n",
@@ -172,7 +172,7 @@ fn invalid_security_settings_are_errors() {
         ),
         (
             map("KAFKA:SASL_PLAINTEXT") + "sasl.enabled.mechanisms = []\n",
-            "sasl.enabled.mechanisms: is empty, so nobody could log in to KAFKA",
+            "sasl.enabled.mechanisms: is empty, so no client could authenticate on KAFKA",
         ),
         (
             map("KAFKA:SASL_PLAINTEXT") + "listener.name.kafka.sasl.enabled.mechanisms = \"OAUTHBEARER\"\n",
@@ -212,9 +212,9 @@ fn legal_but_unsafe_settings_are_warnings() {
     let open = "metrics.anonymous.enable = true\n";
     let everybody = "authorizer.class.name = \"StandardAuthorizer\"\nsuper.users = \"User:ANONYMOUS\"\n";
     for (text, expected) in [
-        (map("KAFKA:SASL_PLAINTEXT") + open, "KAFKA takes passwords without encryption (PLAIN)"),
-        ("metrics.anonymous.enable = false\n".into(), "HTTP takes it without encryption"),
-        (everybody.into(), "everybody may do everything"),
+        (map("KAFKA:SASL_PLAINTEXT") + open, "KAFKA accepts passwords without encryption (PLAIN)"),
+        ("metrics.anonymous.enable = false\n".into(), "HTTP accepts credentials without encryption"),
+        (everybody.into(), "has every permission"),
         (
             "authorizer.class.name = \"StandardAuthorizer\"\nallow.everyone.if.no.acl.found = true\n".into(),
             "once an access control list names the cluster",
