@@ -185,6 +185,12 @@ async fn close(
     }
 }
 
+/// The table output of `connections list`, with its note on missing brokers.
+pub fn connections_text(response: ListConnectionsResponse) -> String {
+    let found = Connections::from(response);
+    found.table() + &found.missing_note().unwrap_or_default()
+}
+
 fn count_text(count: u64) -> String {
     if count == 1 { "1 connection".to_owned() } else { format!("{} connections", grouped(count)) }
 }

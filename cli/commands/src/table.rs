@@ -15,10 +15,10 @@ const NAME_COLUMNS: [&str; 7] =
 /// Names keep so much, however narrow the terminal is. Kafka's names of configs are nearly all shorter.
 const NAME_WIDTH_MIN: usize = 48;
 
-const GAP: usize = 2;
+pub const GAP: usize = 2;
 
 /// Some commands indent their tables.
-const INDENT: usize = 2;
+pub const INDENT: usize = 2;
 
 #[derive(Debug)]
 pub struct Rows {
@@ -87,7 +87,7 @@ fn widest(rows: &[Vec<String>], column: usize, max: usize) -> usize {
 }
 
 /// Leaves out the middle: names that begin alike mostly differ at their ends.
-fn shortened(name: &str, width: usize) -> String {
+pub fn shortened(name: &str, width: usize) -> String {
     if name.width() <= width {
         return name.to_owned();
     }

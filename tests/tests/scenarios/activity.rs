@@ -74,7 +74,17 @@ fn top_adds_up_the_brokers_and_says_why_a_group_is_behind() {
         "followers are no clients"
     );
 
-    let drawn = on_terminal(&cluster, "top", "billing", "q");
+    let filtered = cluster.cli(&["top", "--filter", "BILL", "--output", "json"]).json();
+    assert_eq!((&filtered["topics"], &filtered["groups"][0]["group"]), (&json!([]), &json!("billing")));
+    let steps = [
+        ("billing", "/quiet"),
+        ("No active group matches", "\x1bg"),
+        ("billing", "\x1b[B"),
+        ("\x1b[7mbilling", "\n"),
+        ("COMMITTED", "\x1bb\n"),
+        ("Broker: ", "q"),
+    ];
+    let drawn = on_terminal(&cluster, "top", &steps);
     assert!(drawn.contains("[q]uit") && drawn.contains("no members"), "{drawn}");
     assert!(drawn.ends_with("\x1b[?1049l"), "the screen is given back: {drawn:?}");
 
@@ -83,8 +93,8 @@ fn top_adds_up_the_brokers_and_says_why_a_group_is_behind() {
     wait_for(&cluster, "the lost broker to be named", look, |top| top["missing_brokers"] == json!([3]));
 }
 
-/// Runs a command on a terminal, which `script` of util-linux makes, and presses a key once it has shown a text.
-fn on_terminal(cluster: &Cluster, command: &str, text: &str, key: &str) -> String {
+/// Runs a command on a terminal, which `script` of util-linux makes, and in each step waits for a text and presses keys.
+fn on_terminal(cluster: &Cluster, command: &str, steps: &[(&str, &str)]) -> String {
     let mut script = Command::new("timeout");
     let command = format!("stty rows 40 cols 120; \"$VLTAVA\" {command}");
     script.args(["100", "script", "--quiet", "--return", "--command", &command, "/dev/null"]);
@@ -93,13 +103,16 @@ fn on_terminal(cluster: &Cluster, command: &str, text: &str, key: &str) -> Strin
     let mut keyboard = script.stdin.take().expect("it is piped");
     let mut screen = script.stdout.take().expect("it is piped");
     let mut shown = Vec::new();
-    while !String::from_utf8_lossy(&shown).contains(text) {
-        let mut part = [0; 4096];
-        let length = screen.read(&mut part).expect("it can be read");
-        assert!(length > 0, "it has ended without `{text}`: {}", String::from_utf8_lossy(&shown));
-        shown.extend(&part[..length]);
+    for (text, keys) in steps {
+        let start = shown.len();
+        while !String::from_utf8_lossy(&shown[start..]).contains(text) {
+            let mut part = [0; 4096];
+            let length = screen.read(&mut part).expect("it can be read");
+            assert!(length > 0, "it has ended without `{text}`: {}", String::from_utf8_lossy(&shown));
+            shown.extend(&part[..length]);
+        }
+        keyboard.write_all(keys.as_bytes()).expect("it reads");
     }
-    keyboard.write_all(key.as_bytes()).expect("it reads");
     screen.read_to_end(&mut shown).expect("it can be read");
     assert!(script.wait().expect("it ends").success());
     String::from_utf8_lossy(&shown).into_owned()

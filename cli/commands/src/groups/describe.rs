@@ -192,6 +192,11 @@ impl From<GroupMember> for Member {
     }
 }
 
+/// The command's table output for one group.
+pub fn group_text(described: DescribeGroupResponse) -> String {
+    block(&described.into())
+}
+
 fn block(group: &GroupDescription) -> String {
     let GroupDescription { group: Group { group: name, r#type, state, protocol_type, coordinator }, .. } =
         group;

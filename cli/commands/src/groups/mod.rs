@@ -1,7 +1,7 @@
 //! `vltava groups`: lists, describes and deletes consumer groups, and resets their committed offsets.
 
 mod delete;
-mod describe;
+pub mod describe;
 mod list;
 mod offsets_file;
 mod old_offsets;

@@ -1,5 +1,9 @@
 //! `vltava top`: what is busy and what falls behind, renewed in a terminal or printed once.
 
+mod controls;
+mod details;
+mod keys;
+mod layout;
 mod screen;
 mod tables;
 
@@ -10,10 +14,12 @@ use serde::Serialize;
 use tokio::time::Instant;
 use vltava_client::{Admin, ClientError, TopicSurvey};
 use vltava_health::Health;
-use vltava_health::overview::{Order, Overview, ROWS_MAX};
+use vltava_health::overview::{Order, Overview, ROWS_MAX, Rates};
 
+use self::controls::{Action, Controls, Mode};
+use self::details::Details;
 use self::screen::Screen;
-use self::tables::Layout;
+use self::tables::{Frame, Size};
 use crate::client;
 use crate::command_timeout::{WaitMode, run_with_timeout};
 use crate::context::Context;
@@ -28,6 +34,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 
+/// Typing a filter causes one request rather than one for each letter.
+const RELOAD_DELAY: Duration = Duration::from_millis(100);
+
 /// Rows of each table without a terminal.
 const ROWS_DEFAULT: usize = 20;
 
@@ -40,7 +49,8 @@ Examples:
   vltava top --once                        print once, as in a pipe
   vltava top --output json | jq -r '.topics[0].topic'
 
-Keys: b, t, c, g show brokers, topics, clients or groups alone, a shows all; s changes the order; q quits.
+Keys: b, t, c, g show brokers, topics, clients or groups alone, a shows all; s changes the order; / filters by name; \
+the arrow keys or j and k select a row, Enter opens it and Esc goes back; q quits.
 
 Rates are per second, over the last ten seconds; the bars show up to ten minutes. Lag is measured every ten seconds. Only what the \
 user may describe is shown.")]
@@ -52,6 +62,10 @@ pub struct TopArgs {
     /// Sort order; groups are sorted by lag unless this is `name`
     #[arg(long, value_enum, default_value_t)]
     sort: Sort,
+
+    /// Show only topics, clients and groups with this text in a name, ignoring case
+    #[arg(long, value_name = "TEXT")]
+    filter: Option<String>,
 
     /// Rows per table [default: fit the terminal, otherwise 20]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=ROWS_MAX as i64))]
@@ -92,9 +106,20 @@ struct Report {
     health: Option<Health>,
     #[serde(flatten)]
     overview: Overview,
+    #[serde(skip)]
+    details: Option<Details>,
 }
 
 impl TopArgs {
+    fn controls(&self) -> Controls {
+        Controls {
+            view: self.show,
+            sort: self.sort,
+            filter: self.filter.clone().unwrap_or_default(),
+            ..Controls::default()
+        }
+    }
+
     pub fn is_live(&self, context: &Context) -> bool {
         !self.once && context.format == Format::Table && Screen::is_possible()
     }
@@ -120,47 +145,60 @@ impl Sort {
     }
 }
 
-async fn ask(admin: &Admin, survey: &TopicSurvey, rows: usize, sort: Sort) -> Result<Report, ClientError> {
-    let overview = Overview::ask(admin, rows, sort.order()).await?;
+async fn ask(
+    admin: &Admin,
+    survey: &TopicSurvey,
+    rows: usize,
+    controls: &Controls,
+) -> Result<Report, ClientError> {
+    let mut rates = Rates::ask(admin).await?;
+    rates.retain_matching(&controls.filter);
+    let overview = Overview::ask_about(admin, rates, rows, controls.sort.order()).await?;
     // Asking without the permission would only fill the audit log.
     let health = match overview.total {
         Some(_) => Some(Health::ask(admin, survey).await?),
         None => None,
     };
-    Ok(Report { health, overview })
+    let details = match controls.open_row() {
+        Some(row) => Some(Details::ask(admin, row.clone(), &overview).await),
+        None => None,
+    };
+    Ok(Report { health, overview, details })
 }
 
 pub async fn print_once(args: TopArgs, context: &Context) -> CliResult {
     let rows = args.limit.map_or(ROWS_DEFAULT, usize::from);
     let admin = Admin::with_timeout(client::connect(context)?, context.timeout.unwrap_or(REQUEST_TIMEOUT));
-    let report = ask(&admin, &TopicSurvey::default(), rows, args.sort).await?;
+    let controls = args.controls();
+    let report = ask(&admin, &TopicSurvey::default(), rows, &controls).await?;
     output::print(context.format, &report, |report| {
-        tables::render(report, &Layout { view: args.show, height: None, width: None })
+        tables::render(report, &controls, &Size::default()).lines.join("\n") + "\n"
     })
 }
 
 /// Runs until `q` or a signal. While the cluster does not answer, the last figures stay, with their age.
-pub async fn show_live(mut args: TopArgs, context: &Context, on_wait: impl FnMut(&str)) -> CliResult {
+pub async fn show_live(args: TopArgs, context: &Context, on_wait: impl FnMut(&str)) -> CliResult {
     let admin = Admin::with_timeout(client::connect(context)?, context.timeout.unwrap_or(REQUEST_TIMEOUT))
         .with_failover();
     let rows = |args: &TopArgs| args.limit.map_or_else(|| Screen::size().0, usize::from);
     let survey = TopicSurvey::default();
+    let mut controls = args.controls();
     // A wrong address or login ends the command before it takes over the terminal.
-    let first = async { Ok(ask(&admin, &survey, rows(&args), args.sort).await?) };
+    let first = async { Ok(ask(&admin, &survey, rows(&args), &controls).await?) };
     let mut report = run_with_timeout(context, WaitMode::Response, first, on_wait).await?;
     let signals = Signals::handle()?;
     let mut screen = Screen::open()?;
     let mut answered_at = Instant::now();
     let mut failure: Option<ClientError> = None;
-    let renew = |pause: Duration, rows, sort| {
+    let renew = |pause: Duration, rows, controls: Controls| {
         let (admin, survey) = (&admin, &survey);
         Box::pin(async move {
             tokio::time::sleep(pause).await;
-            ask(admin, survey, rows, sort).await
+            ask(admin, survey, rows, &controls).await
         })
     };
     let interval = args.interval.max(INTERVAL_MIN);
-    let mut next = renew(interval, rows(&args), args.sort);
+    let mut next = renew(interval, rows(&args), controls.clone());
     let mut redraws = tokio::time::interval(INTERVAL_MIN);
     loop {
         let age = answered_at.elapsed();
@@ -169,31 +207,25 @@ pub async fn show_live(mut args: TopArgs, context: &Context, on_wait: impl FnMut
             None if age > interval.saturating_add(REQUEST_TIMEOUT / 2) => {
                 format!("NO ANSWER for {} s", age.as_secs())
             }
-            None => keys_text(args.sort),
+            None => controls.help(),
         };
         let (height, width) = Screen::size();
-        let layout = Layout { view: args.show, height: Some(height.saturating_sub(1)), width: Some(width) };
-        screen.draw(&format!("{status}\n{}", tables::render(&report, &layout)))?;
+        let status_lines = status.split('\n').count();
+        let frame = live_frame(&report, &mut controls, height.saturating_sub(status_lines), width);
+        let selected_line = frame.selected_line.map(|line| line + status_lines);
+        screen.draw(&format!("{status}\n{}", frame.lines.join("\n")), selected_line)?;
         tokio::select! {
             result = &mut next => {
                 match result {
                     Ok(new) => (report, answered_at, failure) = (new, Instant::now(), None),
                     Err(error) => failure = Some(error),
                 }
-                next = renew(interval, rows(&args), args.sort);
+                next = renew(interval, rows(&args), controls.clone());
             }
-            key = screen.key() => match key {
-                Some(b'q') | None => return Ok(()),
-                Some(b'a') => args.show = View::All,
-                Some(b'b') => args.show = View::Brokers,
-                Some(b't') => args.show = View::Topics,
-                Some(b'c') => args.show = View::Clients,
-                Some(b'g') => args.show = View::Groups,
-                Some(b's') => {
-                    args.sort = args.sort.next();
-                    next = renew(Duration::ZERO, rows(&args), args.sort);
-                }
-                Some(_) => {}
+            key = screen.key() => match key.map_or(Action::Quit, |key| controls.press(key, &frame.rows)) {
+                Action::Quit => return Ok(()),
+                Action::Reload => next = renew(RELOAD_DELAY, rows(&args), controls.clone()),
+                Action::Redraw => {}
             },
             _ = redraws.tick() => {}
             _ = signals.first() => return Ok(()),
@@ -201,7 +233,16 @@ pub async fn show_live(mut args: TopArgs, context: &Context, on_wait: impl FnMut
     }
 }
 
-fn keys_text(sort: Sort) -> String {
-    let sort = sort.to_possible_value().expect("no order is hidden");
-    format!("[a]ll [b]rokers [t]opics [c]lients [g]roups   [s]ort: {}   [q]uit", sort.get_name())
+/// Also stops the details from scrolling beyond their end.
+fn live_frame(report: &Report, controls: &mut Controls, height: usize, width: usize) -> Frame {
+    let details = report.details.as_ref().filter(|details| Some(&details.row) == controls.open_row());
+    let Mode::Details { first_line } = &mut controls.mode else {
+        return tables::render(report, controls, &Size { height: Some(height), width: Some(width) });
+    };
+    let text = details.map_or("Loading…", |details| details.text.as_str());
+    // Only the summary wraps: a table is easier to read with its last column cut.
+    let mut lines = layout::wrap(text.lines().next().unwrap_or_default(), width, usize::MAX);
+    lines.extend(text.lines().skip(1).map(str::to_owned));
+    *first_line = (*first_line).min(lines.len().saturating_sub(height));
+    Frame { lines: lines.split_off(*first_line), ..Frame::default() }
 }

@@ -6,6 +6,7 @@ use console::{Term, truncate_str};
 use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
 use tokio::sync::mpsc;
 
+use super::keys::{Key, parse_keys};
 use crate::exit::{CliError, CliResult};
 use crate::output::write_out;
 
@@ -13,6 +14,8 @@ use crate::output::write_out;
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
 const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 
+const REVERSE: &str = "\x1b[7m";
+const NORMAL: &str = "\x1b[m";
 const HOME: &str = "\x1b[H";
 const CLEAR_LINE_END: &str = "\x1b[K";
 const CLEAR_SCREEN_END: &str = "\x1b[J";
@@ -20,7 +23,7 @@ const CLEAR_SCREEN_END: &str = "\x1b[J";
 /// Leaves the terminal as it was when it is dropped.
 pub struct Screen {
     before: Termios,
-    keys: mpsc::Receiver<u8>,
+    keys: mpsc::Receiver<Key>,
 }
 
 impl Screen {
@@ -45,23 +48,39 @@ impl Screen {
         let screen = Self { before, keys };
         // Ends with the process.
         tokio::task::spawn_blocking(move || {
-            io::stdin().lock().bytes().map_while(Result::ok).try_for_each(|key| sender.blocking_send(key))
+            let mut input = [0; 1024];
+            loop {
+                let keys = match io::stdin().read(&mut input) {
+                    Ok(length @ 1..) => parse_keys(&input[..length]),
+                    Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                    Ok(_) | Err(_) => return,
+                };
+                if keys.into_iter().any(|key| sender.blocking_send(key).is_err()) {
+                    return;
+                }
+            }
         });
         write_out(ENTER.as_bytes())?;
         Ok(screen)
     }
 
     /// `None` when the terminal is gone.
-    pub async fn key(&mut self) -> Option<u8> {
+    pub async fn key(&mut self) -> Option<Key> {
         self.keys.recv().await
     }
 
     /// Overwrites instead of clearing first, so that nothing flickers. What does not fit is cut.
-    pub fn draw(&self, text: &str) -> CliResult {
+    pub fn draw(&self, text: &str, selected_line: Option<usize>) -> CliResult {
         let (lines, columns) = Self::size();
         // In the last column, clearing the rest of a line would take its last character.
-        let fit = |line| format!("{}{CLEAR_LINE_END}", truncate_str(line, columns.saturating_sub(1), ""));
-        let lines: Vec<String> = text.lines().take(lines).map(fit).collect();
+        let fit = |(index, line): (usize, &str)| {
+            let line = truncate_str(line, columns.saturating_sub(1).max(1), "…");
+            match Some(index) == selected_line {
+                true => format!("{REVERSE}{line}{NORMAL}{CLEAR_LINE_END}"),
+                false => format!("{line}{CLEAR_LINE_END}"),
+            }
+        };
+        let lines: Vec<String> = text.lines().take(lines).enumerate().map(fit).collect();
         write_out(format!("{HOME}{}{CLEAR_SCREEN_END}", lines.join("\n")).as_bytes())
     }
 }

@@ -1,93 +1,68 @@
 //! The text of `vltava top`. Pure.
 
-use console::truncate_str;
 use vltava_health::overview::{Overview, Traffic};
 use vltava_health::{Health, duration_text};
 
+use super::controls::{Controls, RowId};
+use super::layout::{Row, Table, share, wrap};
 use super::{Report, View};
 use crate::disk_usage::size_text;
-use crate::output::{Rows, grouped, numbers};
+use crate::output::{grouped, numbers};
 use crate::text::{one_line, user_name};
-
-const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-
-/// The characters of a sparkline.
-const SPARKLINE_WIDTH: usize = 20;
 
 /// Problems and warnings above the tables.
 const PROBLEMS_MAX: usize = 3;
+const SENTENCE_LINES_MAX: usize = 2;
 
-pub struct Layout {
-    pub view: View,
-    /// Lines and columns of the terminal; `None` where nothing has to be cut.
+/// Lines and columns of the terminal; `None` where nothing has to be cut.
+#[derive(Default)]
+pub struct Size {
     pub height: Option<usize>,
     pub width: Option<usize>,
 }
 
-/// A table before it is cut to fit.
-struct Table {
-    headings: &'static [&'static str],
-    rows: Vec<Vec<String>>,
-    /// How many rows there would be without any limit.
-    count: usize,
-    when_empty: &'static str,
+#[derive(Default)]
+pub struct Frame {
+    pub lines: Vec<String>,
+    /// The rows that are shown, from the top.
+    pub rows: Vec<RowId>,
+    pub selected_line: Option<usize>,
 }
 
-pub fn render(report: &Report, layout: &Layout) -> String {
+pub fn render(report: &Report, controls: &Controls, size: &Size) -> Frame {
     let overview = &report.overview;
-    let mut text = head(report.health.as_ref(), overview);
-    // A quarter of the line for a name leaves room for the figures.
-    let name = |text: &str| {
-        let text = if text.is_empty() { "-".to_owned() } else { one_line(text) };
-        layout.width.map_or_else(|| text.clone(), |width| truncate_str(&text, (width / 4).max(8), "…").into())
-    };
+    let lines = head(report.health.as_ref(), overview, size.width.unwrap_or(usize::MAX));
+    let mut frame = Frame { lines, ..Frame::default() };
     let sees_cluster = overview.total.is_some();
     let tables = [
         (View::Brokers, sees_cluster.then(|| brokers(overview))),
-        (View::Topics, Some(topics(overview, name))),
-        (View::Clients, sees_cluster.then(|| clients(overview, name))),
-        (View::Groups, Some(groups(overview, name))),
+        (View::Topics, Some(topics(overview))),
+        (View::Clients, sees_cluster.then(|| clients(overview))),
+        (View::Groups, Some(groups(overview))),
     ];
-    let tables = tables.into_iter().filter(|(view, _)| layout.view == View::All || layout.view == *view);
+    let tables = tables.into_iter().filter(|(view, _)| controls.view == View::All || controls.view == *view);
     let tables: Vec<Table> = tables.filter_map(|(_, table)| table).collect();
     // Each table takes an empty line and its headings.
-    let room = layout.height.map(|height| height.saturating_sub(text.lines().count() + 2 * tables.len()));
+    let room = size.height.map(|height| height.saturating_sub(frame.lines.len() + 2 * tables.len()));
     let lengths: Vec<usize> = tables.iter().map(|table| table.rows.len()).collect();
-    for (table, rows) in tables.iter().zip(share(room.unwrap_or(usize::MAX), &lengths)) {
-        text.push('\n');
-        text.push_str(&table.render(rows));
-    }
-    text
-}
-
-/// Divides lines evenly among tables; what a short one does not need goes to the others.
-fn share(mut room: usize, lengths: &[usize]) -> Vec<usize> {
-    let mut shortest_first: Vec<usize> = (0..lengths.len()).collect();
-    shortest_first.sort_by_key(|table| lengths[*table]);
-    let mut shares = vec![0; lengths.len()];
-    for (done, table) in shortest_first.into_iter().enumerate() {
-        shares[table] = lengths[table].min((room / (lengths.len() - done)).max(1));
-        room = room.saturating_sub(shares[table]);
-    }
-    shares
-}
-
-impl Table {
-    fn render(&self, rows: usize) -> String {
-        if self.rows.is_empty() {
-            return format!("{}\n", self.when_empty);
+    for (table, row_count) in tables.iter().zip(share(room.unwrap_or(usize::MAX), &lengths)) {
+        frame.lines.push(String::new());
+        let rows = &table.rows[..row_count];
+        if let Some(index) = rows.iter().position(|row| Some(&row.id) == controls.selection.as_ref()) {
+            frame.selected_line = Some(frame.lines.len() + 1 + index);
         }
-        let first = match rows < self.count {
-            true => format!("{} ({rows} of {})", self.headings[0], self.count),
-            false => self.headings[0].to_owned(),
+        frame.rows.extend(rows.iter().map(|row| row.id.clone()));
+        let text = match row_count {
+            0 if controls.filter.is_empty() => table.when_empty.to_owned(),
+            0 => format!("No active {} matches the filter.", table.headings[0]),
+            _ => table.render(row_count, size.width),
         };
-        let mut table = Rows::new(&[&[first.as_str()], &self.headings[1..]].concat());
-        self.rows.iter().take(rows).for_each(|row| table.add(row));
-        table.render()
+        frame.lines.extend(text.lines().map(str::to_owned));
     }
+    frame
 }
 
-fn head(health: Option<&Health>, overview: &Overview) -> String {
+fn head(health: Option<&Health>, overview: &Overview, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     match health {
         Some(health) => {
@@ -121,7 +96,7 @@ fn head(health: Option<&Health>, overview: &Overview) -> String {
     if overview.is_partial {
         lines.push("More topics, clients or groups are active than brokers keep figures for.".to_owned());
     }
-    lines.iter().map(|line| one_line(line) + "\n").collect()
+    lines.iter().flat_map(|line| wrap(&one_line(line), width, SENTENCE_LINES_MAX)).collect()
 }
 
 fn brokers(overview: &Overview) -> Table {
@@ -132,57 +107,59 @@ fn brokers(overview: &Overview) -> Table {
             Some(seconds) => format!("{}% used, full in {}", disk.used_percent(), duration_text(seconds)),
             None => format!("{}% used", disk.used_percent()),
         });
-        let [written, read, history] = traffic_cells(&row.traffic);
-        vec![row.broker.to_string(), written, read, history, disk]
+        let [written, read] = traffic_cells(&row.traffic);
+        let cells = vec![row.broker.to_string(), written, read, disk];
+        Row { id: RowId::Broker(row.broker), cells, history: history(&row.traffic) }
     });
     Table {
-        headings: &["broker", "written/s", "read/s", "ten minutes", "disk"],
+        headings: &["broker", "written/s", "read/s", "disk"],
         rows: rows.collect(),
         count: overview.brokers.len(),
         when_empty: "No broker answers.",
     }
 }
 
-fn topics(overview: &Overview, name: impl Fn(&str) -> String) -> Table {
+fn topics(overview: &Overview) -> Table {
     let rows = overview.topics.iter().map(|row| {
-        let [written, read, history] = traffic_cells(&row.traffic);
-        vec![name(&row.topic), written, read, records(row.traffic.written_records), history]
+        let [written, read] = traffic_cells(&row.traffic);
+        let cells = vec![name(&row.topic), written, read, records(row.traffic.written_records)];
+        Row { id: RowId::Topic(row.topic.clone()), cells, history: history(&row.traffic) }
     });
     Table {
-        headings: &["topic", "written/s", "read/s", "records/s", "ten minutes"],
+        headings: &["topic", "written/s", "read/s", "records/s"],
         rows: rows.collect(),
         count: overview.active_topics,
         when_empty: "No topic was written or read within the last ten seconds.",
     }
 }
 
-fn clients(overview: &Overview, name: impl Fn(&str) -> String) -> Table {
+fn clients(overview: &Overview) -> Table {
     let rows = overview.clients.iter().map(|row| {
-        let [written, read, history] = traffic_cells(&row.traffic);
+        let [written, read] = traffic_cells(&row.traffic);
         let client = &row.client;
-        vec![
+        let cells = vec![
             name(&client.client_id),
             name(user_name(&client.principal)),
             name(&client.host),
             written,
             read,
-            history,
-        ]
+        ];
+        Row { id: RowId::Client(client.clone()), cells, history: history(&row.traffic) }
     });
     Table {
-        headings: &["client", "user", "host", "written/s", "read/s", "ten minutes"],
+        headings: &["client", "user", "host", "written/s", "read/s"],
         rows: rows.collect(),
         count: overview.active_clients,
         when_empty: "No client has written or read within the last ten seconds.",
     }
 }
 
-fn groups(overview: &Overview, name: impl Fn(&str) -> String) -> Table {
+fn groups(overview: &Overview) -> Table {
     let rows = overview.groups.iter().map(|row| {
         let progress = &row.progress;
         let words = [progress.reason.unwrap_or_default(), &progress.trend_text];
         let words: Vec<&str> = words.into_iter().filter(|word| !word.is_empty()).collect();
-        vec![
+        let cells = vec![
             name(&row.group),
             grouped(progress.lag),
             match progress.is_lag_time_unknown {
@@ -190,26 +167,29 @@ fn groups(overview: &Overview, name: impl Fn(&str) -> String) -> Table {
                 false => duration_text(progress.lag_ms / 1000),
             },
             records(progress.committed_records),
-            name_or_dash(words.join(", ")),
-            sparkline(&progress.lag_history),
-        ]
+            name(&words.join(", ")),
+        ];
+        Row { id: RowId::Group(row.group.clone()), cells, history: progress.lag_history.clone() }
     });
     Table {
-        headings: &["group", "lag", "behind", "records/s", "state", "ten minutes"],
+        headings: &["group", "lag", "behind", "records/s", "state"],
         rows: rows.collect(),
         count: overview.active_groups,
         when_empty: "No group has lag or commits.",
     }
 }
 
-fn name_or_dash(text: String) -> String {
-    if text.is_empty() { "-".to_owned() } else { text }
+fn name(text: &str) -> String {
+    if text.is_empty() { "-".to_owned() } else { one_line(text) }
 }
 
-fn traffic_cells(traffic: &Traffic) -> [String; 3] {
+fn traffic_cells(traffic: &Traffic) -> [String; 2] {
+    [size_text(Some(traffic.written_bytes)), size_text(Some(traffic.read_bytes))]
+}
+
+fn history(traffic: &Traffic) -> Vec<u64> {
     let both = traffic.written_history.iter().zip(&traffic.read_history);
-    let both: Vec<u64> = both.map(|(written, read)| written.saturating_add(*read)).collect();
-    [size_text(Some(traffic.written_bytes)), size_text(Some(traffic.read_bytes)), sparkline(&both)]
+    both.map(|(written, read)| written.saturating_add(*read)).collect()
 }
 
 fn records(per_second: f32) -> String {
@@ -220,17 +200,10 @@ fn records(per_second: f32) -> String {
     }
 }
 
-/// Each bar is the largest of its values; the lowest bar is for nothing at all.
-fn sparkline(values: &[u64]) -> String {
-    let top = values.iter().copied().max().unwrap_or(0).max(1);
-    let peaks =
-        values.chunks(values.len().div_ceil(SPARKLINE_WIDTH).max(1)).filter_map(|part| part.iter().max());
-    peaks.map(|peak| BARS[(u128::from(*peak) * 7).div_ceil(top.into()) as usize]).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use vltava_health::overview::{Order, Rates};
+    use vltava_health::overview::{Client, ClientRow, GroupRow, Order, Rates};
+    use vltava_proto::v1::GroupRates;
 
     use super::*;
 
@@ -246,12 +219,12 @@ mod tests {
             missing_brokers: vec![4],
             ..Rates::default()
         };
-        Report { health: None, overview: Overview::of(rates, 100, Order::Busiest) }
+        Report { health: None, details: None, overview: Overview::of(rates, 100, Order::Busiest) }
     }
 
     #[test]
     fn tables_fit_a_terminal_and_say_what_is_left_out() {
-        let text = render(&report(500), &Layout { view: View::All, height: Some(23), width: Some(80) });
+        let text = on_terminal(&report(500));
         assert_eq!(text.lines().count(), 23, "{text}");
         assert!(text.lines().all(|line| line.chars().count() < 80), "{text}");
         assert!(text.contains("TOPIC (9 OF 500)") && text.contains("do not answer: 4"), "{text}");
@@ -260,17 +233,35 @@ mod tests {
 
     #[test]
     fn in_a_pipe_names_are_whole_and_do_not_control_a_terminal() {
-        let text = render(&report(1), &Layout { view: View::Topics, height: None, width: None });
+        let controls = Controls { view: View::Topics, ..Controls::default() };
+        let text = render(&report(1), &controls, &Size::default()).lines.join("\n");
         assert!(text.contains(&format!("{}\\u{{1b}}[2J0  2.00KiB", "long".repeat(20))), "{text}");
         assert!(!text.contains('\x1b') && !text.contains("BROKER"), "{text}");
     }
 
+    fn on_terminal(report: &Report) -> String {
+        render(report, &Controls::default(), &Size { height: Some(23), width: Some(80) }).lines.join("\n")
+    }
+
     #[test]
-    fn a_sparkline_shows_peaks_and_tells_little_from_nothing() {
-        assert_eq!(sparkline(&[0, 1, 500, 1000]), "▁▂▅█");
-        let mut values = [0; 120];
-        values[61] = u64::MAX;
-        assert_eq!(sparkline(&values), "▁▁▁▁▁▁▁▁▁▁█▁▁▁▁▁▁▁▁▁");
-        assert_eq!(sparkline(&[]), "");
+    fn long_names_leave_room_for_the_newest_bar() {
+        let mut report = report(0);
+        let long = "x".repeat(60);
+        let mut traffic =
+            Traffic { written_history: vec![0; 120], read_history: vec![0; 120], ..Traffic::default() };
+        traffic.written_history[119] = 1000;
+        let client = Client { principal: long.clone(), client_id: long.clone(), host: long };
+        report.overview.clients.push(ClientRow { client, traffic });
+        let text = on_terminal(&report);
+        assert!(text.lines().all(|line| line.chars().count() < 80) && text.contains("▁█\n"), "{text}");
+    }
+
+    #[test]
+    fn an_unknown_lag_time_is_not_shown_as_zero() {
+        let mut report = report(0);
+        let rates = GroupRates { lag: 7, is_lag_time_unknown: true, ..GroupRates::default() };
+        report.overview.groups.push(GroupRow { group: "billing".into(), progress: (&rates).into() });
+        let text = on_terminal(&report);
+        assert!(text.contains("billing  7    unknown"), "{text}");
     }
 }

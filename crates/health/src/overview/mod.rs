@@ -100,7 +100,17 @@ impl Overview {
     /// With the first `rows` topics, clients and groups, at most [`ROWS_MAX`], each with its history. Asks
     /// for nothing that the user may not see.
     pub async fn ask(admin: &Admin, rows: usize, order: Order) -> Result<Self, ClientError> {
-        let mut overview = Self::of(Rates::ask(admin).await?, rows.min(ROWS_MAX), order);
+        Self::ask_about(admin, Rates::ask(admin).await?, rows, order).await
+    }
+
+    /// As [`Self::ask`], for rates that the caller has filtered.
+    pub async fn ask_about(
+        admin: &Admin,
+        rates: Rates,
+        rows: usize,
+        order: Order,
+    ) -> Result<Self, ClientError> {
+        let mut overview = Self::of(rates, rows.min(ROWS_MAX), order);
         let names = HistoryNames {
             topics: overview.topics.iter().map(|row| row.topic.clone()).collect(),
             clients: overview.clients.iter().map(|row| row.client.clone()).collect(),

@@ -68,6 +68,15 @@ impl Rates {
         Ok(admin.describe_rates(request).await?.into())
     }
 
+    /// Keeps the topics, clients and groups with `text` in a name, ignoring case.
+    pub fn retain_matching(&mut self, text: &str) {
+        let text = text.to_lowercase();
+        let matches = |name: &str| name.to_lowercase().contains(&text);
+        self.topics.retain(|topic, _| matches(topic));
+        self.groups.retain(|group, _| matches(group));
+        self.clients.retain(|it, _| matches(&it.client_id) || matches(&it.principal) || matches(&it.host));
+    }
+
     /// The figures of those named, with their histories.
     pub async fn ask_histories(admin: &Admin, names: HistoryNames) -> Result<Self, ClientError> {
         let name = |Client { principal, client_id, host }| ClientName { principal, client_id, host };
