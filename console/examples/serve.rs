@@ -14,7 +14,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return Err("usage: serve BROKER:PORT,... ADDRESS:PORT".into());
     };
     let connect = Box::new(move |_: Option<&_>| Client::connect(&servers));
-    let console = router(Options { hosts: Vec::new(), connect, settings: Settings::default() });
+    let console = router(Options { hosts: Vec::new(), connect, settings: Settings::default() })?;
     let listener = TcpListener::bind(&address).await?;
     println!("http://{address}/");
     axum::serve(listener, console).await?;

@@ -283,7 +283,8 @@ impl From<DescribeGroupResponse> for Group {
         for at in &found.partitions {
             by_topic.entry(at.topic.clone()).or_default().push(at);
         }
-        let lag_by_topic = by_topic.into_iter().map(|(topic, all)| (topic, Lag::default().plus(all))).collect();
+        let lag_by_topic =
+            by_topic.into_iter().map(|(topic, all)| (topic, Lag::default().plus(all))).collect();
         let lag = Lag { lag: Some(0), lag_ms: Some(0) }.plus(&found.partitions);
         let has_reason = |at: &&GroupPartition| at.lag_reason() != LagReason::None;
         let oldest = found.partitions.iter().filter(has_reason).max_by_key(|at| at.lag_ms);

@@ -3,6 +3,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `origin_check` | refuses requests from other sites; the security headers |
+//! | `runtime` | the threads that handle all requests |
 //! | `sessions` | the client of each login |
 //! | `assets` | the pages themselves: HTML, CSS and JavaScript without a build step |
 //! | `query`, `list`, `response` | a request's parameters; filtered, sorted and paginated lists; data and errors as JSON |
@@ -37,6 +38,7 @@ mod pings;
 mod query;
 mod records;
 mod response;
+mod runtime;
 mod search;
 mod sessions;
 mod topics;
@@ -49,6 +51,7 @@ use axum::middleware;
 use axum::routing::{get, post};
 pub use changes::ChangePolicy;
 use origin_check::OriginCheck;
+use runtime::ConsoleRuntime;
 use sessions::BrowserSessions;
 pub use sessions::{Connect, Login};
 
@@ -69,6 +72,8 @@ pub struct Settings {
     pub changes: ChangePolicy,
     /// Converts the value of a named config as the command line does, such as `7d` to milliseconds.
     pub config_value: fn(&str, &str) -> String,
+    /// Lowers the priority of the calling thread. Each of the console's threads calls it first.
+    pub on_thread_start: fn(),
     /// For keys and values that name a schema of a registry.
     pub decoder: Option<Arc<vltava_schemas::Decoder>>,
 }
@@ -81,16 +86,18 @@ impl Default for Settings {
             cluster_name: None,
             changes: ChangePolicy::AfterLogin,
             config_value,
+            on_thread_start: || {},
             decoder: None,
         }
     }
 }
 
 /// The pages at `/` and `/console/`, and their data below `/api/`.
-pub fn router(options: Options) -> Router {
+pub fn router(options: Options) -> std::io::Result<Router> {
+    let runtime = ConsoleRuntime::start(options.settings.on_thread_start)?;
     let sessions = Arc::new(BrowserSessions::new(options.connect, options.settings));
     let origin_check = OriginCheck::new(options.hosts, sessions.clone());
-    Router::new()
+    let router = Router::new()
         .route("/", get(assets::index))
         .route("/console/{*file}", get(assets::file))
         .route("/api/node", get(node::describe))
@@ -114,8 +121,10 @@ pub fn router(options: Options) -> Router {
         .route("/api/transactions", get(transactions::list))
         .route("/api/transaction", get(transactions::describe))
         .route("/api/changes/{kind}", post(changes::handle))
+        .route_layer(middleware::from_fn_with_state(Arc::new(runtime), runtime::hand_over))
         .route_layer(middleware::from_fn_with_state(Arc::new(origin_check), origin_check::check))
-        .with_state(sessions)
+        .with_state(sessions);
+    Ok(router)
 }
 
 #[cfg(test)]

@@ -16,7 +16,8 @@ async fn ask(path: &str, headers: &[(&str, &str)]) -> Response<Body> {
         Some(_) => Client::connect("127.0.0.1:1"),
     };
     let mut console =
-        router(Options { hosts: Vec::new(), connect: Box::new(connect), settings: Settings::default() });
+        router(Options { hosts: Vec::new(), connect: Box::new(connect), settings: Settings::default() })
+            .unwrap();
     let request =
         headers.iter().fold(Request::get(path), |request, (name, value)| request.header(*name, *value));
     console.call(request.body(Body::empty()).unwrap()).await.unwrap()
@@ -27,6 +28,20 @@ async fn text(answer: Response<Body>) -> String {
 }
 
 const HOST: (&str, &str) = ("host", "127.0.0.1:8092");
+
+#[tokio::test]
+async fn requests_run_on_the_consoles_own_threads() {
+    let connect = |_: Option<&Login>| {
+        Err(ClientError::new(ErrorCode::BrokerNotAvailable, format!("{:?}", std::thread::current().name())))
+    };
+    let options = Options { hosts: Vec::new(), connect: Box::new(connect), settings: Settings::default() };
+    let mut console = router(options).unwrap();
+    for path in ["/api/records", "/api/search", "/api/dead-letter", "/api/topics"] {
+        let request = Request::get(path).header(HOST.0, HOST.1).body(Body::empty()).unwrap();
+        let answer = text(console.call(request).await.unwrap()).await;
+        assert!(answer.contains("vltava-console"), "{path}: {answer}");
+    }
+}
 
 #[tokio::test]
 async fn who_has_not_logged_in_is_asked_to() {

@@ -80,6 +80,7 @@ impl ConsoleAccess {
                 Some(false) => ChangePolicy::Never,
             },
             config_value: in_own_unit,
+            on_thread_start: vltava_remote_log::make_thread_preemptible,
             decoder: config.schema_registry.as_ref().map(|it| {
                 Arc::new(Decoder::new(it.url.clone(), it.user_info.as_deref().map(String::as_str)))
             }),

@@ -174,6 +174,7 @@ async fn start(
         let image = move || controller.read(|controller: &ControllerHandle| controller.published().image());
         vltava_console::router(console.options(&config, image))
     });
+    let console = console.transpose()?;
     let pages = Pages { health: health.clone(), metrics: metrics.clone(), metrics_check, console };
     let certificates = &security.certificates;
     let http = http.map(|listener| serve_http(certificates.secure(&ListenerName::Http, listener), pages));
