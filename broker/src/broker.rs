@@ -444,6 +444,7 @@ impl BrokerHandle {
     /// Hands over leadership, then stops serving and closes everything.
     pub async fn shutdown(mut self) -> HandOver {
         let handed_over = self.hand_over().await;
+        self.state.is_stopping.store(true, std::sync::atomic::Ordering::Release);
         self.stopping.send_replace(true);
         self.state.followers.close();
         let permanent_tasks = self.permanent_tasks;

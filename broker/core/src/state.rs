@@ -7,7 +7,7 @@ pub mod consumed_offsets;
 pub mod verified_partitions;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use consumed_offsets::ConsumedOffsets;
@@ -79,6 +79,8 @@ pub struct BrokerState {
     pub directories: Arc<Directories>,
     /// For tiered topics, if the config file names one.
     pub remote: Option<Arc<RemoteStore>>,
+    /// Set when a shutdown begins to close connections, which is then not their clients' fault.
+    pub is_stopping: AtomicBool,
     pub received: AtomicU64,
     pub active: watch::Sender<bool>,
     pub image: Arc<ArcSwap<Image>>,
@@ -123,6 +125,7 @@ impl BrokerState {
             shard_calls: Default::default(),
             clock: Clock::default(),
             directories,
+            is_stopping: AtomicBool::new(false),
             received: AtomicU64::new(0),
             active: watch::Sender::new(false),
             image,

@@ -60,8 +60,27 @@ impl Admin {
         partitions: Vec<NewGroupOffset>,
         validate_only: bool,
     ) -> Result<Vec<AlteredGroupOffset>, ClientError> {
-        let mut request =
-            AlterGroupOffsetsRequest { group_id: group.to_owned(), partitions, validate_only: true };
+        self.restore_group_offsets(group, partitions, Vec::new(), validate_only).await
+    }
+
+    /// Like [`Self::alter_group_offsets`], to undo an earlier call. With the `share_state` values that it returned, a
+    /// share group does not repeat the records that it had finished after its offsets.
+    ///
+    /// # Errors
+    /// Also when one of those values is corrupted.
+    pub async fn restore_group_offsets(
+        &self,
+        group: &str,
+        partitions: Vec<NewGroupOffset>,
+        share_states: Vec<bytes::Bytes>,
+        validate_only: bool,
+    ) -> Result<Vec<AlteredGroupOffset>, ClientError> {
+        let mut request = AlterGroupOffsetsRequest {
+            group_id: group.to_owned(),
+            partitions,
+            validate_only: true,
+            share_states,
+        };
         let planned =
             call!(self, GroupAdminClient, alter_group_offsets, request.clone(), CallKind::ReadOnly)?;
         if validate_only {

@@ -132,8 +132,13 @@ mod tests {
 
     #[test]
     fn partitions_without_a_commit_have_no_old_offset() {
-        let at =
-            |partition, before, offset| AlteredGroupOffset { topic: "t".into(), partition, before, offset };
+        let at = |partition, before, offset| AlteredGroupOffset {
+            topic: "t".into(),
+            partition,
+            before,
+            offset,
+            ..Default::default()
+        };
         let altered = [at(0, Some(7), 2), at(1, None, 9), at(2, Some(3), 4)];
         assert_eq!(old_offsets(&altered), "t,0,7\nt,2,3\n");
         assert_eq!(effects(&altered), ["The group skips 1 record.", "The group reads 5 records again."]);

@@ -186,6 +186,7 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     gated(&table::DELETE_PROTECTION, Level::DELETE_PROTECTION),
     gated(&table::DELIVER_TO, Level::SCHEDULED_DELIVERY),
     gated(&table::RESTORE_IN_PROGRESS, Level::BACKUPS),
+    gated(&vltava_model::configs::share::ACQUIRE_POLICY, Level::ACQUIRE_POLICY),
     GatedConfig {
         key: &table::REMOTE_STORAGE_ENABLE,
         level: Level::TIERED_STORAGE,

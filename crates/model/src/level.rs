@@ -56,6 +56,8 @@ impl Level {
     pub const TIERED_STORAGE: Self = Self(3);
     /// Backups: brokers of earlier releases would let clients use a topic that is only partly restored.
     pub const BACKUPS: Self = Self(3);
+    /// `share.acquire.policy`: brokers of earlier releases would ignore it.
+    pub const ACQUIRE_POLICY: Self = Self(4);
     /// The identity of the remote store and the progress of its manifests: earlier releases could not read such
     /// metadata.
     pub const STORE_IDENTITY: Self = Self(4);

@@ -141,6 +141,13 @@ fn is_empty(result: &Result<Slice, Refusal>) -> bool {
     result.as_ref().is_ok_and(|slice| slice.bytes.is_empty())
 }
 
+/// Whether [`read_any`] would not wait for more bytes at these positions.
+pub async fn has_min_bytes(positions: &[Position], limits: Limits) -> bool {
+    let mut measured: Vec<_> =
+        positions.iter().map(|position| AvailableBytes { bytes: 0, up_to: position.offset }).collect();
+    positions.iter().any(Position::is_remote) || is_enough(positions, &mut measured, limits).await
+}
+
 /// Whether `min_bytes` are available, or an error must be returned at once. Bytes are measured only once.
 async fn is_enough(positions: &[Position], measured: &mut [AvailableBytes], limits: Limits) -> bool {
     // Never wait for more than can be returned.

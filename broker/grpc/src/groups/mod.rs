@@ -9,6 +9,7 @@
 pub mod describe;
 pub mod list;
 pub mod offsets;
+mod saved_states;
 
 use std::sync::Arc;
 

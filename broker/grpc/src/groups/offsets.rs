@@ -10,6 +10,7 @@ use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::groups::job::Turn;
 use vltava_broker_services::groups::topic::OFFSETS;
 use vltava_broker_services::groups::{GroupCoordinators, offset_changes, requests as groups};
+use vltava_coordinator::share_partition::StoredState;
 use vltava_coordinator::{Commit, CommitOffset, Coordinator, GroupId, GroupState, OffsetKey};
 use vltava_metadata::TopicImage;
 use vltava_model::{ErrorCode, NodeId, Offset, PartitionIndex, Refusal, TopicId, TopicPartition};
@@ -22,7 +23,7 @@ use vltava_proto::v1::{
     OffsetAnswer, OffsetQuery,
 };
 
-use super::{query_existing, unknown};
+use super::{query_existing, saved_states, unknown};
 use crate::{describe, offsets};
 
 /// Commits offsets for an empty group that this broker coordinates: for all partitions or none.
@@ -34,6 +35,7 @@ pub async fn alter(
     let state = &groups.state;
     let group = GroupId::from(request.group_id);
     authorise(caller, Operation::Read, &Resource::Group(group.as_str()))?;
+    let saved = saved_states::decode_all(request.share_states)?;
     let ranges = log_ranges(state, caller, &request.partitions).await?;
     // This request may create the group.
     OFFSETS.ensure(state).await?;
@@ -42,7 +44,7 @@ pub async fn alter(
     let validate_only = request.validate_only;
     let node = Caller::node();
     let altered = groups::ask(groups, &node, Operation::Read, &group, move |turn| {
-        commit(turn, &id, request.partitions.into_iter().zip(ranges).collect(), validate_only)
+        commit(turn, &id, request.partitions.into_iter().zip(ranges).collect(), saved, validate_only)
     });
     let partitions = altered.await??;
     if !validate_only {
@@ -53,7 +55,7 @@ pub async fn alter(
 }
 
 fn describe_change(altered: &AlteredGroupOffset) -> String {
-    let AlteredGroupOffset { topic, partition, before, offset } = altered;
+    let AlteredGroupOffset { topic, partition, before, offset, .. } = altered;
     offset_changes::describe_change(&format!("{topic}-{partition}"), *before, Some(*offset))
 }
 
@@ -168,6 +170,7 @@ fn commit(
     turn: &mut Turn<'_>,
     group: &GroupId,
     resets: Vec<(NewGroupOffset, LogRange)>,
+    mut saved: BTreeMap<TopicPartition, StoredState>,
     validate_only: bool,
 ) -> Result<Vec<AlteredGroupOffset>, Refusal> {
     if turn.groups.describe(group).is_some_and(|description| description.state != GroupState::Empty) {
@@ -175,18 +178,25 @@ fn commit(
     }
     let mut altered = Vec::with_capacity(resets.len());
     let mut offsets = Vec::with_capacity(resets.len());
+    let mut restored = Vec::new();
     for (NewGroupOffset { topic, partition, to }, range) in resets {
         let key = OffsetKey { topic: topic.as_str().into(), partition: PartitionIndex::new(partition) };
         let before = turn.groups.committed(group, &key);
         // An offset of an earlier topic of that name does not count.
         let before = before.filter(|before| before.topic_id.is_none_or(|id| id == range.topic));
-        let shared = turn.groups.share_progress(group, TopicPartition::new(range.topic, key.partition));
+        let id = TopicPartition::new(range.topic, key.partition);
+        let shared = turn.groups.share_progress(group, id);
+        let share_state =
+            shared.map(|progress| saved_states::encode(id, &progress.records)).unwrap_or_default();
         let before = before.map(|before| before.offset).or(shared.map(|progress| progress.records.start()));
         let offset = range.offset(to.as_ref(), before).ok_or_else(|| {
             let message =
                 format!("group '{group}' has committed nothing of {topic}-{partition} that could be shifted");
             Refusal::new(ErrorCode::InvalidRequest, message)
         })?;
+        let is_applicable =
+            |state: &StoredState| state.start().get() == offset && state.end.get() <= range.end;
+        restored.extend(saved.remove(&id).filter(is_applicable).map(|state| (id, state)));
         offsets.push(CommitOffset {
             key,
             topic_id: Some(range.topic),
@@ -194,7 +204,13 @@ fn commit(
             leader_epoch: None,
             metadata: "".into(),
         });
-        altered.push(AlteredGroupOffset { topic, partition, before: before.map(Offset::get), offset });
+        altered.push(AlteredGroupOffset {
+            topic,
+            partition,
+            before: before.map(Offset::get),
+            offset,
+            share_state,
+        });
     }
     if validate_only {
         return Ok(altered);
@@ -204,6 +220,7 @@ fn commit(
             |new: CommitOffset| Some((TopicPartition::new(new.topic_id?, new.key.partition), new.offset?));
         let starts: Vec<_> = offsets.into_iter().filter_map(start).collect();
         turn.groups.reset_share_offsets(&mut turn.context, group, &starts, turn.output)?;
+        turn.groups.restore_share_group(&mut turn.context, group, restored, Vec::new(), turn.output)?;
     } else {
         let commit = Commit { member: None, instance: None, generation: None, retention: None, offsets };
         let committed = turn.groups.commit(&mut turn.context, group, commit, turn.output);

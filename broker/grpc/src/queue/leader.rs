@@ -59,6 +59,7 @@ impl LeaderSession {
             group_id,
             format: RecordFormat::Plain.into(),
             has_own_limit: true,
+            is_relay: true,
         }));
         session
     }

@@ -277,7 +277,9 @@ impl Worker {
             Some(Action::Join(_) | Action::Close(_)) => {
                 return Err(from_refusal(invalid("a stream joins once")));
             }
-            None => return Err(from_refusal(invalid("the message has no action that this broker knows"))),
+            Some(Action::Watch(_)) | None => {
+                return Err(from_refusal(invalid("the message has no action that this broker knows")));
+            }
         };
         delay_ms.map(messages::delay).transpose().map_err(from_refusal)?;
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
@@ -355,6 +357,7 @@ impl Worker {
                 record: held.record,
                 attempt: held.delivery_count,
                 lock_duration_ms: delivered.lock_duration_ms,
+                ..Job::default()
             };
             self.surplus.push_back((until, lock, job));
         }

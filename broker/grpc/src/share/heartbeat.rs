@@ -35,7 +35,12 @@ pub async fn heartbeat(
         status,
         rack: None,
         client: groups::client(&caller),
-        topics: (!request.topics.is_empty()).then(|| request.topics.into_iter().map(Into::into).collect()),
+        topics: match request.unsubscribe {
+            true => Some(Vec::new()),
+            false => {
+                (!request.topics.is_empty()).then(|| request.topics.into_iter().map(Into::into).collect())
+            }
+        },
     };
     if status == MemberStatus::Joining {
         share_requests::check_level(&groups.state)?;

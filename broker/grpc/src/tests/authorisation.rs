@@ -220,7 +220,12 @@ fn group_rows() -> Vec<Row> {
     let group_id = || WORKERS.to_owned();
     let describe = DescribeGroupRequest { group_id: group_id() };
     let partitions = vec![NewGroupOffset { topic: ORDERS.into(), partition: 0, to: None }];
-    let alter = AlterGroupOffsetsRequest { group_id: group_id(), partitions, validate_only: true };
+    let alter = AlterGroupOffsetsRequest {
+        group_id: group_id(),
+        partitions,
+        validate_only: true,
+        share_states: Vec::new(),
+    };
     let delete = DeleteGroupOffsetsRequest { group_id: group_id(), partitions: vec![partition()] };
     let join = |group: &str, member: &str| {
         let group_id = group.to_owned();

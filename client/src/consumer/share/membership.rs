@@ -37,6 +37,7 @@ impl ShareMembership {
             topics: topics.to_vec(),
             client_id: client_id.to_owned(),
             leave: false,
+            unsubscribe: false,
         };
         let (assigned, assignment) = watch::channel(Ok(Arc::default()));
         let (stop, stopped) = oneshot::channel();

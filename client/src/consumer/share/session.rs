@@ -68,6 +68,7 @@ impl LeaderSession {
             group_id: group.to_owned(),
             format: RecordFormat::Batches.into(),
             has_own_limit: false,
+            is_relay: false,
         }));
         session
     }

@@ -70,7 +70,7 @@ impl StoredState {
         self.unfinished.iter().map(|run| u64::from(run.count)).sum()
     }
 
-    pub(crate) fn check(&self) -> Result<(), InvalidState> {
+    pub fn check(&self) -> Result<(), InvalidState> {
         let mut next = Offset::ZERO;
         for run in &self.unfinished {
             let end =

@@ -36,6 +36,10 @@ keys! {
     PARTITION_MAX_RECORD_LOCKS = group("share.partition.max.record.locks", integer(100, 10_000), "2000", "4000",
         "The maximum number of in-flight records per partition. Unlike in Kafka, finished records between \
          them do not count.");
+    ACQUIRE_POLICY = group("share.acquire.policy", ConfigKind::Word(&["adaptive", KAFKA]), "adaptive", KAFKA,
+        "How many records a fetch acquires. With adaptive, a member starts with one record and then gets as many \
+         as it processes in time. With kafka, it gets whole batches and fetch.min.bytes applies, as in Apache \
+         Kafka, which has no such config.");
     KEY_ORDER = group("share.key.order", ConfigKind::Boolean, "false", "true",
         "Whether a record is delivered only when all earlier ones with its key are finished. Kafka has no \
          such config.");
@@ -61,6 +65,7 @@ keys! {
 }
 
 const READ_COMMITTED: &str = "read_committed";
+const KAFKA: &str = "kafka";
 const FIXED: &str = "fixed";
 const EXPONENTIAL: &str = "exponential";
 
@@ -73,6 +78,15 @@ pub enum OffsetReset {
     Earliest,
     /// With the first record that is at most this old.
     ByDuration(Duration),
+}
+
+/// How many records a fetch acquires.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AcquirePolicy {
+    /// As many as the member has shown that it processes in time.
+    Adaptive,
+    /// As many as Apache Kafka would acquire.
+    Kafka,
 }
 
 /// How long a released record waits.
@@ -105,6 +119,8 @@ pub struct ShareConfig {
     pub delivery_limit: u16,
     /// `share.partition.max.record.locks`.
     pub record_locks_max: u32,
+    /// `share.acquire.policy`.
+    pub acquire_policy: AcquirePolicy,
     /// `share.key.order`.
     pub keeps_key_order: bool,
     /// `share.release.backoff.mode`.
@@ -143,6 +159,10 @@ impl ShareConfig {
             allows_renewal: layers.boolean(&RENEW_ACKNOWLEDGE_ENABLE)?,
             delivery_limit: u16::try_from(layers.integer(&DELIVERY_COUNT_LIMIT)?).unwrap_or(u16::MAX),
             record_locks_max: layers.count(&PARTITION_MAX_RECORD_LOCKS)?,
+            acquire_policy: match layers.value(&ACQUIRE_POLICY)? {
+                ConfigValue::Word(KAFKA) => AcquirePolicy::Kafka,
+                _ => AcquirePolicy::Adaptive,
+            },
             keeps_key_order: layers.boolean(&KEY_ORDER)?,
             backoff_mode: match layers.value(&RELEASE_BACKOFF_MODE)? {
                 ConfigValue::Word(FIXED) => BackoffMode::Fixed,

@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::build::ConfigBuilder;
 
 /// The properties that are defaults for configs of share groups.
-const SHARE_DEFAULTS: [&str; 5] = [
+const SHARE_DEFAULTS: [&str; 6] = [
+    "group.share.acquire.policy",
     "group.share.session.timeout.ms",
     "group.share.heartbeat.interval.ms",
     "group.share.record.lock.duration.ms",
@@ -114,7 +115,12 @@ impl ConfigBuilder {
             consumer_assignors: self.list("group.consumer.assignors"),
             consumer_migration_policy: self.text("group.consumer.migration.policy").unwrap_or_default(),
             share_defaults: SHARE_DEFAULTS
-                .map(|name| (name.trim_start_matches("group."), self.integer(name).to_string()))
+                .map(|name| {
+                    (
+                        name.trim_start_matches("group."),
+                        self.text(name).unwrap_or_else(|| self.integer(name).to_string()),
+                    )
+                })
                 .into(),
             share_size_max: self.count("group.share.max.size"),
             share_sessions_max: self.count("group.share.max.share.sessions"),

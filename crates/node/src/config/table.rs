@@ -259,6 +259,8 @@ const PROPERTIES: &[Property] = &[
         "The maximum number of delivery attempts for a record in a share group. The group config `share.delivery.count.limit` overrides it."),
     property("group.share.partition.max.record.locks", Groups, integer(100, 10_000), Value("2000"), "4000",
         "The maximum number of in-flight records per partition and share group. The group config `share.partition.max.record.locks` overrides it."),
+    property("group.share.acquire.policy", Groups, PropertyKind::Word(&["adaptive", "kafka"]), Value("adaptive"), "\"kafka\"",
+        "Whether members of share groups get as many records as they process in time, or whole batches as in Apache Kafka. The group config `share.acquire.policy` overrides it."),
     property("group.share.max.size", Groups, integer(1, 1_000), Value("200"), "500",
         "The maximum number of members in a share group."),
     property("group.share.max.share.sessions", Groups, integer(1, 100_000), Value("2000"), "10000",
