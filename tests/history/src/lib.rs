@@ -14,6 +14,7 @@
 //! | [`mod@format`] | the file format |
 //! | [`check`] | the checker and its verdict |
 //! | [`queue`] | the history of a partition in a share group, which stays in memory, and its checker |
+//! | [`combined`] | the same for a topic that combines features, and the list of those features |
 //! | [`replicas`] | comparing the replicas on disk after a run |
 //! | [`report`] | the verdict as text |
 //! | [`generate`] | valid and broken histories from a seed, to test the checker |
@@ -32,6 +33,7 @@
 //! offsets of such groups are fetched once more.
 
 pub mod check;
+pub mod combined;
 pub mod event;
 pub mod format;
 pub mod generate;
