@@ -7,7 +7,7 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | [`workload`] | producers, consumers and administrators, by gRPC and by the Kafka protocol; queues; scheduled delivery |
+//! | [`workload`] | producers, consumers and administrators, by gRPC and by the Kafka protocol; queues; scheduled delivery; combined features |
 //! | [`moves`] | the administrator that reassigns partitions |
 //! | `run` | what workloads share: addresses, topics, progress, the history |
 //! | `memory_history` | a history in memory, and its check |

@@ -4,15 +4,18 @@ use crate::run::Plan;
 use crate::search::Search;
 
 pub const HELP: &str = "\
-vltava-sim --seed S [--seconds N] [--queues 0|1] [--tiers 0|1] [--trace]
+vltava-sim --seed S [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1] [--trace]
                                               runs one seed
-vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers 0|1] [--limit S]
+vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1] [--limit S]
                                               runs many, each in a process of its own
 
   --seed S      the seed; everything follows from it
   --seconds N   how long faults are injected, in simulated seconds; by default drawn from the seed
   --queues 0|1  whether there are share groups and scheduled records; by default drawn from the seed
   --tiers 0|1   whether old records go to a remote store; by default drawn from the seed
+  --combined 0|1
+                whether topics that combine features replace all other workloads; by default drawn
+                from the seed, or 0 with --queues
   --trace       print every event
   --seeds N     how many seeds
   --from S      the first of them (1)
@@ -27,7 +30,8 @@ pub enum Command {
 
 /// An empty error means `--help`.
 pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> {
-    let mut plan = Plan { seed: 0, duration: None, has_queues: None, has_tiers: None, trace: false };
+    let mut plan =
+        Plan { seed: 0, duration: None, has_queues: None, has_tiers: None, is_combined: None, trace: false };
     let mut search = Search { seeds: 0, from: 1, jobs: 1, limit: 300, run_args: Vec::new() };
     let mut seed = None;
     while let Some(arg) = args.next() {
@@ -54,12 +58,19 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
                 plan.has_tiers = Some(number != 0);
                 search.run_args.extend([arg, value]);
             }
+            "--combined" => {
+                plan.is_combined = Some(number != 0);
+                search.run_args.extend([arg, value]);
+            }
             "--seeds" => search.seeds = number,
             "--from" => search.from = number,
             "--jobs" => search.jobs = number.max(1) as usize,
             "--limit" => search.limit = number,
             _ => return Err(format!("{arg} is unknown")),
         }
+    }
+    if plan.is_combined == Some(true) && plan.has_queues.is_some() {
+        return Err("--combined 1 replaces the workload that --queues selects: omit one of them".to_owned());
     }
     match (seed, search.seeds) {
         (Some(seed), 0) => Ok(Command::Run(Plan { seed, ..plan })),

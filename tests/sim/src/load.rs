@@ -3,6 +3,7 @@
 //! The order in which they are spawned, and their names, are part of what a seed means.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rand::RngExt;
@@ -13,6 +14,7 @@ use vltava_history::event::At;
 use vltava_load::member::Protocol;
 use vltava_load::moves::{self, ExpectedReplicas, MoveOptions};
 use vltava_load::transactional::Version;
+use vltava_load::workload::combined::CombinedTopic;
 use vltava_load::workload::kafka::{Group, TRANSACTION_TOPICS};
 use vltava_load::workload::queues::{self, Queues};
 use vltava_load::workload::schedules::{self, Schedules};
@@ -34,7 +36,7 @@ const GROUPS: [Group; 2] = [
 
 const COMPACTED_TOPIC: &str = "compacted";
 /// The prefix of topics that are created and deleted during the run.
-const TEMPORARY_PREFIX: &str = "passing";
+pub const TEMPORARY_PREFIX: &str = "passing";
 
 /// The most partitions of the share groups' topic: fewer than a group has members, so that these share some.
 const QUEUE_PARTITIONS_MAX: u32 = 2;
@@ -60,6 +62,9 @@ pub struct LoadOptions {
     pub moves: Option<Moves>,
     /// Share groups and scheduled delivery.
     pub has_queues: bool,
+    pub has_tiers: bool,
+    /// Topics that combine features replace all other workloads, except for moves.
+    pub is_combined: bool,
 }
 
 /// The parameters of a run in which replicas are moved.
@@ -120,6 +125,9 @@ pub struct Load {
     pub expected_replicas: ExpectedReplicas,
     pub queues: Queues,
     pub schedules: Schedules,
+    pub combined: Vec<Arc<CombinedTopic>>,
+    /// How many of `combined` have been created.
+    combined_created: Arc<AtomicUsize>,
     options: LoadOptions,
     harness: Arc<SimHarness>,
 }
@@ -137,8 +145,15 @@ impl Load {
             ..Endpoints::default()
         };
         let run = Run::new(harness.clone(), endpoints, seed);
+        let combined = if options.is_combined {
+            crate::combined::draw_topics(&run, options.has_tiers)
+        } else {
+            Vec::new()
+        };
         Self {
             run,
+            combined,
+            combined_created: Arc::default(),
             expected_replicas: ExpectedReplicas::default(),
             queues: Queues::default(),
             schedules: Schedules::new(CLOCK_LAG),
@@ -149,6 +164,9 @@ impl Load {
 
     /// Whether the initial topics exist. The compacted one is created last.
     pub fn has_topics(&self) -> bool {
+        if self.options.is_combined {
+            return self.combined_created.load(Ordering::SeqCst) == self.combined.len();
+        }
         self.run.topic(COMPACTED_TOPIC).is_some()
     }
 
@@ -166,6 +184,13 @@ impl Load {
     pub fn worker(&self, number: u32) -> Program {
         let load = self.clone();
         Box::pin(async move {
+            if load.options.is_combined {
+                for topic in &load.combined {
+                    let topic = topic.clone();
+                    load.spawn(async move { Box::pin(topic.run_clients(number)).await });
+                }
+                return;
+            }
             let run = || load.run.clone();
             let bursts = load.options.bursts;
             for which in 0..2 {
@@ -211,6 +236,12 @@ impl Load {
                     moves::move_replicas(run, client, options, expected).await;
                 });
             }
+            if options.is_combined {
+                for topic in &load.combined {
+                    load.spawn(load.clone().administer_combined(topic.clone()));
+                }
+                return;
+            }
             let administrator = grpc::Administrator::new(run, "administrator", None);
             if options.has_queues {
                 let partitions = options.partitions.min(QUEUE_PARTITIONS_MAX);
@@ -248,12 +279,30 @@ impl Load {
         }))
     }
 
+    async fn administer_combined(self, topic: Arc<CombinedTopic>) {
+        while let Err(error) = Box::pin(topic.create(programs::BROKERS)).await {
+            tracing::debug!(%error, "the combined topic is not created yet");
+            tokio::time::sleep(CREATE_BACKOFF).await;
+        }
+        self.combined_created.fetch_add(1, Ordering::SeqCst);
+        while !self.has_topics() {
+            tokio::time::sleep(CREATE_BACKOFF).await;
+        }
+        // More often than the other administrator, so that most runs get through all operations.
+        Box::pin(topic.administer(self.options.admin_pause_max / 4)).await;
+    }
+
     /// The program that reads everything in the end, and finishes the records of share groups and schedules.
     pub fn final_reader(&self, timeout: Millis) -> Program {
         let run = self.run.clone();
         let (queues, schedules) = (self.queues.clone(), self.schedules.clone());
         let timeout = Duration::from_millis(timeout);
+        let load = self.clone();
         Box::pin(self.counted(async move {
+            for topic in &load.combined {
+                let topic = topic.clone();
+                load.spawn(async move { topic.finish(Instant::now() + timeout).await });
+            }
             // A new leader knows its log start only when the store has answered.
             let lookup_timeout = Duration::from_millis(10_000 + tiers::read_time());
             grpc::read_to_end(&run, &run.topics(), lookup_timeout, Instant::now() + timeout).await;

@@ -3,6 +3,7 @@
 
 mod args;
 mod clock;
+mod combined;
 mod disk;
 mod entropy;
 mod faults;

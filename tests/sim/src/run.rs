@@ -25,6 +25,9 @@ const LONG_RUN_ODDS: u32 = 10;
 /// One in this many seeds has no faults but clock steps.
 const ONLY_CLOCKS_ODDS: u32 = 32;
 
+/// One in this many seeds combines features instead of running the other workloads.
+const COMBINED_ODDS: u32 = 4;
+
 /// How often the logs of all replicas are compared.
 const COMPARE_INTERVAL: Millis = 20_000;
 
@@ -46,6 +49,8 @@ pub struct Plan {
     pub has_queues: Option<bool>,
     /// Whether topics keep their old records in a remote store; by default drawn from the seed.
     pub has_tiers: Option<bool>,
+    /// Whether topics that combine features replace all other workloads; by default drawn from the seed.
+    pub is_combined: Option<bool>,
     /// Whether every event is printed.
     pub trace: bool,
 }
@@ -81,11 +86,28 @@ pub fn run(plan: Plan) -> Outcome {
     let delete_retention =
         if fault_options.rolls_back() { LONG_DELETE_RETENTION } else { SHORT_DELETE_RETENTION };
     let bursts = BurstOptions { pause_max, records_max, delivery_timeout };
+    // Regression seeds and the searches for seeded bugs pass `--queues`, and must keep their workloads.
+    let is_combined = plan.is_combined.unwrap_or_else(|| {
+        plan.has_queues.is_none() && random::stream(plan.seed, "combined").random_ratio(1, COMBINED_ODDS)
+    });
     // From a stream of its own, so that `--queues` changes no other draw of the seed.
-    let has_queues = plan.has_queues.unwrap_or_else(|| random::stream(plan.seed, "queues").random());
-    let options =
-        LoadOptions { topics, partitions, bursts, admin_pause_max, delete_retention, moves, has_queues };
-    if plan.has_tiers.unwrap_or_else(|| random::stream(plan.seed, "tiers").random_ratio(1, 3)) {
+    let has_queues =
+        !is_combined && plan.has_queues.unwrap_or_else(|| random::stream(plan.seed, "queues").random());
+    let has_tiers = plan
+        .has_tiers
+        .unwrap_or_else(|| is_combined || random::stream(plan.seed, "tiers").random_ratio(1, 3));
+    let options = LoadOptions {
+        topics,
+        partitions,
+        bursts,
+        admin_pause_max,
+        delete_retention,
+        moves,
+        has_queues,
+        has_tiers,
+        is_combined,
+    };
+    if has_tiers {
         crate::tiers::enable(plan.seed);
     }
     let client_watermarks = ClientWatermarks::default();
@@ -98,7 +120,17 @@ pub fn run(plan: Plan) -> Outcome {
     }
     let (verdict, problems) = load.check();
     outcome.problems.extend(problems);
-    let mut verdict = summarize(&verdict);
+    let mut verdict = if is_combined {
+        "combined features".to_owned()
+    } else {
+        let run = &load.run;
+        format!(
+            "{} acked, {} of them by the Kafka protocol; {}",
+            run.acked(),
+            run.acked_by_kafka(),
+            summarize(&verdict)
+        )
+    };
     if has_queues {
         verdict = format!("{verdict}; {}; {}", load.queues.summary(), load.schedules.summary());
     }
@@ -111,15 +143,15 @@ pub fn run(plan: Plan) -> Outcome {
     }));
     let exits = world.exits.iter().map(|exit| format!(" {}: {};", exit.host, exit.reason));
     outcome.summary = format!(
-        "{} acked, {} of them by the Kafka protocol; {verdict}; {} partitions moved; faults {:?}; processes \
-         that exited by themselves: {}{}",
-        load.run.acked(),
-        load.run.acked_by_kafka(),
+        "{verdict}; {} partitions moved; faults {:?}; processes that exited by themselves: {}{}",
         load.expected_replicas.count(),
         nemesis.counts(),
         world.exits.len(),
         exits.collect::<String>()
     );
+    if is_combined {
+        outcome.summary = format!("{}\n{}", outcome.summary, crate::combined::report(&load.combined));
+    }
     outcome
 }
 

@@ -1,10 +1,10 @@
 //! Runs many seeds, each in a process of its own, so that runs can't affect each other.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::entropy;
+use crate::{combined, entropy};
 
 pub struct Search {
     /// The number of seeds.
@@ -65,6 +65,7 @@ struct Job {
 pub fn search(search: &Search) -> ExitCode {
     let mut waiting: VecDeque<u64> = (search.from..search.from + search.seeds).collect();
     let mut running: Vec<Job> = Vec::new();
+    let mut pairs = BTreeSet::new();
     let mut reported_at = Instant::now();
     let mut progress = Progress {
         started: reported_at,
@@ -104,6 +105,7 @@ pub fn search(search: &Search) -> ExitCode {
             let text = output.as_ref().map(|o| String::from_utf8_lossy(&o.stdout).into_owned());
             let text = text.unwrap_or_default();
             progress.simulated_s += simulated_seconds(&text);
+            pairs.extend(combined::parse_pairs(&text));
             if !output.is_ok_and(|output| output.status.success()) {
                 progress.failed.push(seed);
                 println!("FAILED seed {seed}:\n{}", text.lines().take(12).collect::<Vec<_>>().join("\n"));
@@ -114,6 +116,9 @@ pub fn search(search: &Search) -> ExitCode {
             eprintln!("{}", progress.describe());
         }
         std::thread::sleep(Duration::from_millis(5));
+    }
+    if !pairs.is_empty() {
+        println!("{}", combined::describe_coverage(&pairs));
     }
     println!("{}: {:?}", progress.describe(), progress.failed);
     if progress.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -22,6 +22,17 @@ fn the_same_seed_gives_the_same_trace() {
 }
 
 #[test]
+fn the_same_seed_combines_the_same_features_in_the_same_trace() {
+    let args = ["--seed", "2", "--seconds", "3", "--combined", "1"];
+    let output = run(&args);
+    assert!(
+        output.lines().any(|line| line.starts_with("pairs exercised: ") && line.contains(" + ")),
+        "{output}"
+    );
+    assert_eq!(output, run(&args));
+}
+
+#[test]
 fn another_seed_gives_another_trace() {
     let last = |seed: &str| {
         run(&["--seed", seed, "--seconds", "1", "--queues", "0"]).lines().last().map(str::to_owned)

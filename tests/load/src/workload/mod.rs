@@ -3,12 +3,13 @@
 //! A client's name selects its random numbers, and all waiting is on tokio's timers, so that a simulation
 //! can replay it. Changing what a client draws, or in which order, changes the meaning of every kept seed.
 
+pub mod combined;
 pub mod grpc;
 pub mod kafka;
 pub mod queues;
 pub mod schedules;
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -22,6 +23,11 @@ pub struct BurstOptions {
     pub records_max: usize,
     /// How long a record may take before its outcome is unknown.
     pub delivery_timeout: Duration,
+}
+
+/// The clients' wall clock, which no fault changes.
+fn now_ms() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().expect("the clock is after 1970").as_millis() as i64
 }
 
 /// Sleeps between a millisecond and `max`.

@@ -31,6 +31,8 @@ pub struct Administrator {
     id: ClientRef,
     client: Client,
     admin: Admin,
+    /// The replication factor of new topics.
+    replicas: u32,
 }
 
 impl Administrator {
@@ -41,10 +43,20 @@ impl Administrator {
             Some(timeout) => Admin::with_timeout(client.clone(), timeout),
             None => Admin::new(client.clone()),
         };
-        Self { run: run.clone(), id: run.recorder().client(name, Role::Administrator), client, admin }
+        Self {
+            run: run.clone(),
+            id: run.recorder().client(name, Role::Administrator),
+            client,
+            admin,
+            replicas: 3,
+        }
     }
 
-    /// Creates a topic with three replicas, or finds the one that a request with a lost response created.
+    pub(crate) fn with_replicas(self, replicas: u32) -> Self {
+        Self { replicas, ..self }
+    }
+
+    /// Creates a topic, or finds the one that a request with a lost response created.
     /// Returns its id and the number of its partitions. The history and the workloads do not learn of it.
     pub(crate) async fn create_undeclared_topic(
         &self,
@@ -55,7 +67,7 @@ impl Administrator {
         let topic = NewTopic {
             name: name.to_owned(),
             partition_count: partitions,
-            replication_factor: 3,
+            replication_factor: self.replicas,
             configs: configs.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect(),
             ..NewTopic::default()
         };

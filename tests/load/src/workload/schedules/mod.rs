@@ -14,12 +14,13 @@ mod read;
 mod send;
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use vltava_client::ClientError;
 
 use self::history::History;
 use super::grpc::Administrator;
+use super::now_ms;
 use crate::lock;
 pub use read::{finish, watch};
 pub use send::{send, send_in_transactions};
@@ -53,10 +54,6 @@ impl Schedules {
     pub fn summary(&self) -> String {
         self.with(|history| history.summary())
     }
-}
-
-fn now_ms() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().expect("the clock is after 1970").as_millis() as i64
 }
 
 /// Creates the topics. It may be repeated after an error.
