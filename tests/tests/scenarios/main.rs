@@ -51,6 +51,7 @@
 //! | `share_races` | share groups while sessions, leaders, logs and feature levels change; their memory |
 //! | `workers` | `vltava work` and the service `Queue`; records that expire |
 //! | `scheduled_delivery` | topics with `deliver.to`, while targets, permissions and nodes come and go |
+//! | `feature_pairs` | every pair of features on one topic, and the manual's table of them |
 //! | `search`, `search_figures` | `find` and `query` against a plain loop; their speed |
 //! | `schedule_figures` | ten million scheduled records; their speed |
 //! | `lag` | the lag of groups in topics with transactions |
@@ -95,6 +96,7 @@ mod deleted_topics;
 mod descriptors;
 mod disaster_recovery;
 mod disks;
+mod feature_pairs;
 mod groups;
 mod grpc_transactions;
 mod health;
