@@ -43,6 +43,7 @@ const LAYERS: &[&[&str]] = &[
     &["shard"],
     &["replication", "quorum"],
     &["requests", "scrubber"],
+    &["supervisor"],
     &["coordinators"],
     &["groups"],
     &["queues", "schedules", "tiering", "transactions"],

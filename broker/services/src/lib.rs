@@ -2,6 +2,7 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | `supervisor` | starts and stops per-partition tasks |
 //! | [`coordinators`] | what all kinds of coordinators have in common |
 //! | [`groups`] | the consumer groups that this broker coordinates |
 //! | [`queues`] | the partitions that this broker leads, as share groups read them |
@@ -19,5 +20,6 @@ pub mod groups;
 pub mod queues;
 pub mod schedules;
 pub mod services;
+mod supervisor;
 pub mod tiering;
 pub mod transactions;

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use tokio::task::JoinSet;
 use vltava_broker_core::configs;
 use vltava_broker_core::requests::inspect;
 use vltava_broker_core::requests::offsets::{self, OffsetSpec};
@@ -18,18 +17,15 @@ use super::queue::Queue;
 use super::registry::Queues;
 use crate::coordinators::host::RETRY_BACKOFF;
 use crate::groups::share_requests;
+use crate::supervisor::Tasks;
 
 /// Gives each queue its task, for as long as the broker runs.
 pub async fn run_all(queues: Arc<Queues>) {
-    let mut tasks = JoinSet::new();
+    let mut tasks = Tasks::default();
     loop {
         tokio::select! {
             biased;
-            Some(ended) = tasks.join_next(), if !tasks.is_empty() => {
-                if let Err(error) = ended && error.is_panic() {
-                    std::panic::resume_unwind(error.into_panic());
-                }
-            }
+            () = tasks.reap() => {}
             opened = queues.next_opened() => {
                 for queue in opened {
                     tasks.spawn(run(queues.clone(), queue));

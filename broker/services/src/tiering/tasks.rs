@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::state::{BrokerState, Configs};
 use vltava_model::configs::Tiering;
-use vltava_model::{LeaderEpoch, TopicId, TopicPartition};
+use vltava_model::{LeaderEpoch, TopicPartition};
 
 use super::replica::TieredReplica;
 use super::{follower, leader, repair};
+use crate::supervisor::partitions::TopicSelection;
+use crate::supervisor::{self, Handover, Service};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TierRole {
@@ -28,65 +29,49 @@ struct Duty {
     handle: PartitionHandle,
 }
 
-impl Duty {
-    fn is_same(&self, other: &Self) -> bool {
+impl PartialEq for Duty {
+    fn eq(&self, other: &Self) -> bool {
         (self.role, self.epoch) == (other.role, other.epoch)
             && Arc::ptr_eq(self.handle.shared(), other.handle.shared())
     }
 }
 
-/// Runs for as long as the broker does. A task may be aborted anywhere, as a process may be killed. Its partition gets the
-/// next one only when it has ended.
+/// Runs for as long as the broker does.
 pub async fn run(state: Arc<BrokerState>) {
-    let mut published = state.metadata_published();
-    let mut tasks = JoinSet::new();
-    let mut running: BTreeMap<TopicPartition, (Duty, AbortHandle)> = BTreeMap::new();
-    let mut tiered: (Arc<Configs>, Vec<(TopicId, Tiering)>) = Default::default();
-    loop {
-        published.borrow_and_update();
-        let configs = state.configs.load_full();
-        if !configs.ptr_eq(&tiered.0) {
-            let topics = configs.iter().map(|(id, config)| (*id, config.tiering));
-            tiered = (configs.clone(), topics.filter(|(_, tiering)| *tiering != Tiering::Off).collect());
-        }
-        let duties = duties(&state, &tiered.1);
-        running.retain(|partition, (duty, task)| {
-            if !duties.get(partition).is_some_and(|now| now.is_same(duty)) {
-                task.abort();
-            }
-            let has_ended = task.is_finished();
-            if has_ended {
-                duty.handle.shared().tier().forget();
-            }
-            !has_ended
-        });
-        for (partition, duty) in duties {
-            running.entry(partition).or_insert_with(|| {
-                let task = tasks.spawn(task(&state, &duty));
-                (duty, task)
-            });
-        }
-        tokio::select! {
-            biased;
-            Some(ended) = tasks.join_next(), if !tasks.is_empty() => {
-                for ended in std::iter::once(ended).chain(std::iter::from_fn(|| tasks.try_join_next())) {
-                    if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
-                        std::panic::resume_unwind(panic);
-                    }
-                }
-            }
-            changed = published.changed() => if changed.is_err() {
-                return;
-            },
-        }
+    let topics = TopicSelection::new(|config| config.tiering != Tiering::Off);
+    supervisor::run(state.metadata_published(), TieringService { state, topics }).await;
+}
+
+struct TieringService {
+    state: Arc<BrokerState>,
+    topics: TopicSelection,
+}
+
+impl Service for TieringService {
+    type Duty = Duty;
+
+    /// A request to the store can hang, and every step already has to tolerate a crash.
+    const HANDOVER: Handover = Handover::Abort;
+
+    fn duties(&mut self) -> BTreeMap<TopicPartition, Duty> {
+        duties(&self.state, self.topics.current(&self.state))
+    }
+
+    fn start(&mut self, duty: &Duty) -> BoxFuture<'static, ()> {
+        task(&self.state, duty)
+    }
+
+    fn release(&mut self, duty: &Duty) {
+        duty.handle.shared().tier().forget();
     }
 }
 
 /// A deleted topic that can be restored has none: its objects stay as they are.
-fn duties(state: &BrokerState, tiered: &[(TopicId, Tiering)]) -> BTreeMap<TopicPartition, Duty> {
+fn duties(state: &BrokerState, tiered: &Configs) -> BTreeMap<TopicPartition, Duty> {
     let image = state.image();
     let mut duties = BTreeMap::new();
-    for (topic, tiering) in tiered.iter().filter_map(|(id, tiering)| Some((image.topic(*id)?, *tiering))) {
+    for (topic, tiering) in tiered.iter().filter_map(|(id, config)| Some((image.topic(*id)?, config.tiering)))
+    {
         for (index, led) in topic.partitions() {
             let partition = topic.topic_partition(index);
             let role = match (tiering.is_enabled(), led.leader == Some(state.node_id)) {
