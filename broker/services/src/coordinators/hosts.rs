@@ -9,8 +9,9 @@ use tokio::sync::mpsc;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::{ErrorCode, PartitionIndex, TopicPartition};
 
-use super::host::{self, Host};
+use super::host::Host;
 use super::job::{Job, StateMachine};
+use super::life_cycle;
 use super::log::StateLog;
 use super::topic::InternalTopic;
 use crate::supervisor::partitions::{LedPartition, led_partitions};
@@ -111,7 +112,7 @@ impl<H: Host, F: Fn(StateLog) -> H> Service for CoordinatorService<H, F> {
     fn start(&mut self, led: &LedPartition) -> BoxFuture<'static, ()> {
         let queue = self.hosts.coordinate(led.handle.partition());
         let log = StateLog { state: self.state.clone(), handle: led.handle.clone(), epoch: led.epoch };
-        Box::pin(host::run((self.new)(log), queue))
+        Box::pin(life_cycle::run((self.new)(log), queue))
     }
 
     /// The coordinator finds its queue closed, and rejects the remaining requests.

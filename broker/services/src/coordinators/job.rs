@@ -1,6 +1,6 @@
 //! A request to a coordinator: it runs in its turn, and gets its response once its changes are durable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -140,4 +140,10 @@ impl<M: StateMachine> Job<M> {
     pub fn refuse(self, code: ErrorCode) {
         let _ = (self.0)(Err(code));
     }
+}
+
+/// Runs all queued requests in order.
+pub fn run_all<M: StateMachine>(jobs: &mut VecDeque<Job<M>>, turn: &mut M::Turn<'_>) -> Vec<ExecutedJob> {
+    let completions = jobs.drain(..).filter_map(|job| job.run(turn));
+    completions.map(|complete| ExecutedJob { complete, after: None }).collect()
 }

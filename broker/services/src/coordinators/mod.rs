@@ -5,7 +5,9 @@
 //! |---|---|
 //! | [`topic`] | internal topics: creation, replicas, the partition of each id |
 //! | [`hosts`] | starts and stops coordinators as leadership changes |
-//! | [`host`] | the life cycle of one coordinator: load, serve, reload |
+//! | [`host`] | what each kind of coordinator implements |
+//! | `life_cycle` | loads, serves and reloads one coordinator |
+//! | `write_loop` | runs requests, appends their records, and responds or rolls back |
 //! | [`job`] | a request to a coordinator, and its response |
 //! | [`listing`] | lists the contents of all coordinators of the cluster |
 //! | [`log`] | reads and appends the records of a coordinator's partition |
@@ -15,6 +17,8 @@
 pub mod host;
 pub mod hosts;
 pub mod job;
+mod life_cycle;
 pub mod listing;
 pub mod log;
 pub mod topic;
+mod write_loop;

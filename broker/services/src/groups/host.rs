@@ -1,28 +1,28 @@
 //! One partition's groups: loads them, runs requests on them, and responds once the changes are durable.
 //!
-//! Requests that arrive during an append run together in the next turn, and share one append. So at most one
-//! append is in flight, and if it fails, the groups are rolled back. End markers follow separately: each is
-//! applied once the log has it.
+//! End markers are appended after the records of their turn, and each is applied once the log has it.
 
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use vltava_broker_core::requests::markers;
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_core::state::consumed_offsets::VALIDITY;
 use vltava_coordinator::transactions::Producer;
 use vltava_coordinator::{
-    Context, Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Output, Record, Settings, ShareGroupFact,
+    Context, Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Output, Record, Reply, Settings,
+    ShareGroupFact, Token,
 };
 use vltava_kafka::DecodeError;
 use vltava_metadata::Image;
 use vltava_model::batch::{self, Batch, ProducerStamp, TransactionResult};
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{ErrorCode, Refusal, Time};
+use vltava_model::{ErrorCode, MetadataOffset, Refusal, Time};
 use vltava_transport::client_log;
 
 use super::cluster::ClusterView;
@@ -30,11 +30,10 @@ use super::consumed;
 use super::deleted_topics::{self, Misplaced};
 use super::job::{Job, MarkerRequest, PendingGroupReplies, Turn};
 use super::{records, store};
-use crate::coordinators::host::{Host, RETRY_BACKOFF};
+use crate::coordinators::host::{Host, TurnResult};
 use crate::coordinators::job::ExecutedJob;
 use crate::coordinators::log::{AppendOutcome, StateLog};
 
-const MAX_JOBS_PER_TURN: usize = 256;
 /// Once a turn has produced this many records, further requests wait for the next one.
 const MAX_RECORDS_PER_TURN: usize = 4096;
 
@@ -50,13 +49,24 @@ pub struct GroupHost {
     /// When committed offsets were last reported to retention. Initially this coordinator's start: until then
     /// another one may have reported them.
     last_reported_at: Time,
+    published: watch::Receiver<MetadataOffset>,
+    /// The metadata of the last durable turn.
+    applied_image: Arc<Image>,
+    misplaced: Misplaced,
 }
 
-/// The result of one turn.
-struct TurnResult {
-    output: Output,
-    executed: Vec<ExecutedJob>,
+pub struct GroupEffects {
+    replies: Vec<(Token, Reply)>,
     markers: Vec<MarkerRequest>,
+    metadata: MetadataUpdate,
+}
+
+/// The metadata changes that a turn applies to the groups.
+struct MetadataUpdate {
+    image: Arc<Image>,
+    /// Topics that were created, deleted or resized, or whose ACLs changed.
+    changed_topics: Vec<Arc<str>>,
+    misplaced: Misplaced,
 }
 
 /// Whether a change rewinds an offset that retention may rely on.
@@ -109,6 +119,9 @@ fn replay(groups: &mut Coordinator, batch: &Batch, record: batch::Record) -> Res
 
 impl Host for GroupHost {
     type StateMachine = Coordinator;
+    type Reply = Reply;
+    type Record = Record;
+    type Effects = GroupEffects;
 
     const WHAT: &'static str = "groups";
 
@@ -130,10 +143,79 @@ impl Host for GroupHost {
         Ok(groups)
     }
 
-    async fn serve(&mut self, groups: Coordinator, queue: &mut mpsc::Receiver<Job>) {
-        let code = self.run(groups, queue).await;
-        self.waiting.refuse_from(0, code);
+    fn on_loaded(&mut self, groups: &mut Coordinator) {
+        // The groups may have been loaded with an older image; they detect differences on their own.
+        self.published.mark_unchanged();
+        self.applied_image = self.state.image();
+        groups.set_cluster(ClusterView::new(&self.applied_image, &self.state.options.groups));
+        self.misplaced = Misplaced::All;
+    }
+
+    fn on_unloaded(&mut self) {
         self.set_member_count(0);
+    }
+
+    fn pending_replies(&mut self) -> &mut PendingGroupReplies {
+        &mut self.waiting
+    }
+
+    fn expiry_interval(&self) -> Duration {
+        self.state.options.groups.retention_check_interval
+    }
+
+    fn next_tick(&self, groups: &Coordinator) -> Option<Instant> {
+        groups.next_tick().map(|due| self.started_at + due.since_start())
+    }
+
+    async fn wait_for_input(&mut self) {
+        // The sender lives as long as the broker's state.
+        let _ = self.published.changed().await;
+    }
+
+    fn turn(
+        &mut self,
+        groups: &mut Coordinator,
+        jobs: &mut VecDeque<Job>,
+        is_expiry_due: bool,
+    ) -> TurnResult<Self> {
+        let image = self.state.image();
+        let mut changed_topics = image.topics_resized_since(&self.applied_image);
+        changed_topics.extend(image.topics_reauthorised_since(&self.applied_image));
+        // A commit may have arrived after the offsets of its topic were moved.
+        let mut misplaced = if is_expiry_due { Misplaced::All } else { self.misplaced.clone() };
+        misplaced.note(&self.applied_image, &image, &changed_topics);
+        let is_expiry_due =
+            is_expiry_due && vltava_broker_core::configs::may_expire_offsets(&image, &self.state.options);
+        let metadata = MetadataUpdate { image, changed_topics, misplaced };
+        let mut result = self.run_jobs(groups, jobs, is_expiry_due, metadata);
+        if seeded(SeededBug::AnswersCommitsEarly) {
+            result.executed.drain(..).for_each(|executed| executed.complete(Ok(())));
+        }
+        result
+    }
+
+    async fn append(&self, records: Vec<Record>) -> AppendOutcome {
+        let timeout = self.state.options.groups.commit_timeout;
+        store::store(&self.log, records, self.settings.record_max, timeout).await
+    }
+
+    async fn apply_effects(&mut self, groups: &mut Coordinator, effects: GroupEffects) {
+        self.applied_image = effects.metadata.image;
+        self.misplaced = effects.metadata.misplaced;
+        self.set_member_count(groups.member_count());
+        for (token, reply) in effects.replies {
+            self.waiting.respond(token, Ok(reply));
+        }
+        self.end_transactions(groups, effects.markers).await;
+    }
+
+    fn discard_effects(&mut self, effects: GroupEffects, code: ErrorCode) -> bool {
+        effects.markers.into_iter().for_each(|marker| _ = marker.reply.send(Err(code)));
+        let has_changed_topics = !effects.metadata.changed_topics.is_empty();
+        if has_changed_topics {
+            self.published.mark_changed();
+        }
+        has_changed_topics
     }
 }
 
@@ -144,6 +226,9 @@ impl GroupHost {
         let last_reported_at = Time::default();
         Self {
             state: log.state.clone(),
+            published: log.state.metadata_published(),
+            applied_image: log.state.image(),
+            misplaced: Misplaced::All,
             settings,
             log,
             started_at,
@@ -169,100 +254,15 @@ impl GroupHost {
         }
     }
 
-    /// Serves requests until the log's content is uncertain. Returns the error for the pending requests.
-    async fn run(&mut self, mut groups: Coordinator, queue: &mut mpsc::Receiver<Job>) -> ErrorCode {
-        let expiry_interval = self.state.options.groups.retention_check_interval;
-        let mut expire = Instant::now() + expiry_interval;
-        let mut jobs: VecDeque<Job> = VecDeque::new();
-        // The groups may have been loaded with an older image; they detect differences on their own.
-        let mut published = self.state.metadata_published();
-        let mut applied_image = self.state.image();
-        groups.set_cluster(ClusterView::new(&applied_image, &self.state.options.groups));
-        let mut misplaced = Misplaced::All;
-        loop {
-            if jobs.is_empty() {
-                let due = groups.next_tick().map(|due| self.started_at + due.since_start());
-                let wake = due.map_or(expire, |due| due.min(expire));
-                tokio::select! {
-                    biased;
-                    job = queue.recv() => match job {
-                        Some(job) => jobs.push_back(job),
-                        None => return ErrorCode::NotCoordinator,
-                    },
-                    () = tokio::time::sleep_until(wake) => {}
-                    // The sender lives as long as the broker's state.
-                    _ = published.changed() => {}
-                }
-            }
-            while jobs.len() < MAX_JOBS_PER_TURN
-                && let Ok(job) = queue.try_recv()
-            {
-                jobs.push_back(job);
-            }
-            let is_expiry_due = expire <= Instant::now();
-            if is_expiry_due {
-                expire = Instant::now() + expiry_interval;
-            }
-            let before = groups.clone();
-            let first_token = self.waiting.next_token();
-            let image = self.state.image();
-            let mut resized = image.topics_resized_since(&applied_image);
-            resized.extend(image.topics_reauthorised_since(&applied_image));
-            // A commit may have arrived after the offsets of its topic were moved.
-            let mut still_misplaced = if is_expiry_due { Misplaced::All } else { misplaced.clone() };
-            still_misplaced.note(&applied_image, &image, &resized);
-            let is_expiry_due =
-                is_expiry_due && vltava_broker_core::configs::may_expire_offsets(&image, &self.state.options);
-            let TurnResult { output, mut executed, markers } =
-                self.turn(&mut groups, &mut jobs, is_expiry_due, (&image, &resized), &mut still_misplaced);
-            if seeded(SeededBug::AnswersCommitsEarly) {
-                executed.drain(..).for_each(|executed| executed.complete(Ok(())));
-            }
-            match self.store(output.records).await {
-                AppendOutcome::Durable => {
-                    applied_image = image;
-                    misplaced = still_misplaced;
-                    self.set_member_count(groups.member_count());
-                    executed.into_iter().for_each(|executed| executed.complete(Ok(())));
-                    for (token, reply) in output.replies {
-                        self.waiting.respond(token, Ok(reply));
-                    }
-                    self.end_transactions(&mut groups, markers).await;
-                }
-                AppendOutcome::Rejected(code) => {
-                    // Requests that were pending before this turn stay pending: the rollback does not affect
-                    // them.
-                    groups = before;
-                    executed.into_iter().for_each(|executed| executed.complete(Err(code)));
-                    markers.into_iter().for_each(|marker| _ = marker.reply.send(Err(code)));
-                    self.waiting.refuse_from(first_token, code);
-                    if !resized.is_empty() {
-                        published.mark_changed();
-                    }
-                    if !resized.is_empty() || groups.next_tick().is_some_and(|due| due <= self.now()) {
-                        // The same timers are still due, and the log would reject their records again at
-                        // once.
-                        tokio::time::sleep(RETRY_BACKOFF).await;
-                    }
-                }
-                AppendOutcome::Unknown(code) => {
-                    executed.into_iter().for_each(|executed| executed.complete(Err(code)));
-                    markers.into_iter().for_each(|marker| _ = marker.reply.send(Err(code)));
-                    return code;
-                }
-            }
-        }
-    }
-
-    /// Runs the queued requests in order, and then the timers.
-    fn turn(
+    /// Applies the metadata changes, runs the queued requests in order, and then the timers.
+    fn run_jobs(
         &mut self,
         groups: &mut Coordinator,
         jobs: &mut VecDeque<Job>,
         is_expiry_due: bool,
-        (image, resized): (&Arc<Image>, &[Arc<str>]),
-        misplaced: &mut Misplaced,
-    ) -> TurnResult {
+        mut metadata: MetadataUpdate,
+    ) -> TurnResult<Self> {
+        let image = &metadata.image;
         let mut output = Output::default();
         let mut all_executed = Vec::new();
         let mut markers = Vec::new();
@@ -273,9 +273,9 @@ impl GroupHost {
         let mut context = Context { now, wall_ms, random: &mut random, members };
         groups.set_cluster(ClusterView::new(image, &self.state.options.groups));
         // Before the requests: a commit for a new topic would overwrite the offset of a deleted one.
-        misplaced.resolve(groups, image, &mut output);
-        if !resized.is_empty() {
-            groups.topics_changed(&mut context, resized, &mut output);
+        metadata.misplaced.resolve(groups, image, &mut output);
+        if !metadata.changed_topics.is_empty() {
+            groups.topics_changed(&mut context, &metadata.changed_topics, &mut output);
         }
         let state = &self.state;
         let record_max = self.settings.record_max;
@@ -340,12 +340,8 @@ impl GroupHost {
             let Some(left_out) = client_log::admit(Ipv4Addr::UNSPECIFIED.into()) else { continue };
             tracing::warn!(%group, "the group has too few members: some partitions are assigned to none, since the record of a member can't name more{left_out}");
         }
-        TurnResult { output, executed: all_executed, markers }
-    }
-
-    async fn store(&self, records: Vec<Record>) -> AppendOutcome {
-        let timeout = self.state.options.groups.commit_timeout;
-        store::store(&self.log, records, self.settings.record_max, timeout).await
+        let effects = GroupEffects { replies: output.replies, markers, metadata };
+        TurnResult { records: output.records, executed: all_executed, effects }
     }
 
     /// Appends end markers, and then applies them to the groups. Only then do the transaction coordinators

@@ -1,19 +1,20 @@
-//! One partition of `__schedule_state`: hands each state to the leader of its partition, and takes writes of that
-//! leader alone. Requests that arrive during an append share the next one.
+//! One partition of `__schedule_state`: hands each state to the leader of its partition, and accepts writes only
+//! from that leader.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, VecDeque};
+use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
-use tokio::time::Instant;
+use bytes::Bytes;
+use imbl::OrdMap;
 use vltava_broker_core::options::BrokerOptions;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch, Refusal, TopicPartition};
 use vltava_proto::v1::{ScheduleProgress, StoredScheduleState};
 
 use super::records;
-use crate::coordinators::host::Host;
-use crate::coordinators::job::{Job, StateMachine};
+use crate::coordinators::host::{Host, TurnResult};
+use crate::coordinators::job::{self, Job, PendingReplies, StateMachine};
 use crate::coordinators::log::{AppendOutcome, StateLog};
 use crate::coordinators::topic::{InternalTopic, MESSAGE_MAX, TopicSpec, record_max};
 
@@ -23,7 +24,6 @@ pub static TOPIC: InternalTopic = InternalTopic { name: "__schedule_state", spec
 const PARTITIONS_MAX: u32 = 8;
 /// A new leader reads about so much before deliveries go on.
 const SEGMENT_BYTES: u64 = 16 << 20;
-const JOBS_PER_TURN: usize = 256;
 /// How often the states of topics that are gone for good are looked for.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -42,9 +42,9 @@ fn spec(options: &BrokerOptions) -> TopicSpec {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct States {
-    stored: BTreeMap<TopicPartition, StoredScheduleState>,
+    stored: OrdMap<TopicPartition, StoredScheduleState>,
     /// In this turn.
     changed: BTreeSet<TopicPartition>,
 }
@@ -96,13 +96,14 @@ impl States {
 
 pub struct StateHost {
     log: StateLog,
+    waiting: PendingReplies<Infallible>,
     /// Partitions whose topics the last sweep did not find. This broker may have yet to hear of a new one.
     missing: BTreeSet<TopicPartition>,
 }
 
 impl StateHost {
-    pub const fn new(log: StateLog) -> Self {
-        Self { log, missing: BTreeSet::new() }
+    pub fn new(log: StateLog) -> Self {
+        Self { log, waiting: PendingReplies::default(), missing: BTreeSet::new() }
     }
 
     fn sweep(&mut self, states: &mut States) {
@@ -121,6 +122,11 @@ impl StateHost {
 
 impl Host for StateHost {
     type StateMachine = States;
+    /// Every request completes with its turn.
+    type Reply = Infallible;
+    type Record = (Bytes, Option<Bytes>);
+    type Effects = ();
+
     const WHAT: &'static str = "the states of schedules";
 
     fn log(&self) -> &StateLog {
@@ -140,31 +146,32 @@ impl Host for StateHost {
         Ok(states)
     }
 
-    async fn serve(&mut self, mut states: States, queue: &mut mpsc::Receiver<Job<States>>) {
-        let mut sweep_at = Instant::now() + SWEEP_INTERVAL;
-        loop {
-            let mut jobs = Vec::new();
-            if tokio::time::timeout_at(sweep_at, queue.recv_many(&mut jobs, JOBS_PER_TURN)).await == Ok(0) {
-                return;
-            }
-            let completions: Vec<_> = jobs.into_iter().filter_map(|job| job.run(&mut states)).collect();
-            if sweep_at <= Instant::now() {
-                self.sweep(&mut states);
-                sweep_at = Instant::now() + SWEEP_INTERVAL;
-            }
-            let changed = std::mem::take(&mut states.changed).into_iter();
-            let changes: Vec<_> = changed.map(|it| records::encode(it, states.stored.get(&it))).collect();
-            let options = &self.log.state.options;
-            let stored =
-                match self.log.store(changes, record_max(options), options.groups.commit_timeout).await {
-                    AppendOutcome::Durable => Ok(()),
-                    AppendOutcome::Rejected(code) | AppendOutcome::Unknown(code) => Err(code),
-                };
-            completions.into_iter().for_each(|complete| complete(stored));
-            if stored.is_err() {
-                return;
-            }
+    fn pending_replies(&mut self) -> &mut PendingReplies<Infallible> {
+        &mut self.waiting
+    }
+
+    fn expiry_interval(&self) -> Duration {
+        SWEEP_INTERVAL
+    }
+
+    fn turn(
+        &mut self,
+        states: &mut States,
+        jobs: &mut VecDeque<Job<States>>,
+        is_expiry_due: bool,
+    ) -> TurnResult<Self> {
+        let executed = job::run_all(jobs, states);
+        if is_expiry_due {
+            self.sweep(states);
         }
+        let changed = std::mem::take(&mut states.changed).into_iter();
+        let records = changed.map(|it| records::encode(it, states.stored.get(&it))).collect();
+        TurnResult { records, executed, effects: () }
+    }
+
+    async fn append(&self, records: Vec<Self::Record>) -> AppendOutcome {
+        let options = &self.log.state.options;
+        self.log.store(records, record_max(options), options.groups.commit_timeout).await
     }
 }
 
