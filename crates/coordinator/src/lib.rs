@@ -12,6 +12,7 @@
 //! | `classic` | classic groups, in which a member assigns the partitions: join, sync, heartbeat, leave |
 //! | `consumer` | consumer groups, in which the coordinator assigns the partitions (KIP-848) |
 //! | `share` | share groups, whose members acknowledge single records (KIP-932) |
+//! | `leader_fence` | fences former leaders from the state that a partition's leader stores here |
 //! | `assignors` | the assignors of consumer groups |
 //! | `consumer_protocol` | subscriptions and assignments in the format of classic consumers |
 //! | `commits` | commits of offsets, also in transactions; their deletion and expiry |
@@ -53,6 +54,7 @@ mod expression;
 mod group;
 mod group_step;
 mod ids;
+mod leader_fence;
 mod offset_moves;
 mod offsets;
 mod open_transactions;
@@ -75,6 +77,7 @@ pub use describe::{
 };
 pub use expression::Expression;
 pub use ids::{GroupId, InstanceId, MemberId, TransactionalId};
+pub use leader_fence::{LeaderFence, Owner, WriteVerdict};
 pub use offsets::{OffsetAndMetadata, OffsetKey};
 pub use open_transactions::VerificationGuard;
 pub use output::{
@@ -91,6 +94,6 @@ pub use request::{
 };
 pub use settings::{ConsumerSettings, Migration, Settings, ShareSettings};
 pub use share::{
-    DeadLetterChange, DeadLetterState, LoadedShareState, Owner, Progress, RedriveProducer, RedriveStep,
+    DeadLetterChange, DeadLetterState, LoadedShareState, Progress, RedriveProducer, RedriveStep,
     ShareAssignment, ShareGroupFact, ShareHeartbeat, ShareMember, ShareState, ShareWrite,
 };

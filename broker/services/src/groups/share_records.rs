@@ -7,8 +7,8 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use vltava_coordinator::share_partition::{DeadLetterCause, StoredRun, StoredState};
 use vltava_coordinator::{
-    DeadLetterState, GroupId, Owner, Progress, RedriveProducer, RedriveStep, ShareAssignment, ShareGroupFact,
-    ShareMember, ShareState,
+    DeadLetterState, GroupId, LeaderFence, Owner, Progress, RedriveProducer, RedriveStep, ShareAssignment,
+    ShareGroupFact, ShareMember, ShareState,
 };
 use vltava_kafka::messages::share_group_current_member_assignment_key::ShareGroupCurrentMemberAssignmentKey;
 use vltava_kafka::messages::share_group_current_member_assignment_value::{
@@ -90,9 +90,9 @@ fn state_value(stored: &impl Message) -> Bytes {
 
 fn state_to_proto(state: &ShareState) -> v1::StoredShareState {
     v1::StoredShareState {
-        leader_epoch: state.leader_epoch.get(),
-        owner: state.owner.map_or(0, Owner::get),
-        sequence: state.sequence,
+        leader_epoch: state.fence.leader_epoch.get(),
+        owner: state.fence.owner.map_or(0, Owner::get),
+        sequence: state.fence.sequence,
         progress: state.progress.as_ref().map(progress_to_proto),
     }
 }
@@ -192,12 +192,12 @@ pub fn decode_state(mut key: Bytes, value: Option<Bytes>) -> Option<(GroupId, Sh
         return Some((group, ShareGroupFact::DeadLetters(partition, Some(Arc::new(state)))));
     }
     let stored = v1::StoredShareState::decode(value).ok()?;
-    let state = ShareState {
+    let fence = LeaderFence {
         leader_epoch: LeaderEpoch::new(stored.leader_epoch),
         owner: Owner::new(stored.owner),
         sequence: stored.sequence,
-        progress: stored.progress.map(progress_from_proto),
     };
+    let state = ShareState { fence, progress: stored.progress.map(progress_from_proto) };
     Some((group, ShareGroupFact::State(partition, Some(Arc::new(state)))))
 }
 
@@ -284,7 +284,8 @@ mod tests {
         let records =
             StoredState { end: Offset::new(9), unfinished, reasons: [(Offset::new(7), "no".into())].into() };
         let progress = Some(Progress { records, leader_epoch: Some(LeaderEpoch::ZERO), at_ms: 7 });
-        ShareState { leader_epoch: LeaderEpoch::new(2), owner: Owner::new(5), sequence: 4, progress }
+        let fence = LeaderFence { leader_epoch: LeaderEpoch::new(2), owner: Owner::new(5), sequence: 4 };
+        ShareState { fence, progress }
     }
 
     fn partition() -> TopicPartition {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use imbl::OrdMap;
 use vltava_broker_core::options::BrokerOptions;
+use vltava_coordinator::{LeaderFence, Owner, WriteVerdict};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch, Refusal, TopicPartition};
 use vltava_proto::v1::{ScheduleProgress, StoredScheduleState};
@@ -64,14 +65,14 @@ impl States {
         partition: TopicPartition,
         epoch: LeaderEpoch,
     ) -> Result<StoredScheduleState, Refusal> {
-        let stored = self.stored.entry(partition).or_default();
-        if epoch.get() < stored.leader_epoch {
+        let stored = self.read(partition);
+        let generation = Owner::MIN.saturating_add(stored.generation);
+        let fence = fence_of(&stored).taken_over(epoch, generation).ok_or_else(|| {
             let message = format!("a newer leader than that of epoch {epoch} delivers the records");
-            return Err(Refusal::new(ErrorCode::FencedLeaderEpoch, message));
-        }
-        (stored.leader_epoch, stored.generation, stored.sequence) = (epoch.get(), stored.generation + 1, 0);
-        self.changed.insert(partition);
-        Ok(stored.clone())
+            Refusal::new(ErrorCode::FencedLeaderEpoch, message)
+        })?;
+        self.put(partition, fence, stored.progress);
+        Ok(self.read(partition))
     }
 
     pub fn store(
@@ -80,17 +81,37 @@ impl States {
         (generation, sequence): (u64, u64),
         progress: ScheduleProgress,
     ) -> Result<(), Refusal> {
-        let is_owned = |stored: &&mut StoredScheduleState| {
-            stored.generation == generation || seeded(SeededBug::StoresScheduleOfOldLeader)
-        };
-        let stored = self.stored.get_mut(&partition).filter(is_owned).ok_or_else(|| {
-            Refusal::new(ErrorCode::FencedStateEpoch, "another leader has taken over the schedule meanwhile")
-        })?;
-        if sequence > stored.sequence {
-            (stored.sequence, stored.progress) = (sequence, Some(progress));
-            self.changed.insert(partition);
+        let fence = self.stored.get(&partition).map(fence_of).unwrap_or_default();
+        let writer =
+            if seeded(SeededBug::StoresScheduleOfOldLeader) { fence.owner } else { Owner::new(generation) };
+        match writer.map_or(WriteVerdict::Fenced, |writer| fence.check_write(writer, sequence)) {
+            WriteVerdict::Apply(fence) => self.put(partition, fence, Some(progress)),
+            WriteVerdict::Superseded => {}
+            WriteVerdict::Fenced => {
+                let message = "another leader has taken over the schedule meanwhile";
+                return Err(Refusal::new(ErrorCode::FencedStateEpoch, message));
+            }
         }
         Ok(())
+    }
+
+    fn put(&mut self, partition: TopicPartition, fence: LeaderFence, progress: Option<ScheduleProgress>) {
+        let stored = StoredScheduleState {
+            leader_epoch: fence.leader_epoch.get(),
+            generation: fence.owner.map_or(0, Owner::get),
+            sequence: fence.sequence,
+            progress,
+        };
+        self.stored.insert(partition, stored);
+        self.changed.insert(partition);
+    }
+}
+
+fn fence_of(stored: &StoredScheduleState) -> LeaderFence {
+    LeaderFence {
+        leader_epoch: LeaderEpoch::new(stored.leader_epoch),
+        owner: Owner::new(stored.generation),
+        sequence: stored.sequence,
     }
 }
 

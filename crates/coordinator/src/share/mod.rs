@@ -26,7 +26,7 @@ use vltava_model::{ErrorCode, Refusal, Time, TopicPartition};
 pub(crate) use self::assignor::NAME as ASSIGNOR;
 pub use self::dead_letters::{DeadLetterChange, DeadLetterState, RedriveProducer, RedriveStep};
 pub use self::membership::ShareHeartbeat;
-pub use self::records::{Owner, Progress, ShareAssignment, ShareGroupFact, ShareMember, ShareState};
+pub use self::records::{Progress, ShareAssignment, ShareGroupFact, ShareMember, ShareState};
 pub use self::states::{LoadedShareState, ShareWrite};
 use crate::coordinator::Coordinator;
 use crate::ids::{GroupId, MemberId};

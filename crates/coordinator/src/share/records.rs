@@ -1,12 +1,12 @@
 //! What is stored of a share group.
 
-use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use vltava_model::{LeaderEpoch, TopicPartition};
 
 use super::dead_letters::DeadLetterState;
 use crate::ids::MemberId;
+use crate::leader_fence::LeaderFence;
 use crate::record::{PARTITION_BYTES, names_size};
 use crate::share_partition::StoredState;
 
@@ -46,18 +46,10 @@ pub struct ShareAssignment {
     pub partitions: Arc<[TopicPartition]>,
 }
 
-/// Stands for one load of a partition's state. It is random, so it is not used again after the state was deleted.
-pub type Owner = NonZeroU64;
-
 /// One partition in a share group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ShareState {
-    /// Of the newest leader that has loaded it. Older ones are refused.
-    pub leader_epoch: LeaderEpoch,
-    /// Who may store it; nobody after a reset.
-    pub owner: Option<Owner>,
-    /// The number of the owner's last write. An earlier one that was delayed is ignored.
-    pub sequence: u64,
+    pub fence: LeaderFence,
     /// `None` until a leader has chosen where the group begins.
     pub progress: Option<Progress>,
 }

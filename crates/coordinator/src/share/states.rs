@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, OffsetRanges, Refusal, TopicPartition};
 
-use super::{DeadLetterState, Owner, Progress, ShareGroup, ShareGroupFact, ShareState, emit, no_share_group};
+use super::{DeadLetterState, Progress, ShareGroup, ShareGroupFact, ShareState, emit, no_share_group};
 use crate::coordinator::Coordinator;
 use crate::ids::GroupId;
+use crate::leader_fence::{Owner, WriteVerdict};
 use crate::offsets::OffsetKey;
 use crate::output::Output;
 use crate::request::Context;
@@ -47,9 +47,7 @@ impl ShareGroup {
         output: &mut Output,
     ) {
         let state = ShareState {
-            leader_epoch: self.states.get(&partition).map(|known| known.leader_epoch).unwrap_or_default(),
-            owner: None,
-            sequence: 0,
+            fence: self.states.get(&partition).map(|known| known.fence.revoked()).unwrap_or_default(),
             progress: Some(Progress { records, leader_epoch: None, at_ms }),
         };
         self.put(id, partition, state, output);
@@ -76,17 +74,16 @@ impl Coordinator {
     ) -> Result<LoadedShareState, Refusal> {
         let group = self.shares.groups.get_mut(id).ok_or_else(|| no_share_group(id))?;
         let known = group.states.get(&partition);
-        if known.is_some_and(|known| leader_epoch < known.leader_epoch)
-            && !seeded(SeededBug::LoadsForOldLeader)
-        {
+        // A counter would repeat an owner after the state was deleted.
+        let owner = Owner::new((context.random)() as u64).unwrap_or(Owner::MIN);
+        let fence = known.map(|known| known.fence).unwrap_or_default();
+        let fence = fence.taken_over(leader_epoch, owner).ok_or_else(|| {
             let message =
                 format!("a newer leader than that of epoch {leader_epoch} serves share group '{id}'");
-            return Err(Refusal::new(ErrorCode::FencedLeaderEpoch, message));
-        }
+            Refusal::new(ErrorCode::FencedLeaderEpoch, message)
+        })?;
         let progress = known.and_then(|known| known.progress.clone());
-        let owner = Owner::new((context.random)() as u64).unwrap_or(Owner::MIN);
-        let state = ShareState { leader_epoch, owner: Some(owner), sequence: 0, progress: progress.clone() };
-        group.put(id, partition, state, output);
+        group.put(id, partition, ShareState { fence, progress: progress.clone() }, output);
         Ok(LoadedShareState { owner, progress })
     }
 
@@ -107,19 +104,15 @@ impl Coordinator {
         };
         let ShareWrite { owner, sequence, records } = write;
         let group = self.shares.groups.get_mut(id).ok_or_else(fenced)?;
-        let is_owned =
-            |known: &&Arc<ShareState>| known.owner == Some(owner) || seeded(SeededBug::StoresForOldLeader);
-        let known = group.states.get(&partition).filter(is_owned).ok_or_else(fenced)?;
-        if sequence > known.sequence || seeded(SeededBug::StoresLateWrites) {
-            let leader_epoch = known.leader_epoch;
-            let progress =
-                Some(Progress { records, leader_epoch: Some(leader_epoch), at_ms: context.wall_ms });
-            group.put(
-                id,
-                partition,
-                ShareState { leader_epoch, owner: Some(owner), sequence, progress },
-                output,
-            );
+        let known = group.states.get(&partition).ok_or_else(fenced)?;
+        match known.fence.check_write(owner, sequence) {
+            WriteVerdict::Apply(fence) => {
+                let progress =
+                    Progress { records, leader_epoch: Some(fence.leader_epoch), at_ms: context.wall_ms };
+                group.put(id, partition, ShareState { fence, progress: Some(progress) }, output);
+            }
+            WriteVerdict::Superseded => {}
+            WriteVerdict::Fenced => return Err(fenced()),
         }
         Ok(())
     }
