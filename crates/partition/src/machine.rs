@@ -57,9 +57,19 @@ impl Partition {
     pub fn step(&mut self, event: Event, now: Time, effects: &mut Vec<Effect>) {
         let offsets = *self.log.offsets();
         let role = self.role();
+        let generation = self.log.position().generation;
+        let is_reopened = matches!(event, Event::LogReopened(_));
         self.dispatch(event, now, effects);
         let after = *self.log.offsets();
         after.check();
+        if self.log.position().generation == generation {
+            after.check_monotonic(&offsets);
+        } else {
+            assert!(
+                is_reopened || !matches!(self.role, Role::Leader(_)),
+                "a leader truncated its log: {offsets:?} to {after:?}"
+            );
+        }
         if self.role() != role {
             effects.push(Effect::RoleChanged(self.role()));
         }

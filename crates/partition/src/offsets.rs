@@ -44,6 +44,18 @@ impl Offsets {
         );
     }
 
+    /// # Panics
+    /// If an offset has moved backwards, which requires that the log was truncated or reopened.
+    pub(crate) fn check_monotonic(&self, before: &Self) {
+        assert!(
+            self.log_start >= before.log_start
+                && self.high_watermark >= before.high_watermark
+                && self.log_end >= before.log_end
+                && self.durable_end >= before.durable_end,
+            "an offset moved backwards without a truncation: {before:?} to {self:?}"
+        );
+    }
+
     /// The offset below which this log counts as replicated.
     pub(crate) fn replicated(&self, durability: Durability) -> Offset {
         match durability {

@@ -95,6 +95,8 @@ impl Log {
                 Ok(files) => files,
                 Err(error) => return Err(self.handle_append_error(&segment, error)),
             };
+        let end = batches[batches.len() - 1].header().end_offset();
+        assert_eq!(self.log_end(), end, "the log must end with the last appended batch");
         for batch in batches {
             let header = batch.header();
             if let Some(epoch) = header.leader_epoch

@@ -101,7 +101,7 @@ impl Log {
         let has_kept_frames = !kept.is_empty();
         let recovered = recover(&location, &config, input.with_earlier_frames(kept))?;
         let view = LogView { log_start: recovered.state.log_start, segments: recovered.segments };
-        Ok(Self {
+        let log = Self {
             shared: LogShared::new(location.clone(), view, tail, (recovered.compaction, recovered.aborted)),
             location,
             config,
@@ -122,7 +122,9 @@ impl Log {
             is_failed: false,
             is_clock_confirmed: true,
             report: recovered.report,
-        })
+        };
+        log.assert_offsets();
+        Ok(log)
     }
 
     /// A handle for readers on any thread.
@@ -265,7 +267,27 @@ impl Log {
         }
         let result = change(self);
         self.is_failed |= result.as_ref().is_err_and(|error| !matches!(error, LogError::DiskFull));
+        if result.is_ok() {
+            self.assert_offsets();
+        }
         result
+    }
+
+    /// Recovery establishes these invariants whatever the files contain, so only a bug can break them. The
+    /// contents of sealed segments are not asserted: they are verified when they are read.
+    fn assert_offsets(&self) {
+        let dir = self.location.dir.display();
+        let view = self.shared.view.load();
+        let start = self.log_start();
+        let end = self.log_end();
+        let recovery_point = self.recovery_point;
+        assert!(start <= end, "{dir}: the log start {start} is after the log end {end}");
+        assert!(
+            recovery_point <= end,
+            "{dir}: the recovery point {recovery_point} is after the log end {end}"
+        );
+        assert!(view.active().base() <= end, "{dir}: the active segment starts after the log end {end}");
+        assert_eq!(view.log_start, start, "{dir}: readers see a different log start");
     }
 }
 

@@ -63,7 +63,7 @@ impl Log {
     ) -> Result<Offset, LogError> {
         let view = self.shared.view.load_full();
         // The last segment whose base is not above `offset`: one that begins there is kept, empty.
-        let Some(at) = view.position_of(offset) else { unreachable!("a segment holds the log's start") };
+        let at = segment_position(&view, offset)?;
         let segment = view.segments[at].clone();
         let batches = segment.ordinal_of(offset)?;
         let end = segment.end_after(batches)?;
@@ -105,6 +105,7 @@ impl Log {
         self.drop_snapshots_after(end)?;
         self.producers = self.producers_at(end, now_ms)?;
         while self.ended.pop_back_if(|ended| ended.marker >= end).is_some() {}
+        assert_eq!(self.log_end(), end, "the log must end where it was truncated");
         self.sync_remainder(end)?;
         Ok(end)
     }
@@ -158,7 +159,7 @@ impl Log {
         let view = self.shared.view.load_full();
         let mut next = from;
         while next < end {
-            let Some(at) = view.position_of(next) else { unreachable!("a segment holds the log's start") };
+            let at = segment_position(&view, next)?;
             let segment = &view.segments[at];
             let Some(span) = segment.locate(next, 1, end)? else { break };
             let mut scanner = Scanner::new(segment.files()?.log.clone(), 0)?;
@@ -274,4 +275,11 @@ impl Log {
     pub(super) fn wait_for_readers(&self) {
         drop(vltava_threads::write(&self.shared.truncation_lock));
     }
+}
+
+/// Recovery does not read below the recovery point, so it does not notice if the first segment was lost.
+fn segment_position(view: &LogView, offset: Offset) -> Result<usize, LogError> {
+    let missing =
+        || view.segments[0].damage(FileKind::Log, 0, offset, "the previous segment is missing").into();
+    view.position_of(offset).ok_or_else(missing)
 }

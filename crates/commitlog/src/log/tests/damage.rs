@@ -394,3 +394,22 @@ fn without_a_recovery_point_damage_below_the_log_start_is_reported() {
     );
     assert!(matches!(opened, Err(RecoveryError::Corrupt(_))), "{:?}", opened.map(|log| log.log_end()));
 }
+
+#[test]
+fn truncating_a_log_with_a_lost_file_succeeds_or_reports_corruption() {
+    let (intact, _, point) = closed();
+    let mut reasons = Vec::new();
+    for path in names(&intact) {
+        for offset in 0..30 {
+            let storage = intact.survivor(&mut StdRng::seed_from_u64(0), CrashMode::Kill);
+            storage.remove(&path).unwrap();
+            let Ok(mut log) = open(&storage, point, true) else { continue };
+            match log.truncate_to(Offset::new(offset), vltava_model::LeaderEpoch::new(4), 5) {
+                Ok(end) => assert!(end <= Offset::new(offset)),
+                Err(LogError::Corrupt(damage)) => reasons.push(damage.reason),
+                Err(other) => panic!("without {}, at offset {offset}: {other}", path.display()),
+            }
+        }
+    }
+    assert!(reasons.contains(&"the previous segment is missing"), "{reasons:?}");
+}
