@@ -199,8 +199,13 @@ impl TierLeader {
             return Ok(writer);
         };
         let result = self.change(writer.append(&uploaded, rand::random())).await;
-        if !matches!(result, Ok(_) | Err(TieringError::Manifest(ManifestError::UploadLost(_)))) {
-            self.uploaded = Some(uploaded);
+        match &result {
+            Ok(_) => self.upload_backoff = Backoff::default(),
+            // A store that accepts objects and then loses them must not get the same segment in a tight loop.
+            Err(TieringError::Manifest(ManifestError::UploadLost(_))) => {
+                self.next_upload_at = self.upload_backoff.next_attempt();
+            }
+            Err(_) => self.uploaded = Some(uploaded),
         }
         result
     }
@@ -328,7 +333,7 @@ impl TierLeader {
     fn end_upload(&mut self, result: UploadResult) {
         self.upload = None;
         match result {
-            Ok(uploaded) => (self.uploaded, self.upload_backoff) = (Some(uploaded), Backoff::default()),
+            Ok(uploaded) => self.uploaded = Some(uploaded),
             Err(error) => {
                 self.replica.hold(&error);
                 self.next_upload_at = self.upload_backoff.next_attempt();
