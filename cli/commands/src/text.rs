@@ -1,6 +1,7 @@
 //! Parses and formats text of the command line: `name=value`, separators with escapes, names in tables and
 //! shell commands.
 
+pub use vltava_health::shell::word as shell_word;
 pub use vltava_model::text::{controls_terminal, one_line, printable};
 use vltava_node::config::in_own_unit;
 
@@ -76,27 +77,9 @@ pub fn user_name(principal: &str) -> &str {
     principal.strip_prefix("User:").unwrap_or(principal)
 }
 
-/// Quotes a name for commands that people copy into a shell.
-pub fn shell_word(name: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-@=,:/".contains(c);
-    match !name.is_empty() && name.chars().all(is_plain) {
-        true => name.to_owned(),
-        false => format!("'{}'", one_line(name).replace('\'', r"'\''")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_are_quoted_for_a_shell() {
-        for (name, word) in
-            [("CN=app,OU=x", "CN=app,OU=x"), ("*", "'*'"), ("", "''"), ("o'hara; ls", r"'o'\''hara; ls'")]
-        {
-            assert_eq!(shell_word(name), word);
-        }
-    }
 
     #[test]
     fn pairs_split_at_the_first_equals_sign() {

@@ -165,16 +165,8 @@ impl FindArgs {
             .map(|topic| shell_word(topic))
             .chain(switches.iter().filter(|it| it.0).map(|it| it.1.to_owned()));
         words
-            .chain(flags.iter().map(|(name, value)| format!("--{name}={}", exact_word(value))))
+            .chain(flags.iter().map(|(name, value)| format!("--{name}={}", shell_word(value))))
             .collect::<Vec<_>>()
             .join(" ")
-    }
-}
-
-/// [`shell_word`] would turn a tab into two other characters, and so change the search.
-fn exact_word(text: &str) -> String {
-    match text.contains(crate::text::controls_terminal) {
-        true => format!("$'{}'", text.as_bytes().escape_ascii()),
-        false => shell_word(text),
     }
 }
