@@ -102,7 +102,7 @@ async fn describe_log(state: &BrokerState, query: &LocalTierQuery) -> Result<Loc
     })
 }
 
-pub(super) fn first_checksum(batches: &[u8]) -> Option<u32> {
+fn first_checksum(batches: &[u8]) -> Option<u32> {
     Some(BatchHeader::peek(batches).ok()??.crc)
 }
 

@@ -197,9 +197,9 @@ impl<'a> Survey<'a> {
         let shared = cluster.local.as_ref().and_then(|local| adoption::last_shared_offset(found, local));
         let Some((at, leader)) = shared.zip(self.partition(of).leader) else { return Ok(false) };
         let local = local_tiers::ask(self.state, leader, vec![local_tiers::query(of, Some(at))]).await?;
-        let stored = self.remote.reader.read((&self.folder(of), found), at..found.end(), 1).await;
+        let stored = self.remote.reader.checksum_at(&self.folder(of), found, at).await;
         let stored = stored.map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))?;
-        Ok(local.partitions[0].checksum != local_tiers::first_checksum(&stored.bytes))
+        Ok(local.partitions[0].checksum != stored)
     }
 
     pub fn error_of(&self, surveyed: &SurveyedPartition) -> Option<TieringError> {

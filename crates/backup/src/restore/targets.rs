@@ -1,7 +1,6 @@
 //! Opens the stored logs of the planned topics, and decides the outcome of each topic.
 
 use vltava_client::{Admin, ClientError};
-use vltava_model::batch::BatchHeader;
 use vltava_model::{ErrorCode, Offset, TopicId};
 use vltava_proto::v1::{CatalogTopic, ScheduleProgress};
 use vltava_remote_log::backup_log::{check_segments, list_objects};
@@ -248,9 +247,9 @@ async fn checksum_at(
     manifest: &Manifest,
     offset: Offset,
 ) -> Result<Option<u32>, BackupError> {
-    match job.retry(async || reader.read((folder, manifest), offset..manifest.end(), 1).await).await {
+    match job.retry(async || reader.checksum_at(folder, manifest, offset).await).await {
         Err(error) if error.is_corruption() => Ok(None),
-        read => Ok(BatchHeader::peek(&read?.bytes)?.map(|header| header.crc)),
+        checksum => checksum,
     }
 }
 

@@ -171,6 +171,19 @@ impl RemoteReader {
             .get((key.clone(), block.bytes.into()), || Box::pin(self.source.clone().block(key, *block)))
     }
 
+    /// The checksum of the batch that holds `offset`. Two copies of a partition whose checksums differ have
+    /// diverged.
+    pub async fn checksum_at(
+        &self,
+        folder: &LogFolder,
+        manifest: &Manifest,
+        offset: Offset,
+    ) -> Result<Option<u32>, RemoteReadError> {
+        let read = self.read((folder, manifest), offset..manifest.end(), 1).await?;
+        // The read has already verified the header.
+        Ok(BatchHeader::peek(&read.bytes).ok().flatten().map(|header| header.crc))
+    }
+
     /// Whole batches from the one that holds the first of `offsets`: at most `bytes_max` bytes and none beyond `offsets`,
     /// but at least one. That offset is at or above the manifest's log start.
     pub async fn read(
