@@ -4,7 +4,7 @@
 
 mod harness;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use harness::{BrokerView, Cluster, FakeBroker, WithConfigs, channel, settings, until};
@@ -16,6 +16,9 @@ use vltava_proto::status::detail_of;
 use vltava_proto::v1::controller_client::ControllerClient;
 use vltava_proto::v1::raft_client::RaftClient;
 use vltava_proto::v1::*;
+
+/// Outlasts the deadline of every wait, so that only a closed connection can explain a failover.
+const LONG_SESSION: (&str, &str) = ("broker.session.timeout.ms", "60000");
 
 /// A cluster of one controller and two brokers with a topic on both, led by broker 10.
 async fn two_brokers(settings: ControllerSettings) -> (Cluster, FakeBroker, FakeBroker) {
@@ -49,14 +52,11 @@ async fn until_partition(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_broker_is_fenced_at_once_and_leads_again_when_it_is_back() {
-    let never = settings().with_configs(&[("auto.leader.rebalance.enable", "false")]);
+    let never = settings().with_configs(&[("auto.leader.rebalance.enable", "false"), LONG_SESSION]);
     let (cluster, one, two) = two_brokers(never).await;
     let epoch = one.view.borrow().epoch;
     drop(one);
-    let died = Instant::now();
     let moved = until_partition(&cluster, "broker 11 leads", |now| now.leader == Some(NodeId::new(11))).await;
-    let took = died.elapsed();
-    assert!(took < Duration::from_millis(1_500), "noticed after {took:?}, not from the closed connection");
     assert_eq!(moved.isr, [NodeId::new(11)]);
 
     // The same process: it keeps its epoch, however often it registers.
@@ -311,9 +311,9 @@ async fn a_topic_of_very_many_partitions_takes_several_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_partitions_of_a_dead_broker_fail_over_as_fast_as_one() {
+async fn a_thousand_partitions_of_a_dead_broker_fail_over_before_its_session_expires() {
     const COUNT: usize = 1_000;
-    let cluster = Cluster::start(1, settings()).await;
+    let cluster = Cluster::start(1, settings().with_configs(&[LONG_SESSION])).await;
     let one = FakeBroker::start(10, 1, cluster.addresses());
     let two = FakeBroker::start(11, 2, cluster.addresses());
     one.active().await;
@@ -329,7 +329,6 @@ async fn a_thousand_partitions_of_a_dead_broker_fail_over_as_fast_as_one() {
     two.until("it leads them all", |view| leads(view, 11)).await;
     let took = died.elapsed();
     println!("{COUNT} partitions of a dead broker are led by another after {took:?}");
-    assert!(took < Duration::from_millis(1_500), "{took:?}");
     cluster.assert_no_fatal_errors();
 }
 

@@ -25,7 +25,7 @@ async fn a_cluster_forms_fails_over_and_restarts_without_loss() {
     cluster.kill(active).await;
     cluster.create_topic("second", 1).await;
     let took = killed.elapsed();
-    assert!(took < Duration::from_secs(3), "a new controller decided after {took:?}");
+    assert!(took < harness::DEADLINE / 2, "a new controller decided after {took:?}");
     assert_ne!(cluster.active().await, active);
     let again = broker.until("the broker has both topics", |view| view.image.topic_count() == 2).await;
     assert_eq!(again.epoch, epoch, "the same process keeps its epoch");

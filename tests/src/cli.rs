@@ -50,7 +50,7 @@ pub fn clock_library() -> &'static Path {
 }
 
 fn target(root: &Path) -> PathBuf {
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from)
+    root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
 /// The exit code and output of a finished command.
@@ -124,10 +124,18 @@ pub fn run(servers: &str, args: &[&str], input: &[u8]) -> CommandOutput {
 pub fn command(servers: &str, args: &[&str]) -> Command {
     let mut command = Command::new(binary());
     command.args(args).env("VLTAVA_SERVER", servers);
+    remove_kafka_variables(&mut command);
     command.env_remove("VLTAVA_COMMAND_CONFIG").env_remove("VLTAVA_LOG");
     // Never the contexts and saved offsets of whoever runs the tests.
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests lie below the workspace");
     command.env("VLTAVA_HOME", target(root).join("test-home")).env_remove("VLTAVA_CONTEXT");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
+}
+
+/// A node reads its config from `KAFKA_*` variables too, and developers often have some set for Kafka's tools.
+pub(crate) fn remove_kafka_variables(command: &mut Command) {
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KAFKA_")) {
+        command.env_remove(name);
+    }
 }

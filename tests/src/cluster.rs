@@ -8,12 +8,15 @@ use std::time::Duration;
 use tempfile::TempDir;
 use vltava_cluster::{Processes, free_port};
 
+use crate::machine;
 use crate::wires::Wires;
 
 mod config;
 mod options;
 mod processes;
+mod propagation;
 mod secured;
+mod slots;
 mod view;
 
 pub use options::{Clocks, ClusterOptions, Network};
@@ -101,6 +104,8 @@ impl Cluster {
 
     /// Writes the config files of a cluster, and starts nothing.
     pub fn prepare(options: ClusterOptions) -> Self {
+        slots::wait_for_turn();
+        machine::raise_open_file_limit();
         let nodes: Vec<Node> = (1..)
             .zip(&options.nodes)
             .map(|(id, role)| Node::new(id, *role, options.network, options.kafka))

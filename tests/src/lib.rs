@@ -11,6 +11,7 @@ pub mod dying_server;
 pub mod hanging_directory;
 pub mod kafka;
 pub mod load;
+pub mod machine;
 pub mod messages;
 pub mod proxy;
 pub mod replicas;

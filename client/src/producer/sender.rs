@@ -290,6 +290,7 @@ mod tests {
             assert_eq!(outcome.await.unwrap_err().code(), ErrorCode::RequestTimedOut);
         }
         let took = started_at.elapsed();
-        assert!(took < Duration::from_secs(1), "{took:?}");
+        // If the records expired one after the other, they would take 6 s.
+        assert!(took < Duration::from_secs(5), "{took:?}");
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::{Cluster, Node, READY, Role};
+use super::{Cluster, Node, READY, Role, propagation};
 use crate::cli::{self, CommandOutput};
 use crate::wait;
 
@@ -17,7 +17,7 @@ impl Cluster {
         brokers.iter().map(|node| format!("127.0.0.1:{}", node.grpc)).collect::<Vec<_>>().join(",")
     }
 
-    /// Runs the command line against this cluster.
+    /// Runs the command line against this cluster. After a metadata change, it also waits for the other brokers.
     pub fn cli(&self, args: &[&str]) -> CommandOutput {
         self.cli_with(args, b"")
     }
@@ -31,7 +31,20 @@ impl Cluster {
     pub fn cli_as(&self, command_config: Option<&Path>, args: &[&str], input: &[u8]) -> CommandOutput {
         let file = command_config.map(|file| file.display().to_string());
         let login = file.iter().flat_map(|file| ["--command-config", file]);
-        cli::run(&self.servers(), &login.chain(args.iter().copied()).collect::<Vec<_>>(), input)
+        let output = cli::run(&self.servers(), &login.chain(args.iter().copied()).collect::<Vec<_>>(), input);
+        if output.code == Some(0) && propagation::changes_metadata(args) {
+            self.wait_for_propagation();
+        }
+        output
+    }
+
+    /// Polls until `check` succeeds. Use it to read any effect that a request does not wait for.
+    #[track_caller]
+    pub fn eventually<T>(&self, what: &str, check: impl FnMut() -> Result<T, String>) -> T {
+        match wait::until(what, READY, check) {
+            Ok(found) => found,
+            Err(error) => panic!("{error}\n{}", self.logs()),
+        }
     }
 
     /// A topic as `topics describe` shows it.
@@ -52,12 +65,11 @@ impl Cluster {
         what: &str,
         mut probe: impl FnMut(&Value) -> Option<T>,
     ) -> T {
-        let found = wait::until(what, READY, || {
+        self.eventually(what, || {
             let described = self.describe(topic)?;
             let partition = &described["partitions"][partition];
             probe(partition).ok_or_else(|| partition.to_string())
-        });
-        found.unwrap_or_else(|error| panic!("{error}\n{}", self.logs()))
+        })
     }
 
     /// Waits until a partition's leader is a node that responds.
@@ -77,7 +89,7 @@ impl Cluster {
 
     /// Waits until the active controller is a node that responds.
     pub fn controller(&self) -> u32 {
-        let found = wait::until("an active controller", READY, || {
+        self.eventually("an active controller", || {
             let ran = self.cli(&["quorum", "describe", "--output", "json"]);
             let all: Value =
                 serde_json::from_str(&ran.out).map_err(|error| format!("{error}: {}", ran.err))?;
@@ -86,7 +98,6 @@ impl Cluster {
                 .ok()
                 .filter(|id| self.responds(*id))
                 .ok_or_else(|| "it is not running".to_owned())
-        });
-        found.unwrap_or_else(|error| panic!("{error}\n{}", self.logs()))
+        })
     }
 }

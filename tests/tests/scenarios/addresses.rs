@@ -3,13 +3,12 @@
 use std::fs;
 use std::net::TcpListener;
 
-use vltava_tests::{Cluster, ClusterOptions, Role, cli};
+use vltava_tests::{Cluster, ClusterOptions, Role, cli, machine};
 
 #[test]
 fn a_cluster_on_ipv6_addresses_replicates_and_serves() {
     if TcpListener::bind("[::1]:0").is_err() {
-        eprintln!("skipped: this machine has no IPv6");
-        return;
+        return machine::skip("this machine has no IPv6");
     }
     let mut cluster = Cluster::prepare(ClusterOptions::default());
     for id in cluster.ids() {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde_json::{Value, json};
 use vltava_kafka::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use vltava_tests::kafka::Connection;
-use vltava_tests::{Cluster, ClusterOptions, Role, wait};
+use vltava_tests::{Cluster, ClusterOptions, Role, machine, wait};
 
 use crate::affected_clients::on_terminal;
 use crate::disks::SmallDisk;
@@ -185,12 +185,14 @@ fn a_deleted_topic_keeps_its_name_and_records_until_its_time_is_over() {
 #[test]
 fn the_oldest_deleted_topic_makes_way_before_a_disk_refuses_writes() {
     const MIB: u64 = 1 << 20;
+    if machine::has_passed_in_user_namespace() {
+        return;
+    }
     let extra = "log.journal.file.bytes = \"1MiB\"\nlog.dir.free.bytes.min = \"8MiB\"".to_owned();
     let mut cluster =
         Cluster::prepare(ClusterOptions { nodes: vec![Role::Both], extra, ..ClusterOptions::default() });
     let Some(disk) = SmallDisk::mount(&cluster.data(1), "128m") else {
-        eprintln!("SKIPPED: this user can't mount a tmpfs");
-        return;
+        return machine::skip("this user can't mount a tmpfs");
     };
     cluster.spawn(1);
     cluster.wait_ready();

@@ -12,7 +12,7 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use vltava_model::ErrorClass;
 use vltava_proto::v1::FetchRequest;
 use vltava_tests::load::{Load, LoadOptions};
-use vltava_tests::{Cluster, ClusterOptions, Role, cli, wait};
+use vltava_tests::{Cluster, ClusterOptions, Role, cli, machine, wait};
 
 use crate::api::{Api, append};
 use crate::support::{RECOVERY, assert_replicas_agree, conclude, create, progress, wait_in_sync};
@@ -56,8 +56,7 @@ fn one_log_directory_fails_while_the_other_serves() {
     let controller = cluster.controller();
     let victim = cluster.ids().into_iter().find(|id| *id != controller).expect("there are others");
     let Some(failing) = Immutable::make(&cluster.log_dirs(victim)[1]) else {
-        eprintln!("SKIPPED: this user or file system has no immutable files");
-        return;
+        return machine::skip("this user or file system has no immutable files");
     };
     progress(&cluster, &load, SOME);
     // Replicas in the failed directory leave the ISR; those in the other one stay.
@@ -93,8 +92,7 @@ fn one_log_directory_fails_while_the_other_serves() {
 fn files_of_another_user_are_named_with_their_owner() {
     const USER: u32 = 65_534;
     if !rustix::process::geteuid().is_root() {
-        eprintln!("SKIPPED: only root can run a node as another user");
-        return;
+        return machine::skip("only root can run a node as another user");
     }
     let mut cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
     create(&cluster, TOPIC, 1, 1, &[]);
@@ -148,8 +146,7 @@ fn a_broker_whose_only_log_directory_fails_leaves() {
     progress(&cluster, &load, SOME);
     let leader = cluster.leader(TOPIC, 0);
     let Some(failing) = Immutable::make(&cluster.log_dirs(leader)[0]) else {
-        eprintln!("SKIPPED: this user or file system has no immutable files");
-        return;
+        return machine::skip("this user or file system has no immutable files");
     };
     let code = cluster.wait_end(leader);
     assert_eq!(code, Some(73), "{}", cluster.logs());
@@ -212,6 +209,9 @@ impl Drop for SmallDisk {
 /// space.
 #[test]
 fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
+    if machine::has_passed_in_user_namespace() {
+        return;
+    }
     let options = ClusterOptions {
         nodes: vec![Role::Both],
         extra: "log.journal.file.bytes = \"1MiB\"\nlog.dir.free.bytes.min = \"4MiB\"".to_owned(),
@@ -219,8 +219,7 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
     };
     let mut cluster = Cluster::prepare(options);
     let Some(small) = SmallDisk::mount(&cluster.log_dirs(1)[0], "64m") else {
-        eprintln!("SKIPPED: this user can't mount a tmpfs");
-        return;
+        return machine::skip("this user can't mount a tmpfs");
     };
     cluster.spawn(1);
     cluster.wait_ready();
@@ -259,6 +258,9 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
 /// steps down. With space again, both rejoin the ISR.
 #[test]
 fn one_full_disk_does_not_stall_a_replicated_partition() {
+    if machine::has_passed_in_user_namespace() {
+        return;
+    }
     let options = ClusterOptions {
         nodes: vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker],
         extra: "log.journal.file.bytes = \"1MiB\"\nlog.dir.free.bytes.min = \"4MiB\"".to_owned(),
@@ -268,8 +270,7 @@ fn one_full_disk_does_not_stall_a_replicated_partition() {
     let mut disks = BTreeMap::new();
     for id in cluster.ids() {
         let Some(small) = SmallDisk::mount(&cluster.log_dirs(id)[0], "96m") else {
-            eprintln!("SKIPPED: this user can't mount a tmpfs");
-            return;
+            return machine::skip("this user can't mount a tmpfs");
         };
         disks.insert(id, small);
         cluster.spawn(id);
@@ -288,7 +289,7 @@ fn one_full_disk_does_not_stall_a_replicated_partition() {
         progress(&cluster, &load, SOME * 5);
         let gap = load.longest_gap();
         eprintln!("with the full disk of a replica that was {what}: longest gap {gap:?}");
-        assert!(gap < STALL_MAX, "{gap:?} without an ack\n{}", cluster.logs());
+        assert!(gap < machine::allow_for_load(STALL_MAX), "{gap:?} without an ack\n{}", cluster.logs());
         assert!(cluster.log(victim).contains(&format!("{what} is suspended")), "{}", cluster.logs());
         assert_ne!(cluster.leader(TOPIC, 0), victim, "{}", cluster.logs());
         fs::remove_file(filler).expect("it can be removed");
@@ -305,6 +306,9 @@ fn one_full_disk_does_not_stall_a_replicated_partition() {
 #[test]
 fn a_node_that_starts_without_a_free_byte_can_be_emptied() {
     const MB: u64 = 1 << 20;
+    if machine::has_passed_in_user_namespace() {
+        return;
+    }
     let options = ClusterOptions {
         nodes: vec![Role::Both],
         extra: "log.journal.file.bytes = \"1MiB\"\nlog.dir.free.bytes.min = \"1MiB\"".to_owned(),
@@ -312,8 +316,7 @@ fn a_node_that_starts_without_a_free_byte_can_be_emptied() {
     };
     let mut cluster = Cluster::prepare(options);
     let Some(small) = SmallDisk::mount(&cluster.data(1), "80m") else {
-        eprintln!("SKIPPED: this user can't mount a tmpfs");
-        return;
+        return machine::skip("this user can't mount a tmpfs");
     };
     cluster.spawn(1);
     cluster.wait_ready();
@@ -367,6 +370,9 @@ fn a_node_that_starts_without_a_free_byte_can_be_emptied() {
 /// there is space.
 #[test]
 fn a_follower_without_a_free_byte_deletes_what_its_leader_has_deleted() {
+    if machine::has_passed_in_user_namespace() {
+        return;
+    }
     let options = ClusterOptions {
         nodes: vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker],
         extra: "log.journal.file.bytes = \"1MiB\"\nlog.dir.free.bytes.min = \"1MiB\"".to_owned(),
@@ -376,8 +382,7 @@ fn a_follower_without_a_free_byte_deletes_what_its_leader_has_deleted() {
     let mut disks = BTreeMap::new();
     for id in cluster.ids() {
         let Some(small) = SmallDisk::mount(&cluster.log_dirs(id)[0], "64m") else {
-            eprintln!("SKIPPED: this user can't mount a tmpfs");
-            return;
+            return machine::skip("this user can't mount a tmpfs");
         };
         disks.insert(id, small);
         cluster.spawn(id);

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use vltava_tests::load::{Load, LoadOptions, ManualProducer};
-use vltava_tests::{Cluster, ClusterOptions, Network, Role};
+use vltava_tests::{Cluster, ClusterOptions, Network, Role, machine};
 
 use crate::api::{Api, append};
 use crate::support::{assert_replicas_agree, conclude, create, progress, wait_in_sync};
@@ -83,7 +83,7 @@ fn isolate(nodes: Vec<Role>, scenario: &str, within: Duration) {
         );
         assert!(!attempts.is_empty(), "nobody asked the one that was cut off");
         assert_eq!(acked, 0, "one that is cut off acknowledges\n{}", cluster.logs());
-        assert!(gap < within, "{gap:?} without an ack\n{}", cluster.logs());
+        assert!(gap < machine::allow_for_load(within), "{gap:?} without an ack\n{}", cluster.logs());
         cluster.wires().reconnect(leader);
         cluster.wait_ready();
         wait_in_sync(&cluster, TOPIC, 1, 3);

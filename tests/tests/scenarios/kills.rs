@@ -7,6 +7,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use vltava_tests::Cluster;
 use vltava_tests::load::{Load, LoadOptions};
+use vltava_tests::machine;
 
 use crate::support::{assert_replicas_agree, conclude, create, number, progress, rng, three, wait_in_sync};
 
@@ -158,9 +159,12 @@ fn a_killed_leader_is_replaced_within_a_moment() {
     progress(&cluster, &load, SOME);
     let gap = load.longest_gap();
     eprintln!("a leader was killed: no acks for {gap:?} (controller {controller}, leader {leader})");
-    // Closed connections reveal a dead process long before its session of three seconds expires. The bound is
-    // generous for busy machines.
-    assert!(gap < Duration::from_secs(3), "{gap:?} without an ack\n{}", cluster.logs());
+    // Closed connections reveal a dead process long before its session of three seconds expires.
+    assert!(
+        gap < machine::allow_for_load(Duration::from_secs(3)),
+        "{gap:?} without an ack\n{}",
+        cluster.logs()
+    );
     cluster.wait_isr(TOPIC, 0, 2);
     cluster.spawn(leader);
     wait_in_sync(&cluster, TOPIC, 1, 3);

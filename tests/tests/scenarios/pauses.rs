@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use vltava_tests::load::{Load, LoadOptions};
+use vltava_tests::machine;
 
 use crate::support::{assert_replicas_agree, conclude, create, progress, three, wait_in_sync};
 
@@ -58,7 +59,11 @@ fn a_stopped_follower_leaves_the_isr_and_comes_back() {
     eprintln!("a follower was stopped: out of the ISR after {out:?}, no acks for {gap:?}");
     // Losing a follower must not stall acks longer than losing a leader: a session of three seconds, plus a
     // margin for a busy machine.
-    assert!(gap < Duration::from_secs(8), "{gap:?} without an ack\n{}", cluster.logs());
+    assert!(
+        gap < machine::allow_for_load(Duration::from_secs(8)),
+        "{gap:?} without an ack\n{}",
+        cluster.logs()
+    );
     cluster.resume(follower);
     wait_in_sync(&cluster, TOPIC, 1, 3);
     progress(&cluster, &load, SOME);

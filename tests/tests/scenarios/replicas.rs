@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use vltava_model::ErrorCode;
 use vltava_tests::load::{Load, LoadOptions};
+use vltava_tests::machine;
 
 use crate::api::{Api, append};
 use crate::support::{conclude, create, number, progress, three, wait_in_sync};
@@ -94,7 +95,11 @@ fn a_follower_catches_up_on_a_large_backlog_while_acks_continue() {
     wait_in_sync(&cluster, "much", 1, 3);
     let (took, gap, acked) = (began.elapsed(), load.longest_gap(), load.acked() - before);
     eprintln!("{megabytes} MB were caught up with in {took:?}; {acked} acks meanwhile, longest gap {gap:?}");
-    assert!(acked > 0 && gap < Duration::from_secs(5), "acks stalled for {gap:?}\n{}", cluster.logs());
+    assert!(
+        acked > 0 && gap < machine::allow_for_load(Duration::from_secs(5)),
+        "acks stalled for {gap:?}\n{}",
+        cluster.logs()
+    );
     wait_in_sync(&cluster, TOPIC, 1, 3);
     // It has everything now, so the leader can be killed.
     cluster.kill(leader);

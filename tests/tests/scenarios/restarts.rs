@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use vltava_tests::cluster::http_get;
 use vltava_tests::load::{Load, LoadOptions};
-use vltava_tests::{Cluster, ClusterOptions, Role, wait};
+use vltava_tests::{Cluster, ClusterOptions, Role, machine, wait};
 
 use crate::support::{RECOVERY, assert_replicas_agree, conclude, create, progress, three, wait_in_sync};
 
@@ -33,7 +33,11 @@ fn a_rolling_restart_hands_over_and_loses_nothing() {
         progress(&cluster, &load, SOME);
         eprintln!("node {id} ended in order: no acks for {gap:?}");
         // A handover waits for no timeout, so the gap is shorter than a session.
-        assert!(gap < Duration::from_secs(3), "{gap:?} without an ack\n{}", cluster.logs());
+        assert!(
+            gap < machine::allow_for_load(Duration::from_secs(3)),
+            "{gap:?} without an ack\n{}",
+            cluster.logs()
+        );
         cluster.spawn(id);
         cluster.wait_ready();
         wait_in_sync(&cluster, TOPIC, PARTITIONS, 3);

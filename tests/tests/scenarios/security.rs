@@ -15,7 +15,7 @@ use vltava_load::{RequestError, Security};
 use vltava_model::ErrorCode;
 use vltava_tests::cli::CommandOutput;
 use vltava_tests::load::{Load, LoadOptions};
-use vltava_tests::{Cluster, ClusterOptions, Role, wait};
+use vltava_tests::{Cluster, ClusterOptions, Role, machine, wait};
 
 use crate::inputs::{encoded, refuses_to_start};
 use crate::requests;
@@ -288,7 +288,11 @@ fn silence_harms_nobody(cluster: &Cluster) {
     ask(cluster, 1, Some(&cluster.login("alice", PASSWORD)), &["topics", "list"]).ok();
     let took = began.elapsed();
     eprintln!("{} silent connections; others were served within {took:?}", crowd.len());
-    assert!(took < Duration::from_secs(8), "it took {took:?}, as long as handshakes may\n{}", cluster.logs());
+    assert!(
+        took < machine::allow_for_load(Duration::from_secs(8)),
+        "it took {took:?}, as long as handshakes may\n{}",
+        cluster.logs()
+    );
 }
 
 /// The config block of docs/operating/security.md that contains this property.

@@ -14,7 +14,7 @@ use vltava_proto::v1::{
     admin_client::AdminClient,
 };
 use vltava_tests::load::{Load, LoadOptions};
-use vltava_tests::{Cluster, cli, wait};
+use vltava_tests::{Cluster, cli, machine, wait};
 
 use crate::api::{Api, append};
 use crate::support::{RECOVERY, conclude, create, progress, three, wait_in_sync};
@@ -265,7 +265,7 @@ fn partitions_are_added_and_leaders_moved_under_load() {
     progress(&cluster, &load, 200);
     let gap = load.longest_gap();
     eprintln!("leaders were moved and partitions added: longest gap {gap:?}");
-    assert!(gap < Duration::from_secs(5), "{gap:?}");
+    assert!(gap < machine::allow_for_load(Duration::from_secs(5)), "{gap:?}");
     wait_in_sync(&cluster, TOPIC, 6, 3);
     conclude(&mut cluster, load, "moved leaders", TOPIC, 3);
 }

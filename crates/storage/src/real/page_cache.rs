@@ -88,6 +88,8 @@ mod tests {
         let bytes: Vec<u8> = (0..2 * HALF).map(|at| (at % 251) as u8).collect();
         let (_dir, file) = synced(&bytes);
         let Some(all) = read(&file, 0, bytes.len()) else {
+            let is_required = std::env::var("VLTAVA_NO_SKIPS").is_ok_and(|value| value == "1");
+            assert!(!is_required, "cached data was not read; VLTAVA_NO_SKIPS=0 blames the file system");
             return eprintln!("SKIPPED: this file system can't read without waiting");
         };
         assert!(all == bytes);

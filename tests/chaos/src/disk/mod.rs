@@ -296,7 +296,7 @@ mod tests {
         match Disk::lossy(&dir.path().join("disk"), &dir.path().join("store")) {
             Ok(disk) => Some(disk),
             Err(error) => {
-                eprintln!("SKIPPED: {error}");
+                vltava_tests::machine::skip(&error.to_string());
                 None
             }
         }
