@@ -14,6 +14,7 @@ pub mod load;
 pub mod machine;
 pub mod messages;
 pub mod proxy;
+pub mod releases;
 pub mod replicas;
 pub mod s3_server;
 mod socket_owner;

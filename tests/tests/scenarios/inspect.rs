@@ -3,9 +3,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde_json::Value;
+use vltava_tests::releases::Fixture;
 use vltava_tests::{Cluster, ClusterOptions, Role, cli};
 
 use crate::support::create;
@@ -132,29 +132,23 @@ fn intact_files_are_reported_as_intact_and_damaged_ones_as_damaged() {
     assert!(ran.code == Some(1) && ran.err.contains("is damaged"), "{}{}", ran.out, ran.err);
 }
 
-/// Inspects every file in the stored data of earlier releases, if that is present.
 #[test]
 fn files_of_earlier_releases_are_explained() {
-    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/released");
-    let Ok(entries) = fs::read_dir(&releases) else { return eprintln!("no stored data of earlier releases") };
-    let archives =
-        entries.flatten().filter(|entry| entry.path().is_dir()).flat_map(|entry| files(&entry.path()));
-    for archive in
-        archives.filter(|path| path.file_stem().is_some_and(|stem| stem.to_string_lossy().ends_with(".tar")))
-    {
-        let dir = tempfile::tempdir().expect("there is room");
-        let unpacked = Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(dir.path()).status();
-        assert!(unpacked.expect("tar runs").success());
-        let data = dir.path().join("data");
-        let logs = fs::read_dir(&data).expect("it can be listed").flatten().map(|entry| entry.path());
-        let records: u64 = logs.map(|log_dir| inspect_all(&log_dir, true)).sum();
-        assert!(records > 0, "{}", archive.display());
-        assert!(!inspect("raft", &data.join("a")).to_string().contains("DAMAGED"));
-        assert!(!inspect("image", &data.join("a"))["topics"].as_array().expect("a list").is_empty());
+    let variants = ["killed-wal", "stopped-wal", "killed-sled", "stopped-sled"];
+    let mut schedule_runs = 0;
+    for fixture in variants.into_iter().flat_map(Fixture::of_every_release) {
+        let data = fixture.path("node");
+        let records: u64 = ["log0", "log1"].iter().map(|name| inspect_all(&data.join(name), true)).sum();
+        assert!(records > 0, "{}", fixture.name);
+        let metadata = data.join("metadata");
+        assert!(!inspect("raft", &metadata).to_string().contains("DAMAGED"));
+        assert!(!inspect("image", &metadata)["topics"].as_array().expect("a list").is_empty());
         for run in files(&data).iter().filter(|path| command(path) == Some("schedule")) {
             check_schedule_run(run);
+            schedule_runs += 1;
         }
     }
+    assert!(schedule_runs > 0);
 }
 
 /// A run has as many entries as its checkpoint says, and a changed bit in it is reported.

@@ -28,6 +28,7 @@
 //! | `descriptors` | too few file descriptors for all files and connections |
 //! | `damage` | flipped bits on disks |
 //! | `upgrades` | feature levels, and internal topics |
+//! | `released_data` | the data, backups and remote stores of every release |
 //! | `health` | `vltava cluster health` while nodes come and go; drained brokers |
 //! | `commands` | the command line's output while a cluster is unhealthy |
 //! | `operator_commands` | contexts, undoing a reset of offsets, a second rebalance, partitions with problems |
@@ -122,6 +123,7 @@ mod pipes;
 mod point_in_time;
 mod quick_start;
 mod quorum;
+mod released_data;
 mod replicas;
 mod requests;
 mod restarts;

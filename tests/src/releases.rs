@@ -1,0 +1,50 @@
+//! The data that each release stored, as `tests/releases/record` archived it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+/// The files of one node, unpacked into a temporary directory.
+pub struct Fixture {
+    /// For example `0.3.0/killed-wal`.
+    pub name: String,
+    dir: TempDir,
+}
+
+impl Fixture {
+    /// One node of every release. `variant` is `killed` or `stopped`, a hyphen, and the metadata engine.
+    pub fn of_every_release(variant: &str) -> Vec<Self> {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases");
+        let versions = fs::read_to_string(folder.join("versions")).expect("the releases are listed");
+        let versions = versions.lines().filter_map(|line| line.split_whitespace().next());
+        let fixtures: Vec<Self> = versions.map(|version| Self::unpack(&folder, version, variant)).collect();
+        assert!(!fixtures.is_empty());
+        fixtures
+    }
+
+    fn unpack(folder: &Path, version: &str, variant: &str) -> Self {
+        let dir = tempfile::tempdir().expect("a temporary directory can be made");
+        let status = Command::new("tar")
+            .arg("-xf")
+            .arg(folder.join(format!("{version}.tar.xz")))
+            .args(["--strip-components=1", variant])
+            .current_dir(dir.path())
+            .status();
+        assert!(status.expect("tar runs").success(), "unpacking the data of {version} needs tar and xz");
+        Self { name: format!("{version}/{variant}"), dir }
+    }
+
+    /// `node` holds `log0`, `log1` and `metadata`. From 0.3.0 on, there are also `store` and `backup`.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// The node's `config` lines, and the `reads` that the release answered, each with its `command` and `output`.
+    pub fn manifest(&self) -> Value {
+        let text = fs::read(self.path("manifest.json")).expect("the fixture has a manifest");
+        serde_json::from_slice(&text).expect("the manifest is JSON")
+    }
+}

@@ -1,0 +1,152 @@
+//! Opens the data of every release, compares it with what that release itself read, and continues to use it.
+
+use std::fs;
+
+use serde_json::Value;
+use vltava_tests::releases::Fixture;
+use vltava_tests::{Cluster, ClusterOptions, Role};
+
+#[test]
+fn data_of_a_killed_node_opens() {
+    check_every_release("killed-wal");
+}
+
+#[test]
+fn data_of_a_stopped_node_opens() {
+    check_every_release("stopped-wal");
+}
+
+#[test]
+fn data_of_a_killed_node_opens_with_sled() {
+    check_every_release("killed-sled");
+}
+
+#[test]
+fn data_of_a_stopped_node_opens_with_sled() {
+    check_every_release("stopped-sled");
+}
+
+#[test]
+fn backups_and_remote_stores_restore() {
+    let mut fixtures = Fixture::of_every_release("stopped-wal");
+    fixtures.retain(|fixture| fixture.path("backup").exists());
+    assert!(!fixtures.is_empty());
+    for fixture in fixtures {
+        let mut cluster = prepare(&fixture);
+        fs::create_dir(cluster.scratch().join("store")).unwrap();
+        cluster.spawn(1);
+        cluster.wait_ready();
+        let backup = fixture.path("backup").display().to_string();
+        cluster.cli(&["backup", "verify", "--from", &backup]).ok();
+        cluster.cli(&["backup", "restore", "--from", &backup]).ok();
+        // A backup has no deleted topics.
+        check_reads(&cluster, &fixture, |command| !command.contains("--deleted"));
+        check_queue_and_schedule(&cluster);
+
+        let store = fixture.path("store").display().to_string();
+        cluster.cli(&["backup", "restore", "--from", &store, "--topic", "tiered", "--as", "uploaded"]).ok();
+        assert_eq!(values(&cluster, "uploaded"), values(&cluster, "tiered"));
+    }
+}
+
+fn check_every_release(variant: &str) {
+    for fixture in Fixture::of_every_release(variant) {
+        let mut cluster = prepare(&fixture);
+        fs::rename(fixture.path("node"), cluster.data(1)).expect("the data can be moved");
+        let has_store = fixture.path("store").exists();
+        if has_store {
+            fs::rename(fixture.path("store"), cluster.scratch().join("store"))
+                .expect("the store can be moved");
+        }
+        cluster.spawn(1);
+        cluster.wait_ready();
+        check_reads(&cluster, &fixture, |_| true);
+
+        cluster.cli(&["upgrade", "finalize"]).ok();
+        cluster.restart(1);
+        cluster.wait_ready();
+        check_reads(&cluster, &fixture, |_| true);
+        let before = values(&cluster, "plain");
+        cluster.cli_with(&["produce", "plain"], b"new\n").ok();
+        assert_eq!(values(&cluster, "plain"), before + "new\n");
+        if has_store {
+            check_queue_and_schedule(&cluster);
+            cluster.cli(&["topics", "undelete", "deleted"]).ok();
+            assert_eq!(values(&cluster, "deleted"), "recoverable\n");
+        }
+        cluster.assert_healthy();
+    }
+}
+
+fn prepare(fixture: &Fixture) -> Cluster {
+    eprintln!("opening {}", fixture.name);
+    let extra = fixture.manifest()["config"].as_str().expect("the config is text").to_owned();
+    Cluster::prepare(ClusterOptions {
+        nodes: vec![Role::Both],
+        log_dirs: 2,
+        extra,
+        ..ClusterOptions::default()
+    })
+}
+
+fn values(cluster: &Cluster, topic: &str) -> String {
+    cluster.cli(&["consume", topic, "--from-beginning", "--to-end"]).ok()
+}
+
+fn check_reads(cluster: &Cluster, fixture: &Fixture, applies: impl Fn(&str) -> bool) {
+    for read in fixture.manifest()["reads"].as_array().expect("the reads are a list") {
+        let command = read["command"].as_str().expect("a command is text");
+        if !applies(command) {
+            continue;
+        }
+        let mut args: Vec<&str> = command.split(' ').chain(["--output", "json"]).collect();
+        if args[0] == "consume" {
+            args.push("--to-end");
+        }
+        // Coordinators and schedules load their state after the node is ready.
+        cluster.eventually(&format!("`{command}` to match {}", fixture.name), || {
+            let ran = cluster.cli(&args);
+            if ran.code != Some(0) {
+                return Err(ran.err);
+            }
+            let documents = serde_json::Deserializer::from_str(&ran.out).into_iter::<Value>();
+            compare(&read["output"], &documents.map(|document| document.expect("it is JSON")).collect())
+        });
+    }
+}
+
+/// Later releases may add fields to an object, but must not change anything else.
+fn compare(expected: &Value, actual: &Value) -> Result<(), String> {
+    match (expected, actual) {
+        (Value::Object(fields), Value::Object(_)) => fields.iter().try_for_each(|(name, field)| {
+            compare(field, &actual[name]).map_err(|difference| format!("{name}: {difference}"))
+        }),
+        (Value::Array(expected), Value::Array(actual)) => {
+            if expected.len() != actual.len() {
+                return Err(format!("expected {} items, found {}", expected.len(), actual.len()));
+            }
+            expected.iter().zip(actual).try_for_each(|(expected, actual)| compare(expected, actual))
+        }
+        _ if expected == actual => Ok(()),
+        _ => Err(format!("expected {expected}, found {actual}")),
+    }
+}
+
+/// Unfinished jobs are delivered, and a waiting record can still be replaced.
+fn check_queue_and_schedule(cluster: &Cluster) {
+    let jobs = cluster.cli(&["consume", "jobs", "--share-group", "workers", "--max-messages", "3"]).ok();
+    let mut jobs: Vec<&str> = jobs.lines().collect();
+    jobs.sort_unstable();
+    assert_eq!(jobs, ["bad-redriven", "released", "undelivered"]);
+
+    let replace = ["produce", "later", "--key", "moved", "--header", "deliver-replace=true"];
+    cluster.cli_with(&replace, b"replacement\n").ok();
+    cluster.eventually("the replacement to be delivered", || {
+        let delivered = values(cluster, "reminders");
+        let waiting = cluster.describe("later")?["schedule"]["waiting"].clone();
+        if delivered == "due\nreplacement\n" && waiting == 70_000 {
+            return Ok(());
+        }
+        Err(format!("{waiting} are waiting, and these were delivered: {delivered}"))
+    });
+}
