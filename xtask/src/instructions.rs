@@ -30,10 +30,7 @@ pub fn run(root: &Path, words: &[String]) -> Vec<String> {
         _ => return vec!["usage: cargo xtask instructions [--record]".to_owned()],
     };
     if !Command::new("valgrind").arg("--version").output().is_ok_and(|found| found.status.success()) {
-        eprintln!(
-            "SKIPPED: valgrind is not installed, so no instructions were counted and nothing was checked"
-        );
-        return Vec::new();
+        return vec!["counting instructions needs Valgrind: install the package `valgrind`".to_owned()];
     }
     let binary = tools::released(root, "vltava-bench", "vltava-instructions");
     let counts = match binary.and_then(|binary| PATHS.iter().map(|path| count(&binary, path)).collect()) {

@@ -10,6 +10,7 @@ mod layers;
 mod modules;
 mod mutants;
 mod sim;
+mod soak;
 mod tidy;
 mod tools;
 
@@ -30,6 +31,7 @@ cargo xtask <chore>
   chaos    break a cluster of real processes and check what it promised; `cargo xtask chaos --help`
   mutants  put known bugs back in and check that the tests find them; `--list` names them
   sim      run a whole cluster on simulated time, network and disk; `cargo xtask sim --help`
+  soak     search for bugs with fresh simulation and chaos seeds; `cargo xtask soak --help`
   instructions  count what the hot paths execute, under valgrind, against bench/instructions.txt; `--record` writes it
   docs     write the documents that are generated from the code
   fuzz     fuzz every decoder: --minutes M (CPU time per target), --target T, --disks-only, --merge";
@@ -48,6 +50,7 @@ fn main() -> ExitCode {
             .collect(),
         "mutants" => mutants::run(&root, std::env::args().skip(2)),
         "instructions" => instructions::run(&root, &std::env::args().skip(2).collect::<Vec<_>>()),
+        "soak" => soak::run(&root, std::env::args().skip(2)),
         "docs" => write_docs(&root),
         "crash" => vec![exec_tool(&root, &tools::profile(), "vltava-crash")],
         "chaos" => match tools::library(&root, "vltava-chaos-clock") {

@@ -1,4 +1,4 @@
-//! Enables known bugs one after the other and checks that the tests find them.
+//! Enables known bugs, one in each process, and checks that the tests find them.
 //!
 //! One build contains them all (the model's feature `seeded-bugs`); an environment variable enables one when
 //! a harness starts. A harness finds a bug if it fails with it, and passes without.
@@ -12,6 +12,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::{cargo, tools};
@@ -152,6 +153,7 @@ fn build(root: &Path, target: &Path, targets: &[String]) -> Result<Programs, Str
     let output = cargo::command(root)
         // With the workspace's unified features; otherwise nearly everything would be built once more.
         .args(["test", "--no-run", "--workspace", "--features", features])
+        .args(["--profile", &tools::profile()])
         .args(targets)
         .args(["--message-format", "json-render-diagnostics", "--target-dir"])
         .arg(target)
@@ -233,30 +235,48 @@ struct Finding {
     found: Option<(Harness, Outcome)>,
 }
 
+/// Searches for one bug on each CPU.
 fn find(builds: &Builds, chosen: &[SeededBug]) -> Result<Vec<Finding>, String> {
-    let mut verified = Vec::new();
-    let mut findings = Vec::new();
     print_row(&["bug", "area", "loses data", "found by", "seeds", "seconds"]);
     print_row(&["---"; 6]);
-    for bug in chosen {
-        let mut finding = Finding { bug: *bug, found: None };
-        for harness in harnesses(*bug) {
-            let outcome = builds.run(*harness, Some(*bug), Seeds::All)?;
-            if outcome.status == RunStatus::Failed {
-                let seeds =
-                    outcome.seed.filter(|_| harness.has_single_seeds()).map_or(Seeds::First(20), Seeds::Only);
-                if !verified.contains(&(harness, seeds)) {
-                    must_pass(builds, *harness, seeds)?;
-                    verified.push((harness, seeds));
-                }
-                finding.found = Some((*harness, outcome));
-                break;
-            }
+    let verified = Mutex::new(Vec::new());
+    let remaining = Mutex::new(chosen.iter());
+    let work = || -> Vec<Result<Finding, String>> {
+        std::iter::from_fn(|| remaining.lock().unwrap_or_else(PoisonError::into_inner).next())
+            .map(|bug| find_one(builds, *bug, &verified).inspect(Finding::print))
+            .collect()
+    };
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..cpus).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("a worker does not panic")).collect()
+    })
+}
+
+/// `verified` lists the runs that are known to pass without a bug.
+fn find_one(
+    builds: &Builds,
+    bug: SeededBug,
+    verified: &Mutex<Vec<(Harness, Seeds)>>,
+) -> Result<Finding, String> {
+    for &harness in harnesses(bug) {
+        let outcome = builds.run(harness, Some(bug), Seeds::All)?;
+        if outcome.status != RunStatus::Failed {
+            continue;
         }
-        finding.print();
-        findings.push(finding);
+        let seeds = match outcome.seed {
+            Some(seed) if harness.has_single_seeds() => Seeds::Only(seed),
+            _ => Seeds::First(20),
+        };
+        // Held during the run, because all runs of a program without a bug write to the same log.
+        let mut verified = verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if !verified.contains(&(harness, seeds)) {
+            must_pass(builds, harness, seeds)?;
+            verified.push((harness, seeds));
+        }
+        return Ok(Finding { bug, found: Some((harness, outcome)) });
     }
-    Ok(findings)
+    Ok(Finding { bug, found: None })
 }
 
 /// A harness that fails without a bug proves nothing.

@@ -45,11 +45,11 @@ fn build(root: &Path, profile: &str, what: &[&str]) -> Result<(), String> {
 }
 
 /// Cargo's output folder for a profile.
-fn folder(profile: &str) -> &str {
+pub fn folder(profile: &str) -> &str {
     if profile == "dev" { "debug" } else { profile }
 }
 
 /// Cargo's target directory.
 pub fn target(root: &Path) -> PathBuf {
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from)
+    root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }

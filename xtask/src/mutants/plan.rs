@@ -51,7 +51,7 @@ pub(super) enum Harness {
 pub(super) struct Recipe {
     /// Its name in the table.
     pub(super) name: &'static str,
-    /// The crate's folder; the package is called `vltava-<folder>`.
+    /// The last component of the crate's folder.
     pub(super) folder: &'static str,
     /// The target of `cargo test` in the package: a file or folder of `tests/`, or the library.
     pub(super) target: &'static str,
