@@ -24,7 +24,7 @@ the systemd unit vltava.service. Run it as root; run it again to upgrade the bin
 Usage: deploy/install.sh [OPTIONS]
 
 What to install:
-  --binary FILE       the vltava binary (default: target/release/vltava beside this script, else ./vltava)
+  --binary FILE       the vltava binary (default: the tarball's, else target/release/vltava, else ./vltava)
 
 The config, one of:
   --config FILE       install this config file
@@ -128,14 +128,14 @@ check_flags() {
 
 find_binary() {
     if [ -z "$binary" ]; then
-        for candidate in "$here/../target/release/vltava" ./vltava; do
-            if [ -x "$candidate" ]; then
+        for candidate in "$here/../vltava" "$here/../target/release/vltava" ./vltava; do
+            if [ -f "$candidate" ] && [ -x "$candidate" ]; then
                 binary=$candidate
                 break
             fi
         done
     fi
-    [ -n "$binary" ] || fail "no vltava binary found: run 'cargo build --release', or name one with --binary"
+    [ -n "$binary" ] || fail "no vltava binary found: run 'cargo build --release -p vltava-cli', or name one with --binary"
     [ -x "$binary" ] || fail "$binary is not an executable file"
     "$binary" --version > /dev/null 2>&1 || fail "$binary does not run on this machine ('$binary --version' failed)"
 }
