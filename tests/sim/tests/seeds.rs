@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::sync::Mutex;
 
-/// An unoptimised simulator takes a quarter of a minute for a seed. `.ci/long` runs all of them.
+/// An unoptimised simulator takes a quarter of a minute for a seed. `.ci/release` runs all of them.
 const SEEDS: usize = 4;
 
 #[test]

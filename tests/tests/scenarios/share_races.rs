@@ -426,7 +426,7 @@ fn retention_waits_for_the_first_unfinished_record_of_a_share_group() {
     cluster.assert_healthy();
 }
 
-/// `.ci/long` runs it.
+/// `.ci/released` runs it.
 #[test]
 #[ignore = "needs the binary of release 0.2.0 as VLTAVA_EARLIER_BIN"]
 fn share_groups_are_refused_until_the_upgrade_is_finalized() {
@@ -539,7 +539,7 @@ fn fetches_that_are_answered_keep_no_records_in_memory() {
     cluster.assert_healthy();
 }
 
-/// `.ci/long` runs it. By itself, with `VLTAVA_BIN` set to a release binary:
+/// `.ci/release` runs it. By itself, with `VLTAVA_BIN` set to a release binary:
 /// `cargo test --workspace --test scenarios -- --ignored --nocapture ten_thousand_share_groups`.
 #[test]
 #[ignore = "needs a release binary as VLTAVA_BIN"]

@@ -1,4 +1,4 @@
-//! A cluster's feature level, and the internal topics that it allows. `.ci/finalize` tests nodes of two
+//! A cluster's feature level, and the internal topics that it allows. `tests/releases/finalize` tests nodes of two
 //! releases.
 
 use vltava_proto::v1::admin_client::AdminClient;
