@@ -89,6 +89,12 @@ impl Fixture {
         }
     }
 
+    fn resize(&mut self, topic: &str, partitions: u32) {
+        self.topics.topics.insert(topic.into(), partitions);
+        self.groups.set_cluster(Arc::new(self.topics.clone()));
+        self.step(|groups, context, output| groups.topics_changed(context, &[topic.into()], output));
+    }
+
     fn fail_over(&mut self) {
         self.groups = load(&self.topics, &self.log, self.now);
     }
@@ -136,28 +142,56 @@ fn members_get_their_partitions_at_once_and_are_told_of_each_change() {
     let mut it = Fixture::new();
     assert_eq!(it.told("a", MemberStatus::Joining, &["t"]), (1, Some(4)));
     assert_eq!(it.told("a", MemberStatus::Member(1), &[]), (1, None));
-    assert_eq!(it.told("b", MemberStatus::Joining, &["u", "t", "missing"]), (2, Some(3)));
+    assert_eq!(it.told("b", MemberStatus::Joining, &["u", "t", "missing"]), (2, Some(5)));
+    assert_eq!(it.told("a", MemberStatus::Member(1), &[]), (1, None), "they share all partitions");
+    it.resize("t", 5);
     for _ in 0..2 {
         assert_eq!(
             it.told("a", MemberStatus::Member(1), &[]),
-            (2, Some(2)),
+            (3, Some(5)),
             "the first response may be lost"
         );
     }
-    assert_eq!(it.told("a", MemberStatus::Member(2), &[]), (2, None));
-    for wrong in [1, 3] {
+    assert_eq!(it.told("a", MemberStatus::Member(3), &[]), (3, None));
+    for wrong in [1, 4] {
         assert_eq!(it.beat("a", MemberStatus::Member(wrong), &[]), Err(ErrorCode::FencedMemberEpoch));
     }
-    assert_eq!(it.told("a", MemberStatus::Joining, &["t"]), (2, Some(2)), "a known member may join again");
+    assert_eq!(it.told("a", MemberStatus::Joining, &["t"]), (3, Some(5)), "a known member may join again");
 
-    it.topics.topics.insert("missing".into(), 2);
-    it.groups.set_cluster(Arc::new(it.topics.clone()));
-    it.step(|groups, context, output| groups.topics_changed(context, &["missing".into()], output));
-    assert_eq!(it.told("b", MemberStatus::Member(2), &[]), (3, Some(5)));
-
+    it.resize("missing", 2);
+    assert_eq!(it.told("b", MemberStatus::Member(2), &[]), (4, Some(8)));
     assert_eq!(it.beat("b", MemberStatus::Leaving, &[]).map(|left| left.epoch), Ok(None));
-    assert_eq!(it.told("a", MemberStatus::Member(2), &[]), (4, Some(4)));
-    assert_eq!(it.beat("b", MemberStatus::Member(3), &[]), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(it.beat("b", MemberStatus::Member(4), &[]), Err(ErrorCode::UnknownMemberId));
+}
+
+#[test]
+fn partitions_added_after_the_subscription_start_at_their_first_record() {
+    let started = |it: &Fixture, topic| {
+        let start =
+            |index| it.groups.share_progress(&group(), partition(topic, index)).map(|it| it.records.start());
+        (0..10).filter(|index| start(*index) == Some(Offset::ZERO)).collect::<Vec<_>>()
+    };
+    let mut it = Fixture::new();
+    it.told("a", MemberStatus::Joining, &["t", "missing"]);
+    it.resize("t", 5);
+    it.resize("missing", 2);
+    assert_eq!([started(&it, "t"), started(&it, "missing")], [vec![4], vec![0, 1]]);
+
+    assert!(it.beat("a", MemberStatus::Leaving, &[]).is_ok());
+    it.resize("t", 6);
+    assert_eq!(started(&it, "t"), [4, 5], "without members");
+    it.topics.topics.insert("t".into(), 7);
+    it.fail_over();
+    it.wait(Duration::ZERO);
+    assert_eq!(started(&it, "t"), [4, 5, 6], "without a coordinator");
+    let leader = (partition("t", 8), LeaderEpoch::ZERO);
+    it.step(|groups, context, output| groups.load_share_state(context, &group(), leader, output)).unwrap();
+    assert_eq!(started(&it, "t"), [4, 5, 6, 7, 8], "before the coordinator has the metadata");
+
+    let mut it = Fixture::new();
+    assert_eq!(it.reset("jobs", 5), Ok(()));
+    it.resize("t", 5);
+    assert_eq!(started(&it, "t"), [4], "a reset of one partition does not make the others new");
 }
 
 #[test]
@@ -169,9 +203,9 @@ fn members_outlive_their_coordinator_but_not_their_session() {
     it.topics.topics.insert("t".into(), 6);
     it.fail_over();
     it.wait(SESSION * 2 / 3);
-    assert_eq!(it.told("a", MemberStatus::Member(1), &[]), (3, Some(3)), "the topic has grown meanwhile");
+    assert_eq!(it.told("a", MemberStatus::Member(1), &[]), (3, Some(6)), "the topic has grown meanwhile");
     it.wait(SESSION * 2 / 3);
-    assert_eq!(it.told("a", MemberStatus::Member(3), &[]), (4, Some(6)));
+    assert_eq!(it.told("a", MemberStatus::Member(3), &[]), (3, None));
     it.wait(SESSION);
     let described = it.groups.describe(&group()).expect("it stays");
     assert_eq!((described.group_type, described.state), (GroupType::Share, GroupState::Empty));

@@ -484,6 +484,14 @@ fn show_share_fact(fact: &ShareGroupFact, topics: &Topics) -> String {
             format!("{id}: epoch {} {}", assignment.epoch, show_partitions(&assignment.partitions, topics))
         }
         ShareGroupFact::Assignment(id, None) => format!("{id}: no assignment"),
+        ShareGroupFact::State(partition, state) => {
+            let start = match state.as_ref().map(|state| &state.progress) {
+                None => "is forgotten".to_owned(),
+                Some(None) => "is the last partition".to_owned(),
+                Some(Some(progress)) => format!("starts at {}", progress.records.start()),
+            };
+            format!("{} {start}", show_partitions(&[*partition], topics))
+        }
         other => panic!("scripts are about members, not {other:?}"),
     }
 }

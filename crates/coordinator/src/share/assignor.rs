@@ -1,12 +1,24 @@
 //! Which subscribers of a topic read which of its partitions.
 //!
-//! Each partition gets the same number of members, the smallest with which all have one. Members differ by one
-//! partition at most, and keep those that they have where that allows.
+//! Every member gets every partition, so that no record waits for a busy member while another is idle. Where that would
+//! exceed [`PAIRS_MAX`], each partition gets the same smaller number of members. Members then keep the partitions that
+//! they have, up to an equal part, and the rest go to those with the fewest.
 
 use std::collections::BTreeSet;
 
-/// Kafka's name for an assignor with these rules.
+/// The only name that Kafka's tools know.
 pub(crate) const NAME: &str = "simple";
+
+/// Members times partitions of one topic. An append wakes all members of its partition, and each of those checks all its
+/// partitions.
+const PAIRS_MAX: usize = 4_096;
+/// However large the topic is, one busy member must not stop a partition.
+const READERS_MIN: usize = 2;
+
+/// How many members each partition gets: at least so many that every member has a partition.
+fn readers(partitions: usize, members: usize) -> usize {
+    (PAIRS_MAX / partitions).max(READERS_MIN).max(members.div_ceil(partitions)).min(members)
+}
 
 /// Takes the partitions that each subscriber has, and returns those that it gets.
 pub(super) fn assign(partitions: u32, before: &[Vec<u32>]) -> Vec<BTreeSet<u32>> {
@@ -14,33 +26,36 @@ pub(super) fn assign(partitions: u32, before: &[Vec<u32>]) -> Vec<BTreeSet<u32>>
     if partitions == 0 || before.is_empty() {
         return assigned;
     }
-    let readers = before.len().div_ceil(partitions as usize);
-    // The partitions that can take another member, those that can take the most first.
-    let mut open: BTreeSet<(usize, u32)> = (0..partitions).map(|partition| (0, partition)).collect();
+    let readers = readers(partitions as usize, before.len());
+    if readers == before.len() {
+        return vec![(0..partitions).collect(); before.len()];
+    }
     let mut loads = vec![0; partitions as usize];
-    let mut take = |open: &mut BTreeSet<(usize, u32)>, own: &mut BTreeSet<u32>, partition: u32| {
-        let Some(load) = loads.get_mut(partition as usize) else { return };
-        if *load < readers && own.insert(partition) {
-            open.remove(&(*load, partition));
+    let mut take = |own: &mut BTreeSet<u32>, partition: u32| {
+        if let Some(load) = loads.get_mut(partition as usize)
+            && *load < readers
+            && own.insert(partition)
+        {
             *load += 1;
-            open.extend((*load < readers).then_some((*load, partition)));
         }
     };
     let fewest = partitions as usize * readers / before.len();
-    for limit in [fewest, fewest + 1] {
-        for (own, before) in assigned.iter_mut().zip(before) {
-            for partition in before {
-                if own.len() < limit {
-                    take(&mut open, own, *partition);
-                }
+    for (member, (own, kept)) in assigned.iter_mut().zip(before).enumerate() {
+        // Members give up different partitions, because a new one can take each only once.
+        let (head, tail) = kept.split_at(kept.len() * member / before.len());
+        for partition in tail.iter().chain(head) {
+            if own.len() < fewest {
+                take(own, *partition);
             }
         }
-        for own in &mut assigned {
-            while own.len() < limit
-                && let Some((_, partition)) = open.iter().find(|(_, it)| !own.contains(it)).copied()
-            {
-                take(&mut open, own, partition);
-            }
+    }
+    let mut by_size: BTreeSet<(usize, usize)> = assigned.iter().map(BTreeSet::len).zip(0..).collect();
+    for (partition, load) in (0..).zip(loads) {
+        let candidates = by_size.iter().filter(|(_, member)| !assigned[*member].contains(&partition));
+        for (size, member) in candidates.take(readers - load).copied().collect::<Vec<_>>() {
+            assigned[member].insert(partition);
+            by_size.remove(&(size, member));
+            by_size.insert((size + 1, member));
         }
     }
     assigned
@@ -58,36 +73,35 @@ mod tests {
     }
 
     #[test]
-    fn every_partition_and_every_member_has_its_share_while_members_come_and_go() {
-        for seed in 0..200 {
-            let mut random = StdRng::seed_from_u64(seed);
-            let (mut partitions, mut members) = (random.random_range(1..9), vec![Vec::new()]);
-            for _ in 0..30 {
-                match random.random_range(0..6) {
-                    0 => partitions += 1,
-                    1 | 2 if members.len() > 1 => _ = members.remove(random.random_range(0..members.len())),
-                    _ => members.insert(random.random_range(0..=members.len()), Vec::new()),
-                }
-                members = lists(&assign(partitions, &members));
-                let readers = |partition| members.iter().filter(|own| own.contains(&partition)).count();
-                let most = members.len().div_ceil(partitions as usize);
-                assert!(
-                    (0..partitions).all(|it| (1..=most).contains(&readers(it))),
-                    "seed {seed}: {members:?}"
-                );
-                let sizes = || members.iter().map(Vec::len);
-                let (fewest, most) = (sizes().min().unwrap(), sizes().max().unwrap());
-                assert!(fewest >= 1 && most <= fewest + 1, "seed {seed}: {members:?}");
-            }
-        }
+    fn members_share_all_partitions_up_to_the_bound() {
+        assert_eq!(lists(&assign(3, &[vec![0], vec![1, 2], vec![]])), [[0, 1, 2]; 3]);
+        assert_eq!([readers(64, 64), readers(64, 200), readers(10_000, 200)], [64, 64, 2]);
     }
 
     #[test]
-    fn only_what_a_new_member_needs_moves() {
-        let before = [vec![0, 2, 4], vec![1, 3, 5], vec![]];
-        assert_eq!(lists(&assign(6, &before)), [vec![0, 2], vec![1, 3], vec![4, 5]]);
-        let shared = lists(&assign(4, &vec![Vec::new(); 5]));
-        assert_eq!(shared.iter().map(Vec::len).sum::<usize>(), 8, "two for each partition");
-        assert_eq!(lists(&assign(4, &shared)), shared);
+    fn beyond_the_bound_every_partition_keeps_its_readers_while_members_come_and_go() {
+        for seed in 0..5 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let mut partitions = random.random_range(300..3_000);
+            let mut members = vec![Vec::new(); 25];
+            for _ in 0..10 {
+                match random.random_range(0..3) {
+                    0 => partitions += 50,
+                    1 => _ = members.remove(random.random_range(0..members.len())),
+                    _ => members.insert(random.random_range(0..=members.len()), Vec::new()),
+                }
+                members = lists(&assign(partitions, &members));
+                let mut loads = vec![0; partitions as usize];
+                members.iter().flatten().for_each(|partition| loads[*partition as usize] += 1);
+                let expected = readers(loads.len(), members.len());
+                assert!(loads.iter().all(|load| *load == expected), "seed {seed}");
+                let mean = loads.len() * expected / members.len();
+                let sizes: Vec<_> = members.iter().map(Vec::len).collect();
+                assert!(
+                    sizes.iter().all(|size| (mean / 2..2 * mean).contains(size)),
+                    "seed {seed}: {sizes:?}"
+                );
+            }
+        }
     }
 }

@@ -48,7 +48,7 @@ impl Coordinator {
     }
 
     /// Runs a step on a share group, if it exists.
-    fn step_share_group<T>(
+    pub(super) fn step_share_group<T>(
         &mut self,
         id: &GroupId,
         context: &mut Context<'_>,
@@ -83,6 +83,13 @@ impl Coordinator {
             self.shares.members += group.members.len();
             self.shares.schedule(&id, Some(expires));
         }
+        // The next tick starts partitions that were added without a coordinator, so that their records count as lag.
+        let grown =
+            self.shares.groups.iter().filter(|(_, group)| !group.grown_topics(&*self.cluster).is_empty());
+        for id in grown.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.shares.groups[&id].is_outdated = true;
+            self.shares.schedule(&id, Some(now));
+        }
     }
 
     /// Removes the members whose sessions have ended.
@@ -94,7 +101,7 @@ impl Coordinator {
         }
     }
 
-    /// Assigns the partitions anew where one of these topics is subscribed.
+    /// Starts the added partitions of these topics, and reassigns the groups that subscribe to them.
     pub(crate) fn reassign_share_groups(
         &mut self,
         context: &mut Context<'_>,
@@ -103,9 +110,15 @@ impl Coordinator {
     ) {
         let subscribes =
             |member: &Member| names.iter().any(|name| member.metadata.topics.binary_search(name).is_ok());
-        let affected = self.shares.groups.iter().filter(|(_, group)| group.members.values().any(subscribes));
+        let topics: Vec<_> = names.iter().filter_map(|name| self.cluster.topic(name)).collect();
+        let affected = self.shares.groups.iter().filter(|(_, group)| {
+            group.members.values().any(subscribes) || topics.iter().any(|topic| group.has_grown(*topic))
+        });
         for id in affected.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            self.step_share_group(&id, context, output, |group, step| group.reassign(step, false));
+            self.step_share_group(&id, context, output, |group, step| {
+                group.start_added_partitions(step);
+                group.reassign(step, false);
+            });
         }
     }
 }
@@ -126,6 +139,9 @@ impl ShareGroup {
         let longest = longest.unwrap_or(step.settings.share.heartbeat_interval);
         let interval = heartbeat_interval(step.context.members, longest, session);
         self.check(step, &id, status)?;
+        if self.is_outdated {
+            self.start_added_partitions(step);
+        }
         let known_epoch = match status {
             MemberStatus::Joining => 0,
             MemberStatus::Member(epoch) => epoch,
@@ -196,6 +212,9 @@ impl ShareGroup {
 
     /// Returns when the next session ends.
     fn expire(&mut self, step: &mut GroupStep) -> Option<Time> {
+        if self.is_outdated {
+            self.start_added_partitions(step);
+        }
         let expired = self.members.iter().filter(|(_, member)| member.expires <= step.context.now);
         let expired: Vec<MemberId> = expired.map(|(id, _)| id.clone()).collect();
         if !expired.is_empty() {
@@ -208,6 +227,7 @@ impl ShareGroup {
     /// Begins a new epoch if members have changed, or any of them gets other partitions.
     fn reassign(&mut self, step: &mut GroupStep, have_members_changed: bool) {
         self.is_outdated = false;
+        self.track_subscriptions(step);
         let is_changed = |(id, partitions): &(MemberId, Vec<TopicPartition>)| {
             let known = &self.members[id].assignment;
             known.epoch == 0 || *known.partitions != **partitions

@@ -8,10 +8,12 @@
 //! |---|---|
 //! | `membership` | heartbeats, sessions, new assignments |
 //! | `assignor` | which members read which partitions of a topic |
+//! | `added_partitions` | where partitions start that were added after the subscription |
 //! | `states` | loads, stores, resets and deletes record states |
 //! | `dead_letters` | which dead letters are redriven or discarded |
 //! | `records` | what is stored |
 
+mod added_partitions;
 mod assignor;
 mod dead_letters;
 mod membership;

@@ -31,14 +31,20 @@ pub struct ShareWrite {
 }
 
 impl ShareGroup {
-    fn put(&mut self, id: &GroupId, partition: TopicPartition, state: ShareState, output: &mut Output) {
+    pub(super) fn put(
+        &mut self,
+        id: &GroupId,
+        partition: TopicPartition,
+        state: ShareState,
+        output: &mut Output,
+    ) {
         let state = Arc::new(state);
         self.states.insert(partition, state.clone());
         emit(output, id, ShareGroupFact::State(partition, Some(state)));
     }
 
     /// Refuses every write of the state's owner.
-    fn reset(
+    pub(super) fn reset(
         &mut self,
         id: &GroupId,
         partition: TopicPartition,
@@ -53,7 +59,7 @@ impl ShareGroup {
         self.put(id, partition, state, output);
     }
 
-    fn delete_state(&mut self, id: &GroupId, partition: TopicPartition, output: &mut Output) {
+    pub(super) fn delete_state(&mut self, id: &GroupId, partition: TopicPartition, output: &mut Output) {
         if self.states.remove(&partition).is_some() {
             emit(output, id, ShareGroupFact::State(partition, None));
         }
@@ -72,6 +78,7 @@ impl Coordinator {
         (partition, leader_epoch): (TopicPartition, LeaderEpoch),
         output: &mut Output,
     ) -> Result<LoadedShareState, Refusal> {
+        self.step_share_group(id, context, output, |group, step| group.track_partition(step, partition));
         let group = self.shares.groups.get_mut(id).ok_or_else(|| no_share_group(id))?;
         let known = group.states.get(&partition);
         // A counter would repeat an owner after the state was deleted.
@@ -131,10 +138,13 @@ impl Coordinator {
         self.ensure_share_group(id, output)?;
         let has_members =
             |code| Refusal::new(code, format!("share group '{id}' has members: stop them first"));
-        let group = self.shares.empty_group(id).map_err(has_members)?;
-        for (partition, offset) in offsets {
-            group.reset(id, *partition, StoredState::at(*offset), context.wall_ms, output);
-        }
+        self.shares.empty_group(id).map_err(has_members)?;
+        self.step_share_group(id, context, output, |group, step| {
+            for (partition, offset) in offsets {
+                group.track_partition(step, *partition);
+                group.reset(id, *partition, StoredState::at(*offset), step.context.wall_ms, step.output);
+            }
+        });
         Ok(())
     }
 
@@ -180,6 +190,7 @@ impl Coordinator {
         for key in keys {
             if let Some(topic) = self.cluster.topic(&key.topic) {
                 group.delete_state(id, TopicPartition::new(topic.id, key.partition), output);
+                group.track_deletion(id, topic, output);
             }
         }
         Ok(())
