@@ -41,7 +41,7 @@ pub fn acknowledgement(range: &AcknowledgedRange) -> Result<Acknowledgement, Ref
         v1::AcknowledgeType::GiveBack => AcknowledgeType::GiveBack,
         v1::AcknowledgeType::Reject => AcknowledgeType::Reject,
         v1::AcknowledgeType::Renew => AcknowledgeType::Renew,
-        v1::AcknowledgeType::Abandon => AcknowledgeType::ReleaseAfter(Duration::ZERO),
+        v1::AcknowledgeType::Abandon => AcknowledgeType::Abandon,
         v1::AcknowledgeType::Unspecified => {
             return Err(invalid(format!("an acknowledgement's type is 1 to 6, not {}", range.r#type)));
         }

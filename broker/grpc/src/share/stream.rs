@@ -19,6 +19,7 @@ use vltava_broker_services::queues::Queues;
 use vltava_broker_services::queues::delivery::Delivery;
 use vltava_broker_services::queues::session::{FetchLimits, PendingAcknowledgements, ShareSession};
 use vltava_coordinator::GroupId;
+use vltava_coordinator::share_partition::Demand;
 use vltava_model::access::QuotaKey;
 use vltava_model::{ErrorCode, Offset, Refusal, TopicPartition};
 use vltava_proto::status::from_refusal;
@@ -70,6 +71,7 @@ struct MemberStream {
     caller: Caller,
     group: GroupId,
     format: RecordFormat,
+    has_own_limit: bool,
     session: ShareSession,
     /// Those that the session fetches.
     partitions: Mutex<BTreeSet<TopicPartition>>,
@@ -121,11 +123,12 @@ impl MemberStream {
         authorise(&caller, Operation::Read, &Resource::Group(group.as_str()))?;
         share_requests::check_level(&queues.state)?;
         let mut session = ShareSession::new(queues.clone(), group.clone());
-        session.has_own_limit = open.has_own_limit;
+        session.is_relay = open.is_relay;
         Ok(Self {
             state: queues.state.clone(),
             caller,
             format: fetch::record_format(open.format)?,
+            has_own_limit: open.has_own_limit,
             session,
             group,
             partitions: Mutex::default(),
@@ -248,7 +251,6 @@ impl MemberStream {
 
     async fn deliver(&self) -> Result<(), Status> {
         let mut grants = self.grant.subscribe();
-        let mut turn = 0;
         loop {
             let is_open = |grant: &Option<FetchGrant>| grant.is_none_or(|it| it.records > 0 && it.bytes > 0);
             let Some(grant) = grants.wait_for(is_open).await.ok().and_then(|grant| *grant) else {
@@ -258,15 +260,18 @@ impl MemberStream {
             self.check_permission()?;
             let bytes = quotas::limit_to_burst(&self.caller, grant.bytes).max(1);
             let limits = FetchLimits {
-                records: grant.records,
+                demand: Demand {
+                    records: grant.records,
+                    has_own_limit: self.has_own_limit,
+                    batch_size: None,
+                },
                 bytes,
                 deadline: Instant::now() + CHECK_INTERVAL,
-                turn,
+                min_bytes: 0,
             };
             let mut permit = None;
             let take = |bytes| self.state.memory.take_for_records(bytes, &mut permit);
             let fetched = self.session.fetch(&self.caller, limits, take).await;
-            turn += usize::from(!fetched.is_empty());
             self.send_fetched(fetched, permit).await?;
         }
     }
@@ -308,13 +313,14 @@ impl MemberStream {
     async fn send_records(
         &self,
         partition: TopicPartition,
-        Delivery { batches, acquired }: Delivery,
+        Delivery { batches, acquired, needs_isolation }: Delivery,
         mut permit: Option<MemoryPermit>,
     ) -> Result<(), Status> {
         let config = configs::share_group(&self.state.image(), &self.state.options, self.group.as_str());
         let empty = DeliveredRecords {
             partition: Some(partition_to_proto(partition)),
             lock_duration_ms: config.lock_duration.as_millis().try_into().unwrap_or(u32::MAX),
+            needs_isolation,
             ..DeliveredRecords::default()
         };
         if self.format == RecordFormat::Batches {

@@ -12,7 +12,7 @@ use vltava_broker_services::groups::share_requests;
 use vltava_broker_services::queues::delivery::Delivery;
 use vltava_broker_services::queues::session::{FetchLimits, PendingAcknowledgements, ShareSession};
 use vltava_coordinator::GroupId;
-use vltava_coordinator::share_partition::{AcknowledgeType, Acknowledgement, AcquiredRecords};
+use vltava_coordinator::share_partition::{AcknowledgeType, Acknowledgement, AcquiredRecords, Demand};
 use vltava_kafka::messages::share_acknowledge_request::ShareAcknowledgeRequest;
 use vltava_kafka::messages::share_acknowledge_response::{self as acknowledged, ShareAcknowledgeResponse};
 use vltava_kafka::messages::share_fetch_request::ShareFetchRequest;
@@ -28,6 +28,9 @@ use super::sessions::{FINAL_EPOCH, OPEN_EPOCH, SessionKey};
 use crate::context::Context;
 use crate::fetch::{MAX_BYTES, MAX_WAIT};
 use crate::{errors, fields, metadata};
+
+/// The `ShareAcquireMode` in which `MaxRecords` is rounded up to whole batches.
+const BATCH_OPTIMIZED: i8 = 0;
 
 /// A partition of a request, with its acknowledgements as they were sent: first offset, last offset, types.
 type Requested = (TopicPartition, Vec<(i64, i64, Vec<i8>)>);
@@ -85,7 +88,7 @@ async fn handle_fetch(context: &Context, request: ShareFetchRequest) -> Result<O
     if request.is_renew_ack && amounts != [0; 4] {
         return Err(invalid("with IsRenewAck, MaxBytes, MinBytes, MaxRecords and MaxWaitMs must be 0"));
     }
-    let [bytes, _, records, wait_ms] = amounts.map(|amount| amount.max(0) as usize);
+    let [bytes, min_bytes, records, wait_ms] = amounts.map(|amount| amount.max(0) as usize);
     let deadline = Instant::now() + Duration::from_millis(wait_ms as u64).min(MAX_WAIT);
     let requested = requested!(request.topics);
     let epoch = request.share_session_epoch;
@@ -104,7 +107,10 @@ async fn handle_fetch(context: &Context, request: ShareFetchRequest) -> Result<O
         session.update(&added, &forgotten)?;
         // A client over its quota gets no records, even on a connection that has not been throttled.
         if bytes > 0 && records > 0 && !context.record_usage(QuotaKey::ConsumerByteRate, 0.0) {
-            let limits = FetchLimits { records, bytes, deadline, turn: epoch as usize };
+            let batch_size =
+                (request.share_acquire_mode == BATCH_OPTIMIZED).then_some(request.batch_size.max(1) as usize);
+            let demand = Demand { records, has_own_limit: false, batch_size };
+            let limits = FetchLimits { demand, bytes, deadline, min_bytes };
             acquire(context, &session, limits, &mut outcomes).await;
         }
     }
@@ -297,7 +303,7 @@ fn fetched_partition(partition_index: i32, outcome: Outcome) -> fetched::Partiti
     });
     let (error_code, error_message) = code_and_message(fetch_error);
     let (acknowledge_error_code, acknowledge_error_message) = code_and_message(outcome.acknowledge_error);
-    let Delivery { batches, acquired } = outcome.delivery;
+    let Delivery { batches, acquired, .. } = outcome.delivery;
     let run = |run: AcquiredRecords| fetched::AcquiredRecords {
         first_offset: fields::offset(run.first),
         last_offset: fields::offset(run.last),

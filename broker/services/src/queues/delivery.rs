@@ -10,35 +10,39 @@ use vltava_broker_core::requests::read::{Position, Slice};
 use vltava_broker_core::state::BrokerState;
 use vltava_commitlog::log::AbortedBatches;
 use vltava_coordinator::MemberId;
-use vltava_coordinator::share_partition::{AcquiredRecords, Key, LogRecord, LogSlice};
+use vltava_coordinator::share_partition::{AcquiredRecords, Key, LogRecord, LogSlice, Quota};
 use vltava_model::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES};
+use vltava_model::configs::share::AcquirePolicy;
 use vltava_model::{ErrorCode, Offset, Refusal};
 
 use super::dead_letters::headers::RedrivenFilter;
 use super::downloads::Downloads;
 use super::expiry::Expiry;
 use super::queue::Queue;
+use super::trim::trim;
 
 /// The smallest read: less saves nothing.
 const READ_BYTES_MIN: usize = 8 << 10;
+/// For a fetch with Kafka's policy while the size of the records is unknown: the first poll must be full too.
+const FIRST_READ_BYTES: usize = 1 << 20;
 
 /// Records that a member has acquired.
 #[derive(Debug, Default)]
 pub struct Delivery {
-    /// Whole batches, which may have other records, too.
+    /// May contain other records too.
     pub batches: Bytes,
     pub acquired: Vec<AcquiredRecords>,
+    /// Whether it is one record that must be processed alone.
+    pub needs_isolation: bool,
 }
 
 /// What a fetch can still take.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub struct Budget {
-    pub records: usize,
+    pub quota: Quota,
     pub bytes: usize,
     /// Whether it has nothing yet: its first batch may exceed `bytes`.
     pub is_unused: bool,
-    /// Whether the member never asks for more records than it can work on.
-    pub has_own_limit: bool,
 }
 
 impl Delivery {
@@ -47,24 +51,26 @@ impl Delivery {
     }
 }
 
-/// `None` if the member can get nothing now.
+/// Deducts the delivery from `budget`. `None` if the member can get nothing now.
 pub async fn acquire(
     state: &Arc<BrokerState>,
     queue: &Queue,
     member: &MemberId,
-    budget: Budget,
+    budget: &mut Budget,
     downloads: &mut Downloads,
 ) -> Result<Option<Delivery>, Refusal> {
     let shared = queue.handle.shared();
     let mut previous = None;
     loop {
-        queue.check_leader(state)?;
+        let epoch = queue.epoch();
+        if queue.check_leader(state)? != epoch {
+            queue.wake_host();
+            return queue.with(|_, _| ()).map(|_| None);
+        }
         let next = queue.with(|machine, _| {
             machine.log_starts_at(shared.log_start());
-            if budget.has_own_limit {
-                machine.trust(member);
-            }
-            Some((machine.next_offset(member)?, machine.room_of(member)))
+            let room = Some(machine.room_of(member, &budget.quota)).filter(|room| *room > 0)?;
+            Some((machine.next_offset()?, room))
         })?;
         let isolation = queue.isolation();
         let is_new = |(offset, _): &(Offset, usize)| {
@@ -75,15 +81,18 @@ pub async fn acquire(
             // There may be much to skip, as after a large transaction was aborted.
             tokio::task::yield_now().await;
         }
+        let wanted = match queue.bytes_per_record.load(Ordering::Relaxed) {
+            0 if queue.config.load().acquire_policy == AcquirePolicy::Kafka => FIRST_READ_BYTES,
+            bytes => room.saturating_mul(bytes),
+        };
         // Half as much again, since the first batch may begin with records that others hold.
-        let wanted = room.min(budget.records).saturating_mul(queue.bytes_per_record.load(Ordering::Relaxed));
         let max_bytes = wanted.saturating_add(wanted / 2).max(READ_BYTES_MIN).min(budget.bytes);
         let position =
-            Position { handle: queue.handle.clone(), offset, max_bytes, epoch: Some(queue.epoch), isolation };
+            Position { handle: queue.handle.clone(), offset, max_bytes, epoch: Some(epoch), isolation };
         let Some(read) = downloads.read(state, position).await else { return Ok(None) };
         let slice = match read {
-            // The log start has moved meanwhile.
-            Err(refusal) if refusal.code == ErrorCode::OffsetOutOfRange => continue,
+            // The log start or the epoch has changed meanwhile.
+            Err(Refusal { code: ErrorCode::OffsetOutOfRange | ErrorCode::FencedLeaderEpoch, .. }) => continue,
             read => read?,
         };
         if slice.bytes.len() > budget.bytes && !budget.is_unused {
@@ -105,12 +114,21 @@ pub async fn acquire(
             queue.bytes_per_record.store(bytes, Ordering::Relaxed);
         }
         let wanted = &contents.records[contents.records.partition_point(|record| record.offset < offset)..];
-        let log = LogSlice { offsets: offset..slice.next, records: wanted };
-        let acquired = queue.with(|machine, now| machine.acquire(member, &log, budget.records, now))?;
+        let batch_ends: Vec<_> = contents.batches.iter().map(|(offsets, _)| offsets.end).collect();
+        let log = LogSlice { offsets: offset..slice.next, records: wanted, batch_ends: &batch_ends };
+        let acquired = queue.with(|machine, now| machine.acquire(member, &log, &mut budget.quota, now))?;
         if let Some(acquired) = acquired.filter(|acquired| !acquired.is_empty()) {
             // For the timer of their locks.
             queue.wake_host();
-            let delivery = Delivery { batches: contents.batches_with(&slice.bytes, &acquired), acquired };
+            let batches = contents.batches_with(&slice.bytes, &acquired);
+            let mut delivery =
+                Delivery { batches, acquired, needs_isolation: budget.quota.has_isolated_record() };
+            if let Err(error) = trim(&mut delivery.batches, &delivery.acquired).await {
+                // The member holds the records, so it has to get them. Its client reports the error.
+                tracing::warn!(partition = shared.name(), %offset, %error, "sending an unreadable batch as it is stored");
+            }
+            budget.bytes = budget.bytes.saturating_sub(delivery.batches.len());
+            budget.is_unused = false;
             shared.traffic().fetched(delivery.count(), delivery.batches.len());
             return Ok(Some(delivery));
         }

@@ -8,9 +8,9 @@ use vltava_broker_core::requests::inspect;
 use vltava_broker_core::requests::offsets::{self, OffsetSpec};
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::share_partition::SharePartition;
-use vltava_coordinator::{Owner, Progress, ShareWrite};
+use vltava_coordinator::{LoadedShareState, ShareWrite};
 use vltava_model::configs::share::OffsetReset;
-use vltava_model::{ErrorClass, ErrorCode, Offset, Refusal};
+use vltava_model::{ErrorClass, ErrorCode, LeaderEpoch, Offset, Refusal};
 
 use super::dead_letters;
 use super::queue::Queue;
@@ -53,8 +53,10 @@ async fn follow_metadata(state: &BrokerState, queue: &Queue) -> Refusal {
     let mut published = state.metadata_published();
     loop {
         published.borrow_and_update();
-        if let Err(why) = queue.check_leader(state) {
-            return why;
+        match queue.check_leader(state) {
+            Ok(epoch) if epoch != queue.epoch() => queue.wake_host(),
+            Ok(_) => {}
+            Err(why) => return why,
         }
         queue.set_config(configs::share_group(&state.image(), &state.options, queue.group.as_str()));
         if published.changed().await.is_err() {
@@ -65,9 +67,9 @@ async fn follow_metadata(state: &BrokerState, queue: &Queue) -> Refusal {
 
 /// Returns `Ok` when it has closed the queue because it is idle.
 async fn serve(queues: &Queues, queue: &Arc<Queue>) -> Result<(), Refusal> {
-    let owner = loop {
+    let mut loaded = loop {
         match load(queues, queue).await {
-            Ok(owner) => break owner,
+            Ok(loaded) => break loaded,
             Err(refusal) => wait_to_retry(queue, refusal).await?,
         }
         if queues.close_if_idle(queue) {
@@ -76,6 +78,14 @@ async fn serve(queues: &Queues, queue: &Arc<Queue>) -> Result<(), Refusal> {
     };
     let mut sequence = 0;
     loop {
+        let epoch = queue.check_leader(&queues.state)?;
+        if epoch != queue.epoch() {
+            match reload(queues, queue, epoch, &loaded).await {
+                Ok(reloaded) => loaded = reloaded,
+                Err(refusal) => wait_to_retry(queue, refusal).await?,
+            }
+            continue;
+        }
         let due = queue.with(|machine, now| machine.next_tick().map(|due| (due, due <= now)))?.flatten();
         if due.is_some_and(|(_, is_due)| is_due) {
             queue.change(|machine, now| machine.tick(now))?;
@@ -84,7 +94,7 @@ async fn serve(queues: &Queues, queue: &Arc<Queue>) -> Result<(), Refusal> {
         // Changes that come during a write share the next one.
         if let Some((version, records)) = queue.with(|machine, _| machine.unstored())?.flatten() {
             sequence += 1;
-            let write = ShareWrite { owner, sequence, records };
+            let write = ShareWrite { owner: loaded.owner, sequence, records };
             match share_requests::store_state(&queues.groups, &queue.group, queue.handle.partition(), &write)
                 .await
             {
@@ -114,16 +124,17 @@ async fn wait_to_retry(queue: &Queue, refusal: Refusal) -> Result<(), Refusal> {
     Ok(())
 }
 
-async fn load(queues: &Queues, queue: &Queue) -> Result<Owner, Refusal> {
+async fn load(queues: &Queues, queue: &Queue) -> Result<LoadedShareState, Refusal> {
     let state = &queues.state;
+    queue.set_epoch(queue.check_leader(state)?);
     let loaded =
-        share_requests::load_state(&queues.groups, &queue.group, queue.handle.partition(), queue.epoch)
+        share_requests::load_state(&queues.groups, &queue.group, queue.handle.partition(), queue.epoch())
             .await?;
     let settings = (&**queue.config.load()).into();
-    let machine = match loaded.progress {
+    let machine = match &loaded.progress {
         None => SharePartition::starting_at(start_offset(state, queue).await?, settings),
         Some(progress) => {
-            let valid_end = valid_end(state, queue, &progress).await?;
+            let valid_end = valid_end(state, queue, progress.leader_epoch).await?;
             SharePartition::load(&progress.records, valid_end, settings).map_err(|error| {
                 let message = format!("{error}: reset the offsets of share group '{}'", queue.group);
                 Refusal::new(ErrorCode::UnknownServerError, message)
@@ -131,12 +142,37 @@ async fn load(queues: &Queues, queue: &Queue) -> Result<Owner, Refusal> {
         }
     };
     queue.begin(machine);
-    Ok(loaded.owner)
+    Ok(loaded)
+}
+
+/// Continues in a later epoch with the same locks, as after a follower was moved. The state has to be stored under that
+/// epoch, or the next leader would cut it at the end of the earlier one.
+async fn reload(
+    queues: &Queues,
+    queue: &Queue,
+    epoch: LeaderEpoch,
+    before: &LoadedShareState,
+) -> Result<LoadedShareState, Refusal> {
+    let loaded =
+        share_requests::load_state(&queues.groups, &queue.group, queue.handle.partition(), epoch).await?;
+    // This broker may have missed epochs in which another one led, and the group may have been reset.
+    let is_own = loaded.progress.as_ref().is_some_and(|progress| {
+        progress.leader_epoch == Some(queue.epoch()) || Some(progress) == before.progress.as_ref()
+    });
+    let valid_end = valid_end(&queues.state, queue, Some(queue.epoch())).await?;
+    if !is_own || queue.with(|machine, _| machine.end())? > Some(valid_end) {
+        let message =
+            format!("the state of share group '{}' has changed in another leader epoch", queue.group);
+        return Err(Refusal::new(ErrorCode::FencedLeaderEpoch, message));
+    }
+    queue.set_epoch(epoch);
+    queue.change(|machine, _| machine.store_again())?;
+    Ok(loaded)
 }
 
 /// Where a group begins that has not read the partition before.
 async fn start_offset(state: &BrokerState, queue: &Queue) -> Result<Offset, Refusal> {
-    let find = |at| offsets::find(state, &queue.handle, Some(queue.epoch), at, queue.isolation());
+    let find = |at| offsets::find(state, &queue.handle, Some(queue.epoch()), at, queue.isolation());
     // First, or a record that is appended between the two lookups would be skipped.
     let latest = find(OffsetSpec::Latest).await?.offset;
     // Users set the config and start a member right away. Beginning by an older one would skip records for good.
@@ -154,9 +190,13 @@ async fn start_offset(state: &BrokerState, queue: &Queue) -> Result<Offset, Refu
 }
 
 /// Up to where this log is the one that a state is about: an unclean election replaces records.
-async fn valid_end(state: &BrokerState, queue: &Queue, progress: &Progress) -> Result<Offset, Refusal> {
-    let end = match progress.leader_epoch {
-        Some(epoch) => inspect::epoch_end(state, &queue.handle, Some(queue.epoch), epoch).await?,
+async fn valid_end(
+    state: &BrokerState,
+    queue: &Queue,
+    stored_in: Option<LeaderEpoch>,
+) -> Result<Offset, Refusal> {
+    let end = match stored_in {
+        Some(epoch) => inspect::epoch_end(state, &queue.handle, None, epoch).await?,
         None => None,
     };
     Ok(end.map_or_else(|| queue.handle.shared().log_end(), |end| end.end))

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`session`] | the partitions of one member on this broker: its fetches and acknowledgements |
 //! | [`delivery`] | reads the records that a member can get, and acquires them |
+//! | `trim` | removes the records that a member has not acquired from its batches |
 //! | [`downloads`] | the reads of a fetch that wait for the remote store |
 //! | [`expiry`] | whether a record's time to live is over |
 //! | [`host`] | the task of a queue: loads and stores its state, runs its timers |
@@ -24,5 +25,6 @@ pub mod queue;
 pub mod registry;
 pub mod session;
 pub mod status;
+mod trim;
 
 pub use registry::Queues;

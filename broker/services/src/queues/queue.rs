@@ -2,7 +2,7 @@
 //! lock for one step of the machine: that costs less than a message to a task and back.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -23,8 +23,8 @@ use vltava_model::{ErrorCode, LeaderEpoch, Refusal, Time};
 pub struct Queue {
     pub group: GroupId,
     pub handle: PartitionHandle,
-    /// The queue is closed when this epoch ends.
-    pub epoch: LeaderEpoch,
+    /// The leader epoch in which its state was last loaded.
+    epoch: AtomicU32,
     pub config: ArcSwap<ShareConfig>,
     /// Of the last read: tells how many bytes to read for a number of records.
     pub bytes_per_record: AtomicUsize,
@@ -51,7 +51,7 @@ impl Queue {
         Self {
             group,
             handle,
-            epoch,
+            epoch: AtomicU32::new(epoch.get()),
             config: ArcSwap::from_pointee(config),
             bytes_per_record: AtomicUsize::new(0),
             dead_letter_error: ArcSwapOption::empty(),
@@ -88,9 +88,19 @@ impl Queue {
         self.has_work.notify_one();
     }
 
-    pub fn check_leader(&self, state: &BrokerState) -> Result<(), Refusal> {
-        match self.handle.shared().check_leader(Some(self.epoch)) {
-            Ok(_) => Ok(()),
+    /// The epoch for reads of the log. It is behind the partition's while the queue's task takes over a new one.
+    pub fn epoch(&self) -> LeaderEpoch {
+        LeaderEpoch::new(self.epoch.load(Ordering::Acquire))
+    }
+
+    pub fn set_epoch(&self, epoch: LeaderEpoch) {
+        self.epoch.store(epoch.get(), Ordering::Release);
+    }
+
+    /// Returns the epoch in which this broker leads the partition now.
+    pub fn check_leader(&self, state: &BrokerState) -> Result<LeaderEpoch, Refusal> {
+        match self.handle.shared().check_leader(None) {
+            Ok((epoch, ..)) => Ok(epoch),
             Err(code) => Err(target::explain(state, self.handle.partition(), code)),
         }
     }
@@ -158,7 +168,13 @@ impl Queue {
     pub fn leave(&self, member: &MemberId) {
         match &mut *self.phase() {
             Phase::Loading(members) => _ = members.remove(member),
-            Phase::Serving(machine) => machine.leave(member),
+            Phase::Serving(machine) => {
+                // A member that follows the partition to its next leader has not failed.
+                if self.handle.shared().check_leader(None).is_err() {
+                    machine.take_back(member);
+                }
+                machine.leave(member);
+            }
             Phase::Closed(..) => {}
         }
         self.wake_host();

@@ -57,7 +57,7 @@ impl Queues {
         let key = (group.clone(), partition);
         let mut open = self.open();
         let queue = match open.all.get(&key) {
-            Some(queue) if queue.epoch >= epoch => queue.clone(),
+            Some(queue) if Arc::ptr_eq(queue.handle.shared(), handle.shared()) => queue.clone(),
             None if open.all.len() >= QUEUES_MAX => {
                 let message = format!(
                     "node {} serves {QUEUES_MAX} partitions to share groups, and no more: add brokers",
@@ -65,7 +65,7 @@ impl Queues {
                 );
                 return Err(Refusal::new(ErrorCode::PolicyViolation, message));
             }
-            // The task of an earlier epoch ends by itself.
+            // The task of an earlier replica ends by itself.
             Some(_) | None => {
                 let config = configs::share_group(&state.image(), &state.options, group.as_str());
                 let queue = Arc::new(Queue::new(group.clone(), handle.clone(), epoch, config));

@@ -3,17 +3,19 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use vltava_broker_core::requests::{Caller, Operation, TopicRef, target};
+use vltava_broker_core::requests::read::{self, Position};
+use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, may, target};
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::state::BrokerState;
-use vltava_coordinator::share_partition::{Acknowledgement, Version};
+use vltava_coordinator::share_partition::{Acknowledgement, Allowance, Demand, Quota, Settings, Version};
 use vltava_coordinator::{GroupId, MemberId};
+use vltava_model::configs::share::AcquirePolicy;
 use vltava_model::{ErrorCode, Refusal, TopicPartition};
 
 use super::delivery::{self, Budget, Delivery};
@@ -30,8 +32,11 @@ pub struct ShareSession {
     holder: MemberId,
     /// `None` once it has ended.
     partitions: Mutex<Option<BTreeMap<TopicPartition, SessionPartition>>>,
-    /// Whether the member never asks for more records than it can work on.
-    pub has_own_limit: bool,
+    allowance: Mutex<Allowance>,
+    /// The position of the partition that the next fetch tries first, so that a busy one starves no other.
+    turn: AtomicUsize,
+    /// Whether its end says nothing about the process that works on its records.
+    pub is_relay: bool,
     may_fetch: AtomicBool,
     is_interrupted: AtomicBool,
     /// One of the two has changed.
@@ -52,12 +57,12 @@ pub type Fetched = (TopicPartition, Result<Delivery, Refusal>);
 /// Limits of a fetch, over all its partitions.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
-    pub records: usize,
+    pub demand: Demand,
     /// The first batch is returned even if it is larger.
     pub bytes: usize,
     pub deadline: Instant,
-    /// Counts the member's fetches. Each begins with another partition, so that a busy one starves no other.
-    pub turn: usize,
+    /// With Kafka's acquire policy, it waits until so many bytes are available.
+    pub min_bytes: usize,
 }
 
 /// Acknowledgements that are applied, and not yet known to be stored.
@@ -88,7 +93,9 @@ impl ShareSession {
             group,
             holder: format!("{:020}", SESSIONS.fetch_add(1, Ordering::Relaxed)).into(),
             partitions: Mutex::new(Some(BTreeMap::new())),
-            has_own_limit: false,
+            allowance: Mutex::default(),
+            turn: AtomicUsize::new(0),
+            is_relay: false,
             may_fetch: AtomicBool::new(true),
             is_interrupted: AtomicBool::new(false),
             fetching_stopped: Notify::new(),
@@ -158,38 +165,31 @@ impl ShareSession {
         limits: FetchLimits,
         mut grant: impl FnMut(usize) -> usize,
     ) -> Vec<Fetched> {
-        let (mut queues, mut results) = self.open_queues(caller);
-        let first = limits.turn.checked_rem(queues.len()).unwrap_or(0);
-        queues.rotate_left(first);
+        let (queues, mut results) = self.open_queues(caller);
+        // Records of partitions that are no longer fetched count towards the allowance too.
+        let joined: Vec<_> =
+            self.partitions().iter().flatten().filter_map(|(_, known)| known.queue.clone()).collect();
         let state = &self.queues.state;
         let download_wait = state.remote.as_ref().map(|remote| remote.config.fetch_wait).unwrap_or_default();
         let download_deadline = limits.deadline.max(Instant::now() + download_wait);
+        let mut has_waited = false;
         loop {
             // Register before checking, so that no wakeup is missed.
-            let signals = queues.iter().flat_map(|queue| [queue.changed(), queue.handle.shared().changed()]);
+            let signals = joined.iter().flat_map(|queue| [queue.changed(), queue.handle.shared().changed()]);
             let mut signals: Vec<_> =
                 signals.chain([self.fetching_stopped.notified()]).map(Box::pin).collect();
             if !self.may_fetch.load(Ordering::Acquire) || self.is_interrupted.swap(false, Ordering::AcqRel) {
                 return results;
             }
-            let (bytes, has_own_limit) = (grant(limits.bytes), self.has_own_limit);
-            let mut budget = Budget { records: limits.records, bytes, is_unused: true, has_own_limit };
+            // The next request reports the missing permission.
+            if has_waited && !self.may_read(caller, &queues) {
+                return results;
+            }
             let mut downloads = Downloads::default();
-            for queue in &queues {
-                let Some(result) =
-                    delivery::acquire(state, queue, &self.holder, budget, &mut downloads).await.transpose()
-                else {
-                    continue;
-                };
-                if let Ok(delivery) = &result {
-                    budget.records -= delivery.count() as usize;
-                    budget.bytes = budget.bytes.saturating_sub(delivery.batches.len());
-                    budget.is_unused = false;
-                }
-                results.push((queue.handle.partition(), result));
-                if !budget.is_unused && (budget.records == 0 || budget.bytes == 0) {
-                    break;
-                }
+            let is_ready = Instant::now() >= limits.deadline || has_min_bytes(&queues, limits).await;
+            if is_ready && let Some(quota) = self.quota(&joined, limits.demand) {
+                let budget = Budget { quota, bytes: grant(limits.bytes), is_unused: true };
+                results.extend(self.acquire(&queues, budget, &mut downloads).await);
             }
             if !results.is_empty() {
                 return results;
@@ -200,9 +200,10 @@ impl ShareSession {
                 if is_signalled { Poll::Ready(()) } else { Poll::Pending }
             });
             let deadline = if downloads.is_empty() { limits.deadline } else { download_deadline };
-            if Instant::now() >= deadline {
+            if is_ready && Instant::now() >= deadline {
                 return results;
             }
+            has_waited = true;
             tokio::select! {
                 biased;
                 () = any => {}
@@ -211,9 +212,63 @@ impl ShareSession {
                         return vec![(partition, Err(refusal))];
                     }
                 }
-                () = tokio::time::sleep_until(deadline) => return results,
+                () = tokio::time::sleep_until(deadline) => {
+                    if is_ready {
+                        return results;
+                    }
+                }
             }
         }
+    }
+
+    /// A permission may be revoked while a fetch waits.
+    fn may_read(&self, caller: &Caller, queues: &[Arc<Queue>]) -> bool {
+        let mut topics = queues.chunk_by(|a, b| a.handle.partition().topic == b.handle.partition().topic);
+        may(caller, Operation::Read, &Resource::Group(self.group.as_str()))
+            && topics.all(|queues| {
+                let shared = queues[0].handle.shared();
+                shared.is_deleted() || may(caller, Operation::Read, &Resource::Topic(&shared.topic_name()))
+            })
+    }
+
+    /// `None` without any queue.
+    fn quota(&self, joined: &[Arc<Queue>], demand: Demand) -> Option<Quota> {
+        let settings = Settings::from(&**joined.first()?.config.load());
+        let usages = joined.iter().filter_map(|queue| {
+            let log_end = queue.handle.shared().readable_end(queue.isolation());
+            // The member holds nothing in a closed queue.
+            queue.with(|machine, _| machine.take_usage(&self.holder, log_end)).ok().flatten()
+        });
+        Some(self.allowance.lock().unwrap_or_else(PoisonError::into_inner).quota(
+            usages.sum(),
+            demand,
+            &settings,
+        ))
+    }
+
+    /// Tries each queue once, until the budget is used up.
+    async fn acquire(
+        &self,
+        queues: &[Arc<Queue>],
+        mut budget: Budget,
+        downloads: &mut Downloads,
+    ) -> Vec<Fetched> {
+        let mut results = Vec::new();
+        let first = self.turn.load(Ordering::Relaxed).min(queues.len());
+        for position in (first..queues.len()).chain(0..first) {
+            let queue = &queues[position];
+            let result =
+                delivery::acquire(&self.queues.state, queue, &self.holder, &mut budget, downloads).await;
+            let Some(result) = result.transpose() else { continue };
+            if results.is_empty() {
+                self.turn.store(position + 1, Ordering::Relaxed);
+            }
+            results.push((queue.handle.partition(), result));
+            if !budget.is_unused && (budget.quota.is_used_up() || budget.bytes == 0) {
+                break;
+            }
+        }
+        results
     }
 
     /// The queues of the partitions that are fetched, and the errors of those that have none.
@@ -259,9 +314,12 @@ impl ShareSession {
         }
     }
 
-    /// Releases all records that the member holds.
+    /// Releases all records that the member holds. The attempts count, unless a broker has caused the end.
     pub fn end(&self) {
         self.stop_fetching();
+        if self.is_relay || self.queues.state.is_stopping.load(Ordering::Acquire) {
+            self.take_back();
+        }
         let partitions = self.partitions().take().unwrap_or_default();
         partitions.into_values().filter_map(|known| known.queue).for_each(|queue| queue.leave(&self.holder));
     }
@@ -271,6 +329,30 @@ impl Drop for ShareSession {
     fn drop(&mut self) {
         self.end();
     }
+}
+
+/// Whether `fetch.min.bytes` is satisfied or does not apply, or an error must be returned at once.
+async fn has_min_bytes(queues: &[Arc<Queue>], limits: FetchLimits) -> bool {
+    let FetchLimits { min_bytes, bytes: max_bytes, deadline, .. } = limits;
+    if min_bytes <= 1
+        || queues.first().is_none_or(|queue| queue.config.load().acquire_policy != AcquirePolicy::Kafka)
+    {
+        return true;
+    }
+    let mut positions = Vec::new();
+    for queue in queues {
+        let Ok(next) = queue.with(|machine, _| machine.next_offset()) else { return true };
+        if let Some(offset) = next.flatten() {
+            positions.push(Position {
+                handle: queue.handle.clone(),
+                offset,
+                max_bytes,
+                epoch: None,
+                isolation: queue.isolation(),
+            });
+        }
+    }
+    read::has_min_bytes(&positions, read::Limits { min_bytes, max_bytes, deadline }).await
 }
 
 /// Checked with each request, so that a permission that is taken away counts at once.

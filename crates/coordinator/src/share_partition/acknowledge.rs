@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use vltava_model::configs::share::AcquirePolicy;
 use vltava_model::{Offset, Time};
 
 use super::partition::SharePartition;
@@ -26,6 +27,8 @@ pub enum AcknowledgeType {
     ReleaseAfter(Duration),
     /// The member has not begun it: the attempt does not count.
     GiveBack,
+    /// The process that worked on it was lost.
+    Abandon,
     /// It is not tried again.
     Reject,
     /// The lock begins anew.
@@ -68,8 +71,7 @@ impl Acknowledgement {
 }
 
 impl SharePartition {
-    /// Returns the version that has to be stored before the member is told. Offsets below the first
-    /// unfinished record are ignored.
+    /// Returns the version that has to be stored before the member is told.
     pub fn acknowledge(
         &mut self,
         member: &MemberId,
@@ -90,9 +92,11 @@ impl SharePartition {
                 let RecordState::Acquired { until, .. } = record.state else {
                     unreachable!("it was checked")
                 };
-                holder.allowance.measure(until, now, self.settings.lock_duration);
+                let locked_for = self.settings.lock_duration.saturating_sub(until.since(now));
+                holder.usage.slowest = holder.usage.slowest.max(locked_for);
                 match acknowledgement.type_of(record.offset) {
                     AcknowledgeType::Renew => {
+                        holder.usage.renewed += 1;
                         let until = now.after(self.settings.lock_duration);
                         self.window.records[place].state =
                             RecordState::Acquired { member: holder.number, until };
@@ -113,8 +117,12 @@ impl SharePartition {
                     AcknowledgeType::GiveBack => {
                         let record = &mut self.window.records[place];
                         (record.state, record.deliveries) = (RecordState::Available, record.deliveries - 1);
-                        holder.allowance.give_back();
+                        holder.usage.held -= 1;
                         continue;
+                    }
+                    AcknowledgeType::Abandon => {
+                        self.counters.released += 1;
+                        self.abandon(place);
                     }
                     AcknowledgeType::Reject => {
                         self.counters.rejected += 1;
@@ -124,7 +132,8 @@ impl SharePartition {
                 if let Some(reason) = &acknowledgement.reason {
                     self.keep_reason(place, reason);
                 }
-                holder.allowance.give_back();
+                holder.usage.held -= 1;
+                holder.usage.settled += 1;
                 must_be_stored = self.version();
             }
         }
@@ -134,6 +143,7 @@ impl SharePartition {
 
     fn release(&mut self, place: usize, delay: Duration, now: Time) {
         self.counters.released += 1;
+        self.window.records[place].is_released = true;
         self.retry(
             place,
             if delay.is_zero() { RecordState::Available } else { RecordState::Delayed(now.after(delay)) },
@@ -174,7 +184,10 @@ impl SharePartition {
         holder: Option<MemberNumber>,
         acknowledgement: &Acknowledgement,
     ) -> Result<(), AcknowledgeError> {
-        let mut next = acknowledgement.first.max(self.window.start());
+        // Kafka ignores offsets below the start, and so confirms the acceptance of a record that was dead-lettered.
+        let is_lenient = self.settings.acquire_policy == AcquirePolicy::Kafka
+            || acknowledgement.types == [AcknowledgeType::Gap];
+        let mut next = acknowledgement.first.max(if is_lenient { self.window.start() } else { Offset::ZERO });
         for record in &self.window.records[self.window.places(acknowledgement.first, acknowledgement.last)] {
             let is_held =
                 matches!(record.state, RecordState::Acquired { member, .. } if Some(member) == holder);

@@ -3,9 +3,11 @@
 use std::ops::Range;
 
 use fnv::FnvHashSet;
+use vltava_model::configs::share::AcquirePolicy;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, Time};
 
+use super::allowance::Quota;
 use super::partition::SharePartition;
 use super::window::{DeadLetterCause, Key, MemberNumber, RecordState, WindowRecord};
 use crate::MemberId;
@@ -18,6 +20,8 @@ pub struct LogSlice<'a> {
     /// Those of them that are for this group, in order. The others are finished: markers, aborted records,
     /// and what compaction has removed.
     pub records: &'a [LogRecord],
+    /// The offset after each batch, in order.
+    pub batch_ends: &'a [Offset],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,42 +71,73 @@ impl KeyOrder {
     }
 }
 
-/// The records of one fetch while they are chosen.
-struct Delivery {
+/// The records that a fetch gets from one partition, while they are chosen.
+struct Delivery<'a> {
     member: MemberNumber,
     until: Time,
+    quota: &'a mut Quota,
     /// How many more it may get.
     room: usize,
-    /// The earlier attempts of its first record.
-    first_attempts: Option<u16>,
+    /// `None` unless batches are acquired whole.
+    batch_size: Option<usize>,
+    batch_ends: &'a [Offset],
+    /// If they are, the end of the current one.
+    batch_end: Offset,
     acquired: Vec<AcquiredRecords>,
 }
 
-impl Delivery {
+impl Delivery<'_> {
+    fn has_room_for(&self, offset: Offset) -> bool {
+        self.room > 0 || offset < self.batch_end
+    }
+
+    fn restrict_to(&mut self, records: usize) {
+        self.room = records;
+        self.batch_size = None;
+        if self.quota.is_per_member {
+            self.quota.records = records;
+        }
+    }
+
     /// A record that has failed often may be what kills its readers, along with all that comes with it. So
     /// from half the limit on such records come apart from others, half as many each time, and alone at last.
-    fn admits(&mut self, attempts: u16, limit: u16) -> bool {
+    /// If its previous member was lost, it is also the only record that the last one holds.
+    fn admits(&mut self, record: &WindowRecord, limit: u16) -> bool {
+        let attempts = record.deliveries;
         let suspect_from = limit.div_ceil(2).max(2);
-        let is_suspect = |attempts| attempts >= suspect_from;
-        match self.first_attempts {
-            Some(first) => first == attempts || !(is_suspect(first) || is_suspect(attempts)),
-            None => {
-                if is_suspect(attempts) {
-                    let halved = self.room.checked_shr(u32::from(attempts - suspect_from) + 1).unwrap_or(0);
-                    self.room = if attempts + 1 >= limit { 1 } else { halved.max(1) };
-                }
-                self.first_attempts = Some(attempts);
-                true
-            }
+        let is_last = attempts + 1 >= limit;
+        let needs_isolation = self.quota.is_per_member && is_last && !record.is_released;
+        if let Some(first) = self.quota.first_attempts {
+            return !needs_isolation && (first == attempts || first.max(attempts) < suspect_from);
         }
+        if needs_isolation && self.quota.is_busy {
+            // Records of other partitions would keep the member busy for ever.
+            self.restrict_to(0);
+            return false;
+        }
+        if needs_isolation {
+            self.quota.has_isolated_record = true;
+            self.restrict_to(1);
+        } else if attempts >= suspect_from {
+            let halved = self.room.checked_shr(u32::from(attempts - suspect_from) + 1).unwrap_or(0);
+            self.restrict_to(if is_last { 1 } else { halved.max(1) });
+        }
+        self.quota.first_attempts = Some(attempts);
+        true
     }
 
     fn add(&mut self, record: &mut WindowRecord) {
         record.deliveries += 1;
         record.state = RecordState::Acquired { member: self.member, until: self.until };
-        self.room -= 1;
-        let (offset, deliveries) = (record.offset, record.deliveries);
-        match self.acquired.last_mut() {
+        self.room = self.room.saturating_sub(1);
+        let WindowRecord { offset, deliveries, .. } = *record;
+        let mut run_max = u64::MAX;
+        if let Some(batch_size) = self.batch_size.filter(|_| offset >= self.batch_end) {
+            let batch = self.batch_ends.partition_point(|end| *end <= offset);
+            self.batch_end = self.batch_ends.get(batch).copied().unwrap_or(offset);
+            run_max = batch_size as u64;
+        }
+        match self.acquired.last_mut().filter(|run| offset.since(run.first) < run_max) {
             Some(run) if offset.since(run.last) == 1 && run.deliveries == deliveries => run.last = offset,
             _ => self.acquired.push(AcquiredRecords { first: offset, last: offset, deliveries }),
         }
@@ -110,64 +145,85 @@ impl Delivery {
 }
 
 impl SharePartition {
-    /// From where the log has to be read for a member's fetch; `None` if it can get nothing now.
-    pub fn next_offset(&self, member: &MemberId) -> Option<Offset> {
-        if self.room_of(member) == 0 {
-            return None;
-        }
+    /// From where the log has to be read for a fetch; `None` if no record can be delivered now.
+    pub fn next_offset(&self) -> Option<Offset> {
         let mut order = self.key_order();
         let mut records = self.window.records.iter();
         let next = records.find(|record| self.is_deliverable(record, &mut order));
         next.map(|record| record.offset).or_else(|| self.may_grow(&order).then_some(self.window.end))
     }
 
-    /// Acquires at most `records_max` records of `slice` for a member that has joined.
+    /// Acquires records of `slice` for a member that has joined, and deducts them from `quota`.
     pub fn acquire(
         &mut self,
         member: &MemberId,
         slice: &LogSlice<'_>,
-        records_max: usize,
+        quota: &mut Quota,
         now: Time,
     ) -> Vec<AcquiredRecords> {
-        let room = self.room_of(member).min(records_max);
+        let room = self.room_of(member, quota);
         let Some(number) = self.members.get(member).map(|member| member.number).filter(|_| room > 0) else {
             return Vec::new();
         };
         self.compare_with_log(slice);
         let until = now.after(self.settings.lock_duration);
-        let mut delivery =
-            Delivery { member: number, until, room, first_attempts: None, acquired: Vec::new() };
+        if !quota.is_per_member {
+            quota.first_attempts = None;
+        }
+        let mut delivery = Delivery {
+            member: number,
+            until,
+            batch_size: quota.batch_size,
+            quota,
+            room,
+            batch_ends: slice.batch_ends,
+            batch_end: Offset::ZERO,
+            acquired: Vec::new(),
+        };
         let mut order = self.key_order();
         let mut unread =
             &slice.records[slice.records.partition_point(|record| record.offset < self.window.end)..];
         let mut place = 0;
-        while delivery.room > 0 {
+        while delivery.has_room_for(self.window.records.get(place).map_or(self.window.end, |it| it.offset)) {
             if place == self.window.records.len() && !self.grow(slice, &mut unread, &order) {
                 break;
             }
             let record = self.window.records[place];
-            if record.offset >= slice.offsets.end {
+            if record.offset >= slice.offsets.end || !delivery.has_room_for(record.offset) {
                 break;
             }
             let has_key = !order.is_kept || record.key != Key::Unread;
             if self.is_deliverable(&record, &mut order) && has_key && record.offset >= slice.offsets.start {
-                if !delivery.admits(record.deliveries, self.settings.delivery_limit) {
+                if !delivery.admits(&record, self.settings.delivery_limit) {
                     break;
                 }
                 delivery.add(&mut self.window.records[place]);
             }
             place += 1;
         }
-        let count: u64 = delivery.acquired.iter().map(|run| run.last.since(run.first) + 1).sum();
-        self.counters.deliveries += count;
-        self.members.get_mut(member).expect("it was found above").allowance.take(count as usize);
-        delivery.acquired
+        let Delivery { acquired, quota, .. } = delivery;
+        let count: usize = acquired.iter().map(|run| run.last.since(run.first) as usize + 1).sum();
+        self.counters.deliveries += count as u64;
+        let holder = self.members.get_mut(member).expect("it was found above");
+        holder.usage.held += count;
+        quota.records = quota.records.saturating_sub(count);
+        if holder.is_pooled {
+            quota.pooled_room = quota.pooled_room.saturating_sub(count);
+        }
+        if quota.has_isolated_record {
+            holder.isolated = acquired.first().map(|run| run.first);
+        }
+        acquired
     }
 
-    /// How many more records a member may take: each has an equal part of the window at most.
-    pub fn room_of(&self, member: &MemberId) -> usize {
-        let member = self.members.get(member).filter(|_| self.stored.is_some());
-        member.map_or(0, |member| member.allowance.room(self.settings.window_max / self.members.len()))
+    /// How many more records a fetch may take from this partition.
+    pub fn room_of(&self, member: &MemberId, quota: &Quota) -> usize {
+        let Some(member) = self.members.get(member).filter(|_| self.stored.is_some()) else { return 0 };
+        quota.records.min(match self.settings.acquire_policy {
+            AcquirePolicy::Kafka => self.settings.window_max,
+            AcquirePolicy::Adaptive if member.is_pooled => quota.pooled_room,
+            AcquirePolicy::Adaptive => self.window_part().saturating_sub(member.usage.held),
+        })
     }
 
     fn key_order(&self) -> KeyOrder {
@@ -181,7 +237,7 @@ impl SharePartition {
     }
 
     fn may_grow(&self, order: &KeyOrder) -> bool {
-        self.window.records.len() < self.settings.window_max && !order.is_unsure
+        !self.is_full() && !order.is_unsure
     }
 
     /// Adds the next record of `unread` to the window, if there is one, and room for it.

@@ -25,7 +25,7 @@
 //! | `partition` | [`SharePartition`]: members, timers, dead letters, what is stored |
 //! | `acquire` | which records a fetch gets: in order of their keys, and suspect ones apart |
 //! | `acknowledge` | checks and applies acknowledgements |
-//! | `allowance` | how many records a member may hold |
+//! | `allowance` | how many records a member may hold over all its partitions |
 //! | `window` | the records that are not finished |
 //! | `settings`, `stored` | input and output |
 //!
@@ -35,6 +35,8 @@
 //! - It confirms an acknowledgement only when its [`Version`] is stored.
 //! - When it loses leadership, it drops the state machine, and sees to it that no state of it is stored once
 //!   the next leader has loaded one.
+//! - It keeps one [`Allowance`] for each member, which turns [`SharePartition::take_usage`] of all the member's
+//!   partitions into the [`Quota`] of a fetch.
 //! - For a fetch it reads committed records from [`SharePartition::next_offset`] on, and passes them to
 //!   [`SharePartition::acquire`]; it repeats that while nothing is acquired and the offset changes. A fetch
 //!   that waits tries again after any other call.
@@ -50,6 +52,7 @@ mod window;
 
 pub use acknowledge::{AcknowledgeError, AcknowledgeType, Acknowledgement};
 pub use acquire::{AcquiredRecords, LogRecord, LogSlice};
+pub use allowance::{Allowance, Demand, Quota, Usage};
 pub use partition::{Counters, DeadLetter, SharePartition, Summary};
 pub use settings::{Backoff, Settings};
 pub use stored::{InvalidState, StoredRun, StoredState, Version};

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use vltava_model::configs::share::AcquirePolicy;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, Time};
 
-use super::allowance::Allowance;
+use super::allowance::Usage;
 use super::settings::Settings;
 use super::stored::{InvalidState, StoredState, Version};
 use super::window::{DeadLetterCause, Key, MemberNumber, RecordState, Window, WindowRecord};
@@ -24,10 +25,14 @@ pub struct SharePartition {
     pub(super) counters: Counters,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(super) struct Member {
     pub number: MemberNumber,
-    pub allowance: Allowance,
+    pub usage: Usage,
+    /// The record that it was last given to process alone.
+    pub isolated: Option<Offset>,
+    /// Whether its last report counted this partition towards its pooled part.
+    pub is_pooled: bool,
 }
 
 /// Numbers of records, since the state machine was made.
@@ -142,7 +147,7 @@ impl SharePartition {
 
     /// Whether a member holds any record.
     pub fn is_held_by(&self, member: &MemberId) -> bool {
-        self.members.get(member).is_some_and(|member| member.allowance.held() > 0)
+        self.members.get(member).is_some_and(|member| member.usage.held > 0)
     }
 
     /// A state of [`Self::unstored`] is durable.
@@ -166,16 +171,53 @@ impl SharePartition {
     pub fn join(&mut self, member: &MemberId) {
         if !self.members.contains_key(member) {
             self.last_member.0 += 1;
-            self.members
-                .insert(member.clone(), Member { number: self.last_member, allowance: Allowance::default() });
+            self.members.insert(member.clone(), Member { number: self.last_member, ..Member::default() });
         }
     }
 
-    /// Lets a member hold as many records as it asks for, up to its part of the window: it knows how many it can work on.
-    pub fn trust(&mut self, member: &MemberId) {
-        if let Some(member) = self.members.get_mut(member) {
-            member.allowance.lift();
+    /// Reports what a member holds, and what it has done since the last call.
+    pub fn take_usage(&mut self, member: &MemberId, log_end: Offset) -> Usage {
+        let members = self.members.len();
+        let window_part = self.window_part();
+        let Some(member) = self.members.get_mut(member) else { return Usage::default() };
+        let mut usage = std::mem::take(&mut member.usage);
+        member.usage.held = usage.held;
+        let window = &self.window;
+        member.isolated = member.isolated.filter(|offset| {
+            window.records[window.places(*offset, *offset)]
+                .iter()
+                .any(|record| record.is_held_by(member.number))
+        });
+        usage.has_isolated_record = member.isolated.is_some();
+        let mut backlog = usize::try_from(log_end.since(window.end)).unwrap_or(usize::MAX);
+        // With key order, a long backlog does not mean that other members find records here.
+        member.is_pooled = backlog >= self.settings.window_max && !self.settings.keeps_key_order;
+        if member.is_pooled {
+            usage.pooled_part = window_part;
+            usage.pooled_held = usage.held;
+        } else {
+            backlog += window.records.iter().filter(|record| record.state == RecordState::Available).count();
         }
+        usage.backlog_part = backlog.div_ceil(members);
+        usage
+    }
+
+    /// Each member's equal part of the window.
+    pub(super) fn window_part(&self) -> usize {
+        (self.settings.window_max / self.members.len().max(1)).max(1)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        let size = match self.settings.acquire_policy {
+            AcquirePolicy::Adaptive => self.window.records.len() as u64,
+            AcquirePolicy::Kafka => self.window.end.since(self.window.start()),
+        };
+        size >= self.settings.window_max as u64
+    }
+
+    /// The first offset that has not been read.
+    pub const fn end(&self) -> Offset {
+        self.window.end
     }
 
     /// Releases all that a member holds. The attempts count, or a record that kills its readers would come
@@ -183,10 +225,9 @@ impl SharePartition {
     pub fn leave(&mut self, member: &MemberId) {
         let Some(Member { number, .. }) = self.members.remove(member) else { return };
         for place in 0..self.window.records.len() {
-            if matches!(self.window.records[place].state, RecordState::Acquired { member, .. } if member == number)
-            {
+            if self.window.records[place].is_held_by(number) {
                 self.counters.released += 1;
-                self.retry(place, RecordState::Available);
+                self.abandon(place);
             }
         }
     }
@@ -199,7 +240,7 @@ impl SharePartition {
             if matches!(record.state, RecordState::Acquired { member, .. } if member == holder.number) {
                 record.state = RecordState::Available;
                 record.deliveries -= 1;
-                holder.allowance.give_back();
+                holder.usage.held -= 1;
             }
         }
     }
@@ -222,11 +263,11 @@ impl SharePartition {
                 }
                 RecordState::Acquired { member, until } if until <= now => {
                     let holder = self.members.values_mut().find(|holder| holder.number == member);
-                    let allowance = &mut holder.expect("a member that leaves holds nothing").allowance;
-                    allowance.give_back();
-                    allowance.measure(until, now, self.settings.lock_duration);
+                    let usage = &mut holder.expect("a member that leaves holds nothing").usage;
+                    usage.held -= 1;
+                    usage.has_lost_lock = true;
                     self.counters.expired_locks += 1;
-                    self.retry(place, RecordState::Available);
+                    self.abandon(place);
                 }
                 _ => {}
             }
@@ -271,7 +312,7 @@ impl SharePartition {
         let count =
             |is_wanted: fn(RecordState) -> bool| records().filter(|it| is_wanted(it.state)).count() as u64;
         let delayed = count(|state| matches!(state, RecordState::Delayed(_)));
-        let is_full = self.window.records.len() >= self.settings.window_max;
+        let is_full = self.is_full();
         Summary {
             start: self.window.start(),
             waiting: count(|state| state == RecordState::Available)
@@ -312,6 +353,12 @@ impl SharePartition {
             self.window.reasons.remove(&record.offset);
         }
         (record.state, record.changed_in) = (state, self.version);
+    }
+
+    /// Ends an attempt whose member has crashed or hangs.
+    pub(super) fn abandon(&mut self, place: usize) {
+        self.window.records[place].is_released = false;
+        self.retry(place, RecordState::Available);
     }
 
     /// Ends an attempt that has failed. The record gets the state `next`, unless that was its last one.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use vltava_model::Offset;
-use vltava_model::configs::share::{BackoffMode, ShareConfig};
+use vltava_model::configs::share::{AcquirePolicy, BackoffMode, ShareConfig};
 
 /// A delay varies by up to this many percent, so that records that failed together do not return together.
 const JITTER_PERCENT: u64 = 20;
@@ -23,6 +23,7 @@ pub struct Settings {
     /// Whether `errors.deadletterqueue.topic.name` is set.
     pub has_dead_letters: bool,
     pub backoff: Backoff,
+    pub acquire_policy: AcquirePolicy,
 }
 
 /// `share.release.backoff.mode`: how long a record waits that a member has released.
@@ -46,6 +47,7 @@ impl From<&ShareConfig> for Settings {
             allows_renewal: config.allows_renewal,
             keeps_key_order: config.keeps_key_order,
             has_dead_letters: config.dead_letter_topic.is_some(),
+            acquire_policy: config.acquire_policy,
             backoff: match config.backoff_mode {
                 BackoffMode::Off => Backoff::Off,
                 BackoffMode::Fixed => Backoff::Fixed(config.backoff),

@@ -55,6 +55,8 @@ pub(super) struct WindowRecord {
     pub offset: Offset,
     pub key: Key,
     pub deliveries: u16,
+    /// Whether its last attempt is known to have ended with a release, and so did not crash or hang its member.
+    pub is_released: bool,
     pub state: RecordState,
     /// The version that has its last change other than an acquisition.
     pub changed_in: Version,
@@ -72,7 +74,18 @@ pub(super) struct Window {
 
 impl WindowRecord {
     pub fn new(offset: Offset, key: Key) -> Self {
-        Self { offset, key, deliveries: 0, state: RecordState::Available, changed_in: Version::default() }
+        Self {
+            offset,
+            key,
+            deliveries: 0,
+            is_released: false,
+            state: RecordState::Available,
+            changed_in: Version::default(),
+        }
+    }
+
+    pub fn is_held_by(&self, holder: MemberNumber) -> bool {
+        matches!(self.state, RecordState::Acquired { member, .. } if member == holder)
     }
 }
 

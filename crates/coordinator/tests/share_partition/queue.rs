@@ -1,11 +1,12 @@
 //! A share partition with a log, a clock and a store around it, as a leader has them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use vltava_coordinator::MemberId;
 use vltava_coordinator::share_partition::{
-    AcknowledgeError, AcknowledgeType, Acknowledgement, Key, LogRecord, LogSlice, Settings, SharePartition,
-    StoredState, Version,
+    AcknowledgeError, AcknowledgeType, Acknowledgement, AcquiredRecords, Allowance, Demand, Key, LogRecord,
+    LogSlice, Quota, Settings, SharePartition, StoredState, Usage, Version,
 };
 use vltava_model::{Offset, Time};
 
@@ -21,6 +22,8 @@ pub struct Queue {
     /// The time to live of the records below this offset is over.
     pub expired_below: u64,
     pub now: Time,
+    pub records_per_batch: u64,
+    pub allowances: BTreeMap<String, Allowance>,
 }
 
 impl Queue {
@@ -34,6 +37,8 @@ impl Queue {
             expired_below: 0,
             stored: StoredState::at(Offset::ZERO),
             now: Time::default(),
+            records_per_batch: 1,
+            allowances: BTreeMap::new(),
         };
         queue.store();
         queue
@@ -51,6 +56,7 @@ impl Queue {
     }
 
     pub fn change_leader(&mut self) {
+        self.allowances.clear();
         self.partition =
             SharePartition::load(&self.stored, self.log_end(), self.settings).expect("it is valid");
     }
@@ -64,11 +70,29 @@ impl Queue {
 
     /// Offsets with their delivery counts.
     pub fn fetch(&mut self, member: &str, records_max: usize) -> Vec<(u64, u16)> {
+        let runs = self.fetch_runs(member, Demand { records: records_max, ..Demand::default() });
+        runs.iter()
+            .flat_map(|run| (run.first.get()..=run.last.get()).map(|at| (at, run.deliveries)))
+            .collect()
+    }
+
+    pub fn fetch_runs(&mut self, member: &str, demand: Demand) -> Vec<AcquiredRecords> {
+        let usage = self.usage(member);
+        let mut quota =
+            self.allowances.entry(member.to_owned()).or_default().quota(usage, demand, &self.settings);
+        self.acquire(member, &mut quota)
+    }
+
+    pub fn usage(&mut self, member: &str) -> Usage {
+        let log_end = self.log_end();
+        self.partition.join(&member.into());
+        self.partition.take_usage(&member.into(), log_end)
+    }
+
+    pub fn acquire(&mut self, member: &str, quota: &mut Quota) -> Vec<AcquiredRecords> {
         let member = MemberId::from(member);
-        self.partition.join(&member);
         let mut tried = None;
-        while let Some(from) =
-            self.partition.next_offset(&member).filter(|from| tried.replace(*from) != Some(*from))
+        while let Some(from) = self.partition.next_offset().filter(|from| tried.replace(*from) != Some(*from))
         {
             if from.get() < self.log_start {
                 self.partition.log_starts_at(Offset::new(self.log_start));
@@ -84,13 +108,13 @@ impl Queue {
                 })
             };
             let records: Vec<_> = (from.get()..end).filter_map(record).collect();
-            let slice = LogSlice { offsets: from..Offset::new(end), records: &records };
-            let runs = self.partition.acquire(&member, &slice, records_max, self.now);
+            let batch_ends: Vec<_> =
+                (from.get()..=end).filter(|at| at % self.records_per_batch == 0).map(Offset::new).collect();
+            let slice =
+                LogSlice { offsets: from..Offset::new(end), records: &records, batch_ends: &batch_ends };
+            let runs = self.partition.acquire(&member, &slice, quota, self.now);
             if !runs.is_empty() {
-                let each = runs
-                    .iter()
-                    .flat_map(|run| (run.first.get()..=run.last.get()).map(|at| (at, run.deliveries)));
-                return each.collect();
+                return runs;
             }
         }
         Vec::new()

@@ -10,6 +10,7 @@ use vltava_coordinator::share_partition::{
     Settings, SharePartition, StoredRun, StoredState,
 };
 use vltava_model::Offset;
+use vltava_model::configs::share::AcquirePolicy;
 
 use crate::queue::Queue;
 
@@ -42,9 +43,12 @@ impl Queue {
         offsets.len()
     }
 
-    /// Raises a member's allowance to 2 to the power of `rounds`, with one record less than that.
+    /// Raises a member's allowance by accepting 1, 2, 4 and so on records at once.
     pub fn warm_up(&mut self, member: &str, rounds: usize) {
-        (0..rounds).for_each(|_| _ = self.work(member, Duration::ZERO));
+        for round in 0..rounds {
+            let offsets = self.offsets(member, 1 << round);
+            self.settle(member, &offsets, Accept);
+        }
     }
 }
 
@@ -61,8 +65,9 @@ fn nothing_is_delivered_before_the_start_offset_is_stored() {
 fn a_member_gets_as_many_records_as_it_finishes_in_a_third_of_the_lock_duration() {
     let mut queue = queue(Settings::default(), 10_000);
     let mut sizes = |each, rounds| (0..rounds).map(|_| queue.work("a", each)).collect::<Vec<_>>();
-    assert_eq!(sizes(Duration::from_millis(200), 10), [1, 2, 4, 8, 16, 32, 64, 32, 64, 32]);
-    assert_eq!(sizes(Duration::ZERO, 5), [64, 128, 256, 500, 500]);
+    assert_eq!(sizes(Duration::from_millis(200), 4), [1, 32, 50, 50]);
+    assert_eq!(sizes(Duration::ZERO, 3), [50, 500, 500]);
+    assert_eq!(sizes(Duration::from_millis(50), 2), [500, 200]);
 }
 
 #[test]
@@ -73,7 +78,7 @@ fn a_member_that_has_had_few_records_is_not_trusted_with_many() {
         queue.work("a", Duration::ZERO);
     }
     queue.log.extend([Some(Key::Null); 500]);
-    assert_eq!(queue.fetch("a", 500).len(), 2);
+    assert_eq!(queue.fetch("a", 500).len(), 32);
 }
 
 #[test]
@@ -124,6 +129,9 @@ fn a_wrong_acknowledgement_changes_nothing() {
         assert_eq!(queue.partition.unstored(), None, "{both:?}");
     }
     let with_finished_ones = [range(0, 4, &[Reject, Reject, Reject, Accept, Release])];
+    let late = queue.partition.acknowledge(&"a".into(), &with_finished_ones, queue.now);
+    assert_eq!(late, Err(AcknowledgeError::NotHeld(at(0))));
+    queue.partition.set_settings(Settings { acquire_policy: AcquirePolicy::Kafka, ..queue.settings });
     queue.partition.acknowledge(&"a".into(), &with_finished_ones, queue.now).unwrap();
     let counters = queue.partition.summary(queue.log_end()).counters;
     assert_eq!((counters.accepted, counters.released, counters.rejected), (5, 1, 0));
@@ -265,7 +273,7 @@ fn records_that_replace_truncated_ones_are_delivered() {
     queue.warm_up("a", 3);
     queue.partition = SharePartition::load(&queue.stored, Offset::new(4), queue.settings).unwrap();
     queue.store();
-    assert_eq!(queue.fetch("a", 9), [(4, 1)]);
+    assert_eq!(queue.fetch("a", 9), [(4, 1), (5, 1), (6, 1)]);
 }
 
 #[test]

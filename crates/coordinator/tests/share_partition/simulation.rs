@@ -126,16 +126,10 @@ impl Simulation {
         let now = self.queue.now;
         for offset in self.held.remove(member).unwrap_or_default() {
             let kind = types[self.random.random_range(0..types.len())];
-            let is_ignored = offset < self.queue.partition.summary(Offset::ZERO).start.get();
             let result = self.queue.acknowledge(member, [(offset, kind)]);
             let fate = self.fates.get_mut(&offset).expect("it was delivered");
             let is_holder = fate.holder.is_some_and(|(holder, until)| holder == member && now < until);
-            assert_eq!(
-                result.is_ok(),
-                is_holder || is_ignored,
-                "seed {}: {offset}: {result:?} {fate:?}",
-                self.seed
-            );
+            assert_eq!(result.is_ok(), is_holder, "seed {}: {offset}: {result:?} {fate:?}", self.seed);
             let (Ok(version), true) = (result, is_holder) else { continue };
             fate.holder = (kind == Renew).then(|| (member, now.after(self.queue.settings.lock_duration)));
             fate.was_accepted |= kind == Accept;

@@ -131,7 +131,7 @@ async fn write(
 
 /// The records of the batch that has an offset; none if that was deleted.
 async fn read_batch(state: &Arc<BrokerState>, queue: &Queue, offset: Offset) -> Result<Vec<Record>, Refusal> {
-    let (handle, epoch) = (queue.handle.clone(), Some(queue.epoch));
+    let (handle, epoch) = (queue.handle.clone(), Some(queue.epoch()));
     let position = Position { handle, offset, max_bytes: 1, epoch, isolation: Isolation::ReadUncommitted };
     let slice = match read::read_uncounted(state, &position).await {
         Err(refusal) if refusal.code == ErrorCode::OffsetOutOfRange => return Ok(Vec::new()),
