@@ -20,6 +20,7 @@ pub struct WorkStream {
     /// Bounded by the jobs, since each message is about one.
     requests: mpsc::UnboundedSender<WorkRequest>,
     responses: Streaming<WorkResponse>,
+    has_dead_letter_topic: Option<bool>,
     _slot: StreamSlot,
 }
 
@@ -40,8 +41,15 @@ impl WorkStream {
         // The receiver is at hand.
         let _ = requests.send(WorkRequest { action: Some(Action::Join(join)) });
         let mut service = QueueClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let responses = service.work(UnboundedReceiverStream::new(sent)).await?.into_inner();
-        Ok(Self { requests, responses, _slot: slot })
+        let response = service.work(UnboundedReceiverStream::new(sent)).await?;
+        let has_dead_letter_topic =
+            response.metadata().get("vltava-dead-letter-topic").map(|name| !name.is_empty());
+        Ok(Self { requests, responses: response.into_inner(), has_dead_letter_topic, _slot: slot })
+    }
+
+    /// Whether the group kept its failed jobs when the stream was opened; `None` with a broker before release 0.4.0.
+    pub const fn has_dead_letter_topic(&self) -> Option<bool> {
+        self.has_dead_letter_topic
     }
 
     /// If the stream has ended, [`Self::next`] says why.

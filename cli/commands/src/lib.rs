@@ -78,6 +78,9 @@ pub struct Program {
 
 /// Runs the command line of this process.
 pub fn main(program: &Program) -> ExitCode {
+    if work::reaper::run_if_requested() {
+        return ExitCode::SUCCESS;
+    }
     let mut message = WaitMessage::default();
     let result = run(program, Cli::of_process(program.version), |reason| message.show(reason));
     drop(message);

@@ -158,4 +158,5 @@ mod transactions;
 mod upgrades;
 mod warnings;
 mod watermarks;
+mod worker_failures;
 mod workers;

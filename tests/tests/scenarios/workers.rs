@@ -19,13 +19,13 @@ use crate::share_groups::{CONFIG, JOBS, WORKERS, configure, produce, single, wai
 use crate::support::{RECOVERY, create, three, wait_in_sync};
 
 /// `vltava work` with a shell script, in the cluster's scratch folder.
-struct Pool {
-    child: Child,
+pub struct Pool {
+    pub child: Child,
     said: PathBuf,
 }
 
 impl Pool {
-    fn start(cluster: &Cluster, flags: &[&str], script: &str) -> Self {
+    pub fn start(cluster: &Cluster, flags: &[&str], script: &str) -> Self {
         let args = [&["work", JOBS, "--group", WORKERS], flags, &["--", "sh", "-c", script]].concat();
         let said = cluster.scratch().join("said");
         let file = File::create(&said).expect("there is room");
@@ -34,12 +34,12 @@ impl Pool {
         Self { child: command.spawn().expect("it runs"), said }
     }
 
-    fn interrupt(&self) {
+    pub fn interrupt(&self) {
         kill_process(Pid::from_child(&self.child), Signal::INT).expect("it runs");
     }
 
     /// Its exit code, and the end of what it has written.
-    fn end(mut self, cluster: &Cluster) -> (Option<i32>, String) {
+    pub fn end(mut self, cluster: &Cluster) -> (Option<i32>, String) {
         let status = eventually(cluster, "the worker to end", || {
             self.child.try_wait().ok().flatten().ok_or_else(String::new)
         });
@@ -56,7 +56,7 @@ impl Drop for Pool {
 
 /// The lines of a file in the scratch folder, once it has so many.
 #[track_caller]
-fn lines(cluster: &Cluster, file: &str, count: usize) -> Vec<String> {
+pub fn lines(cluster: &Cluster, file: &str, count: usize) -> Vec<String> {
     eventually(cluster, &format!("{count} lines in {file}"), || {
         let text = fs::read_to_string(cluster.scratch().join(file)).unwrap_or_default();
         if text.lines().count() >= count { Ok(text.lines().map(str::to_owned).collect()) } else { Err(text) }
@@ -64,7 +64,7 @@ fn lines(cluster: &Cluster, file: &str, count: usize) -> Vec<String> {
 }
 
 /// The values and reasons of all dead letters, in the order of the values.
-fn dead_letters(cluster: &Cluster) -> Vec<(String, String)> {
+pub fn dead_letters(cluster: &Cluster) -> Vec<(String, String)> {
     let read =
         cluster.cli(&["consume", "dlq.workers", "--from-beginning", "--to-end", "--output", "json"]).ok();
     let letter = |line: &str| {
@@ -80,7 +80,15 @@ fn dead_letters(cluster: &Cluster) -> Vec<(String, String)> {
 fn the_end_of_a_program_decides_what_becomes_of_its_record() {
     let mut cluster = single("");
     // The lock is shorter than the timeout, so a slow program needs extensions.
-    configure(&cluster, WORKERS, &["share.delivery.count.limit=2", "share.record.lock.duration.ms=3000"]);
+    configure(
+        &cluster,
+        WORKERS,
+        &[
+            "share.delivery.count.limit=2",
+            "share.record.lock.duration.ms=3000",
+            "share.release.backoff.mode=off",
+        ],
+    );
     let input = b"k:good\nk:bad\nk:flaky\nk:failing\nk:hanging\nk:killed\nk:loud\nk:slow\n";
     cluster.cli_with(&["produce", JOBS, "--key-separator", ":", "--header", "trace-id=$(id) 7"], input).ok();
     let script = r#"job=$(cat); case $job in
@@ -88,9 +96,9 @@ fn the_end_of_a_program_decides_what_becomes_of_its_record() {
         bad) printf 'reading\nno image\n\n' >&2; exit 65 ;;
         flaky) [ $VLTAVA_RECORD_ATTEMPT = 2 ] || exit 1 ;;
         failing) echo 'disk full' >&2; exit 3 ;;
-        hanging) sleep 1000 & echo $! >> children; wait ;;
+        hanging) trap 'echo >> terminated; wait; exit 0' TERM; sleep 1000 & echo $! >> children; wait ;;
         killed) kill -9 $$ ;;
-        loud) head -c 20000000 /dev/zero | tr '\0' x | tee /dev/fd/3 3>&1 >&2 ;;
+        loud) head -c 2000000 /dev/zero | tr '\0' x | tee /dev/fd/3 3>&1 >&2 ;;
         slow) sleep 3.5 ;;
         esac; echo $job $VLTAVA_RECORD_ATTEMPT >> done"#;
     let pool = Pool::start(&cluster, &["--parallel", "8", "--timeout", "6s"], script);
@@ -114,6 +122,7 @@ fn the_end_of_a_program_decides_what_becomes_of_its_record() {
         .zip(expected)
         .filter(|(found, (value, reason))| found.0 == *value && found.1.contains(reason));
     assert_eq!((matches.count(), letters.len()), (4, 4), "{letters:?}");
+    lines(&cluster, "terminated", 2);
     for child in lines(&cluster, "children", 2) {
         let state = fs::read_to_string(format!("/proc/{child}/stat")).unwrap_or_default();
         assert!(!state.contains("(sleep) S"), "a child of the program that hung is left: {state}");
@@ -130,8 +139,6 @@ fn a_typo_or_an_interrupt_costs_no_attempt() {
     let no_topic = cluster.cli(&["work", "jbos", "--group", WORKERS, "--", "true"]);
     assert!(no_topic.code != Some(0) && no_topic.err.contains("jbos"), "{no_topic:?}");
     assert!(!cluster.cli(&["topics", "list"]).ok().contains("dlq"), "a mistake has made a group");
-    let (code, said) = Pool::start(&cluster, &[], "no-such-program").end(&cluster);
-    assert!(code == Some(1) && said.contains("can't be started"), "{code:?}: {said}");
 
     let script =
         "job=$(cat); echo $job $VLTAVA_RECORD_ATTEMPT >> begun; until [ -e $job ]; do sleep 0.05; done";

@@ -103,12 +103,9 @@ impl LeaderSession {
         self.unconfirmed.push_back(job);
     }
 
-    /// The leader confirms what it has got, and ends the stream. Unless `is_orderly`, the attempts at the records that the
-    /// session holds have failed.
-    pub fn end(&mut self, is_orderly: bool) {
-        if is_orderly {
-            self.send(Action::Close(CloseShareSession {}));
-        }
+    /// The leader confirms what it has got, and ends the stream. It takes back the remaining records.
+    pub fn end(&mut self) {
+        self.send(Action::Close(CloseShareSession {}));
         self.requests = None;
     }
 }

@@ -22,8 +22,12 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// The member's partitions, or why it can't be a member.
 pub type Assignment = Result<Vec<TopicPartition>, Refusal>;
 
-/// The member leaves when the receiver is dropped.
-pub fn join(state: Arc<BrokerState>, join: &JoinQueue) -> watch::Receiver<Assignment> {
+/// The member leaves when the receiver is dropped. While `is_paused`, it gives up its partitions.
+pub fn join(
+    state: Arc<BrokerState>,
+    join: &JoinQueue,
+    is_paused: watch::Receiver<bool>,
+) -> watch::Receiver<Assignment> {
     let join = ShareHeartbeatRequest {
         group_id: join.group_id.clone(),
         member_id: match join.member_id.as_str() {
@@ -37,7 +41,7 @@ pub fn join(state: Arc<BrokerState>, join: &JoinQueue) -> watch::Receiver<Assign
     let (assigned, assignment) = watch::channel(Ok(Vec::new()));
     tokio::spawn(async move {
         tokio::select! {
-            refusal = stay(&state, &join, &assigned) => drop(assigned.send_replace(Err(refusal))),
+            refusal = stay(&state, &join, &assigned, is_paused) => drop(assigned.send_replace(Err(refusal))),
             // If this fails, the group removes it after its session timeout.
             () = assigned.closed() => drop(heartbeat(&state, ShareHeartbeatRequest { leave: true, ..join }).await),
         }
@@ -62,21 +66,33 @@ async fn stay(
     state: &BrokerState,
     join: &ShareHeartbeatRequest,
     assigned: &watch::Sender<Assignment>,
+    mut is_paused: watch::Receiver<bool>,
 ) -> Refusal {
     use ErrorCode::{FencedMemberEpoch, GroupIdNotFound, UnknownMemberId};
     let mut member_epoch = 0;
+    let mut is_subscribed = false;
     loop {
-        let topics = if member_epoch == 0 { join.topics.clone() } else { Vec::new() };
-        match heartbeat(state, ShareHeartbeatRequest { member_epoch, topics, ..join.clone() }).await {
+        let unsubscribe = member_epoch > 0 && *is_paused.borrow();
+        // A request whose response is lost may have taken effect.
+        is_subscribed &= member_epoch > 0 && !unsubscribe;
+        let topics = if is_subscribed || unsubscribe { Vec::new() } else { join.topics.clone() };
+        match heartbeat(state, ShareHeartbeatRequest { member_epoch, topics, unsubscribe, ..join.clone() })
+            .await
+        {
             Ok(response) => {
                 member_epoch = response.member_epoch;
+                is_subscribed = !unsubscribe;
                 if let Some(assignment) = response.assignment {
                     drop(
                         assigned
                             .send_replace(assignment.partitions.iter().map(messages::partition).collect()),
                     );
                 }
-                tokio::time::sleep(Duration::from_millis(response.heartbeat_interval_ms.into())).await;
+                // A pause waits for the next heartbeat, because most are short. Its end does not.
+                tokio::select! {
+                    () = tokio::time::sleep(Duration::from_millis(response.heartbeat_interval_ms.into())) => {}
+                    true = async { is_paused.wait_for(|it| !it).await.is_ok() }, if unsubscribe => {}
+                }
             }
             Err(Refusal { code: UnknownMemberId | FencedMemberEpoch | GroupIdNotFound, .. })
                 if member_epoch > 0 =>

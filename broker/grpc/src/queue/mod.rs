@@ -4,11 +4,13 @@
 //! | module | contents |
 //! |---|---|
 //! | [`worker`] | one stream: its jobs, and what the worker says of them |
+//! | [`jobs`] | the records that the worker holds, or has no room for yet |
 //! | [`turns`] | which leaders are asked for records |
 //! | [`leader`] | the share session at one leader |
 //! | [`membership`] | heartbeats |
 //! | [`setup`] | the configs and the dead-letter topic of a new group |
 
+mod jobs;
 mod leader;
 mod membership;
 mod setup;
@@ -68,11 +70,18 @@ impl Queue for QueueService {
             from_refusal(Refusal::new(ErrorCode::ShareSessionLimitReached, message))
         })?;
         let (out, responses) = mpsc::channel(OUT_QUEUE);
+        let group = join.group_id.clone();
         let worker = Worker::join(self.state.clone(), caller, join, out).await.map_err(from_refusal)?;
+        let dead_letter_topic = setup::dead_letter_topic(&self.state, &group).await;
         tokio::spawn(async move {
             worker.run(inbound).await;
             drop(permit);
         });
-        Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
+        let mut response: Response<Self::WorkStream> =
+            Response::new(Box::pin(ReceiverStream::new(responses)));
+        if let Ok(name) = dead_letter_topic.as_deref().unwrap_or_default().parse() {
+            response.metadata_mut().insert("vltava-dead-letter-topic", name);
+        }
+        Ok(response)
     }
 }

@@ -2,17 +2,22 @@
 //! permissions, since they decide where records are copied.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vltava_broker_core::channel;
-use vltava_broker_core::requests::{Caller, admin};
+use vltava_broker_core::requests::{Caller, Operation, Resource, admin, may};
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_core::{channel, configs};
 use vltava_broker_services::groups::requests as groups;
 use vltava_coordinator::GroupId;
 use vltava_metadata::{ConfigTarget, TopicImage};
-use vltava_model::configs::share::{AUTO_OFFSET_RESET, DEAD_LETTER_COPY_RECORD, DEAD_LETTER_TOPIC};
+use vltava_model::configs::share::{
+    AUTO_OFFSET_RESET, DEAD_LETTER_COPY_RECORD, DEAD_LETTER_TOPIC, ISOLATION_LEVEL, RELEASE_BACKOFF_MODE,
+};
 use vltava_model::configs::table::{DEAD_LETTER_GROUP_ENABLE, MAX_MESSAGE_BYTES};
+use vltava_model::key_hash::murmur2;
+use vltava_model::topic_name::{self, MAX_TOPIC_NAME_LEN};
 use vltava_model::{ErrorClass, ErrorCode, Refusal};
 use vltava_proto::status;
 use vltava_proto::v1::group_admin_client::GroupAdminClient;
@@ -47,6 +52,26 @@ pub async fn prepare(
     }
 }
 
+/// The group's dead-letter topic, also if it was configured a moment ago.
+pub async fn dead_letter_topic(state: &BrokerState, group: &str) -> Option<Arc<str>> {
+    let configured = || configs::share_group(&state.image(), &state.options, group).dead_letter_topic;
+    if configured().is_none() {
+        state.read_index.catch_up().await;
+    }
+    configured()
+}
+
+/// `dlq.GROUP`. A group id may be any text: if characters have to be replaced or cut, a hash keeps the names distinct.
+fn dead_letter_topic_name(group: &str) -> String {
+    let name = format!("dlq.{group}");
+    if topic_name::validate(&name).is_ok() {
+        return name;
+    }
+    let suffix = format!("-{:08x}", murmur2(group.as_bytes()));
+    let legal = name.chars().map(|it| if it.is_ascii_alphanumeric() || "._".contains(it) { it } else { '-' });
+    legal.take(MAX_TOPIC_NAME_LEN - suffix.len()).chain(suffix.chars()).collect()
+}
+
 async fn exists(state: &BrokerState, group: &GroupId) -> Result<bool, Refusal> {
     let coordinator = groups::coordinator(state, &Caller::node(), group).await?;
     let call = async |channel| {
@@ -69,11 +94,16 @@ async fn configure(
     state.read_index.catch_up().await;
     let (image, target) = (state.image(), ConfigTarget::Group(group.as_str().into()));
     let is_unset = |name: &str| image.configs().value(&target, name).is_none();
-    let topic = format!("dlq.{group}");
+    let topic = dead_letter_topic_name(group.as_str());
     let mut set = HashMap::from([(AUTO_OFFSET_RESET.name().to_owned(), "earliest".to_owned())]);
     if is_unset(DEAD_LETTER_TOPIC.name()) {
         set.insert(DEAD_LETTER_TOPIC.name().to_owned(), topic.clone());
         set.insert(DEAD_LETTER_COPY_RECORD.name().to_owned(), "true".to_owned());
+    }
+    // A worker with only Read can use a group for which an administrator has set just the configs above.
+    if may(caller, Operation::AlterConfigs, &Resource::Group(group.as_str())) {
+        set.insert(ISOLATION_LEVEL.name().to_owned(), "read_committed".to_owned());
+        set.insert(RELEASE_BACKOFF_MODE.name().to_owned(), "exponential".to_owned());
     }
     set.retain(|name, _| is_unset(name));
     let explain = |refusal: Refusal| {

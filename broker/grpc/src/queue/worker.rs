@@ -1,12 +1,14 @@
 //! One worker's stream: hands it as many jobs as it has granted, and passes on what it says of them.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
+use vltava_broker_core::configs;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::groups::share_requests;
@@ -22,6 +24,7 @@ use vltava_proto::v1::{
     WorkRequest, WorkResponse,
 };
 
+use super::jobs::{Jobs, Lock};
 use super::leader::{LeaderSession, SessionEvent, SessionId};
 use super::membership::{self, Assignment};
 use super::setup;
@@ -35,37 +38,23 @@ const GRANT_MAX: u32 = 1000;
 const UNCONFIRMED_MAX: usize = 2 * GRANT_MAX as usize;
 /// A longer reason is not sent on: the leader keeps less of it anyway.
 const REASON_BYTES_MAX: usize = 1024;
-/// A record for which the worker has no room goes back after this time. A quick worker takes it before.
-const SURPLUS_TIME: Duration = Duration::from_millis(100);
 /// Before a partition or a leader is tried again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// How long the last results are waited for.
 const END_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Where a job is acknowledged.
-#[derive(Clone, Copy)]
-struct Lock {
-    session: SessionId,
-    partition: TopicPartition,
-    offset: u64,
-}
-
 pub struct Worker {
     state: Arc<BrokerState>,
     caller: Caller,
     group: GroupId,
-    grant: u32,
+    is_paused: watch::Sender<bool>,
     out: mpsc::Sender<Result<WorkResponse, Status>>,
     assignment: watch::Receiver<Assignment>,
     sessions: BTreeMap<SessionId, LeaderSession>,
     last_session: SessionId,
     events: (mpsc::Sender<SessionEvent>, mpsc::Receiver<SessionEvent>),
     turns: Turns,
-    /// Jobs that the worker has not got yet, each with the time at which it goes back.
-    surplus: VecDeque<(Instant, Lock, Job)>,
-    /// By their ids.
-    held: BTreeMap<u64, Lock>,
-    last_job: u64,
+    jobs: Jobs,
     /// When the partitions are next matched with their leaders.
     route_at: Option<Instant>,
     throttled_until: Instant,
@@ -109,20 +98,21 @@ impl Worker {
         let first = first.ok_or_else(|| invalid("a worker must name topics"))?;
         share_requests::check_level(&state)?;
         setup::prepare(&state, &caller, &group, &first).await?;
+        let is_paused = watch::Sender::new(false);
+        let mut jobs = Jobs::default();
+        jobs.grant = grant;
         Ok(Self {
-            assignment: membership::join(state.clone(), &join),
+            assignment: membership::join(state.clone(), &join, is_paused.subscribe()),
             state,
             caller,
             group,
-            grant,
+            is_paused,
             out,
             sessions: BTreeMap::new(),
             last_session: 0,
             events: mpsc::channel(1),
             turns: Turns::default(),
-            surplus: VecDeque::new(),
-            held: BTreeMap::new(),
-            last_job: 0,
+            jobs,
             route_at: None,
             throttled_until: Instant::now(),
         })
@@ -134,7 +124,7 @@ impl Worker {
             ended = self.serve(inbound) => ended,
             status = login::end(&caller) => Err(status),
         };
-        let is_orderly = matches!(ended, Ok(true));
+        let is_orderly = matches!(ended, Ok(true)) || self.state.is_stopping.load(Ordering::Acquire);
         // After a timeout the worker finds results missing.
         let _ = tokio::time::timeout(END_TIMEOUT, self.end(is_orderly)).await;
         if let Err(status) = ended {
@@ -149,12 +139,12 @@ impl Worker {
         loop {
             let now = Instant::now();
             if self.route_at.take_if(|at| *at <= now).is_some() {
+                self.forget_moved_locks().await?;
                 self.route().map_err(from_refusal)?;
             }
             self.hand_out().await?;
-            self.give_back(now);
-            let surplus_until = self.surplus.front().map(|(until, ..)| *until);
-            let wake_at = [self.ask(now), self.route_at, surplus_until].into_iter().flatten().min();
+            self.maintain_waiting_jobs(now);
+            let wake_at = [self.ask(now), self.route_at, self.jobs.next_due()].into_iter().flatten().min();
             let unconfirmed: usize = self.sessions.values().map(|it| it.unconfirmed.len()).sum();
             tokio::select! {
                 message = inbound.message(), if unconfirmed < UNCONFIRMED_MAX => match message?.map(|it| it.action) {
@@ -173,8 +163,13 @@ impl Worker {
     }
 
     async fn end(&mut self, is_orderly: bool) {
-        self.give_back(Instant::now() + SURPLUS_TIME);
-        self.sessions.values_mut().for_each(|session| session.end(is_orderly));
+        if !is_orderly {
+            for lock in self.jobs.held_locks() {
+                self.acknowledge(lock, AcknowledgeType::Abandon);
+            }
+        }
+        self.jobs = Jobs::default();
+        self.sessions.values_mut().for_each(LeaderSession::end);
         while !self.sessions.is_empty()
             && let Some(event) = self.events.1.recv().await
         {
@@ -218,43 +213,63 @@ impl Worker {
         Ok(())
     }
 
-    fn room(&self) -> u32 {
-        self.grant.saturating_sub(self.held.len() as u32)
+    /// A new leader delivers the records again, even if the old one has not noticed its replacement yet.
+    async fn forget_moved_locks(&mut self) -> Result<(), Status> {
+        let image = self.state.image();
+        let watched = self.jobs.lose(|lock| {
+            let leader = image.partition(lock.partition).and_then(|partition| partition.leader);
+            leader != self.sessions.get(&lock.session).map(|session| session.leader)
+        });
+        self.report_lost(watched).await
+    }
+
+    async fn report_lost(&self, ids: Vec<u64>) -> Result<(), Status> {
+        for id in ids {
+            let message = "the job's lock has expired, or its leader has changed: it is delivered again";
+            self.send_result(id, Some(Refusal::new(ErrorCode::InvalidRecordState, message).into())).await?;
+        }
+        Ok(())
     }
 
     async fn hand_out(&mut self) -> Result<(), Status> {
-        while self.room() > 0
-            && let Some((.., job)) = self.surplus.front()
-        {
-            self.check_permission(&Resource::Group(self.group.as_str()))?;
-            self.check_permission(&Resource::Topic(&job.topic))?;
-            let Some((_, lock, job)) = self.surplus.pop_front() else { break };
-            self.last_job += 1;
-            self.held.insert(self.last_job, lock);
+        while let Some(job) = self.jobs.hand_out(Instant::now()) {
+            let permitted = self
+                .check_permission(&Resource::Group(self.group.as_str()))
+                .and_then(|()| self.check_permission(&Resource::Topic(&job.topic)));
+            // The worker never gets the job, so the attempt must not count.
+            permitted.inspect_err(|_| self.jobs.remove(job.id))?;
             let wait = quotas::record_bytes(
                 &self.caller,
                 QuotaKey::ConsumerByteRate,
                 prost::Message::encoded_len(&job),
             );
             self.throttled_until = Instant::now() + wait;
-            self.send(Event::Job(Job { id: self.last_job, ..job })).await?;
+            self.send(Event::Job(job)).await?;
         }
         Ok(())
     }
 
-    fn give_back(&mut self, now: Instant) {
-        while let Some((_, lock, _)) = self.surplus.pop_front_if(|(until, ..)| *until <= now) {
-            if let Some(session) = self.sessions.get_mut(&lock.session) {
-                session.acknowledge(lock.partition, range(AcknowledgeType::GiveBack, lock.offset), None);
-                self.turns.gave_back(lock.session);
-            }
+    fn maintain_waiting_jobs(&mut self, now: Instant) {
+        while let Some(lock) = self.jobs.take_overdue(now) {
+            self.acknowledge(lock, AcknowledgeType::GiveBack);
+            self.turns.gave_back(lock.session);
+        }
+        if let Some(lock) = self.jobs.take_renewal(now) {
+            self.acknowledge(lock, AcknowledgeType::Renew);
+        }
+    }
+
+    /// The worker gets no result for this.
+    fn acknowledge(&mut self, lock: Lock, acknowledge_type: AcknowledgeType) {
+        if let Some(session) = self.sessions.get_mut(&lock.session) {
+            session.acknowledge(lock.partition, range(acknowledge_type, lock.offset), None);
         }
     }
 
     /// Tells the leaders how many records there is room for. Returns when that changes by itself.
     fn ask(&mut self, now: Instant) -> Option<Instant> {
         let throttled_until = Some(self.throttled_until).filter(|until| *until > now);
-        let room = if throttled_until.is_some() { 0 } else { self.room() };
+        let room = if throttled_until.is_some() { 0 } else { self.jobs.room() };
         let only = if room > 0 { self.turns.only(now) } else { None };
         for (id, session) in &mut self.sessions {
             session.ask_for(if only.is_none_or(|(only, _)| only == *id) { room } else { 0 });
@@ -266,7 +281,15 @@ impl Worker {
         self.check_permission(&Resource::Group(self.group.as_str()))?;
         let (id, acknowledge_type, mut reason, delay_ms) = match action {
             Some(Action::Grant(grant)) => {
-                self.grant = checked_grant(grant).map_err(from_refusal)?;
+                self.jobs.grant = checked_grant(grant).map_err(from_refusal)?;
+                self.is_paused.send_replace(grant == 0);
+                return Ok(());
+            }
+            Some(Action::Watch(id)) if self.jobs.lock(id).is_none() => {
+                return self.report_lost(vec![id]).await;
+            }
+            Some(Action::Watch(id)) => {
+                self.jobs.watch(id);
                 return Ok(());
             }
             Some(Action::Accept(id)) => (id, AcknowledgeType::Accept, String::new(), None),
@@ -277,28 +300,29 @@ impl Worker {
             Some(Action::Join(_) | Action::Close(_)) => {
                 return Err(from_refusal(invalid("a stream joins once")));
             }
-            Some(Action::Watch(_)) | None => {
+            None => {
                 return Err(from_refusal(invalid("the message has no action that this broker knows")));
             }
         };
         delay_ms.map(messages::delay).transpose().map_err(from_refusal)?;
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
-        let lock = match acknowledge_type {
-            AcknowledgeType::Renew => self.held.get(&id).copied(),
-            _ => self.held.remove(&id),
-        };
-        let message = match lock.map(|lock| (lock, self.sessions.get_mut(&lock.session))) {
-            Some((lock, Some(session))) => {
-                let range = AcknowledgedRange { reason, delay_ms, ..range(acknowledge_type, lock.offset) };
-                session.acknowledge(lock.partition, range, Some(id));
-                return Ok(());
-            }
-            Some((_, None)) => {
-                "the leader that has delivered the job was lost: it is delivered again".to_owned()
-            }
-            None => format!("the worker holds no job {id}"),
-        };
-        self.send_result(id, Some(Refusal::new(ErrorCode::InvalidRecordState, message).into())).await
+        if !self.jobs.is_held(id) {
+            let refusal =
+                Refusal::new(ErrorCode::InvalidRecordState, format!("the worker holds no job {id}"));
+            return self.send_result(id, Some(refusal.into())).await;
+        }
+        let lock = self.jobs.lock(id);
+        if acknowledge_type != AcknowledgeType::Renew {
+            self.jobs.remove(id);
+        }
+        if let Some(lock) = lock
+            && let Some(session) = self.sessions.get_mut(&lock.session)
+        {
+            let range = AcknowledgedRange { reason, delay_ms, ..range(acknowledge_type, lock.offset) };
+            session.acknowledge(lock.partition, range, Some(id));
+            return Ok(());
+        }
+        self.report_lost(vec![id]).await
     }
 
     async fn send_result(&self, id: u64, error: Option<ErrorDetail>) -> Result<(), Status> {
@@ -310,7 +334,7 @@ impl Worker {
         let failure = match event {
             Ok(LeaderEvent::Delivered(delivered)) => {
                 session.mark_delivered();
-                return self.add_jobs(id, delivered).map_err(from_refusal);
+                return self.add_jobs(id, delivered).await;
             }
             Ok(LeaderEvent::Acknowledged(result)) => {
                 let Some(job) = session.unconfirmed.pop_front().flatten() else { return Ok(()) };
@@ -326,7 +350,8 @@ impl Worker {
             Err(refusal) => {
                 let unconfirmed = std::mem::take(&mut session.unconfirmed);
                 self.sessions.remove(&id);
-                self.surplus.retain(|(_, lock, _)| lock.session != id);
+                let watched = self.jobs.lose(|lock| lock.session == id);
+                self.report_lost(watched).await?;
                 self.turns.served(id);
                 for job in unconfirmed.into_iter().flatten() {
                     self.send_result(job, Some(refusal.clone().into())).await?;
@@ -340,27 +365,34 @@ impl Worker {
         if passes || failure.code.class() != ErrorClass::GiveUp { Ok(()) } else { Err(from_refusal(failure)) }
     }
 
-    fn add_jobs(&mut self, session: SessionId, delivered: DeliveredRecords) -> Result<(), Refusal> {
-        let partition = messages::partition(&delivered.partition.unwrap_or_default())?;
+    async fn add_jobs(&mut self, session: SessionId, delivered: DeliveredRecords) -> Result<(), Status> {
+        let partition =
+            messages::partition(&delivered.partition.unwrap_or_default()).map_err(from_refusal)?;
         self.turns.served(session);
         // A deleted topic's records are not delivered again.
         let Some(topic) = self.state.image().topic(partition.topic).map(|it| it.name.clone()) else {
             return Ok(());
         };
-        let until = Instant::now() + SURPLUS_TIME;
+        // A message about an earlier delivery of the same record must not affect its new lock.
+        let offsets: BTreeSet<u64> =
+            delivered.records.iter().filter_map(|it| Some(it.record.as_ref()?.offset)).collect();
+        let watched = self.jobs.lose(|lock| lock.partition == partition && offsets.contains(&lock.offset));
+        let config = configs::share_group(&self.state.image(), &self.state.options, self.group.as_str());
+        let now = Instant::now();
         for held in delivered.records {
             let lock = Lock { session, partition, offset: held.record.as_ref().map_or(0, |it| it.offset) };
             let job = Job {
                 id: 0,
                 topic: topic.to_string(),
                 partition: partition.partition.get(),
+                is_ordered: config.keeps_key_order && held.record.as_ref().is_some_and(|it| it.key.is_some()),
                 record: held.record,
                 attempt: held.delivery_count,
                 lock_duration_ms: delivered.lock_duration_ms,
-                ..Job::default()
+                has_fixed_lock: !config.allows_renewal,
             };
-            self.surplus.push_back((until, lock, job));
+            self.jobs.add(lock, job, delivered.needs_isolation, now);
         }
-        Ok(())
+        self.report_lost(watched).await
     }
 }

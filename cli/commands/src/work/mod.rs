@@ -4,11 +4,18 @@
 //! |---|---|
 //! | `pool` | takes jobs, extends their locks, and says what has become of them |
 //! | `program` | runs the program for one job |
+//! | `running_job` | a running job and the timers of its lock |
+//! | `process`, `reaper` | end a program's processes with its job, and with the worker |
+//! | `terminal` | hangups and closed output |
 //! | `environment` | what the program is told of a record |
 
 mod environment;
 mod pool;
+mod process;
 mod program;
+pub mod reaper;
+mod running_job;
+mod terminal;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -38,11 +45,12 @@ The program gets the record's value on standard input, and in its environment VL
 _OFFSET, _TIMESTAMP, _ATTEMPT, and VLTAVA_RECORD_HEADER_TRACE_ID for a header trace-id. Its exit code decides:
   0         the record is done
   65        it is rejected, with the last line of standard error as the reason
-  126, 127  the program can't be started: the worker stops, and the attempt does not count
+  126, 127  a command is missing: the record is retried, and the worker stops
   other     it is retried, and dead-lettered with that reason after the last attempt
 
-Many workers can share a group, and delivery is at least once. A new group starts at the earliest record \
-and uses the dead-letter topic dlq.GROUP: see `vltava dead-letters`. Ctrl-C waits for running jobs; a \
+Many workers can share a group, and delivery is at least once. A new group starts at the earliest record, \
+reads only committed records, retries with exponential backoff, and uses the dead-letter topic dlq.GROUP: see \
+`vltava dead-letters`. Ctrl-C waits for running jobs; a \
 second Ctrl-C kills them.")]
 pub struct WorkArgs {
     /// The topics to read
@@ -57,7 +65,7 @@ pub struct WorkArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     parallel: u32,
 
-    /// Kill and retry a job that runs longer than this, in seconds or with a unit [default: 10m]
+    /// Stop (SIGTERM, then SIGKILL after 5 s) and retry a job that runs longer, in seconds or with a unit [default: 10m]
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     timeout: Option<Duration>,
 

@@ -7,19 +7,20 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::fs::Access;
-use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, ChildStderr, Command};
+use tokio::process::{ChildStderr, Command};
 use tokio::sync::watch;
 use vltava_proto::v1::Job;
 
 use super::environment;
+use super::process::ProcessGroup;
+use super::reaper::Reaper;
 use crate::exit::{CliError, CliResult};
 
 /// `EX_DATAERR` of `sysexits.h`.
 const REJECTED: i32 = 65;
 /// What shells exit with for a command that is not executable, or not found.
-const NOT_STARTED: [i32; 2] = [126, 127];
+const COMMAND_MISSING: [i32; 2] = [126, 127];
 /// How much of the last line of standard error is kept.
 const LINE_BYTES_MAX: usize = 256;
 /// How long the end of standard error is waited for: a process that the program has left behind may keep it open.
@@ -28,6 +29,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Program {
     command: Vec<OsString>,
     timeout: Duration,
+    reaper: Reaper,
 }
 
 /// Each with its reason.
@@ -36,22 +38,19 @@ pub enum Outcome {
     Done,
     Rejected(String),
     Failed(String),
+    /// The program ran, but could not start another one. The cause may be a typo, or the record.
+    CommandMissing(String),
     NotStarted(String),
 }
 
-/// Kills the program with all that it has started, unless it has ended.
-struct ProcessGroup(Child);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
-            // It may be ending by itself.
-            let _ = kill_process_group(leader, Signal::KILL);
-        }
-    }
-}
-
 impl Program {
+    fn new(command: Vec<OsString>, timeout: Duration) -> CliResult<Self> {
+        let reaper = Reaper::start().map_err(|error| {
+            CliError::failed(format!("the process that cleans up after the worker can't be started: {error}"))
+        })?;
+        Ok(Self { command, timeout, reaper })
+    }
+
     /// Fails for a typo, before a group is made for it. `command` is not empty.
     pub fn find(command: Vec<OsString>, timeout: Duration) -> CliResult<Self> {
         let name = Path::new(&command[0]);
@@ -60,11 +59,11 @@ impl Program {
             Some(path) => std::env::split_paths(&path).map(|folder| folder.join(name)).collect(),
             None if is_path => vec![name.to_owned()],
             // Then the C library has its own list.
-            None => return Ok(Self { command, timeout }),
+            None => return Self::new(command, timeout),
         };
         let why = match candidates.iter().filter(|it| it.is_file()).collect::<Vec<_>>()[..] {
             ref files if files.iter().any(|it| rustix::fs::access(*it, Access::EXEC_OK).is_ok()) => {
-                return Ok(Self { command, timeout });
+                return Self::new(command, timeout);
             }
             [] if is_path => "there is no such file".to_owned(),
             [] if name.is_file() => format!("it is not in PATH: write ./{}", name.display()),
@@ -85,31 +84,19 @@ impl Program {
         }
         let variables = environment::of(job).into_iter();
         command.envs(variables.map(|(name, value)| (format!("{}{name}", environment::PREFIX), value)));
-        // In a process group of its own, Ctrl-C does not reach it.
-        command.args(&self.command[1..]).stdin(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
-        let mut child = match command.spawn() {
-            Ok(child) => ProcessGroup(child),
+        command.args(&self.command[1..]).stderr(Stdio::piped());
+        let value = job.record.as_ref().and_then(|record| record.value.as_deref()).unwrap_or_default();
+        let mut process = match ProcessGroup::spawn(command, value, &self.reaper) {
+            Ok(process) => process,
             Err(error) => return Outcome::NotStarted(format!("{}: {error}", self.command[0].display())),
         };
         let (last_line, mut said) = watch::channel(Vec::new());
-        if let Some(stderr) = child.0.stderr.take() {
+        if let Some(stderr) = process.child.stderr.take() {
             tokio::spawn(forward(stderr, last_line));
         }
-        let (stdin, value) =
-            (child.0.stdin.take(), job.record.as_ref().and_then(|record| record.value.clone()));
-        let feed = async {
-            if let (Some(mut stdin), Some(value)) = (stdin, value) {
-                // It need not read it.
-                let _ = stdin.write_all(&value).await;
-            }
-            std::future::pending().await
-        };
-        let ended = tokio::select! {
-            ended = child.0.wait() => ended,
-            () = tokio::time::sleep(self.timeout) => {
-                return Outcome::Failed(format!("killed after --timeout, {} s", self.timeout.as_secs_f64()));
-            }
-            never = feed => never,
+        let Ok(ended) = tokio::time::timeout(self.timeout, process.child.wait()).await else {
+            process.terminate().await;
+            return Outcome::Failed(format!("killed after --timeout, {} s", self.timeout.as_secs_f64()));
         };
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, async { while said.changed().await.is_ok() {} }).await;
         let line = String::from_utf8_lossy(said.borrow().trim_ascii()).into_owned();
@@ -130,7 +117,7 @@ fn outcome(status: ExitStatus, line: String) -> Outcome {
     let reason = if line.is_empty() { end } else { format!("{line} ({end})") };
     match status.code() {
         Some(REJECTED) => Outcome::Rejected(reason),
-        Some(code) if NOT_STARTED.contains(&code) => Outcome::NotStarted(reason),
+        Some(code) if COMMAND_MISSING.contains(&code) => Outcome::CommandMissing(reason),
         _ => Outcome::Failed(reason),
     }
 }
@@ -182,7 +169,7 @@ mod tests {
         assert_eq!(of(1, "no database"), Outcome::Failed("no database (exit code 1)".into()));
         assert_eq!(
             of(127, "sh: x: not found"),
-            Outcome::NotStarted("sh: x: not found (exit code 127)".into())
+            Outcome::CommandMissing("sh: x: not found (exit code 127)".into())
         );
         assert_eq!(
             outcome(ExitStatus::from_raw(9), String::new()),
