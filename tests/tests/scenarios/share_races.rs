@@ -213,16 +213,148 @@ fn a_fetch_gets_the_room_that_its_own_acknowledgements_make() {
     create(&cluster, JOBS, 1, 1, &[]);
     produce(&cluster, JOBS, jobs(400));
     let mut member = ShareMember::join(&cluster, WORKERS, "a", JOBS);
-    work(&cluster, &mut member, 126, |_| false);
+    work(&cluster, &mut member, 32, |_| false);
     let held = offsets(&member.fetch(&cluster));
-    assert_eq!(held, Vec::from_iter(127..227), "they fill the window");
+    assert_eq!(held, Vec::from_iter(33..133), "they fill the window");
 
     let (mut connection, epoch) = member.session.take().expect("it has fetched");
     let accepted: Vec<_> = held.into_iter().map(|offset| (offset, ACCEPT)).collect();
     let answer = call(&mut connection, 2, &acknowledging_fetch(&member, epoch, &accepted));
     assert_eq!(result(answer.responses[0].partitions[0].acknowledge_error_code), Ok(()));
-    assert_eq!(delivered(&answer).map(|it| offsets(&it)), Ok(Vec::from_iter(227..327)));
+    assert_eq!(delivered(&answer).map(|it| offsets(&it)), Ok(Vec::from_iter(133..233)));
     cluster.assert_healthy();
+}
+
+#[test]
+fn locks_and_progress_survive_a_new_epoch_of_the_same_leader() {
+    let mut cluster = single("", &[]);
+    let follower = add_broker(&mut cluster);
+    cluster
+        .cli(&[
+            "topics",
+            "create",
+            JOBS,
+            "--replica-assignment",
+            &format!("1:{follower}"),
+            "--config",
+            "min.insync.replicas=1",
+        ])
+        .ok();
+    produce(&cluster, JOBS, ["held"]);
+    let [mut holder, mut other] = ["a", "b"].map(|id| ShareMember::join(&cluster, WORKERS, id, JOBS));
+    assert_eq!(holder.fetch_one(&cluster).0, "held");
+    cluster.cli(&["topics", "reassign", JOBS, "--partition", "0", "--to", "1"]).ok();
+    produce(&cluster, JOBS, ["of the new epoch", "last"]);
+    assert_eq!(other.fetch_one(&cluster).0, "of the new epoch");
+    assert_eq!([holder.acknowledge([(0, ACCEPT)]), other.acknowledge([(1, ACCEPT)])], [Ok(()); 2]);
+    cluster.restart(1);
+    cluster.wait_ready();
+    assert_eq!(other.fetch_one(&cluster), ("last".to_owned(), 1));
+    cluster.assert_healthy();
+}
+
+#[test]
+fn kafkas_policy_delivers_a_whole_batch_at_once_and_waits_for_min_bytes() {
+    const WAIT: Duration = Duration::from_millis(300);
+    let cluster = single("group.share.acquire.policy = \"kafka\"\n", &[]);
+    create(&cluster, JOBS, 1, 1, &[]);
+    produce(&cluster, JOBS, jobs(5));
+    configure(&cluster, "careful", &["share.acquire.policy=adaptive"]);
+    assert_eq!(ShareMember::join(&cluster, "careful", "a", JOBS).fetch(&cluster).len(), 1);
+    let mut member = ShareMember::join(&cluster, WORKERS, "a", JOBS);
+    assert_eq!(member.fetch(&cluster).len(), 5);
+
+    produce(&cluster, JOBS, jobs(5));
+    let (mut connection, epoch) = member.session.take().expect("it has fetched");
+    let exact =
+        ShareFetchRequest { max_records: 2, share_acquire_mode: 1, ..member.fetch_request(epoch, WAIT) };
+    assert_eq!(delivered(&call(&mut connection, 2, &exact)).map(|it| offsets(&it)), Ok(vec![5, 6]));
+    let patient =
+        ShareFetchRequest { max_records: 1, min_bytes: 10_000, ..member.fetch_request(epoch + 1, WAIT) };
+    let sent_at = std::time::Instant::now();
+    assert_eq!(delivered(&call(&mut connection, 2, &patient)).map(|it| offsets(&it)), Ok(vec![7, 8, 9]));
+    assert!(sent_at.elapsed() >= WAIT);
+}
+
+#[test]
+fn a_waiting_fetch_gets_nothing_after_read_is_denied() {
+    for resource in [["--topic", JOBS], ["--group", WORKERS]] {
+        let cluster = single("ACLCONFIG", &[]);
+        create(&cluster, JOBS, 1, 1, &[]);
+        let rule = |effect, operation| {
+            cluster
+                .cli(
+                    &[&["acls", "add", effect, "User:ANONYMOUS", "--operation", operation][..], &resource]
+                        .concat(),
+                )
+                .ok()
+        };
+        rule("--allow", "all");
+        let mut member = ShareMember::join(&cluster, WORKERS, "a", JOBS);
+        assert_eq!(member.try_fetch(&cluster, Duration::ZERO), Ok(Vec::new()));
+        let mut waiting = WaitingFetch::begin(&cluster, &mut member, 1);
+        rule("--deny", "read");
+        produce(&cluster, JOBS, ["secret"]);
+        assert_eq!(delivered(&waiting.answer()), Ok(Vec::new()), "{resource:?}");
+    }
+}
+
+#[test]
+fn jobs_in_an_added_partition_count_as_lag_and_are_delivered() {
+    let cluster = single("", &[]);
+    create(&cluster, JOBS, 1, 1, &[]);
+    produce(&cluster, JOBS, ["before the subscription"]);
+    ShareMember::join(&cluster, "latest", "a", JOBS).leave(&cluster);
+    cluster.cli(&["topics", "alter", JOBS, "--partitions", "2"]).ok();
+    cluster.cli_with(&["produce", JOBS, "--partition", "1"], b"a\nb\n").ok();
+    let described = cluster.cli(&["groups", "describe", "latest", "--output", "json"]).json();
+    assert_eq!(described["groups"][0]["lag"], 2, "{described}");
+    assert_eq!(
+        cluster.cli(&["consume", JOBS, "--share-group", "latest", "--max-messages", "2"]).ok(),
+        "a\nb\n"
+    );
+}
+
+#[test]
+fn undoing_a_reset_does_not_repeat_finished_records() {
+    let cluster = single("", &[]);
+    create(&cluster, JOBS, 1, 1, &[]);
+    produce(&cluster, JOBS, jobs(10));
+    let mut member = ShareMember::join(&cluster, WORKERS, "a", JOBS);
+    work(&cluster, &mut member, 9, |offset| offset == 2 || offset == 7);
+    member.leave(&cluster);
+    let file = cluster.scratch().join("before.csv").display().to_string();
+    cluster
+        .cli(&["groups", "reset-offsets", WORKERS, "--topic", JOBS, "--to-earliest", "--save-to", &file])
+        .ok();
+    wait_position(&cluster, JOBS, (0, 10));
+    cluster.cli(&["groups", "reset-offsets", WORKERS, "--from-file", &file]).ok();
+    let mut next = ShareMember::join(&cluster, WORKERS, "b", JOBS);
+    assert_eq!(offsets(&work(&cluster, &mut next, 7, |_| false)), [2, 7]);
+    wait_position(&cluster, JOBS, (10, 0));
+}
+
+#[test]
+fn a_window_that_is_full_of_retries_is_named() {
+    let cluster = single(
+        "",
+        &[
+            "share.partition.max.record.locks=100",
+            "share.release.backoff.mode=fixed",
+            "share.release.backoff.ms=3600000",
+        ],
+    );
+    create(&cluster, JOBS, 1, 1, &[]);
+    produce(&cluster, JOBS, jobs(101));
+    let mut member = ShareMember::join(&cluster, WORKERS, "a", JOBS);
+    let mut released = 0;
+    while released < 100 {
+        let records = member.fetch(&cluster);
+        released += records.len();
+        assert_eq!(member.acknowledge(records.iter().map(|it| (it.offset, RELEASE))), Ok(()));
+    }
+    let described = cluster.cli(&["groups", "describe", WORKERS]).ok();
+    assert!(described.contains("later records wait: 100 in retry backoff"), "{described}");
 }
 
 /// Stores complete while fetches wait for them and sessions end: no order of these may block the others.
@@ -520,7 +652,7 @@ fn fetches_that_are_answered_keep_no_records_in_memory() {
     const FETCHES: u64 = 200;
     let mut cluster = single("", &[]);
     create(&cluster, JOBS, 2, 1, &[]);
-    // Each fetch acquires one record, and is sent the whole batch.
+    // Each fetch reads the whole batch, and is sent only the record that it acquires.
     produce(&cluster, JOBS, vec!["x".repeat(1_024); BATCH_KIB as usize]);
     let member = ShareMember::join(&cluster, WORKERS, "a", JOBS);
     let mut connection = connect(&cluster, 1);
@@ -531,7 +663,7 @@ fn fetches_that_are_answered_keep_no_records_in_memory() {
         request.topics[0].partitions.push(FetchPartition { partition_index: 1, ..Default::default() });
         let answer = call(&mut connection, 2, &request);
         let partition = &answer.responses[0].partitions[0];
-        assert!(partition.records.as_ref().is_some_and(|it| it.len() as u64 > BATCH_KIB << 10), "{epoch}");
+        assert!(partition.records.as_ref().is_some_and(|it| (1_024..1_200).contains(&it.len())), "{epoch}");
         held = vec![(partition.acquired_records[0].first_offset, ACCEPT)];
     }
     let grown = cluster.peak_memory(1) - before;
@@ -547,8 +679,8 @@ fn ten_thousand_share_groups_with_ten_records_in_progress_each_fit_one_node() {
     const GROUPS: usize = 10_000;
     const CONNECTIONS: usize = 50;
     const IN_PROGRESS: usize = 10;
-    /// A member may hold 16 records after it has accepted 1, 2, 4 and 8.
-    const ACCEPTED: usize = 15;
+    /// A member may hold several records after it has accepted one.
+    const ACCEPTED: usize = 1;
     const GROWTH_MAX_MB: u64 = 170;
     let mut cluster = single(&format!("group.share.max.share.sessions = {GROUPS}\n"), &[]);
     create(&cluster, JOBS, 1, 1, &[]);

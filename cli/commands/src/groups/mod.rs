@@ -8,6 +8,7 @@ mod old_offsets;
 pub mod partition_selection;
 mod queue_view;
 mod reset;
+mod share_states_file;
 
 use clap::{Args, Subcommand};
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chrono::Utc;
 
+use super::share_states_file;
 use crate::files;
 
 /// Older files are deleted when a new one is written. Topics keep their records for a week by default.
@@ -40,7 +41,9 @@ pub fn keep(directory: &Path, context: Option<&str>, group: &str, csv: &str) -> 
 fn delete_old(directory: &Path) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let age = entry.metadata().and_then(|it| it.modified()).ok().and_then(|at| at.elapsed().ok());
-        if age.is_some_and(|age| age > KEPT_FOR) && entry.path().extension().is_some_and(|it| it == "csv") {
+        if age.is_some_and(|age| age > KEPT_FOR)
+            && entry.path().extension().is_some_and(|it| it == "csv" || it == share_states_file::EXTENSION)
+        {
             // One that stays does no harm, and is tried again next time.
             let _ = fs::remove_file(entry.path());
         }

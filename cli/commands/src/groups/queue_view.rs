@@ -79,6 +79,12 @@ pub fn text(queues: &[(&str, u32, &QueueView)]) -> String {
             notes += &format!(
                 "{topic}-{partition}: share.partition.max.record.locks is reached, and most wait for offset {offset}{key}\n"
             );
+        } else if it.is_full {
+            notes += &format!(
+                "{topic}-{partition}: share.partition.max.record.locks is reached, so later records wait: {} in retry backoff, \
+                 {} in progress, {} waiting to be dead-lettered\n",
+                it.delayed, it.in_progress, it.given_up
+            );
         }
     }
     rows.render() + &notes

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use clap::Args;
 use serde::Serialize;
 use vltava_client::Admin;
@@ -9,7 +10,7 @@ use vltava_proto::v1::new_group_offset::To;
 use vltava_proto::v1::{AlteredGroupOffset, NamedPartition, NewGroupOffset};
 
 use super::partition_selection::{self, PartitionSelection};
-use super::{offsets_file, old_offsets};
+use super::{offsets_file, old_offsets, share_states_file};
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
 use crate::moves::copy_progress::PartitionName;
@@ -117,6 +118,8 @@ struct Partition {
     old_offset: Option<u64>,
     /// `None` only where the file of `--from-file` has none.
     new_offset: Option<u64>,
+    #[serde(skip)]
+    old_share_state: Bytes,
 }
 
 impl From<AlteredGroupOffset> for Partition {
@@ -126,6 +129,7 @@ impl From<AlteredGroupOffset> for Partition {
             partition: altered.partition,
             old_offset: altered.before,
             new_offset: Some(altered.offset),
+            old_share_state: altered.share_state,
         }
     }
 }
@@ -149,9 +153,13 @@ pub async fn run(args: ResetArgs, context: &Context) -> CliResult {
         Some(file) => plan_from_file(&admin, &args, file).await?,
         None => plan(&admin, &args, context).await?,
     };
+    let share_states = match &args.from_file {
+        Some(file) => share_states_file::read(file, FILE_BYTES_MAX)?,
+        None => Vec::new(),
+    };
     let old_offsets_file = save(&args, context, &partitions)?;
     if !args.dry_run {
-        apply(&admin, &args.group, &partitions).await?;
+        apply(&admin, &args.group, &partitions, share_states).await?;
     }
     let time_ms = args.time_ms();
     let reset =
@@ -205,14 +213,18 @@ async fn plan_from_file(admin: &Admin, args: &ResetArgs, file: &Path) -> CliResu
 fn save(args: &ResetArgs, context: &Context, partitions: &[Partition]) -> CliResult<Option<String>> {
     let old = partitions.iter().map(|at| ((at.topic.clone(), at.partition), at.old_offset));
     let csv = offsets_file::to_csv(&old.collect());
+    let save_states =
+        |path: &Path| share_states_file::write(path, partitions.iter().map(|at| &at.old_share_state));
     let saved = match (&args.save_to, context.home.offsets_directory()) {
         (Some(path), _) => {
             files::write_new(path, csv.as_bytes())
+                .and_then(|()| save_states(path))
                 .map_err(|error| files::write_error(path, "--save-to", &error))?;
             Ok(path.clone())
         }
         (None, _) if args.dry_run => return Ok(None),
         (None, Some(directory)) => old_offsets::keep(&directory, context.name.as_deref(), &args.group, &csv)
+            .and_then(|path| save_states(&path).map(|()| path))
             .map_err(|error| format!("{}: {error}", directory.display())),
         (None, None) => Err("neither HOME nor VLTAVA_HOME is set".to_owned()),
     };
@@ -233,14 +245,14 @@ fn save(args: &ResetArgs, context: &Context, partitions: &[Partition]) -> CliRes
     Ok(Some(path))
 }
 
-async fn apply(admin: &Admin, group: &str, partitions: &[Partition]) -> CliResult {
+async fn apply(admin: &Admin, group: &str, partitions: &[Partition], share_states: Vec<Bytes>) -> CliResult {
     let commit = |at: &Partition| {
         let to = Some(To::Offset(at.new_offset?));
         Some(NewGroupOffset { topic: at.topic.clone(), partition: at.partition, to })
     };
     let commits: Vec<_> = partitions.iter().filter_map(commit).collect();
     if !commits.is_empty() {
-        admin.alter_group_offsets(group, commits, false).await?;
+        admin.restore_group_offsets(group, commits, share_states, false).await?;
     }
     let deletions = partitions.iter().filter(|at| at.new_offset.is_none() && at.old_offset.is_some());
     let named = |at: &Partition| NamedPartition { topic: at.topic.clone(), partition: at.partition };
