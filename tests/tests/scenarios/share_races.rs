@@ -279,7 +279,10 @@ fn kafkas_policy_delivers_a_whole_batch_at_once_and_waits_for_min_bytes() {
 #[test]
 fn a_waiting_fetch_gets_nothing_after_read_is_denied() {
     for resource in [["--topic", JOBS], ["--group", WORKERS]] {
-        let cluster = single("ACLCONFIG", &[]);
+        let cluster = single(
+            "authorizer.class.name = \"StandardAuthorizer\"\nallow.everyone.if.no.acl.found = true\n",
+            &[],
+        );
         create(&cluster, JOBS, 1, 1, &[]);
         let rule = |effect, operation| {
             cluster

@@ -35,8 +35,8 @@ struct Pool {
     streams: u64,
     tasks: JoinSet<Outcome>,
     running: Vec<RunningJob>,
-/// The ids of this stream whose lost locks need no further message.
-superseded: BTreeSet<u64>,
+    /// The ids of this stream whose lost locks need no further message.
+    superseded: BTreeSet<u64>,
     /// Set when no further job is begun, with the command's result.
     end: Option<CliResult>,
     done: u64,
@@ -48,7 +48,8 @@ pub async fn run(client: Client, join: JoinQueue, program: Program, signals: &Si
     let program = Arc::new(program);
     let mut pool = Pool { parallel: join.grant, ..Pool::default() };
     let mut joining: Option<Joining<'_>> = Some(Box::pin(open(&client, &join)));
-    let mut killed_by = None; let mut hangups = terminal::hangups()?;
+    let mut killed_by = None;
+    let mut hangups = terminal::hangups()?;
     while pool.end.is_none() || !pool.running.is_empty() {
         let tick_at = pool.running.iter().filter_map(RunningJob::next_tick).min();
         tokio::select! {
@@ -132,24 +133,36 @@ impl Pool {
         self.update_grant();
     }
 
-    fn drain(&mut self) { self.stop(Ok(()));
-if !self.running.is_empty() { report(&format!("waiting for the jobs that run ({})); Ctrl-C again kills them", self.running.len()); } }
+    fn drain(&mut self) {
+        self.stop(Ok(()));
+        if !self.running.is_empty() {
+            report(&format!(
+                "waiting for the jobs that run ({}); Ctrl-C again kills them",
+                self.running.len()
+            ));
+        }
+    }
 
-/// Returns whether it is closed.
-fn stop_if_output_closed(&mut self) -> bool {
-let is_closed = terminal::is_output_closed();
-if is_closed { self.stop(Err(CliError::failed("standard output is closed: the remaining jobs stay in the queue"))); }
-is_closed }
+    /// Returns whether it is closed.
+    fn stop_if_output_closed(&mut self) -> bool {
+        let is_closed = terminal::is_output_closed();
+        if is_closed {
+            self.stop(Err(CliError::failed(
+                "standard output is closed: the remaining jobs stay in the queue",
+            )));
+        }
+        is_closed
+    }
 
-fn begin_stream(&mut self, stream: WorkStream, join: &JoinQueue) {
+    fn begin_stream(&mut self, stream: WorkStream, join: &JoinQueue) {
         if self.streams == 0 {
             report(&format!("working on {} in group {}", join.topics.join(", "), one_line(&join.group_id)));
-if stream.has_dead_letter_topic() == Some(false) {
+            if stream.has_dead_letter_topic() == Some(false) {
                 report(
                     "warning: the group has no dead-letter topic, so rejected jobs and those that fail their last attempt \
                      are dropped: set errors.deadletterqueue.topic.name with `vltava configs alter --group`",
                 );
-}
+            }
         }
         (self.stream, self.streams) = (Some(stream), self.streams + 1);
         self.update_grant();
@@ -158,73 +171,124 @@ if stream.has_dead_letter_topic() == Some(false) {
     fn lose_stream(&mut self, error: Option<ClientError>) {
         self.stream = None;
         self.superseded.clear();
-self.running.iter_mut().for_each(|job| job.lose_lock("the broker was lost"));
-if let Some(error) = error.filter(|error| !error.is_retriable()) { self.stop(Err(error.into())); }
-}
+        self.running.iter_mut().for_each(|job| job.lose_lock("the broker was lost"));
+        if let Some(error) = error.filter(|error| !error.is_retriable()) {
+            self.stop(Err(error.into()));
+        }
+    }
 
-fn begin(&mut self, job: Job, program: &Arc<Program>) {
-self.stop_if_output_closed();
-let has_room = self.end.is_none() && self.running.len() < self.parallel as usize;
-let task = match self.running.iter().position(|it| it.has_record_of(&job)) {
-// The run that lost its lock continues under the new one.
-Some(index) if !self.running[index].is_killed => {
-let earlier = self.running.swap_remove(index);
-self.supersede(&earlier);
-self.update_grant();
-earlier.task }
-None if has_room => { let program = program.clone(); let job = job.clone(); self.tasks.spawn(async move { program.run(&job).await }) }
-// It was sent before the broker had the last grant, or its killed run has not ended yet.
-Some(_) | None => return self.send(self.streams, Action::GiveBack(job.id)),
-};
-if job.is_ordered { self.send(self.streams, Action::Watch(job.id)); }
-self.running.push(RunningJob::new(job, self.streams, task, Instant::now()));
-}
+    fn begin(&mut self, job: Job, program: &Arc<Program>) {
+        self.stop_if_output_closed();
+        let has_room = self.end.is_none() && self.running.len() < self.parallel as usize;
+        let task = match self.running.iter().position(|it| it.has_record_of(&job)) {
+            // The run that lost its lock continues under the new one.
+            Some(index) if !self.running[index].is_killed => {
+                let earlier = self.running.swap_remove(index);
+                self.supersede(&earlier);
+                self.update_grant();
+                earlier.task
+            }
+            None if has_room => {
+                let program = program.clone();
+                let job = job.clone();
+                self.tasks.spawn(async move { program.run(&job).await })
+            }
+            // It was sent before the broker had the last grant, or its killed run has not ended yet.
+            Some(_) | None => return self.send(self.streams, Action::GiveBack(job.id)),
+        };
+        if job.is_ordered {
+            self.send(self.streams, Action::Watch(job.id));
+        }
+        self.running.push(RunningJob::new(job, self.streams, task, Instant::now()));
+    }
 
-/// A delivery whose lock is lost counts towards the grant until it is given back.
-fn supersede(&mut self, running: &RunningJob) {
-if running.stream == self.streams && let Some(stream) = &self.stream { self.superseded.insert(running.job.id); stream.send(Action::GiveBack(running.job.id)); } }
+    /// A delivery whose lock is lost counts towards the grant until it is given back.
+    fn supersede(&mut self, running: &RunningJob) {
+        if running.stream == self.streams
+            && let Some(stream) = &self.stream
+        {
+            self.superseded.insert(running.job.id);
+            stream.send(Action::GiveBack(running.job.id));
+        }
+    }
 
-fn tick(&mut self) { let now = Instant::now();
-for running in &mut self.running { if running.tick(now) && let Some(stream) = &self.stream { stream.send(Action::Extend(running.job.id)); } } }
+    fn tick(&mut self) {
+        let now = Instant::now();
+        for running in &mut self.running {
+            if running.tick(now)
+                && let Some(stream) = &self.stream
+            {
+                stream.send(Action::Extend(running.job.id));
+            }
+        }
+    }
 
-/// There is no outcome if the program was killed because its lock was lost.
-fn finish(&mut self, task: Id, outcome: Option<Outcome>) {
-let Some(index) = self.running.iter().position(|it| it.task.id() == task) else { return };
-let running = self.running.swap_remove(index);
-match outcome {
-Some(outcome) => { let action = self.settle(&running, outcome); self.send(running.stream, action); }
-None => self.supersede(&running), }
-if running.stream < self.streams { self.update_grant(); }
-}
+    /// There is no outcome if the program was killed because its lock was lost.
+    fn finish(&mut self, task: Id, outcome: Option<Outcome>) {
+        let Some(index) = self.running.iter().position(|it| it.task.id() == task) else { return };
+        let running = self.running.swap_remove(index);
+        match outcome {
+            Some(outcome) => {
+                let action = self.settle(&running, outcome);
+                self.send(running.stream, action);
+            }
+            None => self.supersede(&running),
+        }
+        if running.stream < self.streams {
+            self.update_grant();
+        }
+    }
 
-/// Counts and reports an outcome, and returns its acknowledgement.
-fn settle(&mut self, running: &RunningJob, outcome: Outcome) -> Action {
-let id = running.job.id;
-let name = running.name();
-match outcome {
-Outcome::Done => { self.done += 1; Action::Accept(id) }
-Outcome::Rejected(reason) => { self.rejected += 1; report(&format!("{name}: rejected: {}", one_line(&reason))); Action::Reject(RejectJob { id, reason }) }
-Outcome::Failed(_) if self.stop_if_output_closed() => Action::GiveBack(id),
-Outcome::Failed(reason) => { self.failed += 1; report(&format!("{name}: failed: {}", one_line(&reason))); Action::Release(ReleaseJob { id, delay_ms: None, reason }) }
-// The attempt counts, or one record could stop every worker for ever.
-Outcome::CommandMissing(reason) => { self.failed += 1;
-let message = format!("{name}: a command of the program can't be started: {}", one_line(&reason));
-self.stop(Err(CliError::failed(message))); Action::Release(ReleaseJob { id, delay_ms: None, reason }) }
-Outcome::NotStarted(why) => {
-let message = format!("the program can't be started, and its record goes back: {}", one_line(&why));
-self.stop(Err(CliError::failed(message))); Action::GiveBack(id) }
-} }
+    /// Counts and reports an outcome, and returns its acknowledgement.
+    fn settle(&mut self, running: &RunningJob, outcome: Outcome) -> Action {
+        let id = running.job.id;
+        let name = running.name();
+        match outcome {
+            Outcome::Done => {
+                self.done += 1;
+                Action::Accept(id)
+            }
+            Outcome::Rejected(reason) => {
+                self.rejected += 1;
+                report(&format!("{name}: rejected: {}", one_line(&reason)));
+                Action::Reject(RejectJob { id, reason })
+            }
+            Outcome::Failed(_) if self.stop_if_output_closed() => Action::GiveBack(id),
+            Outcome::Failed(reason) => {
+                self.failed += 1;
+                report(&format!("{name}: failed: {}", one_line(&reason)));
+                Action::Release(ReleaseJob { id, delay_ms: None, reason })
+            }
+            // The attempt counts, or one record could stop every worker for ever.
+            Outcome::CommandMissing(reason) => {
+                self.failed += 1;
+                let message =
+                    format!("{name}: a command of the program can't be started: {}", one_line(&reason));
+                self.stop(Err(CliError::failed(message)));
+                Action::Release(ReleaseJob { id, delay_ms: None, reason })
+            }
+            Outcome::NotStarted(why) => {
+                let message =
+                    format!("the program can't be started, and its record goes back: {}", one_line(&why));
+                self.stop(Err(CliError::failed(message)));
+                Action::GiveBack(id)
+            }
+        }
+    }
 
-fn note_result(&mut self, JobResult { id, error }: JobResult) {
-let is_superseded = self.superseded.remove(&id);
-match (self.running.iter_mut().find(|it| it.stream == self.streams && it.job.id == id), error) {
-(Some(running), None) => running.confirm_extension(),
-(Some(running), Some(error)) => running.lose_lock(&error.message),
-(None, Some(error)) if !is_superseded => { report(&format!("a job that has ended may come again: {}", error.message)); }
-(None, _) => {}
-} }
+    fn note_result(&mut self, JobResult { id, error }: JobResult) {
+        let is_superseded = self.superseded.remove(&id);
+        match (self.running.iter_mut().find(|it| it.stream == self.streams && it.job.id == id), error) {
+            (Some(running), None) => running.confirm_extension(),
+            (Some(running), Some(error)) => running.lose_lock(&error.message),
+            (None, Some(error)) if !is_superseded => {
+                report(&format!("a job that has ended may come again: {}", error.message));
+            }
+            (None, _) => {}
+        }
+    }
 
-async fn close(&mut self) {
+    async fn close(&mut self) {
         let Some(mut stream) = self.stream.take() else { return };
         stream.send(Action::Close(CloseQueue {}));
         let results = async {
