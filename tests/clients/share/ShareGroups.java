@@ -47,6 +47,7 @@ public final class ShareGroups extends Suite {
         ShareGroups all = new ShareGroups(arguments);
         all.run("implicit acknowledgement: six members share two partitions", all::implicit);
         all.run("explicit acknowledgement: accept, release, reject, renew", all::explicit);
+        all.run("share.acquire.policy=kafka: the first poll returns a whole batch", all::wholeBatch);
         all.run("console share consumer, share-groups", all::tools);
         all.run("leader killed: no record is lost, and no accepted record is redelivered", all::leaderKilled);
         all.run("scheduled delivery: only committed records are delivered, and never early", all::scheduled);
@@ -154,6 +155,16 @@ public final class ShareGroups extends Suite {
         seen.sort(null);
         check(seen.equals(List.of("0:1", "1:1", "1:2", "1:3", "2:1", "3:1", "3:1")), seen.toString());
         soon(() -> groups("--describe", "--group", "explicit"), found -> found.matches("(?s).*explicit explicit 0 4 0\\s*"));
+    }
+
+    private void wholeBatch() throws Exception {
+        prepare("whole", 1, 5);
+        tool(ConfigCommand::main, "", "--entity-type", "groups", "--entity-name", "whole", "--alter", "--add-config",
+                "share.acquire.policy=kafka");
+        try (KafkaShareConsumer<String, String> member = member("whole", "implicit")) {
+            int count = member.poll(PATIENCE).count();
+            check(count == 5, "the first poll has " + count + " records");
+        }
     }
 
     private void tools() throws Exception {

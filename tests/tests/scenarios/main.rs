@@ -134,6 +134,7 @@ mod search_figures;
 mod security;
 mod serving;
 mod share_consumers;
+mod share_figures;
 mod share_groups;
 mod share_member;
 mod share_races;

@@ -71,7 +71,7 @@ fn call<R: Call>(connection: &mut Connection, version: i16, request: &R) -> R::R
 }
 
 /// Writes one batch to partition 0.
-fn produce(cluster: &Cluster, topic: &str, values: impl IntoIterator<Item = impl AsRef<str>>) {
+pub fn produce(cluster: &Cluster, topic: &str, values: impl IntoIterator<Item = impl AsRef<str>>) {
     let mut batch = BatchBuilder::new(Compression::None);
     for value in values {
         batch.append(1, None, Some(value.as_ref().as_bytes()), &[]).expect("it fits");
@@ -122,7 +122,7 @@ fn work(
 }
 
 /// A fetch with a long wait that acknowledges records, as Java's consumer does by default.
-fn acknowledging_fetch(member: &ShareMember, epoch: i32, all: &[(i64, i8)]) -> ShareFetchRequest {
+pub fn acknowledging_fetch(member: &ShareMember, epoch: i32, all: &[(i64, i8)]) -> ShareFetchRequest {
     let batch = |(offset, kind): &(i64, i8)| AcknowledgementBatch {
         first_offset: *offset,
         last_offset: *offset,
