@@ -151,6 +151,56 @@ fn a_moved_store_must_be_complete_and_its_adoption_retires_the_old_one() {
     wait_warned(&cluster, "remote-store", "abandoned copy");
 }
 
+#[test]
+fn a_corrupted_identity_or_manifest_is_named_and_nothing_is_deleted() {
+    let (store, config) = directory();
+    let mut cluster = tiered_node(&config);
+    let identity = entries(store.path()).remove(0).join("identity.json");
+    let manifests = segments(store.path())[0].parent().unwrap().with_file_name("manifests");
+    for is_identity in [true, false] {
+        assert_eq!(cluster.terminate(1), Some(0));
+        let file = if is_identity { identity.clone() } else { entries(&manifests).pop().unwrap() };
+        let name = file.file_name().unwrap().to_str().unwrap();
+        let intact = fs::read(&file).unwrap();
+        fs::write(&file, &intact[..intact.len() / 2]).unwrap();
+        cluster.spawn(1);
+        cluster.wait_ready();
+        wait_warned(&cluster, "remote-store", name);
+        assert_refused(&cluster.cli(&["store", "check"]), name);
+        if !is_identity {
+            assert_refused(&adopt(&cluster, store.path(), &[]), name);
+        }
+        assert_eq!(segments(store.path()).len(), 3);
+        while_stopped(&mut cluster, || fs::write(&file, &intact).unwrap());
+        wait_remote(&cluster, 30);
+        assert_records(&cluster, 0..30);
+    }
+}
+
+#[test]
+fn a_store_is_not_adopted_while_one_broker_is_configured_with_another() {
+    let (store, config) = directory();
+    let (other, other_config) = directory();
+    let mut cluster = Cluster::prepare(ClusterOptions {
+        nodes: vec![Role::Both, Role::Broker],
+        ..ClusterOptions::default()
+    });
+    for node in [1, 2] {
+        cluster.configure(node, &config);
+        cluster.spawn(node);
+    }
+    cluster.wait_ready();
+    create(&cluster, TOPIC, 1, 2, TIERED);
+    upload(&cluster, 0..30);
+    cluster.configure(2, &other_config);
+    cluster.restart(2);
+    wait_warned(&cluster, "remote-store", "not mounted");
+    assert_ne!(cluster.cli(&["store", "check"]).code, Some(0));
+    assert_refused(&adopt(&cluster, other.path(), &["--accept-data-loss"]), "remote.log.storage.url");
+    assert_eq!(entries(other.path()), Vec::<PathBuf>::new());
+    assert_eq!(segments(store.path()).len(), 3);
+}
+
 /// Puts back a copy of the node from before it uploaded records 30 to 59.
 fn rolled_back_node(config: &str, restarts: usize) -> Cluster {
     let mut cluster = tiered_node(config);
