@@ -166,7 +166,7 @@ fn normalize(text: &str) -> String {
     }
 }
 
-/// Of a local time that occurs twice, the first one counts.
+/// If the end of daylight saving time repeats a local time, its first occurrence is used.
 fn local_ms<Z: TimeZone>(text: &str, normalized: &str, now_ms: i64, zone: &Z) -> Result<i64, TimeError> {
     let today = DateTime::from_timestamp_millis(now_ms).unwrap_or_default().with_timezone(zone).date_naive();
     let local = parse_local(normalized, today).ok_or_else(|| TimeError::Invalid(text.to_owned()))?;

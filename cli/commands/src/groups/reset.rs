@@ -93,7 +93,7 @@ pub struct ResetArgs {
 
 /// Parses a duration before now to milliseconds since 1970.
 fn parse_ago(text: &str) -> Result<i64, String> {
-    match text.starts_with(|c: char| c.is_ascii_digit()) {
+    match text.starts_with(|c: char| c.is_ascii_digit() || matches!(c, 'P' | 'p')) {
         true => times::time(&format!("-{text}")),
         false => Err(format!("`{text}` is not a duration, as in 30m, 2h or 7d")),
     }
