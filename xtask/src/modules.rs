@@ -44,7 +44,7 @@ const LAYERS: &[&[&str]] = &[
     &["replication", "quorum"],
     &["requests", "scrubber"],
     &["supervisor"],
-    &["coordinators"],
+    &["coordinators", "idempotent_append"],
     &["groups"],
     &["queues", "schedules", "tiering", "transactions"],
     &["backup", "compaction"],

@@ -154,6 +154,7 @@ fn dead_letter((letter, record): (Letter, Option<RecordOrLoss>)) -> DeadLetter {
         reason: letter.reason,
         record,
         record_error,
+        lacks_copy: letter.copy.is_none(),
     }
 }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
 use vltava_broker_core::requests::{self, Caller, Operation, Resource, TopicRef, authorise};
-use vltava_broker_services::schedules::{Schedules, state_requests, status, target};
+use vltava_broker_services::idempotent_append;
+use vltava_broker_services::schedules::{Schedules, state_requests, status};
 use vltava_model::{ErrorCode, LeaderEpoch, Refusal};
 use vltava_proto::v1::schedule_peer_server::SchedulePeer;
 use vltava_proto::v1::scheduled_delivery_server::ScheduledDelivery;
@@ -103,6 +104,6 @@ async fn append(
     if let Some(internal) = schedules.state.image().topic(partition.topic).filter(|topic| topic.is_internal) {
         return Err(Refusal::internal_topic(&internal.name));
     }
-    target::append_here(&schedules.state, partition, request.batch).await?;
+    idempotent_append::append_here(&schedules.state, partition, request.batch).await?;
     Ok(AppendCopiesResponse {})
 }

@@ -5,6 +5,7 @@
 //! | `supervisor` | starts and stops per-partition tasks |
 //! | [`coordinators`] | what all kinds of coordinators have in common |
 //! | [`groups`] | the consumer groups that this broker coordinates |
+//! | [`idempotent_append`] | appends the broker's own batches to any partition |
 //! | [`queues`] | the partitions that this broker leads, as share groups read them |
 //! | [`transactions`] | the transactions that this broker coordinates, and their end markers |
 //! | [`services`] | the state and the coordinators, for both protocols |
@@ -17,6 +18,7 @@ pub mod backup;
 pub mod compaction;
 pub mod coordinators;
 pub mod groups;
+pub mod idempotent_append;
 pub mod queues;
 pub mod schedules;
 pub mod services;

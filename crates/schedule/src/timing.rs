@@ -1,7 +1,7 @@
 //! When a record is due, and whether it replaces others: by its headers and its batch alone, so that every replica
 //! finds the same. What was accepted once must be read alike for ever.
 
-use vltava_model::batch::{BatchHeader, RecordView};
+use vltava_model::batch::{BatchHeader, RecordHeader, RecordView};
 use vltava_model::seeded::{SeededBug, seeded};
 
 pub(crate) const DELIVER_AT: &str = "deliver-at";
@@ -88,6 +88,14 @@ impl Timing {
     }
 }
 
+/// Whether a record with these headers replaces or cancels the waiting records with its key.
+pub fn is_replacement(headers: &[RecordHeader]) -> bool {
+    let header = headers.iter().rfind(|header| header.key == DELIVER_REPLACE);
+    header.is_some_and(|it| {
+        !it.value.as_deref().unwrap_or_default().trim_ascii().eq_ignore_ascii_case(b"false")
+    })
+}
+
 /// Whether a copy keeps the headers of this name. A consumer that passes all headers on to a retry topic must not pass
 /// on a time that is over.
 pub(crate) fn is_copied(name: &[u8]) -> bool {
@@ -140,7 +148,7 @@ fn shown(value: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use vltava_model::batch::{BatchBuilder, Compression, RecordHeader};
+    use vltava_model::batch::{BatchBuilder, Compression};
 
     use super::*;
 

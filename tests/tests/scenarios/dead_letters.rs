@@ -15,28 +15,28 @@ use crate::share_groups::{JOBS, WORKERS, configure, single, wait_position};
 use crate::support::{PATIENT, RECOVERY, create, three, wait_in_sync};
 use crate::warnings::{wait_cleared, wait_warned};
 
-const FAILED: &str = "failed";
+pub const FAILED: &str = "failed";
 pub const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name=failed";
-const COPY: &str = "errors.deadletterqueue.copy.record.enable=true";
+pub const COPY: &str = "errors.deadletterqueue.copy.record.enable=true";
 
 pub fn create_dead_letter_topic(cluster: &Cluster) {
     create(cluster, FAILED, 1, 1, &["errors.deadletterqueue.group.enable=true"]);
 }
 
-fn produce(cluster: &Cluster, lines: &str) {
+pub fn produce(cluster: &Cluster, lines: &str) {
     cluster
         .cli_with(&["produce", JOBS, "--key-separator", ":", "--header", "trace=7"], lines.as_bytes())
         .ok();
 }
 
-fn reject(cluster: &Cluster, group: &str, count: usize) {
+pub fn reject(cluster: &Cluster, group: &str, count: usize) {
     let mut worker = Worker::join(cluster, group, JOBS);
     worker.work(count, |_| Reject);
     worker.close();
 }
 
 #[track_caller]
-fn run(cluster: &Cluster, verb: &str, flags: &[&str]) -> Value {
+pub fn run(cluster: &Cluster, verb: &str, flags: &[&str]) -> Value {
     cluster.cli(&[&["dead-letters", verb, WORKERS, "--output", "json"], flags].concat()).json()
 }
 
@@ -50,7 +50,7 @@ pub fn wait_count(cluster: &Cluster, count: u64) {
     found.unwrap_or_else(|error| panic!("{error}, not {count}\n{}", cluster.logs()));
 }
 
-fn read(cluster: &Cluster, topic: &str) -> Vec<String> {
+pub fn read(cluster: &Cluster, topic: &str) -> Vec<String> {
     let read =
         cluster.cli(&["consume", topic, "--from-beginning", "--to-end", "--format", "%k=%s %h\\n"]).ok();
     read.lines().map(str::to_owned).collect()
@@ -158,10 +158,33 @@ fn originals_are_read_at_a_rate_and_those_that_are_lost_or_refused_stay() {
 
 #[test]
 fn a_step_that_has_no_result_is_repeated_without_duplicates() {
+    let cluster = interrupted_redrive(&[TOPIC_NAME, COPY]);
+    cluster.cli(&["topics", "delete", JOBS, "--yes"]).ok();
+    let refused = cluster.cli(&["dead-letters", "redrive", WORKERS]);
+    assert!(refused.err.contains("vltava topics undelete jobs"), "{refused:?}");
+    cluster.cli(&["topics", "undelete", JOBS]).ok();
+
+    assert_eq!(run(&cluster, "redrive", &[])["done"], 3);
+    let keys: String = read(&cluster, JOBS).iter().map(|line| &line[..1]).collect();
+    assert_eq!(keys, "abcabc");
+    assert_eq!(run(&cluster, "list", &[])["count"], 0);
+}
+
+#[test]
+fn a_repeated_step_that_lost_an_original_appends_nothing_twice() {
+    let cluster = interrupted_redrive(&[TOPIC_NAME]);
+    cluster.cli(&["topics", "delete-records", JOBS, "--partition", "0", "--before-offset", "1"]).ok();
+    let redriven = cluster.cli(&["dead-letters", "redrive", WORKERS]);
+    let keys: String = read(&cluster, JOBS).iter().map(|line| &line[..1]).collect();
+    assert_eq!(keys, "bcabc", "{redriven:?}");
+}
+
+/// Of the dead letters a, b and c, the first two were appended in a step whose result the coordinator never got.
+fn interrupted_redrive(configs: &[&str]) -> Cluster {
     let mut cluster = single(&format!("{PATIENT}\noffsets.topic.replication.factor = 1"));
     create_dead_letter_topic(&cluster);
     produce(&cluster, "a:1\nb:2\nc:3\n");
-    configure(&cluster, WORKERS, &[TOPIC_NAME, COPY]);
+    configure(&cluster, WORKERS, configs);
     reject(&cluster, WORKERS, 3);
     wait_count(&cluster, 3);
     let follower = cluster.add_node(Role::Broker);
@@ -171,30 +194,31 @@ fn a_step_that_has_no_result_is_repeated_without_duplicates() {
     let coordinator = format!("127.0.0.1:{}", cluster.node(1).grpc);
 
     cluster.pause(follower);
-    let in_doubt = tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let described =
-            Admin::new(Client::connect(&coordinator).unwrap()).describe_dead_letters(WORKERS).await;
-        let partition = described.unwrap().ranges.remove(0).partition;
+    let in_doubt = tokio::runtime::Runtime::new().expect("threads can be started").block_on(async {
+        let described = Admin::new(Client::connect(&coordinator).expect("the address is valid"))
+            .describe_dead_letters(WORKERS)
+            .await;
+        let partition = described.expect("the group exists").ranges.remove(0).partition;
         let request =
             RedriveDeadLettersRequest { partition, offsets: vec![0, 1], target_topic: String::new() };
         DeadLettersClient::connect(format!("http://{coordinator}"))
             .await
-            .unwrap()
+            .expect("the node is running")
             .redrive_dead_letters(request)
             .await
     });
-    assert_eq!(ClientError::from(in_doubt.unwrap_err()).code(), ErrorCode::RequestTimedOut);
+    assert_eq!(
+        ClientError::from(in_doubt.expect_err("the follower is paused")).code(),
+        ErrorCode::RequestTimedOut
+    );
     cluster.resume(follower);
     let is_committed = || Some(read(&cluster, JOBS)).filter(|it| it.len() == 5).ok_or("not yet".to_owned());
-    wait::until("the records of that step", RECOVERY, is_committed).unwrap();
+    wait::until("the records of that step", RECOVERY, is_committed).expect("the step is committed");
     assert_eq!(cluster.terminate(1), Some(0));
     cluster.restart(1);
 
     wait_count(&cluster, 3);
-    assert_eq!(run(&cluster, "redrive", &[])["done"], 3);
-    let keys: String = read(&cluster, JOBS).iter().map(|line| &line[..1]).collect();
-    assert_eq!(keys, "abcabc");
-    assert_eq!(run(&cluster, "list", &[])["count"], 0);
+    cluster
 }
 
 #[test]

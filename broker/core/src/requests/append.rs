@@ -149,7 +149,7 @@ pub async fn begin_with_backpressure(
     queue(prepare(state, caller, append, TopicLimits::Apply, encoded, now)).await
 }
 
-/// Like [`begin_with_backpressure`], for the copies of scheduled records. They were checked against the topic's limits
+/// Like [`begin_with_backpressure`], for records that the broker copies. They were checked against the topic's limits
 /// when their step began: if a repeated one were refused, nobody could tell whether the first was appended.
 pub async fn begin_copies(state: &Arc<BrokerState>, append: &Append<'_>, batch: Bytes) -> PendingAppend {
     let (node, now) = (Caller::node(), Instant::now());

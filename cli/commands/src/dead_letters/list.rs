@@ -42,6 +42,7 @@ struct DeadLetters {
     group: String,
     dead_letter_topic: String,
     count: u64,
+    without_copy: u64,
     reasons: Vec<Reason>,
     dead_letters: Vec<Listed>,
 }
@@ -66,7 +67,12 @@ struct Listed {
 pub async fn run(args: ListArgs, context: &Context) -> CliResult {
     let selection = args.selection.select(&client::admin(context)?).await?;
     let mut reasons = BTreeMap::new();
-    selection.for_each(|letter| add(&mut reasons, letter)).await?;
+    let mut without_copy = 0;
+    let scan = selection.for_each(|letter| {
+        add(&mut reasons, letter);
+        without_copy += u64::from(letter.lacks_copy);
+    });
+    scan.await?;
     let count = reasons.values().map(|it| it.count).sum();
     let listed = |(summary, letter): (LetterSummary, DeadLetter)| {
         let key = letter.record.and_then(|record| record.key);
@@ -80,6 +86,7 @@ pub async fn run(args: ListArgs, context: &Context) -> CliResult {
         group: args.selection.group,
         dead_letter_topic: selection.topic,
         count,
+        without_copy,
         reasons: reasons.into_values().collect(),
         dead_letters: first.into_iter().map(listed).collect(),
     };
@@ -112,6 +119,12 @@ fn text(view: &DeadLetters) -> String {
     );
     if view.count == 0 {
         return text;
+    }
+    if view.without_copy > 0 {
+        text += &format!(
+            "There is no copy of the record in {}: a redrive works only while the original exists.\n",
+            counted(view.without_copy)
+        );
     }
     let mut reasons = Rows::new(&["topic", "reason", "count", "oldest", "newest"]);
     for it in &view.reasons {

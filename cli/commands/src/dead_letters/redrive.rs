@@ -7,7 +7,8 @@ use clap::Args;
 use serde::Serialize;
 use tokio::time::Instant;
 use vltava_client::Admin;
-use vltava_proto::v1::DeadLetterResult;
+use vltava_model::configs::table::CLEANUP_POLICY;
+use vltava_proto::v1::{ConfigResource, ConfigTarget, DeadLetterResult};
 
 use super::selection::{LetterSelection, SelectionArgs, counted};
 use crate::client::{self, FirstError};
@@ -32,7 +33,10 @@ Examples:
 
 Each record is appended to its original topic with a fresh delivery count. Other share groups skip it. \
 Consumer groups read it a second time, so the command lists them first. If the command is interrupted or \
-fails, run it again: it resumes without sending records twice.";
+fails, run it again: it resumes without sending records twice.
+
+Records of aborted transactions are refused, and so is a compacted destination, where an old record would \
+overwrite a newer value. Use --to for the dead letters of a compacted topic.";
 
 const DISCARD_EXAMPLES: &str = "\
 Examples:
@@ -131,6 +135,7 @@ async fn run(args: &CommonArgs, action: Action<'_>, context: &Context) -> CliRes
     args.selection.check_found(report.selected)?;
     if let (Action::Redrive { to }, false) = (action, topics.is_empty()) {
         eprint!("{}", other_readers(&Groups::ask(&admin).await, group, &topics, to));
+        warn_of_compaction(&admin, to.map_or(topics, |to| BTreeSet::from([to.to_owned()]))).await;
     }
     let (verb, past) = action.verbs();
     let mut errors = FirstError::default();
@@ -157,6 +162,19 @@ async fn run(args: &CommonArgs, action: Action<'_>, context: &Context) -> CliRes
         false => format!("{past} {} of group {}.\n", counted(report.done), one_line(group)),
     })?;
     errors.into_result()
+}
+
+/// Lets a dry run and the prompt predict the broker's refusal. A redrive does not need DescribeConfigs, so a
+/// failed lookup is not an error.
+async fn warn_of_compaction(admin: &Admin, topics: BTreeSet<String>) {
+    let targets =
+        topics.into_iter().map(|name| ConfigTarget { resource: ConfigResource::Topic.into(), name });
+    for topic in admin.describe_configs(targets.collect()).await.unwrap_or_default() {
+        if topic.entries.iter().any(|it| it.name == CLEANUP_POLICY.name() && it.value.contains("compact")) {
+            let name = topic.target.unwrap_or_default().name;
+            eprintln!("Topic {} is compacted, so its records will be refused: see --to.", one_line(&name));
+        }
+    }
 }
 
 /// Names the groups that will get the records, too.

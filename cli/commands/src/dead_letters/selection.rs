@@ -152,6 +152,7 @@ pub struct LetterSummary {
     pub offset: u64,
     pub attempts: u32,
     pub reason: String,
+    pub has_copy: bool,
 }
 
 impl LetterSummary {
@@ -164,6 +165,7 @@ impl LetterSummary {
             offset: letter.source_offset,
             attempts: letter.delivery_count,
             reason: letter.reason.clone(),
+            has_copy: !letter.lacks_copy,
         }
     }
 }

@@ -85,7 +85,7 @@ fn headers(letter: &DeadLetter) -> Vec<RecordHeader> {
 }
 
 fn block(summary: &LetterSummary, letter: &DeadLetter) -> String {
-    let LetterSummary { id, timestamp_ms, topic, partition, offset, attempts, reason } = summary;
+    let LetterSummary { id, timestamp_ms, topic, partition, offset, attempts, reason, .. } = summary;
     let mut text = format!(
         "Dead letter: {id}\nGiven up:    {}\nReason:      {}\nAttempts:    {attempts}\nRecord:      offset {offset} of {}-{partition}\n",
         time_text(*timestamp_ms),

@@ -1,4 +1,4 @@
-//! The headers of dead letters, which are Kafka's (KIP-1191) and two more, and of redriven records.
+//! The headers of dead letters, which are Kafka's (KIP-1191) and a few more, and of redriven records.
 
 use std::str::FromStr;
 
@@ -21,6 +21,36 @@ pub struct Letter {
     /// Whether an earlier attempt to write it may have succeeded.
     pub may_be_repeated: bool,
     pub copy: Option<Record>,
+    /// The state when the copy was made. `None` outside a transaction, and if an earlier release wrote it.
+    pub transaction: Option<TransactionState>,
+}
+
+/// The state of a record's transaction, as `read_committed` consumers see it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TransactionState {
+    /// The record is at or above the last stable offset.
+    Open,
+    Committed,
+    Aborted,
+}
+
+impl TransactionState {
+    pub fn header(self) -> RecordHeader {
+        let value = match self {
+            Self::Open => "open",
+            Self::Committed => "committed",
+            Self::Aborted => "aborted",
+        };
+        RecordHeader::new(format!("{PREFIX}transaction"), Some(value.into()))
+    }
+
+    fn parse(text: &str) -> Self {
+        match text {
+            "committed" => Self::Committed,
+            "aborted" => Self::Aborted,
+            _ => Self::Open,
+        }
+    }
 }
 
 /// The record that a dead letter is about.
@@ -85,9 +115,15 @@ impl Letter {
             deliveries: parsed(&own, "delivery.count").unwrap_or(0),
             reason: text(&own, "message").unwrap_or_default().to_owned(),
             may_be_repeated: text(&own, "repeated").is_some(),
+            transaction: text(&own, "transaction").map(TransactionState::parse),
             copy: has_copy.then_some(record),
         })
     }
+}
+
+/// The groups that have dead-lettered a record, in order.
+pub fn groups_of(record: &Record) -> impl Iterator<Item = &str> {
+    record.headers.iter().filter_map(|header| text(std::slice::from_ref(header), "group"))
 }
 
 fn text<'a>(headers: &'a [RecordHeader], name: &str) -> Option<&'a str> {

@@ -1,21 +1,18 @@
-//! Appends and reads for the broker itself, at the leader of a partition, which may be another broker.
+//! Reads for the broker itself, at the leader of a partition, which may be another broker.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
-use vltava_broker_core::requests::append::{self, Append};
-use vltava_broker_core::requests::read::{self, Isolation, Position};
+use vltava_broker_core::requests::read::{self, Isolation, Position, Slice};
 use vltava_broker_core::requests::{Caller, Operation, TopicRef, target};
-use vltava_broker_core::shard::command::Acks;
 use vltava_broker_core::state::BrokerState;
+use vltava_commitlog::log::AbortedBatches;
 use vltava_model::batch::{Batch, BatchError, Record};
 use vltava_model::{ErrorCode, Offset, Refusal, TopicPartition};
-use vltava_proto::status;
 use vltava_proto::v1::log_client::LogClient;
-use vltava_proto::v1::produce_request::Payload;
-use vltava_proto::v1::{self, FetchRequest, ProduceRequest, RecordFormat};
+use vltava_proto::v1::{FetchRequest, IsolationLevel, RecordFormat};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Of one read, as stored.
@@ -33,41 +30,15 @@ pub struct ReadRecords {
     pub log_start: Offset,
     /// Decompressed.
     pub bytes: usize,
+    /// The offsets of the batches that belong to transactions.
+    pub transactional: Vec<Range<Offset>>,
 }
 
-/// Returns when every in-sync replica has the batch.
-pub async fn append(
-    state: &Arc<BrokerState>,
-    partition: TopicPartition,
-    batch: Bytes,
-) -> Result<(), Refusal> {
-    let leader = target::leader(state, partition)?;
-    if leader == state.node_id {
-        let append = Append {
-            topic: TopicRef::with_id(partition.topic),
-            partition: partition.partition,
-            acks: Acks::All,
-            timeout: TIMEOUT,
-            expected_epoch: None,
-            transaction: None,
-        };
-        let pending =
-            append::begin(state, &Caller::node(), &append, |_| Ok(batch), std::time::Instant::now());
-        return pending.wait(state).await.map(drop);
-    }
-    let request = ProduceRequest {
-        topic_id: partition.topic.to_bytes().to_vec().into(),
-        partition: partition.partition.get(),
-        acks: v1::Acks::All.into(),
-        timeout_ms: TIMEOUT.as_millis() as u32,
-        payload: Some(Payload::Batch(batch)),
-        ..ProduceRequest::default()
-    };
-    let call = async |channel| LogClient::new(channel).append(request).await;
-    match state.peers.request(leader, 2 * TIMEOUT, call).await?.error {
-        Some(error) => Err(Refusal::new(status::code_of(&error), error.message)),
-        None => Ok(()),
-    }
+struct LeaderSlice {
+    slice: Slice,
+    log_start: Offset,
+    /// The high watermark or the last stable offset, depending on the isolation.
+    readable_end: Offset,
 }
 
 /// Reads from an offset that was committed once. If it was deleted since, there are no records, and `next` is the
@@ -77,63 +48,102 @@ pub async fn read(
     partition: TopicPartition,
     from: Offset,
 ) -> Result<ReadRecords, Refusal> {
-    let (bytes, log_start) = match read_batches(state, partition, from).await {
-        Err(refusal) if refusal.code == ErrorCode::OffsetOutOfRange => {
-            let log_start = refusal.log_start.unwrap_or_default();
-            let next = if from < log_start { log_start } else { Offset::MAX };
-            return Ok(ReadRecords { next, log_start, ..ReadRecords::default() });
-        }
-        read => read?,
-    };
-    if bytes.is_empty() {
-        let message =
-            format!("offset {from} can't be read yet: the partition's high watermark is not beyond it");
-        return Err(Refusal::new(ErrorCode::OffsetNotAvailable, message));
-    }
-    let decoded = vltava_threads::offload(move || decode(bytes, from)).await;
-    let read = decoded.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
-    Ok(ReadRecords { log_start, ..read })
+    read_isolated(state, partition, from, Isolation::ReadUncommitted)
+        .await?
+        .ok_or_else(|| not_available(from))
 }
 
-/// With the log start.
+/// Like [`read()`], but returns `None` if the isolation level does not allow reading the offset yet.
+pub async fn read_isolated(
+    state: &Arc<BrokerState>,
+    partition: TopicPartition,
+    from: Offset,
+    isolation: Isolation,
+) -> Result<Option<ReadRecords>, Refusal> {
+    let LeaderSlice { slice, log_start, readable_end } =
+        match read_batches(state, partition, from, isolation).await {
+            Err(refusal) if refusal.code == ErrorCode::OffsetOutOfRange => {
+                let log_start = refusal.log_start.unwrap_or_default();
+                let next = if from < log_start { log_start } else { Offset::MAX };
+                return Ok(Some(ReadRecords { next, log_start, ..ReadRecords::default() }));
+            }
+            read => read?,
+        };
+    if slice.next <= from {
+        return if readable_end <= from { Ok(None) } else { Err(not_available(from)) };
+    }
+    let read = vltava_threads::joined(vltava_threads::offload(move || decode(slice, from))).await?;
+    Ok(Some(ReadRecords { log_start, ..read }))
+}
+
+fn not_available(offset: Offset) -> Refusal {
+    let message =
+        format!("offset {offset} can't be read yet: the partition's high watermark is not beyond it");
+    Refusal::new(ErrorCode::OffsetNotAvailable, message)
+}
+
 async fn read_batches(
     state: &Arc<BrokerState>,
     partition: TopicPartition,
     offset: Offset,
-) -> Result<(Bytes, Offset), Refusal> {
+    isolation: Isolation,
+) -> Result<LeaderSlice, Refusal> {
     let leader = target::leader(state, partition)?;
     if leader == state.node_id {
         let topic = TopicRef::with_id(partition.topic);
         let handle = target::partition(state, &Caller::node(), Operation::Read, topic, partition.partition)?;
         let log_start = handle.shared().log_start();
-        let isolation = Isolation::ReadUncommitted;
+        let readable_end = handle.shared().readable_end(isolation);
         let position = Position { handle, offset, max_bytes: READ_BYTES, epoch: None, isolation };
-        return Ok((read::read_uncounted(state, &position).await?.bytes, log_start));
+        return Ok(LeaderSlice {
+            slice: read::read_uncounted(state, &position).await?,
+            log_start,
+            readable_end,
+        });
     }
+    let isolation_level = match isolation {
+        Isolation::ReadUncommitted => IsolationLevel::ReadUncommitted,
+        Isolation::ReadCommitted => IsolationLevel::ReadCommitted,
+    };
     let request = FetchRequest {
         topic_id: partition.topic.to_bytes().to_vec().into(),
         partition: partition.partition.get(),
         offset: offset.get(),
         max_bytes: READ_BYTES as u32,
         format: RecordFormat::Batches.into(),
+        isolation_level: isolation_level.into(),
         ..FetchRequest::default()
     };
     let call = async |channel| {
         LogClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).fetch(request).await
     };
     let response = state.peers.request(leader, TIMEOUT, call).await?;
-    Ok((response.batches, Offset::new(response.log_start_offset)))
+    Ok(LeaderSlice {
+        // The leader has already removed aborted batches.
+        slice: Slice {
+            bytes: response.batches,
+            next: Offset::new(response.next_offset),
+            aborted: Vec::new(),
+        },
+        log_start: Offset::new(response.log_start_offset),
+        readable_end: Offset::new(response.high_watermark),
+    })
 }
 
-fn decode(bytes: Bytes, from: Offset) -> Result<ReadRecords, BatchError> {
-    let mut read = ReadRecords::default();
-    for batch in Batch::split(bytes, usize::MAX)? {
+fn decode(slice: Slice, from: Offset) -> Result<ReadRecords, BatchError> {
+    let aborted = AbortedBatches::new(&slice.aborted);
+    let mut read = ReadRecords { next: slice.next, ..ReadRecords::default() };
+    for batch in Batch::split(slice.bytes, usize::MAX)? {
+        let header = batch.header();
         if read.bytes >= DECOMPRESSED_BYTES {
+            read.next = header.base_offset;
             break;
         }
-        read.next = batch.header().end_offset();
-        if batch.header().is_control {
+        if header.is_control || aborted.contains(header) {
             continue;
+        }
+        if header.is_transactional {
+            read.transactional.push(header.base_offset..header.end_offset());
         }
         let records = batch.records()?;
         read.bytes += records.decompressed_bytes();

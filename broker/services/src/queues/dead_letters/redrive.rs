@@ -10,21 +10,17 @@ use vltava_broker_core::requests::{Caller, Operation, TopicRef, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::{DeadLetterChange, DeadLetterState, RedriveProducer, RedriveStep};
 use vltava_metadata::TopicImage;
-use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp, Record, record_len_bound};
+use vltava_model::batch::{ProducerStamp, Record};
 use vltava_model::key_hash::partition_of_key;
-use vltava_model::{ErrorClass, ErrorCode, Offset, PartitionIndex, Refusal, Sequence, TopicPartition};
+use vltava_model::{ErrorCode, Offset, PartitionIndex, Refusal, Sequence, TopicId, TopicPartition};
 
+use super::encoder::{BatchEncoder, record_bytes};
 use super::headers::{self, Letter, Source};
-use super::leaders;
 use super::list::READ_TIME;
 use super::originals::Originals;
 use super::partition::DeadLetterPartition;
-
-/// Another record is added to a step up to this size, or that of the target's batches.
-const STEP_BYTES: usize = 1 << 20;
-/// What a batch needs beside its records, also when compression makes them larger, as a part of its limit and in bytes.
-const OVERHEAD_DIVISOR: usize = 64;
-const OVERHEAD_BYTES: usize = 128;
+use super::redrive_rules;
+use crate::idempotent_append;
 
 /// By the offsets of dead letters: whether each is done.
 pub type Results = BTreeMap<Offset, Result<(), Refusal>>;
@@ -71,13 +67,27 @@ pub async fn redrive(
     let NamedLetters { letters, mut results, empty } = select(partition, &state, offsets).await?;
     let mut originals = Originals::new(broker, caller);
     let deadline = Instant::now() + READ_TIME;
-    let (mut records, mut bytes, mut bytes_max) = (Vec::new(), 0, STEP_BYTES);
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    let mut bytes_max = usize::MAX;
     for (place, letter) in letters.iter().enumerate() {
-        let routed = originals.record_of(letter).await?.and_then(|record| {
+        if place > 0 && Instant::now() >= deadline {
+            results.retain(|offset, _| *offset < letter.offset);
+            break;
+        }
+        let record = match redrive_rules::transaction_refusal(&mut originals, letter).await? {
+            Some(refusal) => Err(refusal),
+            None => originals.record_of(letter).await?,
+        };
+        let routed = async {
+            let mut record = record?;
             let topic = to.clone().map_or_else(|| source_topic(broker, caller, &letter.source), Ok)?;
-            Ok((topic, record))
-        });
-        let (topic, mut record) = match routed {
+            // The header of an earlier redrive does not count towards the size either.
+            headers::set_redriven_for(&mut record.headers, None, &topic.name);
+            redrive_rules::check_destination(broker, &topic, &record).await?;
+            Ok::<_, Refusal>((topic, record))
+        };
+        let (topic, mut record) = match routed.await {
             Ok(routed) => routed,
             Err(refusal) => {
                 results.insert(letter.offset, Err(refusal));
@@ -85,10 +95,9 @@ pub async fn redrive(
             }
         };
         headers::set_redriven_for(&mut record.headers, to.is_none().then_some(&partition.group), &topic.name);
-        bytes += record_len_bound(record.key.as_deref(), record.value.as_deref(), &record.headers);
-        bytes_max = bytes_max.min(batch_room(broker, &topic));
-        let is_late = place > 0 && Instant::now() >= deadline;
-        if is_late || (bytes > bytes_max && !records.is_empty()) {
+        bytes += record_bytes(&record);
+        bytes_max = bytes_max.min(BatchEncoder::for_topic(broker, topic.id).room());
+        if bytes > bytes_max && !records.is_empty() {
             results.retain(|offset, _| *offset < letter.offset);
             break;
         }
@@ -126,8 +135,13 @@ async fn finish_step(partition: &DeadLetterPartition) -> Result<Arc<DeadLetterSt
                 continue;
             };
             let target = rest[place].1;
-            let topic = broker.image().topic(target.topic).cloned();
-            if let (Ok(mut record), Some(topic)) = (originals.record_of(letter).await?, topic) {
+            let record = originals.record_of(letter).await?;
+            if let (Err(_), Some(source)) = (&record, letter.source.topic_id) {
+                existing_topic(broker, source)?;
+            }
+            let topic = existing_topic(broker, target.topic)?;
+            let topic = topic.filter(|topic| redrive_rules::check_not_compacted(broker, topic).is_ok());
+            if let (Ok(mut record), Some(topic)) = (record, topic) {
                 let group = step.is_for_group.then_some(&partition.group);
                 headers::set_redriven_for(&mut record.headers, group, &topic.name);
                 records.push(Redriven { letter: letter.offset, target, record });
@@ -138,7 +152,23 @@ async fn finish_step(partition: &DeadLetterPartition) -> Result<Arc<DeadLetterSt
     Ok(send(partition, producer, records).await?.1)
 }
 
-/// Sends the records of a saved step, and ends it. After an error that may pass, it stays for the next request.
+/// Returns `None` if a topic of an unfinished step is gone for good. While it can be undeleted, the step must
+/// stay: its dead letters would become open again although their records may have been appended.
+fn existing_topic(state: &BrokerState, id: TopicId) -> Result<Option<Arc<TopicImage>>, Refusal> {
+    match state.image().stored_topic(id) {
+        Some(topic) if topic.is_deleted() => {
+            let message = format!(
+                "an interrupted redrive needs the deleted topic '{0}' to finish without duplicates: run `vltava \
+                 topics undelete {0}`, or `vltava topics purge {0}` to remove the topic permanently",
+                topic.name
+            );
+            Err(Refusal::new(ErrorCode::PolicyViolation, message))
+        }
+        topic => Ok(topic.cloned()),
+    }
+}
+
+/// Sends the records of a saved step, and ends it. Unless every outcome is known, it stays for the next request.
 async fn send(
     partition: &DeadLetterPartition,
     producer: RedriveProducer,
@@ -146,22 +176,23 @@ async fn send(
 ) -> Result<(Results, Arc<DeadLetterState>), Refusal> {
     let broker = partition.broker();
     let stamp = ProducerStamp { id: producer.id, epoch: producer.epoch, base_sequence: Sequence::ZERO };
-    let now_ms = broker.clock.now_ms();
     let mut results = Results::new();
     records.sort_by_key(|it| it.target);
     for records in records.chunk_by(|a, b| a.target == b.target) {
-        let append = async {
-            // The original may have fitted its topic only compressed.
-            let mut batch = BatchBuilder::new(Compression::Lz4).producer(stamp);
-            for Redriven { record, .. } in records {
-                batch.append(now_ms, record.key.as_deref(), record.value.as_deref(), &record.headers)?;
-            }
-            leaders::append(broker, records[0].target, batch.build()).await
+        let target = records[0].target;
+        let contents: Vec<Record> = records.iter().map(|it| it.record.clone()).collect();
+        let result = match BatchEncoder::for_topic(broker, target.topic).encode(contents, Some(stamp)).await {
+            Ok(batch) => match idempotent_append::append(broker, target, batch).await {
+                Err(refusal)
+                    if !matches!(refusal.code, ErrorCode::InvalidRecord | ErrorCode::MessageTooLarge) =>
+                {
+                    return Err(refusal);
+                }
+                result => result,
+            },
+            Err(error) => Err(Refusal::from(error)),
         };
-        match append.await {
-            Err(refusal) if refusal.code.class() != ErrorClass::GiveUp => return Err(refusal),
-            result => results.extend(records.iter().map(|it| (it.letter, result.clone()))),
-        }
+        results.extend(records.iter().map(|it| (it.letter, result.clone())));
     }
     let sent = results.iter().filter(|(_, result)| result.is_ok()).map(|(offset, _)| *offset).collect();
     let state = partition.change(DeadLetterChange::EndStep { producer, sent }, Vec::new()).await?;
@@ -221,11 +252,4 @@ fn target_partition(
         Some(key) => partition_of_key(key, count),
         None => PartitionIndex::new(source.partition.get() % count),
     }
-}
-
-/// How many bytes of records a batch for this topic can have.
-fn batch_room(state: &BrokerState, topic: &TopicImage) -> usize {
-    let limit = usize::try_from(state.topic_config(topic.id).max_message_bytes).unwrap_or(usize::MAX);
-    let limit = limit.min(state.options.max_batch_bytes);
-    (limit - limit / OVERHEAD_DIVISOR).saturating_sub(OVERHEAD_BYTES)
 }

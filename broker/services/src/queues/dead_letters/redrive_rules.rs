@@ -1,0 +1,97 @@
+//! A redrive is a retry for one group, but a write for every reader of its destination. These rules refuse
+//! the records that would harm those readers.
+
+use vltava_broker_core::state::BrokerState;
+use vltava_metadata::TopicImage;
+use vltava_model::batch::Record;
+use vltava_model::seeded::{SeededBug, seeded};
+use vltava_model::{ErrorCode, Refusal};
+
+use super::encoder::BatchEncoder;
+use super::headers::{Letter, TransactionState};
+use super::originals::Originals;
+
+/// The controller refuses loops of `deliver.to`, and chains that are much shorter than this.
+const HOPS_MAX: usize = 1_000;
+
+/// `record` does not have the header `redriven-for` yet.
+pub async fn check_destination(
+    state: &BrokerState,
+    topic: &TopicImage,
+    record: &Record,
+) -> Result<(), Refusal> {
+    let name = &topic.name;
+    if topic.is_internal {
+        return Err(Refusal::internal_topic(name));
+    }
+    check_not_compacted(state, topic)?;
+    if state.topic_config(topic.id).delivery.is_some() && vltava_schedule::is_replacement(&record.headers) {
+        let message = format!(
+            "the record has the header deliver-replace, so it would replace newer records that wait in topic \
+             '{name}': send it to another topic with --to, or discard it"
+        );
+        return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+    }
+    let encoder = BatchEncoder::for_topic(state, topic.id);
+    if !encoder.fits(record).await {
+        let message = format!(
+            "the record exceeds the {} bytes that topic '{name}' accepts: raise its max.message.bytes, or send the \
+             record to another topic with --to",
+            encoder.bytes_max
+        );
+        return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
+    }
+    Ok(())
+}
+
+/// Looking for a newer record with the key would not be enough, because one can arrive before the append.
+pub fn check_not_compacted(state: &BrokerState, topic: &TopicImage) -> Result<(), Refusal> {
+    let image = state.image();
+    let mut topic = topic;
+    for _ in 0..HOPS_MAX {
+        let config = state.topic_config(topic.id);
+        if config.cleanup.compact && !seeded(SeededBug::RedrivesOverNewerValues) {
+            let message = format!(
+                "topic '{}' is compacted, so a redrive could overwrite a newer value or revive a deleted key: use \
+                 --to with a topic that has cleanup.policy=delete, and let the group read that",
+                topic.name
+            );
+            return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+        }
+        let Some(next) = config.delivery.as_ref().and_then(|it| image.topic_named(&it.target)) else { break };
+        topic = next;
+    }
+    Ok(())
+}
+
+/// Why `read_committed` consumers must not see the record, if they must not.
+///
+/// # Errors
+/// When the original's partition can't be read now.
+pub async fn transaction_refusal(
+    originals: &mut Originals<'_>,
+    letter: &Letter,
+) -> Result<Option<Refusal>, Refusal> {
+    if seeded(SeededBug::RedrivesAborted) {
+        return Ok(None);
+    }
+    let current = match letter.transaction {
+        Some(TransactionState::Open) | None => originals.transaction_of(letter).await?,
+        ended => ended,
+    };
+    let message = match (current, letter.transaction) {
+        (Some(TransactionState::Committed), _) | (None, None) => return Ok(None),
+        (Some(TransactionState::Aborted), _) => {
+            "the record's transaction was aborted, and a redrive would show it to read_committed consumers: discard \
+             it, and set share.isolation.level=read_committed on the group"
+        }
+        (Some(TransactionState::Open), _) => {
+            "the record's transaction, or an earlier one in its partition, is still open: retry when it has ended"
+        }
+        (None, Some(_)) => {
+            "the record was dead-lettered during its transaction, whose outcome is unknown because the original was \
+             deleted: inspect it with `vltava dead-letters show`, and produce it again if it is valid"
+        }
+    };
+    Ok(Some(Refusal::new(ErrorCode::PolicyViolation, message)))
+}
