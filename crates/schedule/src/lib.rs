@@ -38,4 +38,4 @@ pub use log::{CommittedBatches, ScheduleLog};
 pub use progress::{Mark, Position, Progress};
 pub use schedule::{LeaderLog, Schedule, ScheduleError, StepBatches, Summary};
 pub use state::{Route, ScheduleState, Step};
-pub use timing::{Effect, Timing, TimingError, is_replacement};
+pub use timing::{Effect, Timing, TimingError, implausible_header_warning, is_replacement};

@@ -1,8 +1,11 @@
 //! When a record is due, and whether it replaces others: by its headers and its batch alone, so that every replica
 //! finds the same. What was accepted once must be read alike for ever.
 
+use chrono::{DateTime, Datelike};
 use vltava_model::batch::{BatchHeader, RecordHeader, RecordView};
+use vltava_model::durations::{DurationError, parse_duration_ms};
 use vltava_model::seeded::{SeededBug, seeded};
+use vltava_model::timestamps::{is_plausible_time, parse_zoned_time, utc_text};
 
 pub(crate) const DELIVER_AT: &str = "deliver-at";
 pub(crate) const DELIVER_AFTER: &str = "deliver-after";
@@ -14,7 +17,6 @@ pub(crate) const DELIVERED_AT: &str = "delivered-at";
 const DUE_MAX_MS: i64 = 253_402_300_799_999;
 /// As milliseconds these are in 1970; as seconds, between 2001 and 2286.
 const LIKE_SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
-const UNITS: [(&str, i64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 /// How much of a value an error repeats, in bytes.
 const SHOWN_BYTES: usize = 64;
 
@@ -44,13 +46,18 @@ pub enum TimingError {
     #[error("its header {DELIVER_AT} is {0}, which looks like seconds: give milliseconds since 1970")]
     Seconds(i64),
     #[error(
-        "its header {DELIVER_AFTER} is {0:?}, not a duration with units, as in 500ms, 90s, 5m, 1h30m or 7d"
+        "its header {DELIVER_AFTER} is {0:?}, not a duration with units, as in 500ms, 1.5s, 1h30m, 7d or PT5M"
     )]
     Duration(String),
     #[error("its header {0} names a time after the year 9999")]
     TooLate(&'static str),
     #[error("it has the header {DELIVER_REPLACE}, but no key that says which records it replaces")]
     NoKey,
+    #[error(
+        "its header {header} is {value:?}, which earlier releases can't read: run `vltava upgrade finalize`, or \
+         write it as in 2030-01-31T09:00:00+01:00 or 1h30m"
+    )]
+    NeedsUpgrade { header: &'static str, value: String },
 }
 
 impl Timing {
@@ -80,6 +87,20 @@ impl Timing {
         Ok(Self { due_ms: at.or(after).unwrap_or(default_ms).max(0), effect })
     }
 
+    /// Refuses valid headers that release 0.3.0 can't parse: as a leader, it would never deliver the record.
+    pub fn check_readable_at_level_3(record: &RecordView<'_>) -> Result<(), TimingError> {
+        for (name, value) in record.headers() {
+            let value = value.unwrap_or_default().trim_ascii();
+            if name == DELIVER_AT.as_bytes() && number(value).is_none() && !is_rfc_3339(value) {
+                return Err(TimingError::NeedsUpgrade { header: DELIVER_AT, value: shown(value) });
+            }
+            if name == DELIVER_AFTER.as_bytes() && !has_level_3_units(value) {
+                return Err(TimingError::NeedsUpgrade { header: DELIVER_AFTER, value: shown(value) });
+            }
+        }
+        Ok(())
+    }
+
     /// For a record of a log; `None` if it was appended while the topic had no `deliver.to`.
     #[inline]
     pub fn of(batch: &BatchHeader, record: &RecordView<'_>) -> Option<Self> {
@@ -104,13 +125,29 @@ pub(crate) fn is_copied(name: &[u8]) -> bool {
     !is_own || seeded(SeededBug::CopiesScheduleHeaders)
 }
 
+/// A warning if this header is a `deliver-at` with a number that was probably meant as a delay or a date.
+/// Such numbers have always been accepted, so they can't be refused.
+pub fn implausible_header_warning(name: &[u8], value: &[u8]) -> Option<String> {
+    if name != DELIVER_AT.as_bytes() {
+        return None;
+    }
+    let value = value.trim_ascii();
+    let due_ms = number(value).filter(|ms| !is_plausible_time(*ms) && date(value).is_ok())?;
+    Some(format!(
+        "the header {DELIVER_AT}={due_ms} is read as {}; if you meant another time, write milliseconds since 1970 \
+         or a date as in 2030-01-31T09:00Z, or use {DELIVER_AFTER} for a delay",
+        utc_text(due_ms)
+    ))
+}
+
 fn date(value: &[u8]) -> Result<i64, TimingError> {
     let due_ms = match number(value) {
-        (Some(number), []) if LIKE_SECONDS.contains(&number) => return Err(TimingError::Seconds(number)),
-        (Some(number), []) => number,
-        _ => {
-            let text = std::str::from_utf8(value).ok();
-            let date = text.and_then(|text| chrono::DateTime::parse_from_rfc3339(text).ok());
+        Some(number) if LIKE_SECONDS.contains(&number) => return Err(TimingError::Seconds(number)),
+        Some(number) => number,
+        None => {
+            let date = std::str::from_utf8(value).ok().and_then(parse_zoned_time);
+            // With an abbreviated year, the record would be delivered at once.
+            let date = date.filter(|date| date.year() >= 1000 || is_rfc_3339(value));
             let date = date.ok_or_else(|| TimingError::Date(shown(value)))?;
             // Rounded up: never early.
             date.timestamp_millis() + i64::from(date.timestamp_subsec_nanos() % 1_000_000 != 0)
@@ -119,23 +156,36 @@ fn date(value: &[u8]) -> Result<i64, TimingError> {
     within_range(due_ms, DELIVER_AT)
 }
 
-/// Numbers with units, in milliseconds. A bare one might mean either seconds or milliseconds.
+/// Returns milliseconds. A negative delay, as computed from a deadline that has passed, counts as 0.
 fn duration(value: &[u8]) -> Result<i64, TimingError> {
-    let (mut sum, mut rest) = (0_i64, value);
-    while value != b"0" && (rest.len() == value.len() || !rest.is_empty()) {
-        let (count, after) = number(rest);
-        let unit = UNITS.iter().find_map(|(name, ms)| Some((*ms, after.strip_prefix(name.as_bytes())?)));
-        let (count, (unit_ms, after)) = count.zip(unit).ok_or_else(|| TimingError::Duration(shown(value)))?;
-        (sum, rest) = (sum.saturating_add(count.saturating_mul(unit_ms)), after);
-    }
-    Ok(sum)
+    let invalid = || TimingError::Duration(shown(value));
+    let text = std::str::from_utf8(value).map_err(|_| invalid())?;
+    let parsed = match text.strip_prefix('-') {
+        Some(length) => parse_duration_ms(length).map(|_| 0),
+        // Java puts a sign on each field.
+        None if text.starts_with("PT-") => parse_duration_ms(&text.replace('-', "")).map(|_| 0),
+        None => parse_duration_ms(text),
+    };
+    parsed.map_err(|error| match error {
+        DurationError::Invalid(_) => invalid(),
+        DurationError::TooLong(_) => TimingError::TooLate(DELIVER_AFTER),
+    })
 }
 
-/// The leading digits, and what follows them.
-fn number(text: &[u8]) -> (Option<i64>, &[u8]) {
-    let (digits, rest) = text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count());
-    let add = |sum: i64, digit: &u8| sum.saturating_mul(10).saturating_add(i64::from(digit - b'0'));
-    ((!digits.is_empty()).then(|| digits.iter().fold(0, add)), rest)
+/// Saturates instead of overflowing.
+fn number(digits: &[u8]) -> Option<i64> {
+    let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
+    is_number.then(|| {
+        digits.iter().fold(0_i64, |sum, digit| sum.saturating_mul(10).saturating_add(i64::from(digit - b'0')))
+    })
+}
+
+fn is_rfc_3339(value: &[u8]) -> bool {
+    std::str::from_utf8(value).is_ok_and(|text| DateTime::parse_from_rfc3339(text).is_ok())
+}
+
+fn has_level_3_units(duration: &[u8]) -> bool {
+    duration.split(u8::is_ascii_digit).all(|unit| matches!(unit, b"" | b"ms" | b"s" | b"m" | b"h" | b"d"))
 }
 
 fn within_range(due_ms: i64, header: &'static str) -> Result<i64, TimingError> {
@@ -191,8 +241,17 @@ mod tests {
         ] {
             assert_eq!(due(&[(DELIVER_AT, text)]), Ok(ms), "{text}");
         }
-        for text in ["", "tomorrow", "2027-01-15", "2027-01-15T08:00:00", "2027-02-30T08:00:00Z", "-5", "1.5"]
-        {
+        for text in [
+            "",
+            "tomorrow",
+            "2027-01-15",
+            "2027-01-15T08:00:00",
+            "2027-02-30T08:00:00Z",
+            "-5",
+            "1.5",
+            "30-01-31T09:00Z",
+            "now",
+        ] {
             assert_eq!(due(&[(DELIVER_AT, text)]), Err(TimingError::Date(text.to_owned())));
         }
         assert_eq!(due(&[(DELIVER_AT, "1800000000")]), Err(TimingError::Seconds(1_800_000_000)));
@@ -206,11 +265,40 @@ mod tests {
         {
             assert_eq!(due(&[(DELIVER_AFTER, text)]), Ok(APPENDED + ms), "{text}");
         }
-        for text in ["", "90", "s", "5 m", "1h30", "-1s", "1.5h", "2w", "5min"] {
+        for text in ["", "90", "s", "1h30", "-1", "--1s", "P1M"] {
             assert_eq!(due(&[(DELIVER_AFTER, text)]), Err(TimingError::Duration(text.to_owned())));
         }
         let endless = format!("{}d", "9".repeat(30));
         assert_eq!(due(&[(DELIVER_AFTER, &endless)]), Err(TimingError::TooLate(DELIVER_AFTER)));
+    }
+
+    #[test]
+    fn spellings_that_an_earlier_release_can_not_read_need_a_later_level() {
+        for (name, text, delay_ms, is_old) in [
+            (DELIVER_AFTER, "0", 0, true),
+            (DELIVER_AFTER, "1m1s1ms", 61_001, true),
+            (DELIVER_AT, " 1800000000000", 0, true),
+            (DELIVER_AT, "2027-01-15 08:00:00z", 0, true),
+            (DELIVER_AFTER, "1.5s", 1500, false),
+            (DELIVER_AFTER, "1S", 1000, false),
+            (DELIVER_AFTER, "1m 1s", 61_000, false),
+            (DELIVER_AFTER, "PT5M", 300_000, false),
+            (DELIVER_AFTER, "-5s", 0, false),
+            (DELIVER_AFTER, "PT-1M-5S", 0, false),
+            (DELIVER_AT, "2027-01-15T08:00Z", 0, false),
+            (DELIVER_AT, "2027-01-15T09:00:00+0100", 0, false),
+            (DELIVER_AT, "20270115T080000Z", 0, false),
+        ] {
+            assert_eq!(due(&[(name, text)]), Ok(APPENDED + delay_ms), "{text}");
+            let mut batch = BatchBuilder::new(Compression::None);
+            batch.append(5, None, None, &[RecordHeader::new(name, Some(text.into()))]).unwrap();
+            let mut is_readable = None;
+            batch
+                .build_batch()
+                .visit(|record| is_readable = Some(Timing::check_readable_at_level_3(&record).is_ok()))
+                .unwrap();
+            assert_eq!(is_readable, Some(is_old), "{text}");
+        }
     }
 
     #[test]

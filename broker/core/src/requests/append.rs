@@ -230,8 +230,16 @@ fn prepare(
         append.transaction.ok_or_else(no_transactional_id)?;
         membership::check_level(state)?;
     }
-    let validation::ValidatedBatch { batch, append_time_ms } =
+    let validation::ValidatedBatch { batch, append_time_ms, warning } =
         validation::validate(batch, &config, wall_ms, max)?;
+    if config.delivery.is_some() {
+        validation::check_schedule_level(&batch, state.image().level())?;
+    }
+    if let Some(warning) = warning
+        && let Some(left_out) = vltava_transport::client_log::admit(caller.host)
+    {
+        tracing::warn!(partition = handle.shared().name(), client = %caller.host, "{warning}{left_out}");
+    }
     handle.shared().traffic().topic().producers().record(caller, wall_ms);
     let timeout = if append.timeout.is_zero() { DEFAULT_TIMEOUT } else { append.timeout.min(MAX_TIMEOUT) };
     let (expected_epoch, origin) = match append.transaction {

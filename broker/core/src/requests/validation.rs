@@ -3,8 +3,9 @@
 
 use vltava_model::batch::{Batch, Record, RecordView, RecordsSummary, TimestampType};
 use vltava_model::configs::TopicConfig;
-use vltava_model::{ErrorCode, Refusal};
-use vltava_schedule::Timing;
+use vltava_model::timestamps::is_plausible_time;
+use vltava_model::{ErrorCode, Level, Refusal};
+use vltava_schedule::{Timing, implausible_header_warning};
 
 /// Limit on the record errors of a rejected batch. Above it none is listed, and the error applies to the
 /// whole batch.
@@ -16,6 +17,8 @@ pub struct ValidatedBatch {
     pub batch: Batch,
     /// Set with `LogAppendTime`.
     pub append_time_ms: Option<i64>,
+    /// Describes the first record that is valid but probably not what its producer meant.
+    pub warning: Option<String>,
 }
 
 /// Why a batch is rejected.
@@ -49,9 +52,9 @@ pub fn validate(
 ) -> Result<ValidatedBatch, InvalidBatch> {
     if let Some(delivery) = &config.delivery {
         let due_ms = now_ms.saturating_add_unsigned(delivery.delay_ms);
-        let summary = validate_scheduled(&batch, now_ms, due_ms)?;
+        let (summary, warning) = validate_scheduled(&batch, now_ms, due_ms)?;
         let batch = compress(batch.with_due_time(now_ms, due_ms), &summary, config, max)?;
-        return Ok(ValidatedBatch { batch, append_time_ms: Some(now_ms) });
+        return Ok(ValidatedBatch { batch, append_time_ms: Some(now_ms), warning });
     }
     let summary = batch.validate_records()?;
     // Overrides whatever the client wrote into the header.
@@ -66,19 +69,46 @@ pub fn validate(
     }
     let batch = if is_stamped { batch.with_append_time(now_ms) } else { batch };
     let batch = compress(batch, &summary, config, max)?;
-    Ok(ValidatedBatch { batch, append_time_ms: is_stamped.then_some(now_ms) })
+    Ok(ValidatedBatch { batch, append_time_ms: is_stamped.then_some(now_ms), warning: None })
 }
 
-/// Also checks the headers that say when each record is due.
-fn validate_scheduled(batch: &Batch, now_ms: i64, due_ms: i64) -> Result<RecordsSummary, InvalidBatch> {
+/// Also checks the headers that say when each record is due, and returns the first warning about them.
+fn validate_scheduled(
+    batch: &Batch,
+    now_ms: i64,
+    due_ms: i64,
+) -> Result<(RecordsSummary, Option<String>), InvalidBatch> {
     let mut errors = RecordErrors::default();
-    let check = |record: RecordView<'_>| {
-        if let Err(error) = Timing::parse(&record, now_ms, due_ms) {
+    let mut warning: Option<String> = None;
+    let summary =
+        batch.validate_and_visit(|record: RecordView<'_>| match Timing::parse(&record, now_ms, due_ms) {
+            Ok(timing) if warning.is_none() && !is_plausible_time(timing.due_ms) => {
+                warning = record.headers().find_map(|(name, value)| implausible_header_warning(name, value?));
+            }
+            Ok(_) => {}
+            Err(error) => {
+                errors.add(record.offset.since(batch.header().base_offset) as u32, error.to_string())
+            }
+        })?;
+    if errors.count == 0 {
+        Ok((summary, warning))
+    } else {
+        Err(errors.into_invalid_batch(ErrorCode::InvalidRecord))
+    }
+}
+
+/// Checks that every broker of a cluster at this level can read the due times of a validated batch.
+pub fn check_schedule_level(batch: &Batch, level: Level) -> Result<(), InvalidBatch> {
+    if level >= Level::ISO_SCHEDULE_HEADERS {
+        return Ok(());
+    }
+    let mut errors = RecordErrors::default();
+    batch.visit(|record| {
+        if let Err(error) = Timing::check_readable_at_level_3(&record) {
             errors.add(record.offset.since(batch.header().base_offset) as u32, error.to_string());
         }
-    };
-    let summary = batch.validate_and_visit(check)?;
-    if errors.count == 0 { Ok(summary) } else { Err(errors.into_invalid_batch(ErrorCode::InvalidRecord)) }
+    })?;
+    if errors.count == 0 { Ok(()) } else { Err(errors.into_invalid_batch(ErrorCode::InvalidRecord)) }
 }
 
 #[derive(Default)]

@@ -143,6 +143,12 @@ impl ProduceArgs {
     }
 
     fn record(&self, parts: RecordParts) -> Record {
+        for header in &parts.headers {
+            let value = header.value.as_deref().unwrap_or_default();
+            if let Some(warning) = vltava_schedule::implausible_header_warning(header.key.as_bytes(), value) {
+                crate::times::warn_once(&warning);
+            }
+        }
         let partition = self.partition.or(parts.partition.filter(|_| self.keep_partitions));
         Record {
             topic_id: None,
