@@ -62,6 +62,21 @@ impl OffsetRanges {
         distances.chunks(2).map(range).collect()
     }
 
+    /// The difference.
+    pub fn without(&self, other: &Self) -> Self {
+        let mut kept = Vec::new();
+        for range in &self.0 {
+            let mut start = range.start;
+            let holes = &other.0[other.0.partition_point(|hole| hole.end <= range.start)..];
+            for hole in holes.iter().take_while(|hole| hole.start < range.end) {
+                kept.push(start..hole.start);
+                start = hole.end;
+            }
+            kept.push(start..range.end);
+        }
+        kept.into_iter().collect()
+    }
+
     /// The union.
     pub fn with(&self, more: impl IntoIterator<Item = Range<Offset>>) -> Self {
         self.0.iter().cloned().chain(more).collect()
@@ -91,6 +106,21 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn the_difference_matches_that_of_bit_sets() {
+        fn of_bits(bits: u8) -> OffsetRanges {
+            (0..8_u64)
+                .filter(|at| (bits >> at) & 1 == 1)
+                .map(|at| Offset::new(at)..Offset::new(at + 1))
+                .collect()
+        }
+        for one in 0..64 {
+            for other in 0..64 {
+                assert_eq!(of_bits(one).without(&of_bits(other)), of_bits(one & !other));
+            }
+        }
+    }
 
     proptest! {
         #[test]

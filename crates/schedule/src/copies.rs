@@ -7,6 +7,7 @@ use vltava_model::batch::{
 };
 use vltava_model::{Offset, PartitionIndex};
 
+use crate::key_digest::KeyDigest;
 use crate::log::ScheduleLog;
 use crate::progress::Position;
 use crate::state::Route;
@@ -45,7 +46,7 @@ pub enum RefusalCause {
 pub(crate) struct RecordCopy {
     pub position: Position,
     partition: PartitionIndex,
-    has_key: bool,
+    pub key: Option<KeyDigest>,
     /// Of the batch that it comes from.
     compression: Compression,
     /// `None` if it has too many headers.
@@ -64,7 +65,7 @@ impl RecordCopy {
             record.copy(timing::is_copied, (DELIVERED_AT.as_bytes(), decimal(due_ms, &mut [0; 20])));
         let position = Position { due_ms, offset: record.offset };
         let compression = batch.header().compression;
-        Some(Self { position, partition, has_key: record.key.is_some(), compression, content })
+        Some(Self { position, partition, key: record.key.map(KeyDigest::of), compression, content })
     }
 
     fn bytes(&self) -> usize {
@@ -79,7 +80,7 @@ impl RecordCopy {
         };
         match &self.content {
             None => Some(RefusalCause::TooManyHeaders),
-            Some(_) if target.needs_keys && !self.has_key => Some(RefusalCause::NoKey),
+            Some(_) if target.needs_keys && self.key.is_none() => Some(RefusalCause::NoKey),
             Some(_) => is_too_large().then_some(RefusalCause::TooLarge),
         }
     }
@@ -151,10 +152,16 @@ fn skip_while(unread: &mut &[(Offset, usize)], skips: impl Fn((Offset, usize)) -
 /// The first records of a step's candidates.
 #[derive(Default)]
 pub(crate) struct Selection {
-    /// With those that are missing or refused; at least one.
+    /// With those that are missing or refused.
     pub count: usize,
     pub copies: Vec<RecordCopy>,
-    pub refused: Vec<(Offset, RefusalCause)>,
+    pub refused: Vec<RefusedRecord>,
+}
+
+pub(crate) struct RefusedRecord {
+    pub offset: Offset,
+    pub key: Option<KeyDigest>,
+    pub cause: RefusalCause,
 }
 
 /// Takes records until the batch of one partition is full.
@@ -164,7 +171,9 @@ pub(crate) fn select(candidates: Vec<Option<RecordCopy>>, target: &Target) -> Se
     for candidate in candidates {
         match candidate.map(|copy| (copy.refusal(target), copy)) {
             None => {}
-            Some((Some(cause), copy)) => selection.refused.push((copy.position.offset, cause)),
+            Some((Some(cause), copy)) => {
+                selection.refused.push(RefusedRecord { offset: copy.position.offset, key: copy.key, cause })
+            }
             Some((None, copy)) => {
                 let size = sizes.entry(copy.partition).or_default();
                 if *size > 0 && *size + copy.bytes() > room(target).min(BATCH_BYTES) {

@@ -10,6 +10,7 @@
 //! | `schedule` | [`Schedule`]: what the leader runs |
 //! | `copies` | reads the records of a step, and builds its batches |
 //! | `index` | the records that wait, by due time and by key, mostly on disk |
+//! | `unstable`, `refused_keys` | replacements that the index can't apply: behind open transactions, and of refused records |
 //! | `state`, `progress` | what is saved: which records are taken, and the step that is under way |
 //! | `timing` | the headers that say when a record is due |
 //! | `log` | the log, as far as it is needed |
@@ -19,18 +20,22 @@
 //! - It sends the batches of a step until each is in the target, then calls [`Schedule::end_step`]. After a failure or a
 //!   change of leader, [`Schedule::repeat_step`] builds them again.
 //! - It begins steps for a time only when [`Schedule::index_log`] has reached the stable end that the log had after that
-//!   time: so a record that was replaced before it was due is never delivered.
+//!   time, and [`Schedule::scan_unstable`] its high watermark: so a record that was replaced before it was due is never
+//!   delivered.
 //! - It sees to it that no state of a former leader is saved once the next one has loaded it.
 
 mod copies;
 mod index;
+mod key_digest;
 mod log;
 mod progress;
+mod refused_keys;
 mod schedule;
 mod state;
 #[cfg(test)]
 mod tests;
 mod timing;
+mod unstable;
 
 pub use copies::{RefusalCause, Target};
 pub use index::{IndexError, IndexFiles, Merge, MergedRun, RunEntry};

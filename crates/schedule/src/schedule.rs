@@ -8,8 +8,10 @@ use crate::copies::{self, CopyError, RecordCopy, RefusalCause, STEP_BYTES, Selec
 use crate::index::{Index, IndexError, IndexFiles, Merge, MergedRun, Taken};
 use crate::log::ScheduleLog;
 use crate::progress::Position;
+use crate::refused_keys::RefusedKeys;
 use crate::state::{Route, ScheduleState, Step};
 use crate::timing::Timing;
+use crate::unstable::{UnstableTail, Verdict};
 
 const READ_BYTES: usize = 512 << 10;
 /// At most so many bytes of the log are indexed again after a restart.
@@ -19,6 +21,8 @@ const STEP_RECORDS_MAX: usize = 32_768;
 const EPOCHS: u16 = 1 << 14;
 /// Each is saved with every step.
 const REFUSED_RANGES_MAX: usize = 10_000;
+/// Each takes about 40 bytes of memory.
+const REFUSED_KEYS_MAX: usize = 1_000_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ScheduleError<E> {
@@ -28,7 +32,10 @@ pub enum ScheduleError<E> {
     Index(#[from] IndexError),
     #[error("a batch of the log can't be read: {0}")]
     Batch(#[from] BatchError),
-    #[error("the target refuses records in more than {REFUSED_RANGES_MAX} separate ranges of offsets")]
+    #[error(
+        "the target refuses records in more than {REFUSED_RANGES_MAX} separate ranges of offsets, or more than \
+         {REFUSED_KEYS_MAX} records with a key"
+    )]
     TooManyRefused,
 }
 
@@ -52,7 +59,7 @@ pub struct StepBatches {
 /// The records that wait, for operators.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
-    /// With those of a step that has not ended.
+    /// Includes those of a step that has not ended, and those beyond the last stable offset.
     pub waiting: u64,
     /// In milliseconds since 1970.
     pub next_due_ms: Option<i64>,
@@ -61,12 +68,22 @@ pub struct Summary {
     pub first_refused: Option<Offset>,
     /// Of the record that was refused last, in this leadership.
     pub refusal: Option<RefusalCause>,
+    /// The earliest due time of the records that can't be delivered until a transaction ends.
+    pub blocked_due_ms: Option<i64>,
+    /// The last stable offset, as far as it is indexed.
+    pub indexed_to: Offset,
+    /// The summary covers the records below this offset.
+    pub scanned_to: Offset,
 }
 
 pub struct Schedule {
     partition: PartitionIndex,
     state: ScheduleState,
     index: Index,
+    unstable: UnstableTail,
+    refused_keys: RefusedKeys,
+    /// The due time of the next record, if it is held until a transaction that may replace it ends.
+    held_due_ms: Option<i64>,
     /// As far as the index knows.
     log_start: Offset,
     /// The first record that waits.
@@ -127,6 +144,9 @@ impl Schedule {
             partition: log.partition,
             state,
             index,
+            unstable: UnstableTail::default(),
+            refused_keys: RefusedKeys::default(),
+            held_due_ms: None,
             log_start,
             next: None,
             // So that the first checkpoint names this epoch.
@@ -188,11 +208,55 @@ impl Schedule {
             end = read.next;
         }
         self.index.set_end(end, self.state.leader_epoch);
-        if end >= until {
-            (_, self.next) = self.index.first(0, 0, taken)?;
-            self.index.remove_first(0, self.next);
+        if end < until {
+            return Ok(false);
         }
-        Ok(end >= until)
+        (_, self.next) = self.index.first(0, 0, taken)?;
+        self.index.remove_first(0, self.next);
+        self.unstable.advance_to(end);
+        self.held_due_ms = None;
+        self.replace_refused(log)
+    }
+
+    /// Looks for replacements of refused records in the next piece of the indexed log. Returns whether it is done.
+    fn replace_refused<L: ScheduleLog>(&mut self, log: &L) -> Result<bool, ScheduleError<L::Error>> {
+        let keys = &mut self.refused_keys;
+        if let Some(from) = keys.next_read(&self.state.refused, self.index.end()) {
+            let read = log.read(from, READ_BYTES).map_err(ScheduleError::Log)?;
+            keys.scan(&read, &self.state.refused, self.index.end())?;
+            return Ok(false);
+        }
+        if keys.replaced.first().is_some() {
+            let refused = self.state.refused.without(&keys.replaced);
+            // Otherwise the state would be too large, and they are dropped when they are retried.
+            if refused.ranges().len() <= REFUSED_RANGES_MAX {
+                self.state.refused = refused;
+                keys.replaced = OffsetRanges::default();
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether [`Self::scan_unstable`] has reached this offset.
+    pub fn has_scanned(&self, high_watermark: Offset) -> bool {
+        high_watermark <= self.unstable.end
+    }
+
+    /// Scans the next piece after the indexed log. This `log` must be readable up to the high watermark.
+    pub fn scan_unstable<L: ScheduleLog>(&mut self, log: &L) -> Result<(), ScheduleError<L::Error>> {
+        let read = log.read(self.unstable.end, READ_BYTES).map_err(ScheduleError::Log)?;
+        for batch in &read.batches {
+            if self.unstable.add(batch, self.index.memory_max)? {
+                self.held_due_ms = None;
+            }
+        }
+        self.unstable.end = read.next;
+        Ok(())
+    }
+
+    /// Whether nothing can be delivered until the log changes.
+    pub const fn is_held(&self) -> bool {
+        self.held_due_ms.is_some()
     }
 
     /// Records that were deleted on request no longer wait.
@@ -202,6 +266,7 @@ impl Schedule {
         }
         if self.state.refused.first().is_some_and(|first| first < log_start) {
             self.state.refused = self.state.refused.within(log_start..Offset::MAX);
+            self.refused_keys.retain(&self.state.refused);
         }
         Ok(())
     }
@@ -223,7 +288,7 @@ impl Schedule {
         let is_due = self.next_due_ms().is_some_and(|due_ms| due_ms <= now_ms + early_ms);
         let has_caught_up =
             self.state.progress.marks().last().is_none_or(|mark| mark.end <= self.index.end());
-        has_caught_up && (is_due || self.to_retry(target).next().is_some())
+        has_caught_up && !self.is_held() && (is_due || self.to_retry(target).next().is_some())
     }
 
     fn to_retry(&self, target: &Target) -> impl Iterator<Item = Offset> {
@@ -262,7 +327,7 @@ impl Schedule {
             true => self.take_due(log, target, due_ms)?,
             false => self.take_refused(log, target)?,
         };
-        self.refusal = selection.refused.last().map(|(_, cause)| *cause).or(self.refusal);
+        self.refusal = selection.refused.last().map(|it| it.cause).or(self.refusal);
         let offsets = offset_set(selection.copies.iter().map(|copy| copy.position.offset));
         self.new_step(target.route, offsets);
         Ok(self.step_batches(&selection.copies, now_ms))
@@ -281,14 +346,35 @@ impl Schedule {
         offsets: &[Offset],
         target: &Target,
     ) -> Result<Selection, CopyError<L::Error>> {
-        let selection =
-            copies::select(copies::read(log, offsets, (self.partition, target.route), STEP_BYTES)?, target);
+        let mut candidates = copies::read(log, offsets, (self.partition, target.route), STEP_BYTES)?;
+        let held = self.apply_replacements(&mut candidates);
+        let deliverable = candidates.len();
+        let selection = copies::select(candidates, target);
+        if selection.count == deliverable {
+            self.held_due_ms = held;
+        }
         if selection.count < offsets.len() {
             self.step_records = selection.count + selection.count / 16 + 1;
         } else if offsets.len() == self.step_records {
             self.step_records = (2 * self.step_records).min(STEP_RECORDS_MAX);
         }
         Ok(selection)
+    }
+
+    /// Drops the candidates that are replaced, and cuts the list at the first one that may be. Returns its due time.
+    fn apply_replacements(&self, candidates: &mut Vec<Option<RecordCopy>>) -> Option<i64> {
+        for place in 0..candidates.len() {
+            let Some(RecordCopy { key: Some(key), position, .. }) = candidates[place] else { continue };
+            match self.unstable.verdict(key, position.offset, position.due_ms) {
+                Verdict::Deliver if !self.refused_keys.replaced.contains(position.offset) => {}
+                Verdict::Deliver | Verdict::Drop => candidates[place] = None,
+                Verdict::Hold => {
+                    candidates.truncate(place);
+                    return Some(position.due_ms);
+                }
+            }
+        }
+        None
     }
 
     fn take_due<L: ScheduleLog>(
@@ -302,9 +388,16 @@ impl Schedule {
         let offsets: Vec<Offset> = due.iter().map(|position| position.offset).collect();
         let selection = self.select(log, &offsets, target)?;
         if !selection.refused.is_empty() && !seeded(SeededBug::ForgetsRefused) {
-            let refused = self.state.refused.with(selection.refused.iter().map(|(it, _)| *it..it.next()));
-            if refused.ranges().len() > REFUSED_RANGES_MAX {
+            let refused =
+                self.state.refused.with(selection.refused.iter().map(|it| it.offset..it.offset.next()));
+            if refused.ranges().len() > REFUSED_RANGES_MAX || self.refused_keys.count() > REFUSED_KEYS_MAX {
+                self.held_due_ms = None;
                 return Err(ScheduleError::TooManyRefused);
+            }
+            for record in &selection.refused {
+                if let Some(key) = record.key {
+                    self.refused_keys.insert(key, record.offset);
+                }
             }
             self.state.refused = refused;
         }
@@ -328,9 +421,12 @@ impl Schedule {
             let refused = &self.state.refused;
             let (before, after) =
                 (refused.within(Offset::ZERO..*first), refused.within(last.next()..Offset::MAX));
-            let again = selection.refused.iter().map(|(offset, _)| *offset..offset.next());
+            let again = selection.refused.iter().map(|it| it.offset..it.offset.next());
             self.state.refused = before.with(again.chain(after.ranges().iter().cloned()));
             self.retried = Some((*target, last.next()));
+            if self.to_retry(target).next().is_none() {
+                self.refused_keys.retain(&self.state.refused);
+            }
         }
         Ok(selection)
     }
@@ -377,10 +473,18 @@ impl Schedule {
         self.state.waiting_from = self.state.waiting_from.max(self.index.lowest());
         self.state.waiting = self.index.waiting();
         let of_step = self.state.step.as_ref().and(self.step_due_ms);
+        let unstable_due_ms = self.unstable.first_due_ms();
+        let in_step = self.state.step.as_ref().map_or(0, |step| step.offsets.count());
         Ok(Summary {
-            waiting: self.index.waiting() + self.state.step.as_ref().map_or(0, |step| step.offsets.count()),
-            next_due_ms: of_step.map(|(first, _)| first).into_iter().chain(self.next_due_ms()).min(),
-            last_due_ms: last_due_ms.max(of_step.map(|(_, last)| last)),
+            waiting: self.index.waiting() + in_step + self.unstable.records(),
+            next_due_ms: [of_step.map(|(first, _)| first), self.next_due_ms(), unstable_due_ms]
+                .into_iter()
+                .flatten()
+                .min(),
+            last_due_ms: last_due_ms.max(of_step.map(|(_, last)| last)).max(self.unstable.last_due_ms()),
+            blocked_due_ms: self.held_due_ms.into_iter().chain(unstable_due_ms).min(),
+            indexed_to: self.index.end(),
+            scanned_to: self.unstable.end,
             refused: self.state.refused.count(),
             first_refused: self.state.refused.first(),
             refusal: self.refusal,

@@ -15,6 +15,8 @@ use vltava_storage::{CrashMode, MemoryStorage, Storage, create_dir_durably};
 
 use super::*;
 
+mod replacements;
+
 const START_MS: i64 = 1_800_000_000_000;
 const DIR: &str = "/log";
 const SOURCE: PartitionIndex = PartitionIndex::new(4);

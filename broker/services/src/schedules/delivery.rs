@@ -10,10 +10,11 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use vltava_broker_core::requests::{self, inspect};
 use vltava_broker_core::shard::handle::PartitionHandle;
+use vltava_broker_core::shard::shared::Isolation;
 use vltava_broker_core::state::BrokerState;
 use vltava_commitlog::log::Log;
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal};
+use vltava_model::{Backoff, ErrorCode, LeaderEpoch, Offset, Refusal};
 use vltava_schedule::{
     IndexError, IndexFiles, LeaderLog, MergedRun, Schedule, ScheduleError, ScheduleLog, ScheduleState,
     StepBatches,
@@ -32,10 +33,9 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 const SAVE_DELAY: Duration = Duration::from_secs(1);
 /// The longest sleep while records wait: the clock may be corrected.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// Before the log is read again, after a failure that will likely repeat.
-const RESTART_BACKOFF: Duration = Duration::from_millis(200);
+const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), RESTART_BACKOFF_MAX);
 const RESTART_BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// How many entries the indexes of a broker have in memory, in each of their tables; and the limits for one index.
 const ENTRIES_OF_BROKER: usize = 1 << 20;
@@ -100,12 +100,11 @@ impl Leadership {
             );
             self.set_hold(Some(why));
             if started_at.elapsed() > RESTART_BACKOFF_MAX {
-                backoff = RESTART_BACKOFF;
+                backoff.reset();
             }
             let mut published = self.state().metadata_published();
             let ended = async { while self.is_current() && published.changed().await.is_ok() {} };
-            let _ = tokio::time::timeout(backoff, ended).await;
-            backoff = (2 * backoff).min(RESTART_BACKOFF_MAX);
+            let _ = tokio::time::timeout(backoff.next_delay(), ended).await;
         }
         self.handle.shared().set_scheduled_from(Offset::ZERO);
         self.schedules.statuses().remove(&self.handle.partition());
@@ -135,7 +134,10 @@ impl Leadership {
             led.and_then(|led| if self.is_current() { Ok(led) } else { Err(ErrorCode::NotLeaderOrFollower) });
         let (epoch, epoch_start, reader) =
             led.map_err(|code| requests::target::explain(self.state(), self.handle.partition(), code))?;
-        Ok((LedLog { shared: shared.clone(), reader, epoch }, epoch_start))
+        Ok((
+            LedLog { shared: shared.clone(), reader, epoch, isolation: Isolation::ReadCommitted },
+            epoch_start,
+        ))
     }
 
     fn update_status(&self, update: impl FnOnce(&mut Status)) {
@@ -221,7 +223,8 @@ impl Leadership {
             log,
             saved: schedule.state().clone(),
             schedule: Arc::new(Mutex::new(schedule)),
-            write: (generation, 0),
+            generation,
+            sequence: 0,
             saved_at: now,
             maintained_at: now,
             is_maintained: false,
@@ -240,8 +243,10 @@ struct Deliverer<'a> {
     /// Locked by this task, or by work on the blocking pool that it waits for.
     schedule: Arc<Mutex<Schedule>>,
     saved: ScheduleState,
-    /// The generation, and the sequence number of the last write.
-    write: (u64, u64),
+    /// Fences the writes of earlier loads.
+    generation: u64,
+    /// The sequence number of the last write.
+    sequence: u64,
     saved_at: Instant,
     maintained_at: Instant,
     /// Whether nothing has changed since then.
@@ -265,7 +270,8 @@ impl Deliverer<'_> {
         let leadership = self.leadership;
         let (state, shared) = (leadership.state(), leadership.handle.shared());
         let mut published = state.metadata_published();
-        let (mut backoff, mut retry_at) = (BACKOFF_MIN, None);
+        let mut backoff = RETRY_BACKOFF;
+        let mut retry_at = None;
         self.index(shared.last_stable()).await?;
         self.maintain().await?;
         leadership.update_status(|status| status.is_loaded = true);
@@ -274,10 +280,13 @@ impl Deliverer<'_> {
             published.borrow_and_update();
             leadership.check()?;
             let now_ms = state.clock.certain_ms();
+            // Read first, so that it exceeds the last stable offset only while a transaction is open.
+            let high_watermark = shared.high_watermark();
             let until = shared.last_stable();
             if !self.schedule().has_indexed(self.log.start(), until) {
                 self.index(until).await?;
             }
+            self.scan_unstable(high_watermark).await?;
             if retry_at.is_none_or(|at| at <= began_at) {
                 let delivered = match now_ms {
                     Ok(now_ms) => self.deliver(now_ms).await,
@@ -289,8 +298,10 @@ impl Deliverer<'_> {
                     Err(interruption) => return Err(interruption),
                 };
                 let was_held = retry_at.is_some();
-                retry_at = hold.is_some().then(|| Instant::now() + backoff);
-                backoff = if hold.is_some() { (2 * backoff).min(BACKOFF_MAX) } else { BACKOFF_MIN };
+                retry_at = hold.is_some().then(|| Instant::now() + backoff.next_delay());
+                if hold.is_none() {
+                    backoff.reset();
+                }
                 if was_held || hold.is_some() {
                     leadership.set_hold(hold);
                 }
@@ -312,6 +323,9 @@ impl Deliverer<'_> {
     }
 
     fn next_due_at(&self) -> Option<Instant> {
+        if self.schedule().is_held() {
+            return None;
+        }
         let wait_ms = self.schedule().next_due_ms()?.saturating_sub(self.leadership.state().clock.now_ms());
         Some(Instant::now() + Duration::from_millis(wait_ms.max(0).cast_unsigned()).min(SLEEP_MAX))
     }
@@ -323,6 +337,16 @@ impl Deliverer<'_> {
         while !joined(offload_waiting(self.work(move |schedule, log| schedule.index_log(log, until)))).await?
         {
             self.tend().await?;
+        }
+        Ok(())
+    }
+
+    async fn scan_unstable(&mut self, high_watermark: Offset) -> Result<(), Interruption> {
+        while !self.schedule().has_scanned(high_watermark) {
+            let scan = self.work(|schedule, log| {
+                schedule.scan_unstable(&LedLog { isolation: Isolation::ReadUncommitted, ..log.clone() })
+            });
+            joined(offload_waiting(scan)).await?;
         }
         Ok(())
     }
@@ -391,20 +415,20 @@ impl Deliverer<'_> {
     async fn save(&mut self) -> Result<(), Interruption> {
         let Leadership { schedules, handle, .. } = self.leadership;
         let unsaved = self.schedule().state().clone();
-        self.write.1 += 1;
-        let mut backoff = BACKOFF_MIN;
+        self.sequence += 1;
+        let mut backoff = RETRY_BACKOFF;
         while let Err(refusal) =
-            state_requests::store(schedules, handle.partition(), self.write, &unsaved).await
+            state_requests::store(schedules, handle.partition(), (self.generation, self.sequence), &unsaved)
+                .await
         {
             if refusal.code == ErrorCode::FencedStateEpoch {
                 return Err(refusal.into());
             }
             self.leadership.set_hold(Some(format!("the progress can't be saved: {}", refusal.message)));
-            tokio::time::sleep(backoff).await;
-            backoff = (2 * backoff).min(BACKOFF_MAX);
+            tokio::time::sleep(backoff.next_delay()).await;
             self.leadership.check()?;
         }
-        if backoff > BACKOFF_MIN {
+        if backoff.has_failed() {
             self.leadership.set_hold(None);
         }
         handle.shared().set_scheduled_from(unsaved.needed_from());
@@ -439,7 +463,7 @@ impl Deliverer<'_> {
     async fn maintain(&mut self) -> Result<(), Interruption> {
         if !self.is_maintained {
             let summary = joined(offload_waiting(self.work(|schedule, _| schedule.maintain()))).await?;
-            self.leadership.update_status(|status| status.summary = summary);
+            self.leadership.update_status(|status| status.set_summary(summary));
             self.leadership.handle.shared().set_replacements_from(self.schedule().replacements_needed_from());
             let merge = self.schedule().begin_merge();
             if let Some(merge) = merge {

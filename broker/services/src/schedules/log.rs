@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use vltava_broker_core::shard::shared::PartitionShared;
+use vltava_broker_core::shard::shared::{Isolation, PartitionShared};
 use vltava_commitlog::log::{AbortedBatches, LogReader, ReadError};
 use vltava_model::batch::{Batch, BatchError};
 use vltava_model::seeded::{SeededBug, seeded};
@@ -14,6 +14,8 @@ pub struct LedLog {
     pub shared: Arc<PartitionShared>,
     pub reader: LogReader,
     pub epoch: LeaderEpoch,
+    /// Where reads end. Transactions that are known to be aborted are always left out.
+    pub isolation: Isolation,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +37,8 @@ impl ScheduleLog for LedLog {
     }
 
     fn read(&self, from: Offset, bytes_max: usize) -> Result<CommittedBatches, LogError> {
-        let (reader, end) = (&self.reader, self.shared.last_stable());
+        let reader = &self.reader;
+        let end = self.shared.readable_end(self.isolation);
         loop {
             let removals = reader.removals();
             let read =

@@ -48,6 +48,30 @@ struct Status {
     hold: Option<(Instant, String)>,
     /// Records that were delivered in this leadership.
     delivered: u64,
+    /// Since when records have waited for the same open transaction.
+    blocked_since: Option<Instant>,
+}
+
+impl Status {
+    fn set_summary(&mut self, summary: Summary) {
+        if summary.indexed_to != self.summary.indexed_to {
+            self.blocked_since = None;
+        }
+        self.blocked_since = summary.blocked_due_ms.map(|_| self.blocked_since.unwrap_or_else(Instant::now));
+        self.summary = summary;
+    }
+
+    /// Since when and why records that are due are not delivered.
+    fn hold_at(&self, now_ms: i64) -> Option<(Instant, String)> {
+        if self.hold.is_some() || self.summary.blocked_due_ms? > now_ms {
+            return self.hold.clone();
+        }
+        let why = format!(
+            "records that are due wait for the open transaction at offset {}: see `vltava transactions list`",
+            self.summary.indexed_to
+        );
+        Some((self.blocked_since?, why))
+    }
 }
 
 impl Schedules {

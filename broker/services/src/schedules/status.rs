@@ -21,19 +21,21 @@ const REPORTED_HOLD: Duration = Duration::from_secs(3);
 const PROBLEMS_MAX: usize = 100;
 const LABELS: &[&str] = &["topic", "partition"];
 
-fn to_proto(
-    partition: PartitionIndex,
-    Status { summary, is_loaded, hold, .. }: &Status,
-) -> PartitionSchedule {
+fn to_proto(schedules: &Schedules, partition: TopicPartition, status: &Status) -> PartitionSchedule {
+    let Status { summary, is_loaded, .. } = status;
+    let state = &schedules.state;
     PartitionSchedule {
-        partition: partition.get(),
+        partition: partition.partition.get(),
+        has_uncounted_records: state
+            .partition(partition)
+            .is_none_or(|it| it.shared().log_end() > summary.scanned_to),
         waiting: summary.waiting,
         next_due_ms: summary.next_due_ms,
         last_due_ms: summary.last_due_ms,
         refused: summary.refused,
         first_refused_offset: summary.first_refused.map(Offset::get),
         refusal: summary.refusal.filter(|_| summary.refused > 0).map(|it| it.to_string()).unwrap_or_default(),
-        hold: hold.as_ref().map(|(_, why)| why.clone()),
+        hold: status.hold_at(state.clock.now_ms()).map(|(_, why)| why),
         is_loading: !is_loaded,
     }
 }
@@ -44,7 +46,7 @@ pub fn local(schedules: &Schedules, topic: TopicId) -> Vec<PartitionSchedule> {
     let of_topic = statuses.range(TopicPartition::new(topic, PartitionIndex::new(0))..);
     of_topic
         .take_while(|(it, _)| it.topic == topic)
-        .map(|(it, status)| to_proto(it.partition, status))
+        .map(|(it, status)| to_proto(schedules, *it, status))
         .collect()
 }
 
@@ -87,10 +89,12 @@ async fn on(schedules: Arc<Schedules>, leader: NodeId, topic: Arc<TopicImage>) -
 pub fn problems(schedules: &Schedules) -> Vec<DeliveryProblem> {
     let mut worst: BTreeMap<TopicId, PartitionSchedule> = BTreeMap::new();
     for (partition, status) in schedules.statuses().iter() {
-        let has_lasted = status.hold.as_ref().is_some_and(|(since, _)| since.elapsed() >= REPORTED_HOLD);
+        let has_lasted = status
+            .hold_at(schedules.state.clock.now_ms())
+            .is_some_and(|(since, _)| since.elapsed() >= REPORTED_HOLD);
         let is_held = has_lasted && (status.summary.waiting > 0 || !status.is_loaded);
         if is_held || status.summary.refused > 0 {
-            let mut schedule = to_proto(partition.partition, status);
+            let mut schedule = to_proto(schedules, *partition, status);
             schedule.hold.take_if(|_| !is_held);
             let weight = |it: &PartitionSchedule| (it.hold.is_some(), it.refused, it.waiting);
             if worst.get(&partition.topic).is_none_or(|known| weight(known) < weight(&schedule)) {
