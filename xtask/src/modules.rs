@@ -49,6 +49,7 @@ const LAYERS: &[&[&str]] = &[
     &["queues", "schedules", "tiering", "transactions"],
     &["backup", "compaction"],
     &["services"],
+    &["partition_growth"],
 ];
 
 pub fn check(root: &Path) -> Vec<String> {

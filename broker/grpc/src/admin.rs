@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 use vltava_broker_core::requests::admin;
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_services::services::Services;
 use vltava_proto::v1::admin_server::Admin;
 use vltava_proto::v1::*;
 
@@ -13,11 +14,12 @@ use super::{configs, describe, disks, offsets, quotas};
 #[derive(Clone)]
 pub struct AdminService {
     state: Arc<BrokerState>,
+    services: Services,
 }
 
 impl AdminService {
-    pub fn new(state: Arc<BrokerState>) -> Self {
-        Self { state }
+    pub fn new(services: Services) -> Self {
+        Self { state: services.state.clone(), services }
     }
 }
 
@@ -62,7 +64,7 @@ impl Admin for AdminService {
         &self,
         request: Request<CreatePartitionsRequest>,
     ) -> Result<Response<CreatePartitionsResponse>, Status> {
-        unary!(&self.state, request, quotas::create_partitions)
+        unary!(&self.services, request, quotas::create_partitions)
     }
 
     async fn describe_topics(

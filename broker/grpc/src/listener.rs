@@ -134,13 +134,13 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
     let backup = BackupServer::new(BackupService(services.clone()))
         .max_decoding_message_size(client_limit)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let condition = ConditionServer::new(ConditionService::new(services))
+    let condition = ConditionServer::new(ConditionService::new(services.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let store_admin = StoreAdminServer::new(StoreAdminService(state.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let admin = AdminServer::new(AdminService::new(state))
+    let admin = AdminServer::new(AdminService::new(services))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     // Some tools support only the older reflection protocol.

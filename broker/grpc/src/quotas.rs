@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use vltava_broker_core::requests::{Caller, admin};
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_services::partition_growth;
+use vltava_broker_services::services::Services;
 use vltava_model::access::QuotaKey;
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::{
@@ -85,15 +87,16 @@ pub async fn delete_topics(
 
 /// Adds partitions to a topic, within the client's quota.
 pub async fn create_partitions(
-    state: &BrokerState,
+    services: &Services,
     caller: &Caller,
     request: CreatePartitionsRequest,
 ) -> Result<CreatePartitionsResponse, Refusal> {
     admit_mutation(caller)?;
     let validate_only = request.validate_only;
     let total = request.total_count as usize;
-    let before = state.image().topic_named(&request.topic).map_or(0, |topic| topic.partitions().count());
-    let response = admin::create_partitions(state, caller, request).await?;
+    let before =
+        services.state.image().topic_named(&request.topic).map_or(0, |topic| topic.partitions().count());
+    let response = partition_growth::create_partitions(services, caller, request).await?;
     if !validate_only {
         record_mutation(caller, total.saturating_sub(before));
     }

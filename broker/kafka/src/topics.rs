@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use vltava_broker_core::configs as broker_configs;
 use vltava_broker_core::requests::{Operation, Resource, admin, authorise, may};
+use vltava_broker_services::partition_growth;
 use vltava_kafka::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use vltava_kafka::messages::create_partitions_response::{
     CreatePartitionsResponse, CreatePartitionsTopicResult,
@@ -301,7 +302,7 @@ async fn add_partitions(
     let before = context.state.image().topic_named(&topic.name).map_or(0, |topic| topic.partitions().count());
     let forwarded = to_controller_request(topic, validate_only)?;
     let total = forwarded.total_count as usize;
-    admin::create_partitions(&context.state, &context.caller, forwarded).await?;
+    partition_growth::create_partitions(&context.server.services, &context.caller, forwarded).await?;
     if !validate_only {
         context.record_mutation(STRICT_GROWTH, total.saturating_sub(before));
     }

@@ -9,6 +9,7 @@
 //! | [`queues`] | the partitions that this broker leads, as share groups read them |
 //! | [`transactions`] | the transactions that this broker coordinates, and their end markers |
 //! | [`services`] | the state and the coordinators, for both protocols |
+//! | [`partition_growth`] | adds partitions unless unfinished records depend on where their keys are |
 //! | [`compaction`] | log compaction |
 //! | `backup` | exports for backups, and imports for restores |
 //! | [`schedules`] | scheduled delivery |
@@ -19,6 +20,7 @@ pub mod compaction;
 pub mod coordinators;
 pub mod groups;
 pub mod idempotent_append;
+pub mod partition_growth;
 pub mod queues;
 pub mod schedules;
 pub mod services;

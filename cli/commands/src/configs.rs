@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use vltava_model::configs::table::DELIVER_TO;
 use vltava_proto::v1::{
     AlterConfigsRequest, ConfigDescription, ConfigEntry, ConfigResource, ConfigSource, ConfigTarget,
 };
@@ -10,6 +11,7 @@ use crate::client::{self, FirstError};
 use crate::context::Context;
 use crate::exit::CliResult;
 use crate::output::{self, Rows};
+use crate::schedule_warnings;
 use crate::text;
 
 /// Show and change configs of topics, consumer groups, brokers and the cluster
@@ -144,7 +146,11 @@ pub async fn run(args: ConfigsArgs, context: &Context) -> CliResult {
                 clear: delete_config,
                 validate_only,
             };
+            let is_route_changed = request.set.contains_key(DELIVER_TO.name());
             admin.alter_configs(request).await?;
+            if is_route_changed && !validate_only {
+                schedule_warnings::partition_counts(&admin, &view.name).await;
+            }
             output::print(context.format, &view, |view| {
                 let verb = if view.altered { "Altered" } else { "Nothing is wrong with the change of" };
                 format!("{verb} the configs of {}.\n", full_name(view.resource, &view.name))

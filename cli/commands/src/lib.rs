@@ -38,6 +38,7 @@ mod query;
 mod quorum;
 mod quotas;
 mod rebalance;
+mod schedule_warnings;
 mod schema_registry;
 mod searching;
 mod security;

@@ -156,7 +156,13 @@ impl<'a> TopicCreator<'a> {
     /// Lets the controller choose the brokers.
     fn place(&mut self, new_topic: &NewTopic) -> Result<Vec<Vec<NodeId>>, Refusal> {
         let defaults = self.view.cluster_config();
-        let partitions = nonzero_or(new_topic.partition_count, defaults.num_partitions);
+        // With its target's count, a scheduled topic keeps each key in the partition that the producer chose.
+        let target = new_topic
+            .configs
+            .get(DELIVER_TO.name())
+            .and_then(|name| self.view.image.topic_named(name.trim()));
+        let default_count = target.map_or(defaults.num_partitions, |target| target.partition_count());
+        let partitions = nonzero_or(new_topic.partition_count, default_count);
         let factor = nonzero_or(new_topic.replication_factor, defaults.default_replication_factor);
         if partitions > self.partitions_left {
             return Err(self.too_many());

@@ -16,6 +16,7 @@ use crate::client::{self, FirstError};
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
 use crate::output;
+use crate::schedule_warnings;
 
 /// Allow or deny something
 #[derive(Args, Debug)]
@@ -149,6 +150,7 @@ pub async fn run(args: AddArgs, context: &Context) -> CliResult {
         }
     }
     output::print(context.format, &AddReport { added }, |view| entries::table(&view.added))?;
+    schedule_warnings::denied_deliveries(&admin).await;
     errors.into_result()
 }
 

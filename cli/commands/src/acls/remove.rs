@@ -10,6 +10,7 @@ use super::flags::{self, Resources};
 use crate::client::{self, FirstError};
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
+use crate::schedule_warnings;
 use crate::{confirmation, output};
 
 /// Take entries away, after showing them
@@ -154,6 +155,9 @@ pub async fn run(args: RemoveArgs, context: &Context) -> CliResult {
         let end = if view.changed { "Removed.\n" } else { "Nothing was changed: this was a dry run.\n" };
         format!("{}{end}", entries::table(&view.removed))
     })?;
+    if view.changed {
+        schedule_warnings::denied_deliveries(&admin).await;
+    }
     errors.into_result()
 }
 

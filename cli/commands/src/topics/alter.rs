@@ -3,6 +3,7 @@
 use clap::Args;
 use serde::Serialize;
 use vltava_client::Admin;
+use vltava_model::configs::table::DELIVER_TO;
 use vltava_planner::Goal;
 use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget, CreatePartitionsRequest};
 
@@ -13,6 +14,7 @@ use crate::moves::plan::Plan;
 use crate::moves::planner_input::partition_name;
 use crate::moves::{self, MoveArgs, MoveReport, Mover};
 use crate::output::{self, Format};
+use crate::schedule_warnings;
 use crate::text;
 
 /// Add partitions and replicas, set and clear configs
@@ -24,7 +26,8 @@ Examples:
   vltava topics alter orders --replication-factor 3 --throttle 50MB
   vltava topics alter orders --cancel                          unfinished partitions keep their old replicas
 
-The partition count can only increase, and increasing it changes which partition a key maps to. Copying to \
+The partition count can only increase, and increasing it changes which partition a key maps to. It is \
+refused while scheduled records wait in the topic, or a group with share.key.order has lag there. Copying to \
 new replicas continues if this command is interrupted.")]
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true)
     .args(["partitions", "configs", "delete_configs", "replication_factor", "cancel"]))]
@@ -117,6 +120,11 @@ async fn alter(args: &AlterArgs, admin: &Admin) -> CliResult<AlterReport> {
             validate_only,
         };
         admin.create_partitions(request).await?;
+    }
+    let is_route_changed =
+        args.partitions.is_some() || args.configs.iter().any(|(name, _)| name == DELIVER_TO.name());
+    if is_route_changed && !validate_only {
+        schedule_warnings::partition_counts(admin, &args.name).await;
     }
     Ok(AlterReport {
         name: args.name.clone(),

@@ -2,12 +2,14 @@
 
 use clap::Args;
 use serde::Serialize;
+use vltava_model::configs::table::DELIVER_TO;
 use vltava_proto::v1::{CreatedTopic, NewTopic, ReplicaAssignment};
 
 use super::topic_id;
 use crate::client;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
+use crate::schedule_warnings;
 use crate::{output, text};
 
 /// Create a topic
@@ -21,7 +23,7 @@ pub struct CreateArgs {
     /// Topic name: 1 to 249 letters, digits, '.', '_' and '-'
     name: String,
 
-    /// Number of partitions [default: the cluster's `num.partitions`]
+    /// Number of partitions [default: that of the `deliver.to` target, or the cluster's `num.partitions`]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "replica_assignment")]
     partitions: Option<u32>,
 
@@ -69,6 +71,7 @@ pub async fn run(args: CreateArgs, context: &Context) -> CliResult {
         configs: args.configs.into_iter().collect(),
         assignments: args.replica_assignment,
     };
+    let is_scheduled = topic.configs.contains_key(DELIVER_TO.name());
     let admin = client::admin(context)?;
     let answer = admin.create_topics(vec![topic], args.validate_only).await?;
     let answer = answer.topics.into_iter().next();
@@ -81,6 +84,9 @@ pub async fn run(args: CreateArgs, context: &Context) -> CliResult {
             return output::print(context.format, &view, |_| exists);
         }
         return Err(error);
+    }
+    if is_scheduled {
+        schedule_warnings::partition_counts(&admin, &args.name).await;
     }
     if stops_with_one_broker(&topic) {
         // If the request fails, the advice assumes that there are enough brokers.

@@ -1,0 +1,142 @@
+//! Adds partitions to a topic, unless moving its keys would break a promise about records that it already has.
+//! The controller can't decide that, because only leaders and coordinators know what is unfinished.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::configs;
+use vltava_broker_core::requests::{Caller, Operation, Resource, admin, authorise, may};
+use vltava_broker_core::state::BrokerState;
+use vltava_coordinator::GroupId;
+use vltava_metadata::{ConfigTarget, TopicImage};
+use vltava_model::{Backoff, ErrorCode, Refusal};
+use vltava_proto::v1::group_admin_client::GroupAdminClient;
+use vltava_proto::v1::{CreatePartitionsRequest, CreatePartitionsResponse, DescribeGroupRequest};
+
+use crate::groups::requests as groups;
+use crate::schedules::status;
+use crate::services::Services;
+
+/// How long to wait for leaders and coordinators that are starting or catching up.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
+
+/// # Errors
+/// POLICY_VIOLATION while scheduled or key-ordered records are unfinished, and LEADER_NOT_AVAILABLE if that is unknown.
+pub async fn create_partitions(
+    services: &Services,
+    caller: &Caller,
+    request: CreatePartitionsRequest,
+) -> Result<CreatePartitionsResponse, Refusal> {
+    let state = &services.state;
+    authorise(caller, Operation::Alter, &Resource::Topic(&request.topic))?;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    let mut backoff = RETRY_BACKOFF;
+    while let Err(refusal) = check(services, caller, &request).await {
+        if refusal.code == ErrorCode::PolicyViolation {
+            return Err(refusal);
+        }
+        if tokio::time::Instant::now() >= deadline {
+            let message = format!("can't check whether partitions can be added safely: {}", refusal.message);
+            return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
+        }
+        tokio::time::sleep(backoff.next_delay()).await;
+    }
+    admin::create_partitions(state, caller, request).await
+}
+
+async fn check(
+    services: &Services,
+    caller: &Caller,
+    request: &CreatePartitionsRequest,
+) -> Result<(), Refusal> {
+    let state = &services.state;
+    let image = state.image();
+    // The controller explains an unknown topic, and a count that is no increase.
+    let topic =
+        image.topic_named(&request.topic).filter(|topic| topic.partition_count() < request.total_count);
+    let Some(topic) = topic else { return Ok(()) };
+    if state.topic_config(topic.id).delivery.is_some() {
+        check_schedule(services, topic).await?;
+    }
+    let mut ordered = Vec::new();
+    for target in image.configs().targets() {
+        if let ConfigTarget::Group(id) = target
+            && configs::share_group(&image, &state.options, id).keeps_key_order
+        {
+            ordered.push(GroupId::from(id.clone()));
+        }
+    }
+    for group in ordered {
+        check_key_order(state, caller, &group, &topic.name).await?;
+    }
+    Ok(())
+}
+
+async fn check_schedule(services: &Services, topic: &Arc<TopicImage>) -> Result<(), Refusal> {
+    let name = &topic.name;
+    let partitions = status::of_topic(&services.schedules, topic).await;
+    let waiting: u64 = partitions.iter().map(|it| it.waiting + it.refused).sum();
+    if waiting > 0 {
+        let message = format!(
+            "scheduled records are waiting in topic '{name}' ({waiting} now). With more partitions, their keys would \
+             move, and they could no longer be replaced or cancelled: wait until they are delivered, or create a \
+             second scheduled topic for new records"
+        );
+        return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+    }
+    let counted = partitions.iter().filter(|it| !it.is_loading && !it.has_uncounted_records).count();
+    if counted < topic.partition_count() as usize {
+        let message = format!(
+            "not every leader of topic '{name}' has counted its scheduled records: pause its producers, and see \
+             `vltava topics describe {name}`"
+        );
+        return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
+    }
+    Ok(())
+}
+
+async fn check_key_order(
+    state: &BrokerState,
+    caller: &Caller,
+    group: &GroupId,
+    topic: &str,
+) -> Result<(), Refusal> {
+    let name = match may(caller, Operation::Describe, &Resource::Group(group.as_str())) {
+        true => format!("group '{group}'"),
+        false => "a group".to_owned(),
+    };
+    match lag(state, group, topic).await {
+        Ok(0) | Err(ErrorCode::GroupIdNotFound) => Ok(()),
+        Ok(_) => {
+            let message = format!(
+                "{name} has share.key.order=true and unfinished records in topic '{topic}'. With more partitions, \
+                 newer records of a key could overtake them: pause the producers until the group has no lag, or turn \
+                 share.key.order off during the change"
+            );
+            Err(Refusal::new(ErrorCode::PolicyViolation, message))
+        }
+        Err(code) => Err(Refusal::new(
+            code,
+            format!("{name} has share.key.order=true, and its lag is unknown ({code})"),
+        )),
+    }
+}
+
+async fn lag(state: &BrokerState, group: &GroupId, topic: &str) -> Result<u64, ErrorCode> {
+    let coordinator =
+        groups::coordinator(state, &Caller::node(), group).await.map_err(|refusal| refusal.code)?;
+    let call = async |channel| {
+        let mut admin = GroupAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        admin.describe_group(DescribeGroupRequest { group_id: group.to_string() }).await
+    };
+    let described = state.peers.request(coordinator, TIMEOUT, call).await.map_err(|refusal| refusal.code)?;
+    // A partition that is assigned but not fetched yet has no position, so all its records may be unfinished.
+    let lags = described
+        .partitions
+        .iter()
+        .filter(|it| it.topic == topic)
+        .map(|it| it.lag.or_else(|| Some(it.log_end_offset?.saturating_sub(it.log_start_offset?))));
+    lags.sum::<Option<u64>>().ok_or(ErrorCode::LeaderNotAvailable)
+}
