@@ -139,6 +139,7 @@ impl Broker {
             groups.clone(),
             schedules.clone(),
         )));
+        spawn(Box::pin(queues::dead_letters::monitor::run(groups.clone())));
         spawn(Box::pin(lag::run(groups)));
         spawn(Box::pin(queues::host::run_all(queues)));
         spawn(Box::pin(schedules.clone().keep_states()));
@@ -397,6 +398,7 @@ impl BrokerHandle {
             self.state.clock.error_ms() as f64 / 1000.0,
         ));
         samples.extend(self.services.groups.lags.load().samples(self.state.clock.now_ms()));
+        samples.extend(self.services.groups.open_dead_letters.load().samples(&self.state));
         samples.extend(queues::metrics::samples(&self.services.queues));
         samples.extend(vltava_broker_services::schedules::status::samples(&self.services.schedules));
         samples.extend(tiering::status::samples(&self.state));

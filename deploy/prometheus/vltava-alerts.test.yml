@@ -257,6 +257,23 @@ tests:
           - {labels: 'ALERTS{alertname="VltavaDeadLettersBlocked", alertstate="firing", severity="warning", group="blocked"}', value: 1}
       - {eval_time: 50m, expr: ALERTS}
 
+  - name: old or expiring dead letters alert until they are handled
+    interval: 1m
+    input_series:
+      - {series: 'vltava_dead_letters_open{group="old"}', values: "3x20 0x10"}
+      - {series: 'vltava_dead_letters_oldest_seconds{group="old"}', values: "86000+60x20 0x10"}
+      - {series: 'vltava_dead_letters_open{group="recent"}', values: "5x30"}
+      - {series: 'vltava_dead_letters_oldest_seconds{group="recent"}', values: "0+60x30"}
+      - {series: 'vltava_dead_letters_expiring{group="recent"}', values: "0x10 1x10 0x10"}
+    promql_expr_test:
+      - {eval_time: 5m, expr: ALERTS}
+      - eval_time: 15m
+        expr: ALERTS
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaDeadLettersUnhandled", alertstate="firing", severity="warning", group="old"}', value: 1}
+          - {labels: 'ALERTS{alertname="VltavaDeadLettersExpiring", alertstate="firing", severity="warning", group="recent"}', value: 1}
+      - {eval_time: 28m, expr: ALERTS}
+
   - name: scheduled records are late or rejected
     interval: 1m
     input_series:

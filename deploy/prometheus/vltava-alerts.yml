@@ -269,6 +269,25 @@ groups:
             The partition stops when they fill `share.partition.max.record.locks`. `vltava cluster health` shows the
             cause. See "Queues and dead letters" in docs/operating/troubleshooting.md.
 
+      - alert: VltavaDeadLettersUnhandled
+        expr: >-
+          sum by (cluster, group, topic) (vltava_dead_letters_open) > 0
+          and max by (cluster, group, topic) (vltava_dead_letters_oldest_seconds) > 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} has {{ $value }} open dead letters, and the oldest is over a day old"
+          description: >-
+            Inspect them with `vltava dead-letters list`, and then redrive or discard them.
+
+      - alert: VltavaDeadLettersExpiring
+        expr: max by (cluster, group, topic) (vltava_dead_letters_expiring) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Open dead letters of group {{ $labels.group }} can soon be deleted from {{ $labels.topic }}"
+          description: >-
+            Redrive or discard them, or extend the topic's retention. `vltava cluster health` names the config that
+            deletes them.
+
       - alert: VltavaScheduledDeliveryLate
         expr: max by (cluster, topic) (vltava_schedule_overdue_seconds) > 60
         for: 5m

@@ -74,6 +74,9 @@ async fn describe(
         broker.abandoned_groups.retain(|it| may_describe(Resource::Group(&it.group_id)));
         broker.delivery_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
         broker.tiering_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
+        broker.expiring_dead_letters.retain(|it| {
+            may_describe(Resource::Group(&it.group_id)) && may_describe(Resource::Topic(&it.topic))
+        });
         broker.unwritten_dead_letters.retain(|it| may_describe(Resource::Group(&it.group_id)));
         broker
             .overdue_transactions
@@ -137,6 +140,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
         overdue_transactions: services.transactions.open.load().overdue(now_ms),
         throttled_clients: state.access().throttled_clients().into_iter().map(throttled_client).collect(),
         unwritten_dead_letters: status::unwritten_dead_letters(&services.queues),
+        expiring_dead_letters: services.groups.open_dead_letters.load().expiring(state),
         delivery_problems: schedules::status::problems(&services.schedules),
         tiering_problems: tiering::status::problems(state),
         remote_requests: tiering::status::requests(state),

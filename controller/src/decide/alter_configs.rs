@@ -12,7 +12,7 @@ use vltava_model::{ErrorCode, Level, NodeId};
 use vltava_proto::v1::{AlterConfigsRequest, AlterConfigsResponse, MetadataRecord};
 
 use super::topic_rules::TopicRules;
-use super::{Decision, Refusal, View, delivery_rules, tiering_rules};
+use super::{Decision, Refusal, View, dead_letter_rules, delivery_rules, tiering_rules};
 use crate::elections::UncleanElection;
 
 /// The longest group id, in bytes: the longest string of Kafka's protocol.
@@ -46,6 +46,7 @@ pub fn decide(view: &View, request: &AlterConfigsRequest) -> Result<Decision<Alt
         changes.get(default_policy).and_then(|set| set.or(view.settings.in_file(default_policy)))
     {
         tiering_rules::check_default_policy(view, policy)?;
+        dead_letter_rules::check_default_policy(view, policy)?;
     }
     let known = view.image.configs();
     let is_changed = |key: &configs::ConfigKey| changes.contains_key(key.name());
@@ -55,6 +56,7 @@ pub fn decide(view: &View, request: &AlterConfigsRequest) -> Result<Decision<Alt
             delivery_rules::check(view, topic, own, &BTreeMap::new())?;
         }
         tiering_rules::check(view, topic, own)?;
+        dead_letter_rules::check(view, topic, own)?;
     }
     changes.retain(|name, value| known.value(&target, name) != *value);
     if let ConfigTarget::Topic(name) = &target

@@ -21,7 +21,7 @@ use names::TopicNames;
 
 use super::alter_configs::check_value;
 use super::topic_rules::TopicRules;
-use super::{Decision, Refusal, View, delivery_rules, offset_after, tiering_rules};
+use super::{Decision, Refusal, View, dead_letter_rules, delivery_rules, offset_after, tiering_rules};
 use crate::placement::{Placement, PlacementError};
 
 /// Creates topics; each succeeds or fails by itself, and the request as a whole never fails.
@@ -123,6 +123,7 @@ impl<'a> TopicCreator<'a> {
         let own = |name: &str| configs.iter().find(|(of, _)| *of == name).map(|(_, value)| *value);
         delivery_rules::check(self.view, &new_topic.name, own, &self.targets)?;
         tiering_rules::check(self.view, &new_topic.name, own)?;
+        dead_letter_rules::check(self.view, &new_topic.name, own)?;
         let assignments = match new_topic.assignments.is_empty() {
             true => self.place(new_topic)?,
             false => self.assigned(new_topic)?,

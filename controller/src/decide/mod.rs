@@ -42,6 +42,7 @@ pub mod create_acls;
 pub mod create_internal_topic;
 pub mod create_partitions;
 pub mod create_topics;
+mod dead_letter_rules;
 pub mod delete_acls;
 pub mod delete_topics;
 pub mod elect_leaders;

@@ -54,6 +54,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(blocked_moves(&snapshot.moves));
     warnings.extend(abandoned_groups(&snapshot.conditions));
     warnings.extend(unwritten_dead_letters(&snapshot.conditions));
+    warnings.extend(expiring_dead_letters(&snapshot.conditions));
     warnings.extend(held_deliveries(&snapshot.conditions));
     warnings.extend(refused_deliveries(&snapshot.conditions));
     warnings.extend(tiering_problems(&snapshot.conditions));
@@ -328,6 +329,25 @@ fn unwritten_dead_letters(conditions: &[BrokerCondition]) -> Option<Problem> {
         some_of(&names.into_iter().collect::<Vec<_>>())
     );
     Some(Problem::new("dead-letters", what, worst.cause.clone()))
+}
+
+fn expiring_dead_letters(conditions: &[BrokerCondition]) -> Option<Problem> {
+    let partitions = || conditions.iter().flat_map(|broker| &broker.expiring_dead_letters);
+    let worst = partitions().max_by_key(|it| it.count)?;
+    let names: BTreeSet<String> = partitions().map(|it| it.group_id.clone()).collect();
+    let what = format!(
+        "open dead letters can expire: {} in {}; topic {} has {}",
+        partitions().map(|it| it.count).sum::<u64>(),
+        some_of(&Vec::from_iter(names)),
+        worst.topic,
+        worst.config
+    );
+    let remedy = format!(
+        "redrive or discard them with `vltava dead-letters`, or keep them with `vltava topics alter {} --config \
+         cleanup.policy=delete --config retention.ms=-1 --config retention.bytes=-1`",
+        worst.topic
+    );
+    Some(Problem::new("dead-letters-expiring", what, remedy))
 }
 
 fn tiering_problems(conditions: &[BrokerCondition]) -> impl Iterator<Item = Problem> {

@@ -10,25 +10,22 @@ use vltava_broker_core::requests::{Caller, Operation, Resource, admin, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_core::{channel, configs};
 use vltava_broker_services::groups::requests as groups;
+use vltava_broker_services::queues::dead_letters;
 use vltava_coordinator::GroupId;
 use vltava_metadata::{ConfigTarget, TopicImage};
 use vltava_model::configs::share::{
     AUTO_OFFSET_RESET, DEAD_LETTER_COPY_RECORD, DEAD_LETTER_TOPIC, ISOLATION_LEVEL, RELEASE_BACKOFF_MODE,
 };
-use vltava_model::configs::table::{DEAD_LETTER_GROUP_ENABLE, MAX_MESSAGE_BYTES};
 use vltava_model::key_hash::murmur2;
 use vltava_model::topic_name::{self, MAX_TOPIC_NAME_LEN};
 use vltava_model::{ErrorClass, ErrorCode, Refusal};
-use vltava_proto::status;
 use vltava_proto::v1::group_admin_client::GroupAdminClient;
-use vltava_proto::v1::{self, AlterConfigsRequest, CreateTopicsRequest, DescribeGroupRequest, NewTopic};
+use vltava_proto::v1::{self, AlterConfigsRequest, DescribeGroupRequest};
 
 /// The first group of a cluster waits for `__consumer_offsets`, and any for an election.
 const PATIENCE: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// What a dead letter has beside its record.
-const HEADER_BYTES: u64 = 64 << 10;
 
 /// Changes nothing of a group that exists, and no config that is set.
 pub async fn prepare(
@@ -47,7 +44,9 @@ pub async fn prepare(
             Err(refusal) if refusal.code.class() != ErrorClass::GiveUp && Instant::now() < deadline => {
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
-            prepared => return prepared,
+            prepared => {
+                return prepared.and_then(|()| dead_letters::topic::check_no_loop(state, group, &source.name));
+            }
         }
     }
 }
@@ -116,7 +115,7 @@ async fn configure(
         Refusal { message, ..refusal }
     };
     if set.contains_key(DEAD_LETTER_TOPIC.name()) && image.topic_named(&topic).is_none() {
-        create_dead_letter_topic(state, caller, topic, source).await.map_err(explain)?;
+        dead_letters::topic::create(state, caller, &topic, 1, source).await.map_err(explain)?;
     }
     if !set.is_empty() {
         let target = v1::ConfigTarget { resource: v1::ConfigResource::Group.into(), name: group.to_string() };
@@ -124,30 +123,4 @@ async fn configure(
         admin::alter_configs(state, caller, request).await.map_err(explain)?;
     }
     Ok(())
-}
-
-/// As safe as the records' own topic, and with room for them.
-async fn create_dead_letter_topic(
-    state: &BrokerState,
-    caller: &Caller,
-    name: String,
-    source: &TopicImage,
-) -> Result<(), Refusal> {
-    let bytes_max = state.topic_config(source.id).max_message_bytes.saturating_add(HEADER_BYTES);
-    let configs = HashMap::from([
-        (DEAD_LETTER_GROUP_ENABLE.name().to_owned(), "true".to_owned()),
-        (MAX_MESSAGE_BYTES.name().to_owned(), bytes_max.min(i32::MAX as u64).to_string()),
-    ]);
-    let replication_factor = source.replication_factor();
-    let topics =
-        vec![NewTopic { name, partition_count: 1, replication_factor, configs, ..NewTopic::default() }];
-    let created =
-        admin::create_topics(state, caller, CreateTopicsRequest { topics, ..Default::default() }).await?;
-    match created.topics.into_iter().find_map(|topic| topic.error) {
-        // Workers mostly start together.
-        Some(error) if status::code_of(&error) != ErrorCode::TopicAlreadyExists => {
-            Err(Refusal::new(status::code_of(&error), error.message))
-        }
-        _ => Ok(()),
-    }
 }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::configs;
 use vltava_broker_core::requests::{Caller, Operation};
 use vltava_broker_core::state::BrokerState;
 #[cfg(doc)]
@@ -198,6 +199,9 @@ pub async fn list_local(
         // For other topics this broker does not know yet that retention relies on the response.
         let ids = ids.iter().filter(|(_, topic)| waits_for(state, **topic, &group));
         let ids: BTreeMap<Arc<str>, TopicId> = ids.map(|(name, topic)| (name.clone(), *topic)).collect();
+        let dead_letter_topic =
+            configs::share_group(&image, &state.options, group.as_str()).dead_letter_topic;
+        let dead_letter_topic = dead_letter_topic.and_then(|name| ids.get(&name).copied());
         let id = group.clone();
         let commits = requests::ask(coordinators, &caller, Operation::Describe, &group, move |turn| {
             *turn.reported_at = turn.context.now;
@@ -215,7 +219,15 @@ pub async fn list_local(
             commits.extend(shared.map(|(partition, progress)| (partition, progress.records.start())));
             commits
         });
-        if let Ok(commits) = commits.await {
+        if let Ok(mut commits) = commits.await {
+            // A group has consumed a dead letter once that is redriven or discarded, whether or not it has read it.
+            commits.retain(|partition, _| Some(partition.topic) != dead_letter_topic);
+            for (partition, open) in coordinators.open_dead_letters.load().0.get(&group).into_iter().flatten()
+            {
+                if Some(partition.topic) == dead_letter_topic {
+                    commits.insert(*partition, open.first_open);
+                }
+            }
             found.push((group, commits));
         }
     }

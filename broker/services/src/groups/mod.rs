@@ -7,6 +7,7 @@
 //! | [`job`] | the types of requests to them |
 //! | [`requests`] | requests to groups that are coordinated here |
 //! | [`offset_changes`] | offsets that are set or deleted from outside of a group |
+//! | [`open_dead_letters`] | the count and age of open dead letters |
 //! | [`lag`] | lag of groups, for monitors |
 //! | [`reader`] | the member that reads a partition, and the reason for its lag |
 //! | [`records`] | stored records, in Kafka's own formats, since tools read the topic themselves |
@@ -26,6 +27,7 @@ pub mod host;
 pub mod job;
 pub mod lag;
 pub mod offset_changes;
+pub mod open_dead_letters;
 pub mod reader;
 pub mod records;
 pub mod requests;
@@ -45,6 +47,7 @@ use vltava_coordinator::{Coordinator, Settings};
 
 use self::host::GroupHost;
 use self::lag::Lags;
+use self::open_dead_letters::OpenDeadLetters;
 use self::topic::OFFSETS;
 use crate::coordinators::hosts::{self, Hosts};
 use crate::coordinators::topic::record_max;
@@ -55,13 +58,20 @@ pub struct GroupCoordinators {
     pub hosts: Hosts<Coordinator>,
     /// As of the last measurement.
     pub lags: ArcSwap<Lags>,
+    pub open_dead_letters: ArcSwap<OpenDeadLetters>,
     /// The member count of all groups.
     members: Arc<AtomicUsize>,
 }
 
 impl GroupCoordinators {
     pub fn new(state: Arc<BrokerState>) -> Self {
-        Self { state, hosts: Hosts::default(), lags: ArcSwap::default(), members: Arc::default() }
+        Self {
+            state,
+            hosts: Hosts::default(),
+            lags: ArcSwap::default(),
+            open_dead_letters: ArcSwap::default(),
+            members: Arc::default(),
+        }
     }
 
     /// Starts and stops coordinators as leadership changes.

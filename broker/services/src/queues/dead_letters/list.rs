@@ -84,7 +84,7 @@ pub async fn list(
 
 /// Those of the wanted letters that were written a second time. Only their writer's doubt tells them from the dead
 /// letters of a record that has failed again after the group's offsets were reset.
-async fn repeats(
+pub(super) async fn repeats(
     partition: &DeadLetterPartition,
     letters: &[Letter],
     is_wanted: impl Fn(&Letter) -> bool,

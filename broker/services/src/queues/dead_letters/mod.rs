@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`redrive`] | sends their records again, or discards them |
 //! | [`redrive_rules`] | refuses records that would harm other readers |
+//! | [`monitor`] | counts the open ones periodically |
 //! | [`list`] | finds those that are not done |
 //! | [`partition`] | one partition of a dead-letter topic: its dead letters, and which are done |
 //! | [`originals`] | the records of dead letters that have no copy |
@@ -18,6 +19,7 @@ pub mod encoder;
 pub mod headers;
 pub mod leaders;
 pub mod list;
+pub mod monitor;
 pub mod originals;
 pub mod partition;
 pub mod redrive;
