@@ -49,6 +49,8 @@
 //! | `share_groups` | share groups: locks, retries and dead letters, while leaders and coordinators are killed |
 //! | `share_consumers` | members of share groups by gRPC, the Rust client and `vltava consume` |
 //! | `dead_letters` | dead letters that are listed, redriven and discarded |
+//! | `dead_letter_topics`, `redrive_safety` | retention, metrics and loops of dead letters; what a redrive refuses |
+//! | `schedule_keys` | key placement and cancellation with added partitions and open transactions |
 //! | `share_races` | share groups while sessions, leaders, logs and feature levels change; their memory |
 //! | `workers` | `vltava work` and the service `Queue`; records that expire |
 //! | `scheduled_delivery` | topics with `deliver.to`, while targets, permissions and nodes come and go |
@@ -92,6 +94,7 @@ mod configs;
 mod console;
 mod cross_protocol;
 mod damage;
+mod dead_letter_topics;
 mod dead_letters;
 mod deleted_topics;
 mod descriptors;
@@ -123,11 +126,13 @@ mod pipes;
 mod point_in_time;
 mod quick_start;
 mod quorum;
+mod redrive_safety;
 mod released_data;
 mod replicas;
 mod requests;
 mod restarts;
 mod schedule_figures;
+mod schedule_keys;
 mod scheduled_delivery;
 mod search;
 mod search_figures;

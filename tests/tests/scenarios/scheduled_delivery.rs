@@ -22,12 +22,12 @@ pub fn now_ms() -> i64 {
 }
 
 /// A line of `produce --input json`.
-fn record(key: Option<&str>, value: Option<&str>, headers: &[(&str, &str)]) -> String {
+pub fn record(key: Option<&str>, value: Option<&str>, headers: &[(&str, &str)]) -> String {
     let headers: Vec<_> = headers.iter().map(|(key, value)| json!({"key": key, "value": value})).collect();
     format!("{}\n", json!({"key": key, "value": value, "headers": headers}))
 }
 
-fn produce(cluster: &Cluster, topic: &str, records: &[String]) {
+pub fn produce(cluster: &Cluster, topic: &str, records: &[String]) {
     cluster.cli_with(&["produce", topic, "--input", "json"], records.concat().as_bytes()).ok();
 }
 
@@ -38,7 +38,7 @@ pub fn eventually<T>(cluster: &Cluster, what: &str, check: impl FnMut() -> Resul
 
 /// The records of a topic, once there are at least so many.
 #[track_caller]
-fn records(cluster: &Cluster, topic: &str, count: usize) -> Vec<Value> {
+pub fn records(cluster: &Cluster, topic: &str, count: usize) -> Vec<Value> {
     eventually(cluster, &format!("{count} records in {topic}"), || {
         let read = cluster.cli(&["consume", topic, "--from-beginning", "--to-end", "--output", "json"]);
         let all: Vec<Value> = read.out.lines().map(|line| line.parse().expect("it is JSON")).collect();
@@ -46,7 +46,7 @@ fn records(cluster: &Cluster, topic: &str, count: usize) -> Vec<Value> {
     })
 }
 
-fn values(records: &[Value]) -> Vec<&str> {
+pub fn values(records: &[Value]) -> Vec<&str> {
     records.iter().map(|record| record["value"].as_str().unwrap_or("null")).collect()
 }
 
@@ -153,6 +153,27 @@ fn bad_headers_and_targets_are_refused_at_once() {
 }
 
 #[test]
+fn iso_8601_is_accepted_and_an_implausible_number_gets_a_warning() {
+    let cluster = single("");
+    create(&cluster, ORDERS, 1, 1, &[]);
+    create(&cluster, LATER, 1, 1, &[TO_ORDERS]);
+    let headers =
+        [("deliver-after", "PT5H"), ("deliver-at", "2999-01-01T01:00+0100"), ("deliver-after", "0.1s")];
+    produce(&cluster, LATER, &headers.map(|header| record(None, Some(header.1), &[header])));
+    assert_eq!(wait_waiting(&cluster, LATER, 2)["last_due_ms"], 32_472_144_000_000_i64);
+
+    let produced = cluster.cli_with(&["produce", LATER, "--header", "deliver-at=60000"], b"at once\n");
+    let consumed = cluster.cli(&["find", LATER, "--since", "60000"]);
+    for output in [produced.err, consumed.err] {
+        assert!(output.contains("is read as 1970-01-01T00:01:00Z"), "{output}");
+    }
+    assert_eq!(values(&records(&cluster, ORDERS, 2)), ["0.1s", "at once"]);
+    eventually(&cluster, "the broker's warning", || {
+        cluster.logs().contains("deliver-at=60000 is read as").then_some(()).ok_or(String::new())
+    });
+}
+
+#[test]
 fn a_target_that_is_missing_or_refuses_records_is_named_and_loses_none() {
     let mut cluster = single("");
     create(&cluster, LATER, 1, 1, &[TO_ORDERS]);
@@ -182,12 +203,11 @@ fn records_go_only_where_the_user_who_set_the_target_may_write() {
     cluster.cli_with(&["users", "create", "alice"], b"her password").ok();
     let alice = cluster.login("alice", "her password");
     let acl = |change: &[&str], operation, topic| {
-        cluster
-            .cli(
-                &[&["acls"], change, &["--allow", "alice", "--operation", operation, "--topic", topic]]
-                    .concat(),
-            )
-            .ok();
+        let ran = cluster.cli(
+            &[&["acls"], change, &["--allow", "alice", "--operation", operation, "--topic", topic]].concat(),
+        );
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        ran.err
     };
     acl(&["add"], "all", LATER);
     // The cluster does not believe whom a request names as its author.
@@ -212,7 +232,8 @@ fn records_go_only_where_the_user_who_set_the_target_may_write() {
     produce(&cluster, LATER, &[record(None, Some("allowed"), &[])]);
     records(&cluster, ORDERS, 1);
 
-    acl(&["remove", "--yes"], "write", ORDERS);
+    let warning = acl(&["remove", "--yes"], "write", ORDERS);
+    assert!(warning.contains("vltava topics alter later --config deliver.to=orders"), "{warning}");
     eventually(&cluster, "the hold", || {
         let schedule = cluster.describe(LATER)?["schedule"].to_string();
         if schedule.contains("User:alice@") { Ok(()) } else { Err(schedule) }

@@ -461,7 +461,12 @@ fn a_record_that_is_too_large_for_the_dead_letter_topic_gets_a_letter_without_it
     let mut cluster = single("", &dead_letters_on);
     create(&cluster, JOBS, 1, 1, &[]);
     // The two of middle size fit one by one, and not in one batch.
-    let values = [10, 5_000, 1_200, 1_200, 5_000, 10].map(|bytes| "x".repeat(bytes));
+    // Scrambled, so that compression does not make the large ones fit.
+    let values = [10, 5_000, 1_200, 1_200, 5_000, 10].map(|bytes: u32| {
+        (0..bytes)
+            .map(|at| char::from(b'a' + (vltava_model::key_hash::murmur2(&at.to_be_bytes()) % 26) as u8))
+            .collect::<String>()
+    });
     produce(&cluster, JOBS, &values);
     let mut member = ShareMember::join(&cluster, WORKERS, "a", JOBS);
     let mut rejected = 0;

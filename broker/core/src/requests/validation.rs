@@ -208,7 +208,7 @@ fn compress(
 
 #[cfg(test)]
 mod tests {
-    use vltava_model::batch::{BatchBuilder, Compression, NO_TIMESTAMP};
+    use vltava_model::batch::{BatchBuilder, Compression, NO_TIMESTAMP, RecordHeader};
     use vltava_model::configs::CleanupPolicy;
 
     use super::*;
@@ -259,6 +259,18 @@ mod tests {
             TopicConfig { cleanup: CleanupPolicy { delete: false, compact: true }, ..TopicConfig::default() };
         let message = validate(batch, &config, 100, MAX).unwrap_err().refusal.message;
         assert!(message.contains("record 1 ") && message.contains("(and 1 more)"), "{message}");
+    }
+
+    #[test]
+    fn new_spellings_of_due_times_wait_for_their_feature_level() {
+        let mut builder = BatchBuilder::new(Compression::None);
+        for delay in ["5m", "PT5M"] {
+            builder.append(1, None, None, &[RecordHeader::new("deliver-after", Some(delay.into()))]).unwrap();
+        }
+        let batch = builder.build_batch();
+        let message = check_schedule_level(&batch, Level::SCHEDULED_DELIVERY).unwrap_err().refusal.message;
+        assert!(message.contains("record 1 ") && message.contains("upgrade finalize"), "{message}");
+        check_schedule_level(&batch, Level::ISO_SCHEDULE_HEADERS).unwrap();
     }
 
     #[test]
