@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use vltava_metadata::Image;
+use vltava_metadata::{ConfigTarget, Image};
 use vltava_model::access::ScramCredential;
 
-use super::raft::target_name;
 use crate::output::{Rows, numbers, or_dash};
 use crate::quotas::Quota;
 use crate::text::one_line;
@@ -237,6 +236,16 @@ impl ImageView {
             }
         }
         rows.render()
+    }
+}
+
+/// The resource that a config belongs to.
+fn target_name(target: &ConfigTarget) -> String {
+    match target {
+        ConfigTarget::Topic(name) => format!("topic {name}"),
+        ConfigTarget::Broker(node) => format!("broker {node}"),
+        ConfigTarget::Cluster => "cluster".into(),
+        ConfigTarget::Group(id) => format!("group {id}"),
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use clap::Args;
 use prost::Message;
 use serde::Serialize;
-use vltava_metadata::{ConfigTarget, Image};
+use vltava_metadata::Image;
 use vltava_model::MetadataOffset;
 use vltava_proto::v1::{MetadataEntry, MetadataRecord, MetadataSnapshot, metadata_record::Record};
 use vltava_raft_store::{Inspection, OpenError, RaftEntry, StoredSnapshot};
@@ -323,16 +323,6 @@ fn replay(inspection: &Inspection, uncommitted: bool) -> CliResult<(Image, Optio
         }
     }
     Ok((image, None))
-}
-
-/// The resource that a config belongs to.
-pub fn target_name(target: &ConfigTarget) -> String {
-    match target {
-        ConfigTarget::Topic(name) => format!("topic {name}"),
-        ConfigTarget::Broker(node) => format!("broker {node}"),
-        ConfigTarget::Cluster => "cluster".into(),
-        ConfigTarget::Group(id) => format!("group {id}"),
-    }
 }
 
 #[cfg(test)]
