@@ -133,6 +133,23 @@ fn a_group_does_not_dead_letter_its_own_dead_letters() {
 }
 
 #[test]
+fn a_loop_through_two_groups_ends_even_without_copies() {
+    let cluster = single("");
+    create_dead_letter_topic(&cluster);
+    cluster.cli(&["topics", "alter", JOBS, "--config", "errors.deadletterqueue.group.enable=true"]).ok();
+    configure(&cluster, WORKERS, &[TOPIC_NAME]);
+    configure(&cluster, "others", &["errors.deadletterqueue.topic.name=jobs"]);
+    produce(&cluster, "a:1\n");
+    for (group, topic) in [(WORKERS, JOBS), ("others", FAILED), (WORKERS, JOBS)] {
+        let mut member = Worker::join(&cluster, group, topic);
+        member.work(1, |_| Reject);
+        member.close();
+    }
+    wait_position(&cluster, WORKERS, (2, 0));
+    assert_eq!(read(&cluster, FAILED).len(), 1);
+}
+
+#[test]
 fn the_remedy_for_a_deleted_topic_is_to_undelete_it() {
     let cluster = single("");
     create_dead_letter_topic(&cluster);

@@ -9,6 +9,8 @@ use vltava_model::{Offset, PartitionIndex, Sequence, TopicId, TopicPartition};
 
 const PREFIX: &str = "__dlq.errors.";
 const REDRIVEN_FOR: &str = "redriven-for";
+const EARLIER_GROUPS_MAX: usize = 32;
+const EARLIER_GROUP_BYTES_MAX: usize = 1024;
 
 /// A dead letter as it was read.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -121,9 +123,19 @@ impl Letter {
     }
 }
 
-/// The groups that have dead-lettered a record, in order.
+/// The groups that have dead-lettered a record; the most recent one is last.
 pub fn groups_of(record: &Record) -> impl Iterator<Item = &str> {
-    record.headers.iter().filter_map(|header| text(std::slice::from_ref(header), "group"))
+    ["earlier.group", "group"].into_iter().flat_map(move |name| {
+        record.headers.iter().filter_map(move |header| text(std::slice::from_ref(header), name))
+    })
+}
+
+/// Passes [`groups_of`] on to a dead letter that has no copy, so that a loop through several groups is detected.
+pub fn earlier_groups(record: &Record) -> impl Iterator<Item = RecordHeader> {
+    // Any producer can forge the headers, and the dead letter must stay small.
+    let groups =
+        groups_of(record).filter(|group| group.len() <= EARLIER_GROUP_BYTES_MAX).take(EARLIER_GROUPS_MAX);
+    groups.map(|group| RecordHeader::new(format!("{PREFIX}earlier.group"), Some(group.to_owned().into())))
 }
 
 fn text<'a>(headers: &'a [RecordHeader], name: &str) -> Option<&'a str> {

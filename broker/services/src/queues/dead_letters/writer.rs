@@ -135,7 +135,7 @@ async fn build(
     let source_name = queue.handle.shared().topic_name();
     let headers = headers::of_letter((&queue.group, &*source_name, source), letter, may_be_repeated);
     // A record that the topic can't take must not stop the group. Its dead letter still says where it is.
-    let without_copy = Record { offset: letter.offset, timestamp_ms: 0, key: None, value: None, headers };
+    let mut without_copy = Record { offset: letter.offset, timestamp_ms: 0, key: None, value: None, headers };
     let is_copied = queue.config.load().copies_dead_letters;
     if !is_copied && !state.topic_config(source.topic).takes_dead_letters {
         return Ok(Some(without_copy));
@@ -147,6 +147,7 @@ async fn build(
         return Ok(None);
     }
     if !is_copied || !encoder.fits(&copy).await {
+        without_copy.headers.extend(headers::earlier_groups(&copy));
         return Ok(Some(without_copy));
     }
     let transaction = originals.transaction_at(source, letter.offset).await?;
