@@ -146,6 +146,13 @@ impl Traffic {
         self.bytes.add(bytes as u64);
     }
 
+    /// Counts what a search scanned. A search is no sign of a consumer, and too brief to justify moving leaders.
+    pub fn searched(&self, records: u64, bytes: u64) {
+        let topic = self.topic();
+        topic.add(Figure::FetchedRecords, records);
+        topic.add(Figure::FetchedBytes, bytes);
+    }
+
     /// Called periodically by the shard. Load is measured only on the leader.
     pub fn measure(&self, is_leader: bool, now: Time) {
         let mut leading = self.leading();

@@ -68,6 +68,7 @@ impl Searches {
         };
         let turn =
             tokio::time::timeout(QUEUE_TIMEOUT, self.0.clone().acquire_owned()).await.map_err(|_| busy())?;
+        let partition = search.handle.clone();
         let scan = Scan::new(state.clone(), search, (offsets, deleted_offsets), grant());
         let ((reply, replied), runtime) = (oneshot::channel(), Handle::current());
         let work = move || {
@@ -78,7 +79,9 @@ impl Searches {
             let _ = reply.send(result);
         };
         vltava_threads::spawn("search", work).map_err(|_| busy())?;
-        replied.await.map_err(|_| busy())?
+        let response = replied.await.map_err(|_| busy())??;
+        partition.shared().traffic().searched(response.searched_records, response.read_bytes);
+        Ok(response)
     }
 }
 
