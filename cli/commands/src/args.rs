@@ -166,9 +166,11 @@ impl Cli {
     /// # Errors
     /// When a file can't be read, a setting is invalid, or the context does not exist.
     pub fn secured_context(&self) -> CliResult<Context> {
-        if self.flags.output == OutputFlag::Csv && !matches!(self.command, Command::Query(_)) {
+        if self.flags.output == OutputFlag::Csv
+            && !matches!(self.command, Command::Query(_) | Command::Find(_))
+        {
             return Err(CliError::usage(
-                "only `vltava query` has --output csv; this command has table and json",
+                "only `vltava query` and `vltava find` have --output csv; this command has table and json",
             ));
         }
         let mut context = self.context();

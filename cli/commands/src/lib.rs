@@ -17,6 +17,7 @@ mod connections;
 mod consume;
 mod context;
 mod contexts;
+mod csv;
 mod dead_letters;
 mod disk_usage;
 pub mod exit;
@@ -131,7 +132,9 @@ fn dispatch(program: &Program, cli: Cli, context: &Context, on_wait: impl FnMut(
         Command::Consume(args) => {
             block_on(run_with_timeout(context, Stream, consume::run(args, context), on_wait))
         }
-        Command::Find(args) => block_on(run_with_timeout(context, Stream, find::run(args, context), on_wait)),
+        Command::Find(args) => {
+            block_on(run_with_timeout(context, Stream, find::run(args, cli.flags.output, context), on_wait))
+        }
         // `--timeout` ends a statement: the thread that runs it needs the runtime until then.
         Command::Query(args) => block_on(run_with_timeout(
             &context.without_timeout(),

@@ -18,7 +18,7 @@ pub enum OutputFlag {
     Table,
     /// One JSON value, for scripts.
     Json,
-    /// CSV; only for `vltava query`.
+    /// CSV; only for `vltava query` and `vltava find`.
     Csv,
 }
 

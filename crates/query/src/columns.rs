@@ -1,21 +1,26 @@
-//! The columns of a topic: those of every record, and then the fields of its newest values.
+//! The columns of a topic: the built-in ones, the fields that the statement names, and a join key for each.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::HashSet;
+use std::sync::Arc;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use rusqlite::types::{Value, ValueRef};
-use rusqlite::vtab::escape_double_quote;
+use vltava_filter::JsonPath;
 use vltava_filter::json::{self, Scalar};
+use vltava_model::value_types::ValueType;
 
+use crate::sample::{Profile, Sample};
 use crate::source::Row;
-use crate::statement::Run;
-use crate::times;
+use crate::statement::{QueryError, Run};
+use crate::{conversions, join_keys, math, text, times};
 
 pub const OWN_COLUMNS: [&str; 6] = ["partition", "offset", "timestamp", "key", "value", "headers"];
-/// SQLite allows 2,000 columns.
-const FIELDS_MAX: usize = 1_000;
+/// SQLite allows 2,000 columns, and each field takes two.
+const FIELDS_MAX: usize = 990;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub enum Column {
     Partition,
     Offset,
@@ -23,7 +28,13 @@ pub enum Column {
     Key,
     Value,
     Headers,
-    Field(String),
+    Field {
+        name: String,
+        profile: Arc<Profile>,
+    },
+    /// A key or value whose format is a number.
+    Numeric(Box<Column>),
+    JoinKey(Box<Column>),
 }
 
 pub enum Cell<'a> {
@@ -40,36 +51,52 @@ impl Cell<'_> {
     }
 }
 
-pub fn all(fields: &[String]) -> Vec<Column> {
-    let own =
-        [Column::Partition, Column::Offset, Column::Timestamp, Column::Key, Column::Value, Column::Headers];
-    own.into_iter().chain(fields.iter().cloned().map(Column::Field)).collect()
+/// A topic as one statement sees it.
+pub struct Topic {
+    pub sample: Sample,
+    /// Excludes the join keys, which follow in the same order.
+    pub columns: Vec<Column>,
 }
 
-/// With any other type than `blob`, SQLite would compare the texts in fields as numbers, and brokers do not.
-pub fn declaration(fields: &[String]) -> String {
-    let fields: String =
-        fields.iter().map(|name| format!(", \"{}\" blob hidden", escape_double_quote(name))).collect();
-    let time = times::COLLATION;
-    format!(
-        "create table x(partition integer, offset integer, timestamp text collate {time}, key text, value text, headers text{fields})"
-    )
-}
-
-/// SQL ignores the case of names, so of `id` and `ID` the one in newer records counts.
-pub fn fields(newest_first: &[Row]) -> Vec<String> {
-    let mut fields = BTreeMap::new();
-    for name in newest_first.iter().filter_map(|row| row.value.as_deref()).flat_map(json::names) {
-        let folded = name.to_ascii_lowercase();
-        if fields.len() < FIELDS_MAX
-            && !name.is_empty()
-            && !name.contains('\0')
-            && !OWN_COLUMNS.contains(&folded.as_str())
-        {
-            fields.entry(folded).or_insert(name);
+impl Topic {
+    pub fn new(sample: Sample, sql: &str) -> Result<Self, QueryError> {
+        let typed =
+            |column, type_of: fn(&Row) -> Option<ValueType>| match sample.rows.iter().find_map(type_of) {
+                Some(ValueType::Number | ValueType::Decimal) => Column::Numeric(Box::new(column)),
+                _ => column,
+            };
+        let key = typed(Column::Key, |row| row.key_type);
+        let value = typed(Column::Value, |row| row.value_types.as_ref()?.at(0));
+        let mut columns =
+            vec![Column::Partition, Column::Offset, Column::Timestamp, key, value, Column::Headers];
+        let spellings: HashSet<String> = text::names(sql).collect();
+        let mut undeclared: HashSet<String> =
+            spellings.iter().map(|name| name.to_ascii_lowercase()).collect();
+        // SQL ignores the case of names, so of `id` and `ID`, the statement's own spelling wins.
+        let fields = sample.fields().filter(|name| spellings.contains(*name)).chain(sample.fields());
+        for name in fields.filter(|name| undeclared.remove(&name.to_ascii_lowercase())).take(FIELDS_MAX) {
+            columns.push(Column::Field {
+                name: name.clone(),
+                profile: sample.profile(&JsonPath { names: vec![name.clone()] })?,
+            });
         }
+        Ok(Self { sample, columns })
     }
-    fields.into_values().collect()
+
+    pub fn declaration(&self) -> String {
+        let columns = self.columns.iter().map(|column| {
+            let declared_type = match column {
+                Column::Partition | Column::Offset | Column::Numeric(_) => "integer",
+                // Any other type would convert values in comparisons.
+                Column::Field { .. } | Column::JoinKey(_) => "blob hidden",
+                Column::Timestamp | Column::Key | Column::Value | Column::Headers => "text",
+            };
+            format!("{} {declared_type}", text::quote(column.name()))
+        });
+        let keys =
+            (0..self.columns.len()).map(|index| format!("{} blob hidden", join_keys::column_name(index)));
+        format!("create table x({})", columns.chain(keys).collect::<Vec<_>>().join(", "))
+    }
 }
 
 fn text_or_bytes(bytes: Option<&[u8]>) -> Cell<'_> {
@@ -80,7 +107,52 @@ fn text_or_bytes(bytes: Option<&[u8]>) -> Cell<'_> {
     })
 }
 
+fn header_json(value: &[u8]) -> serde_json::Value {
+    str::from_utf8(value)
+        .map_or_else(|_| serde_json::json!({ "base64": BASE64_STANDARD.encode(value) }), Into::into)
+}
+
+fn field<'a>(row: &'a Row, name: &String, profile: &Profile, run: &Run) -> Option<Cell<'a>> {
+    let value = row.value.as_deref()?;
+    let json = run.found(value, json::lookup(value, std::slice::from_ref(name)))?;
+    let scalar = Scalar::of_json(json);
+    let value_type = row.type_of(json);
+    if value_type != profile.value_type
+        && scalar != Scalar::Null
+        && [value_type, profile.value_type].into_iter().flatten().any(|it| times::Scale::of(it).is_some())
+    {
+        run.warn(format!(
+            "the time type of {name} differs between records, and comparisons assume that of the newest"
+        ));
+    }
+    if let (
+        Scalar::Text(text),
+        Some(value_type @ (ValueType::Decimal | ValueType::Float | ValueType::Bytes)),
+    ) = (&scalar, value_type)
+    {
+        return Some(Cell::Owned(conversions::typed(text, value_type, run)));
+    }
+    profile.observe(&scalar);
+    Some(match scalar {
+        Scalar::Text(Cow::Borrowed(text)) => Cell::Borrowed(text.into()),
+        other => Cell::Owned(conversions::value_of(other)),
+    })
+}
+
 impl Column {
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Partition => "partition",
+            Self::Offset => "offset",
+            Self::Timestamp => "timestamp",
+            Self::Key => "key",
+            Self::Value => "value",
+            Self::Headers => "headers",
+            Self::Field { name, .. } => name,
+            Self::Numeric(column) | Self::JoinKey(column) => column.name(),
+        }
+    }
+
     pub fn of<'a>(&self, row: &'a Row, run: &Run) -> Cell<'a> {
         match self {
             Self::Partition => Cell::Owned(row.partition.into()),
@@ -92,20 +164,16 @@ impl Column {
                 let headers = row
                     .headers
                     .iter()
-                    .map(|it| (it.key.clone(), it.value.as_deref().map(String::from_utf8_lossy).into()));
+                    .map(|it| (it.key.clone(), it.value.as_deref().map(header_json).unwrap_or_default()));
                 Cell::Owned(serde_json::Value::Object(headers.collect()).to_string().into())
             }
-            Self::Field(name) => {
-                let field =
-                    row.value.as_deref().and_then(|value| run.field(value, std::slice::from_ref(name)));
-                match field.map_or(Scalar::Null, Scalar::of_json) {
-                    Scalar::Null => Cell::Owned(Value::Null),
-                    Scalar::Integer(number) => Cell::Owned(number.into()),
-                    Scalar::Real(number) => Cell::Owned(number.into()),
-                    Scalar::Text(Cow::Borrowed(text)) => Cell::Borrowed(text.into()),
-                    Scalar::Text(Cow::Owned(text)) => Cell::Owned(text.into()),
-                }
+            Self::Field { name, profile } => {
+                field(row, name, profile, run).unwrap_or(Cell::Owned(Value::Null))
             }
+            Self::Numeric(column) => {
+                Cell::Owned(conversions::owned(math::numeric(column.of(row, run).get())))
+            }
+            Self::JoinKey(column) => Cell::Owned(join_keys::bucket(column.of(row, run).get()).into()),
         }
     }
 }

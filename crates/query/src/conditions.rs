@@ -4,13 +4,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use rusqlite::types::{Value, ValueRef};
-use vltava_filter::json::Scalar;
 use vltava_filter::{OPERANDS_MAX, TEXT_BYTES_MAX};
 use vltava_proto::v1::{Comparison, FieldCondition, Operand, SearchFilter, SearchText, operand};
 
 use crate::columns::Column;
 use crate::source::Selection;
-use crate::times::Times;
+use crate::{join_keys, math, times};
 
 /// Half of what a broker takes; SQLite has no trouble with the rest.
 pub const CONDITIONS_MAX: usize = 32;
@@ -31,20 +30,30 @@ pub struct Condition {
     pub is_join: bool,
 }
 
-/// What is equal in a join has the same bytes. A number equals its text, so that a key joins a field that holds a number.
-pub fn join_key(value: ValueRef<'_>) -> Option<Vec<u8>> {
-    match value {
-        ValueRef::Null => None,
-        ValueRef::Integer(number) => Some(number.to_string().into()),
-        ValueRef::Real(number) if number.fract() == 0.0 => Some(format!("{:.0}", number + 0.0).into()),
-        ValueRef::Real(number) => Some(number.to_string().into()),
-        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => Some(bytes.to_vec()),
-    }
+/// What a statement's comparisons can do to a column's values. SQLite does not tell a virtual table, and brokers compare values as
+/// they are.
+#[derive(Clone, Copy, Default)]
+pub struct Coercions {
+    /// As in `amount < cast('10' as integer)`, which turns the text `7` into a number.
+    pub converts_columns: bool,
+    /// The subquery of `in` may have a collation of its own.
+    pub has_collations: bool,
 }
 
-/// `None` for null.
-pub fn time_ms(value: &Value, times: &Times) -> Result<Option<i64>, String> {
-    join_key(value.into()).map(|text| times.ms(&String::from_utf8_lossy(&text))).transpose()
+impl Coercions {
+    /// Whether a broker decides this condition as SQLite does.
+    fn allow(self, condition: &Condition, values: &[Value]) -> bool {
+        let is_plain_text = |value: &Value| matches!(math::numeric(value.into()), ValueRef::Text(text) if text.first().is_some_and(u8::is_ascii_alphabetic));
+        match (&condition.column, condition.operator) {
+            (Column::Partition | Column::Offset | Column::Timestamp, _)
+            | (_, Operator::Like | Operator::Glob) => true,
+            (_, Operator::In) if self.has_collations => false,
+            _ => {
+                !self.converts_columns
+                    || (comparison(condition) == Comparison::Equal && values.iter().all(is_plain_text))
+            }
+        }
+    }
 }
 
 /// The first and the last number that can meet the comparison with one of `numbers`.
@@ -60,23 +69,14 @@ fn bounds(comparison: Comparison, numbers: &[i64]) -> Option<(i64, i64)> {
     })
 }
 
-fn operands(condition: &Condition, value: &Value) -> Option<Vec<Operand>> {
-    let mut forms = match value {
-        Value::Null => Vec::new(),
-        Value::Integer(number) => vec![operand::Value::Integer(*number)],
-        Value::Real(number) => vec![operand::Value::Real(*number)],
-        Value::Text(text) => vec![operand::Value::Text(text.clone())],
-        Value::Blob(_) => return None,
+fn operand(value: &Value) -> Option<Operand> {
+    let value = match value {
+        Value::Integer(number) => operand::Value::Integer(*number),
+        Value::Real(number) => operand::Value::Real(*number),
+        Value::Text(text) => operand::Value::Text(text.clone()),
+        Value::Null | Value::Blob(_) => return None,
     };
-    if condition.is_join {
-        let text = String::from_utf8(join_key(value.into())?).ok()?;
-        let number = match Scalar::of_number(&text) {
-            Some(Scalar::Integer(number)) => Some(operand::Value::Integer(number)),
-            _ => text.parse().ok().filter(|number: &f64| !number.is_nan()).map(operand::Value::Real),
-        };
-        forms.extend(number.into_iter().chain([operand::Value::Text(text)]));
-    }
-    Some(forms.into_iter().map(|form| Operand { value: Some(form) }).collect())
+    Some(Operand { value: Some(value) })
 }
 
 /// The longest text that everything has which the pattern matches.
@@ -87,27 +87,18 @@ fn text_of_pattern(operator: Operator, pattern: &str) -> Option<&str> {
     plain.split(wildcards).max_by_key(|text| text.len())
 }
 
-/// Takes each condition with its operands. Fails with what is wrong with a time.
+/// Takes each condition with its operands.
 pub fn selection<'a>(
     offsets: &[Range<u64>],
     conditions: impl Iterator<Item = (&'a Condition, &'a Vec<Value>)>,
-    times: &Times,
-) -> Result<Selection, String> {
+    coercions: Coercions,
+) -> Selection {
     let mut selection =
         Selection { offsets: offsets.to_vec(), filter: SearchFilter::default(), sample: None };
-    for (condition, values) in conditions {
-        match (&condition.column, condition.operator) {
-            (Column::Timestamp, Operator::Compare(_) | Operator::In) => {
-                let ms: Vec<_> = values
-                    .iter()
-                    .filter_map(|value| time_ms(value, times).transpose())
-                    .collect::<Result<_, _>>()?;
-                narrow_times(&mut selection.filter, comparison(condition), &ms);
-            }
-            _ => _ = narrow(&mut selection, condition, values),
-        }
+    for (condition, values) in conditions.filter(|(condition, values)| coercions.allow(condition, values)) {
+        narrow(&mut selection, condition, values);
     }
-    Ok(selection)
+    selection
 }
 
 const fn comparison(condition: &Condition) -> Comparison {
@@ -133,8 +124,9 @@ fn narrow(
     let integers =
         || values.iter().map(|value| ValueRef::from(value).as_i64().ok()).collect::<Option<Vec<_>>>();
     // A real has several texts.
-    let bytes =
-        |value: &Value| join_key(value.into()).filter(|_| !matches!(value, Value::Real(_))).map(Bytes::from);
+    let bytes = |value: &Value| {
+        join_keys::bytes(value.into()).filter(|_| !matches!(value, Value::Real(_))).map(Bytes::from)
+    };
     let mut require = |text: Bytes, ignores_case| {
         filter.texts.extend(
             (!text.is_empty() && text.len() <= TEXT_BYTES_MAX).then_some(SearchText { text, ignores_case }),
@@ -149,6 +141,10 @@ fn narrow(
             require(text_of_pattern(operator, pattern)?.to_owned().into(), operator == Operator::Like);
         }
         (_, Operator::Like | Operator::Glob, _) => {}
+        (Column::Timestamp, ..) => {
+            let ms = values.iter().map(|value| times::parse_text(ValueRef::from(value).as_str().ok()?));
+            narrow_times(filter, comparison(condition), &ms.collect::<Option<Vec<_>>>()?);
+        }
         (Column::Partition, ..) => {
             let numbers = integers()?;
             let ((first, last), is_list) =
@@ -169,9 +165,9 @@ fn narrow(
         (Column::Key, ..) if comparison(condition) == Comparison::Equal && values.len() <= OPERANDS_MAX => {
             filter.keys = values.iter().map(bytes).collect::<Option<_>>()?;
         }
-        (Column::Field(name), ..) if values.len() <= OPERANDS_MAX => {
+        (Column::Field { name, .. }, ..) if values.len() <= OPERANDS_MAX => {
             let operands =
-                values.iter().map(|value| operands(condition, value)).collect::<Option<Vec<_>>>()?.concat();
+                values.iter().filter(|value| **value != Value::Null).map(operand).collect::<Option<_>>()?;
             filter.fields.push(FieldCondition {
                 path: vec![name.clone()],
                 comparison: comparison(condition).into(),

@@ -1,20 +1,28 @@
-//! `->>`, `->` and `json_extract`. SQLite's own end a statement at the first value that is not JSON, and round long integers.
+//! `regexp`, and replacements for `->>`, `->` and `json_extract`. SQLite's own end a statement at the first
+//! value that is not JSON, and round long integers.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
+use regex_lite::Regex;
 use rusqlite::Connection;
-use rusqlite::functions::{Context, FunctionFlags};
+use rusqlite::functions::{Context, FunctionFlags, SubType};
 use rusqlite::types::{Value, ValueRef};
-use vltava_filter::json::{self, Lookup, PATH_NAMES_MAX, Scalar};
+use vltava_filter::JsonPath;
+use vltava_filter::json::{self, Lookup, Scalar};
 
+use crate::math::PURE;
 use crate::statement::Run;
+use crate::{conversions, join_keys};
 
 const COUNTED_MAX: usize = 100_000;
 
 /// From a field's JSON.
-type Convert = fn(&str) -> Value;
+type Convert = fn(&str) -> (Value, SubType);
+
+/// Tells SQLite's JSON functions to embed a text instead of quoting it.
+const JSON_SUBTYPE: SubType = Some(b'J' as u32);
 
 /// How often a field was null because of its record's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -47,70 +55,89 @@ impl NullCounter {
     }
 }
 
-/// Reads `$.a.b[0]."c.d"`; any other text is one name.
-fn parse_path(text: &str) -> Option<Vec<String>> {
-    let Some(mut rest) = text.strip_prefix('$').or(text.starts_with('[').then_some(text)) else {
-        return Some(vec![text.to_owned()]);
-    };
-    let mut names = Vec::new();
-    while !rest.is_empty() {
-        let name;
-        (name, rest) = match (rest.strip_prefix(".\""), rest.strip_prefix('.')) {
-            (Some(quoted), _) => quoted.split_once('"')?,
-            (None, Some(plain)) => Some(plain.split_at(plain.find(['.', '[']).unwrap_or(plain.len())))
-                .filter(|(name, _)| !name.is_empty())?,
-            (None, None) => {
-                rest.strip_prefix('[')?.split_once(']').filter(|(place, _)| place.parse::<u32>().is_ok())?
-            }
+/// The right operand of `->>`. Without `$`, it is a member name as in SQLite, or else a path as in `find`.
+pub struct SqlPath {
+    names: Vec<String>,
+    fallback: Option<Vec<String>>,
+}
+
+impl SqlPath {
+    pub fn parse(path: ValueRef<'_>) -> Result<Self, String> {
+        let text = match path {
+            ValueRef::Integer(index) if index < 0 => format!("[#{index}]"),
+            ValueRef::Integer(index) => format!("[{index}]"),
+            other => text_of(other).unwrap_or_default(),
         };
-        names.push(name.to_owned());
+        let parsed = JsonPath::parse(&text).map(|path| path.names);
+        if JsonPath::is_rooted(&text) {
+            let names = parsed.map_err(|error| format!("`{text}` is not a valid path: {error}"))?;
+            return Ok(Self { names, fallback: None });
+        }
+        let names = vec![text];
+        Ok(Self { fallback: parsed.ok().filter(|parsed| *parsed != names), names })
     }
-    (names.len() <= PATH_NAMES_MAX).then_some(names)
+
+    pub fn into_names(self) -> Vec<String> {
+        self.fallback.unwrap_or(self.names)
+    }
+
+    fn lookup<'a>(&self, value: &'a [u8]) -> Lookup<'a> {
+        match (json::lookup(value, &self.names), &self.fallback) {
+            (Lookup::Missing, Some(fallback)) => json::lookup(value, fallback),
+            (found, _) => found,
+        }
+    }
 }
 
-fn path(path: ValueRef<'_>) -> Result<Vec<String>, String> {
-    let text = match path {
-        ValueRef::Integer(place) => format!("[{place}]"),
-        other => String::from_utf8_lossy(other.as_bytes().unwrap_or(b"$?")).into_owned(),
-    };
-    parse_path(&text).ok_or_else(|| {
-        format!("`{text}` is not a valid path: write a name, a place from 0, or as in $.items[0].price")
-    })
+fn text_of(value: ValueRef<'_>) -> Option<String> {
+    join_keys::bytes(value).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn scalar(json: &str) -> Value {
-    match Scalar::of_json(json) {
-        Scalar::Null => Value::Null,
-        Scalar::Integer(number) => Value::Integer(number),
-        Scalar::Real(number) => Value::Real(number),
-        Scalar::Text(text) => Value::Text(text.into_owned()),
+fn as_json(json: &str) -> (Value, SubType) {
+    (json::minify(json).into(), JSON_SUBTYPE)
+}
+
+fn as_sql(json: &str) -> (Value, SubType) {
+    if json.starts_with(['{', '[']) {
+        as_json(json)
+    } else {
+        (conversions::value_of(Scalar::of_json(json)), None)
     }
+}
+
+fn regexp(call: &mut Context<'_>) -> rusqlite::Result<Option<bool>> {
+    let pattern = call.get_or_create_aux(0, |pattern| {
+        text_of(pattern)
+            .map(|text| {
+                Regex::new(&text)
+                    .map_err(|error| format!("`{text}` is not a valid regular expression: {error}"))
+            })
+            .transpose()
+    })?;
+    Ok((*pattern).as_ref().zip(text_of(call.get_raw(1))).map(|(pattern, text)| pattern.is_match(&text)))
 }
 
 pub fn register(connection: &Connection, run: &Arc<Run>) -> rusqlite::Result<()> {
     let functions: [(_, Convert); 3] =
-        [("->>", scalar), ("json_extract", scalar), ("->", |json| Value::Text(json.to_owned()))];
+        [("->>", |json| (as_sql(json).0, None)), ("json_extract", as_sql), ("->", as_json)];
     for (name, convert) in functions {
         let run = run.clone();
         let extract = move |call: &mut Context<'_>| {
-            let path = call.get_or_create_aux(1, path)?;
-            let field = call.get_raw(0).as_bytes().ok().and_then(|value| run.field(value, &path));
-            Ok(field.map_or(Value::Null, convert))
+            let path = call.get_or_create_aux(1, SqlPath::parse)?;
+            let value = call.get_raw(0).as_bytes().ok().filter(|_| call.get_raw(1) != ValueRef::Null);
+            Ok(value
+                .and_then(|value| run.found(value, path.lookup(value)))
+                .map_or((Value::Null, None), convert))
         };
-        connection.create_scalar_function(
-            name,
-            2,
-            FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC,
-            extract,
-        )?;
+        let flags = if name == "->>" { PURE } else { PURE | FunctionFlags::SQLITE_RESULT_SUBTYPE };
+        connection.create_scalar_function(name, 2, flags, extract)?;
     }
-    Ok(())
+    connection.create_scalar_function("regexp", 2, PURE, regexp)
 }
 
 impl Run {
     /// The field's JSON. Counts why there is none.
-    pub fn field<'a>(&self, value: &'a [u8], path: &[String]) -> Option<&'a str> {
-        let found = json::lookup(value, path);
+    pub fn found<'a>(&self, value: &[u8], found: Lookup<'a>) -> Option<&'a str> {
         if let Lookup::Found(field) = found {
             return Some(field);
         }

@@ -4,7 +4,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::conditions::{Condition, join_key};
+use crate::conditions::Condition;
+use crate::join_keys::bucket;
 use crate::source::{BoxError, Chunks, Row};
 use crate::statement::Run;
 
@@ -22,7 +23,7 @@ pub struct Kept {
 
 /// `None` if the row joins nothing.
 pub fn key_of(row: &Row, conditions: &[Condition], run: &Run) -> Option<JoinKey> {
-    conditions.iter().filter(|it| it.is_join).map(|it| join_key(it.column.of(row, run).get())).collect()
+    conditions.iter().filter(|it| it.is_join).map(|it| bucket(it.column.of(row, run).get())).collect()
 }
 
 impl Kept {

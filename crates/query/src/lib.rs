@@ -4,24 +4,35 @@
 //! | module | contents |
 //! |---|---|
 //! | `source` | what it needs from a cluster |
-//! | `statement` | runs one statement: finds its tables and fields, explains its errors |
-//! | `text` | reads SQL as far as quotes, comments and numbers go |
+//! | `statement`, `advice`, `results` | run one statement, explain its errors, and present its result |
+//! | `text`, `syntax` | the tokens and the outline of a statement |
+//! | `sample` | infers fields and their types |
+//! | `binder` | rewrites joins and typed comparisons into plain SQL |
 //! | `permitted` | what a statement may do |
 //! | `columns` | a topic's columns, and their values |
 //! | `table` | the virtual table: plans, and cursors |
 //! | `conditions` | turns conditions into a search |
 //! | `kept` | the inner side of a join |
 //! | `functions` | `->>`, `->` and `json_extract` that do not fail, and their counts |
-//! | `times` | timestamps as text that compares as time |
+//! | `times`, `conversions`, `join_keys` | the functions that rewritten statements call |
+//! | `math`, `percentiles` | functions that the bundled SQLite lacks |
 
+mod advice;
+mod binder;
 mod columns;
 mod conditions;
+mod conversions;
 mod functions;
+mod join_keys;
 mod kept;
 mod math;
+mod percentiles;
 mod permitted;
+mod results;
+mod sample;
 mod source;
 mod statement;
+mod syntax;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -30,7 +41,8 @@ mod times;
 
 pub use columns::OWN_COLUMNS;
 pub use functions::Nulls;
+pub use results::{Output, ResultValue};
 pub use rusqlite::types::ValueRef as Value;
 pub use source::{BoxError, Chunks, Row, Selection, Topics};
-pub use statement::{Engine, Output, QueryError};
+pub use statement::{Engine, QueryError, Summary};
 pub use text::statement_end;

@@ -3,9 +3,9 @@
 use rusqlite::hooks::AuthAction;
 use rusqlite::{Connection, ffi};
 
-const FUNCTIONS: [&str; 6] = [
+pub const FUNCTIONS: [&str; 7] = [
     "abs char coalesce concat concat_ws format glob hex if ifnull iif instr length like lower ltrim max min nullif \
-     octet_length printf quote random replace round rtrim sign substr substring trim typeof unhex unicode upper",
+     octet_length printf quote random regexp replace round rtrim sign substr substring trim typeof unhex unicode upper",
     "avg count group_concat median percentile percentile_cont percentile_disc string_agg sum total",
     "cume_dist dense_rank first_value lag last_value lead nth_value ntile percent_rank rank row_number",
     "current_date current_time current_timestamp date datetime julianday strftime time timediff unixepoch",
@@ -13,6 +13,7 @@ const FUNCTIONS: [&str; 6] = [
      radians sin sinh sqrt tan tanh trunc",
     "-> ->> json json_array json_array_length json_extract json_group_array json_group_object json_insert json_object \
      json_patch json_pretty json_quote json_remove json_replace json_set json_type json_valid",
+    "vltava_bucket vltava_bytes vltava_decimal vltava_float vltava_header vltava_magnitude vltava_same vltava_time",
 ];
 
 pub const ONLY_SELECT: &str = "only `select` is allowed";

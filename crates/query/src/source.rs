@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use vltava_model::batch::RecordHeader;
+use vltava_model::value_types::{ValueType, ValueTypes};
 use vltava_proto::v1::SearchFilter;
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -11,7 +12,7 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// Dropping it ends the search.
 pub type Chunks = Box<dyn Iterator<Item = Result<Vec<Row>, BoxError>> + Send>;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Row {
     pub partition: u32,
     pub offset: u64,
@@ -19,6 +20,17 @@ pub struct Row {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<RecordHeader>,
+    /// The type of the whole key, if it was decoded.
+    pub key_type: Option<ValueType>,
+    /// `None` unless the value was decoded.
+    pub value_types: Option<Box<ValueTypes>>,
+}
+
+impl Row {
+    /// `json` must be a part of the value.
+    pub(crate) fn type_of(&self, json: &str) -> Option<ValueType> {
+        self.value_types.as_ref()?.of(self.value.as_deref()?, json.as_bytes())
+    }
 }
 
 #[derive(Clone, PartialEq, Debug)]

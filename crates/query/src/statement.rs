@@ -1,29 +1,26 @@
-//! Runs one statement, on a connection of its own. Its tables are not known before: where SQLite misses a table or a column,
-//! that is looked for, and the statement is prepared again.
+//! Runs one statement on a connection of its own. SQLite first checks the statement as written, and each table that it misses is
+//! declared together with its fields. The binder's rewritten statement is then executed.
 
-use std::cmp::Ordering;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::{AuthContext, Authorization};
 use rusqlite::limits::Limit;
-use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Statement};
 use vltava_filter::json::Lookup;
-use vltava_model::configs::nearest;
-use vltava_proto::v1::SearchFilter;
 
-use crate::columns::{self, OWN_COLUMNS};
+use crate::columns::Topic;
+use crate::conditions::Coercions;
 use crate::functions::{self, NullCounter, Nulls};
-use crate::source::{BoxError, Selection, Topics};
-use crate::table::{self, Topic};
+use crate::results::{Output, ResultType};
+use crate::sample::Sample;
+use crate::source::{BoxError, Topics};
 use crate::times::{self, ParseTime, Times};
-use crate::{math, permitted, text};
+use crate::{advice, binder, conversions, join_keys, math, percentiles, permitted, table, text};
 
-/// Fields are taken from so many of a topic's newest records.
-const SAMPLE_RECORDS: u64 = 200;
+const WARNINGS_MAX: usize = 10;
 /// Sorts and temporary tables go to files without a name beyond 8 MiB, which other threads sort meanwhile. SQLite as a
 /// whole gets 1 GiB.
 const SETTINGS: &str = "pragma temp_store = file; pragma cache_size = -8192; pragma threads = 2; pragma hard_heap_limit = 1073741824";
@@ -44,9 +41,11 @@ pub enum QueryError {
     Other(BoxError),
 }
 
-pub trait Output {
-    fn columns(&mut self, names: &[&str]);
-    fn row(&mut self, values: &[ValueRef<'_>]) -> Result<(), BoxError>;
+/// Why a result may not be what its reader expects.
+#[derive(Default, Debug)]
+pub struct Summary {
+    pub nulls: Nulls,
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone)]
@@ -55,13 +54,18 @@ pub struct Engine {
     pub parse_time: ParseTime,
     /// For the inner sides of all joins of a statement.
     pub kept_bytes_max: usize,
+    /// Whether results show booleans, decimals, bytes and decoded times as such.
+    pub has_typed_results: bool,
     pub is_interrupted: Arc<AtomicBool>,
 }
 
-/// What the tables and functions of one statement share. The threads that sort call the collation, too.
+/// What the tables and functions of one statement share.
 pub struct Run {
     pub engine: Engine,
     pub times: Times,
+    /// Set before the statement is executed.
+    pub coercions: OnceLock<Coercions>,
+    warnings: Mutex<Vec<String>>,
     /// The first one, which SQLite knows only as text, or not at all.
     failure: Mutex<Option<QueryError>>,
     nulls: Mutex<NullCounter>,
@@ -134,17 +138,15 @@ impl Run {
         self.kept_bytes.fetch_sub(bytes, Relaxed);
     }
 
-    fn compare_times(&self, one: &str, other: &str) -> Ordering {
-        let order = self.times.normal(one).and_then(|one| Ok(one.cmp(&self.times.normal(other)?)));
-        order.unwrap_or_else(|why| {
-            // A collation can't fail, so the next check does.
-            self.fail(QueryError::Invalid(why));
-            one.cmp(other)
-        })
+    pub fn warn(&self, warning: impl AsRef<str>) {
+        let mut warnings = locked(&self.warnings);
+        if warnings.len() < WARNINGS_MAX && !warnings.iter().any(|it| it == warning.as_ref()) {
+            warnings.push(warning.as_ref().to_owned());
+        }
     }
 }
 
-fn connect(run: &Arc<Run>, topics: &[Topic]) -> rusqlite::Result<Connection> {
+fn connect(run: &Arc<Run>, topics: &[Arc<Topic>]) -> rusqlite::Result<Connection> {
     let mut connection = Connection::open_in_memory()?;
     connection.execute_batch(SETTINGS)?;
     // Or a mistyped "column" would be a text.
@@ -153,10 +155,14 @@ fn connect(run: &Arc<Run>, topics: &[Topic]) -> rusqlite::Result<Connection> {
     connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, TEXT_BYTES_MAX)?;
     permitted::remove_extensions(&connection)?;
     math::register(&connection)?;
+    percentiles::register(&connection)?;
+    join_keys::register(&connection)?;
+    conversions::register(&connection, run)?;
+    times::register(&connection, run)?;
     functions::register(&connection, run)?;
     topics.iter().try_for_each(|topic| table::register(&connection, topic, run))?;
-    let [comparing, checking, authorising] = std::array::from_fn(|_| run.clone());
-    connection.create_collation(times::COLLATION, move |one, other| comparing.compare_times(one, other))?;
+    let checking = run.clone();
+    let authorising = run.clone();
     let has_to_end =
         move || checking.engine.is_interrupted.load(Relaxed) || locked(&checking.failure).is_some();
     connection.progress_handler(STEPS_BETWEEN_CHECKS, Some(has_to_end))?;
@@ -167,130 +173,102 @@ fn connect(run: &Arc<Run>, topics: &[Topic]) -> rusqlite::Result<Connection> {
     Ok(connection)
 }
 
-fn execute(run: &Run, mut statement: Statement<'_>, output: &mut dyn Output) -> Result<(), QueryError> {
+fn column_names(statement: &Statement<'_>) -> Result<Vec<String>, QueryError> {
     // `vacuum` asks no authorizer.
     if !statement.readonly() || statement.column_count() == 0 {
         return Err(QueryError::Invalid(permitted::ONLY_SELECT.to_owned()));
     }
-    let count = statement.column_count();
-    output.columns(&statement.column_names().collect::<Vec<_>>());
+    Ok(statement.column_names().map(str::to_owned).collect())
+}
+
+fn execute(
+    run: &Run,
+    mut statement: Statement<'_>,
+    results: &[ResultType],
+    output: &mut dyn Output,
+) -> Result<(), QueryError> {
     let mut rows = statement.query([])?;
     while let Some(row) = run.check(rows.next())? {
-        let values = (0..count).map(|column| row.get_ref(column)).collect::<Result<Vec<_>, _>>()?;
-        output.row(&values).map_err(QueryError::Other)?;
+        let values = results.iter().enumerate().map(|(index, result)| {
+            row.get_ref(result.exact_column.unwrap_or(index))
+                .map(|value| result.present(value, run.engine.has_typed_results))
+        });
+        output.row(&values.collect::<Result<Vec<_>, _>>()?).map_err(QueryError::Other)?;
     }
     Ok(())
 }
 
+/// A statement that SQLite has accepted.
+struct Declaration {
+    connection: Connection,
+    topics: Vec<Arc<Topic>>,
+    column_names: Vec<String>,
+}
+
 impl Engine {
     /// Does nothing for a text without a statement.
-    pub fn run(&self, sql: &str, output: &mut dyn Output) -> Result<Nulls, QueryError> {
+    pub fn run(&self, sql: &str, output: &mut dyn Output) -> Result<Summary, QueryError> {
         if text::is_empty(sql) {
-            return Ok(Nulls::default());
+            return Ok(Summary::default());
         }
         let run = Arc::new(Run {
             engine: self.clone(),
             times: Times::new(self.parse_time),
+            coercions: OnceLock::new(),
+            warnings: Mutex::default(),
             failure: Mutex::default(),
             nulls: Mutex::default(),
             rows: AtomicU64::new(0),
             cursors_on_rows: AtomicUsize::new(0),
             kept_bytes: AtomicUsize::new(0),
         });
-        let (sql, mut topics, mut sampled, mut names) =
-            (text::quote_long_integers(sql), Vec::<Topic>::new(), 0, None);
+        let sql = text::end_comments(sql);
+        let Declaration { connection, topics, column_names } = self.declare(&run, &sql)?;
+        let mut binding = binder::bind(&sql, &topics, &run)?;
+        run.coercions.get_or_init(|| binding.coercions);
+        // The binder does not know the columns of `explain`.
+        binding.results.resize(column_names.len(), ResultType::default());
+        let statement = run.check(connection.prepare(&binding.sql))?;
+        output.columns(&column_names.iter().map(String::as_str).collect::<Vec<_>>());
+        execute(&run, statement, &binding.results, output)?;
+        binding.checks.iter().filter_map(|check| check.warning(&sql)).for_each(|warning| run.warn(warning));
+        let nulls = locked(&run.nulls).nulls;
+        if nulls.values_not_json > 0 {
+            topics
+                .iter()
+                .filter_map(|topic| advice::about_encoding(topic))
+                .for_each(|warning| run.warn(warning));
+        }
+        let warnings = std::mem::take(&mut *locked(&run.warnings));
+        Ok(Summary { nulls, warnings })
+    }
+
+    fn declare(&self, run: &Arc<Run>, sql: &str) -> Result<Declaration, QueryError> {
+        let mut topics = Vec::new();
+        let mut names = Vec::new();
         loop {
-            let connection = connect(&run, &topics)?;
-            let why = match run.check(connection.prepare(&sql)) {
-                Ok(statement) => return execute(&run, statement, output).map(|()| locked(&run.nulls).nulls),
+            let connection = connect(run, &topics)?;
+            let checked = run.check(connection.prepare(sql)).and_then(|statement| column_names(&statement));
+            let why = match checked {
+                Ok(column_names) => return Ok(Declaration { connection, topics, column_names }),
                 Err(QueryError::Invalid(why)) => why,
                 Err(other) => return Err(other),
             };
-            if let Some(name) = why.strip_prefix("no such table: ") {
-                let names = match &mut names {
-                    Some(names) => names,
-                    None => names.insert(self.topics.names().map_err(QueryError::Other)?),
-                };
-                check_name(name, names, &topics, &sql).map_err(QueryError::Invalid)?;
-                topics.push(self.topic(name)?);
-            } else if sampled < topics.len()
-                && (why.starts_with("no such column: ") || why.starts_with("cannot join using column"))
-            {
-                for topic in &mut topics[sampled..] {
-                    topic.fields = self.sample(topic)?;
-                }
-                sampled = topics.len();
-            } else {
-                return Err(QueryError::Invalid(explain(why, &topics)));
+            let Some(name) = why.strip_prefix("no such table: ") else {
+                return Err(QueryError::Invalid(advice::explain(why, &topics)));
+            };
+            if names.is_empty() {
+                names = self.topics.names().map_err(QueryError::Other)?;
             }
+            advice::check_name(name, &names, &topics, sql).map_err(QueryError::Invalid)?;
+            topics.push(Arc::new(Topic::new(Sample::read(&self.topics, name)?, sql)?));
         }
     }
 
-    /// The columns that a topic has besides [`OWN_COLUMNS`].
+    /// The columns that a topic has besides the built-in ones.
     pub fn fields(&self, topic: &str) -> Result<Vec<String>, QueryError> {
-        self.sample(&self.topic(topic)?)
+        let mut fields: Vec<_> = Sample::read(&self.topics, topic)?.fields().cloned().collect();
+        fields.sort_by_key(|name| name.to_ascii_lowercase());
+        Ok(fields)
     }
-
-    fn topic(&self, name: &str) -> Result<Topic, QueryError> {
-        Ok(Topic {
-            name: name.to_owned(),
-            offsets: self.topics.offsets(name).map_err(QueryError::Other)?,
-            fields: Vec::new(),
-        })
-    }
-
-    fn sample(&self, topic: &Topic) -> Result<Vec<String>, QueryError> {
-        let selection = Selection {
-            offsets: topic.offsets.clone(),
-            filter: SearchFilter::default(),
-            sample: Some(SAMPLE_RECORDS),
-        };
-        let chunks =
-            self.topics.search(&topic.name, selection).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        Ok(columns::fields(&chunks.map_err(QueryError::Other)?.concat()))
-    }
-}
-
-fn check_name(name: &str, names: &[String], known: &[Topic], sql: &str) -> Result<(), String> {
-    if known.iter().any(|topic| topic.name == name) {
-        return Err(format!("the name of this topic needs quotes: \"{name}\""));
-    }
-    let mut alike = names.iter().filter(|other| other.eq_ignore_ascii_case(name) && *other != name);
-    if !names.iter().any(|other| other == name) {
-        let near =
-            alike.next().map(String::as_str).or_else(|| nearest(name, names.iter().map(String::as_str)));
-        let advice = near.map_or_else(
-            || "`vltava topics list` shows those that you may see".to_owned(),
-            |near| format!("did you mean {near}?"),
-        );
-        return Err(format!("there is no topic {name}: {advice}"));
-    }
-    match alike.find(|other| text::has_name(sql, other)) {
-        Some(other) => Err(format!(
-            "SQL can't tell the topics {name} and {other} apart: a statement names only one of them"
-        )),
-        None => Ok(()),
-    }
-}
-
-fn explain(why: String, topics: &[Topic]) -> String {
-    if why.starts_with("near \"-\"") {
-        return format!("{why}; a name with a dash needs quotes, as in \"my-topic\"");
-    }
-    let Some(missing) = why.strip_prefix("no such column: ") else { return why };
-    let (name, is_quoted) = missing
-        .strip_prefix('"')
-        .and_then(|rest| rest.split_once('"'))
-        .map_or((missing, false), |(name, _)| (name, true));
-    let column = if is_quoted { name } else { name.rsplit('.').next().unwrap_or(name) };
-    let columns =
-        OWN_COLUMNS.into_iter().chain(topics.iter().flat_map(|topic| &topic.fields).map(String::as_str));
-    let advice = match nearest(column, columns).filter(|near| *near != column) {
-        Some(near) => format!("did you mean {near}?"),
-        None if is_quoted => format!("a text stands in single quotes, as in '{name}'"),
-        None => format!(
-            "a field that the newest {SAMPLE_RECORDS} records lack is value->>'{column}', and one within another value->>'$.a.b'"
-        ),
-    };
-    format!("there is no column {name}: {advice}")
 }

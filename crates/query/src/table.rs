@@ -1,41 +1,35 @@
 //! A topic as a virtual table. SQLite offers conditions, the table makes a plan of them, and a cursor runs one plan.
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_int};
-use std::ops::Range;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fallible_streaming_iterator::FallibleStreamingIterator;
-use rusqlite::types::{Value, ValueRef};
+use rusqlite::types::Value;
 use rusqlite::vtab::{
     Context, Filters, IndexConstraintOp, IndexInfo, Module, VTab, VTabConnection, VTabCursor,
 };
 use rusqlite::{Connection, Result, ffi};
 use vltava_proto::v1::Comparison;
 
-use crate::columns::{self, Column};
-use crate::conditions::{self, CONDITIONS_MAX, Condition, Operator, join_key};
+use crate::columns::{Cell, Column, Topic};
+use crate::conditions::{self, CONDITIONS_MAX, Condition, Operator};
+use crate::conversions::owned;
+use crate::join_keys::bucket;
 use crate::kept::{self, JoinKey, Kept};
 use crate::source::{Chunks, Row};
 use crate::statement::{QueryError, Run};
-use crate::times;
 
 /// Every scan is said to have so many rows. Then only the size of a join's inner side counts, and the smaller one is kept.
 const ESTIMATED_ROWS: i64 = 1_000_000;
 const OFFSET_BITS: u32 = 44;
 
-#[derive(Clone)]
-pub struct Topic {
-    pub name: String,
-    pub offsets: Vec<Range<u64>>,
-    pub fields: Vec<String>,
-}
-
 #[repr(C)]
 struct Table {
     base: ffi::sqlite3_vtab,
-    topic: Topic,
+    topic: Arc<Topic>,
     columns: Vec<Column>,
     run: Arc<Run>,
     plans: Mutex<Vec<Plan>>,
@@ -57,12 +51,14 @@ struct Cursor<'a> {
     /// The rest, unless `rows` are kept ones; with what each row has to join.
     stream: Option<(Chunks, Arc<[Condition]>, JoinKey)>,
     is_on_row: bool,
+    /// The current row's last joined column and its value. A join reads it several times, and parsing JSON is slow.
+    joined: RefCell<Option<(usize, Value)>>,
 }
 
-pub fn register(connection: &Connection, topic: &Topic, run: &Arc<Run>) -> Result<()> {
+pub fn register(connection: &Connection, topic: &Arc<Topic>, run: &Arc<Run>) -> Result<()> {
     const MODULE: Module<Table> = Module::eponymous_only_module();
     connection.create_module(
-        topic.name.as_str(),
+        topic.sample.topic.as_str(),
         &MODULE,
         Some(AssertUnwindSafe((topic.clone(), run.clone()))),
     )
@@ -81,18 +77,6 @@ fn operator(offered: &IndexConstraintOp) -> Option<Operator> {
     })
 }
 
-fn owned(value: ValueRef<'_>) -> Value {
-    match value {
-        ValueRef::Null => Value::Null,
-        ValueRef::Integer(number) => number.into(),
-        ValueRef::Real(number) => number.into(),
-        ValueRef::Text(text) => {
-            String::from_utf8(text.to_vec()).map_or_else(|error| error.into_bytes().into(), Value::Text)
-        }
-        ValueRef::Blob(bytes) => bytes.to_vec().into(),
-    }
-}
-
 impl Table {
     fn plans(&self) -> MutexGuard<'_, Vec<Plan>> {
         self.plans.lock().unwrap_or_else(PoisonError::into_inner)
@@ -102,9 +86,12 @@ impl Table {
         &self,
         conditions: impl Iterator<Item = (&'a Condition, &'a Vec<Value>)>,
     ) -> Result<Chunks, QueryError> {
-        let selection = conditions::selection(&self.topic.offsets, conditions, &self.run.times)
-            .map_err(QueryError::Invalid)?;
-        self.run.engine.topics.search(&self.topic.name, selection).map_err(QueryError::Other)
+        let selection = conditions::selection(
+            &self.topic.sample.offsets,
+            conditions,
+            self.run.coercions.get().copied().unwrap_or_default(),
+        );
+        self.run.engine.topics.search(&self.topic.sample.topic, selection).map_err(QueryError::Other)
     }
 
     /// The rows that join `key`; `None` if the plan's rows are not kept, and have to be searched for.
@@ -140,7 +127,7 @@ impl Table {
                 None if is_first => {}
                 None => {
                     return Err(QueryError::JoinTooLarge {
-                        topic: self.topic.name.clone(),
+                        topic: self.topic.sample.topic.clone(),
                         bytes_max: self.run.engine.kept_bytes_max,
                     });
                 }
@@ -155,7 +142,7 @@ unsafe impl Send for Table {}
 
 // SAFETY: the struct is `repr(C)`, and begins with SQLite's part.
 unsafe impl VTab for Table {
-    type Aux = AssertUnwindSafe<(Topic, Arc<Run>)>;
+    type Aux = AssertUnwindSafe<(Arc<Topic>, Arc<Run>)>;
     type Cursor<'a> = Cursor<'a>;
 
     fn connect(
@@ -167,8 +154,9 @@ unsafe impl VTab for Table {
         _: &[&str],
     ) -> Result<(Cow<'static, CStr>, Self)> {
         let (topic, run) = aux.expect("registered with its topic").0.clone();
-        let (declaration, columns) =
-            (CString::new(columns::declaration(&topic.fields))?, columns::all(&topic.fields));
+        let declaration = CString::new(topic.declaration())?;
+        let keys = topic.columns.iter().map(|column| Column::JoinKey(Box::new(column.clone())));
+        let columns = topic.columns.iter().cloned().chain(keys).collect();
         Ok((
             declaration.into(),
             Self { base: ffi::sqlite3_vtab::default(), topic, columns, run, plans: Mutex::default() },
@@ -185,9 +173,8 @@ unsafe impl VTab for Table {
         for (place, (column, mut operator)) in
             offered.into_iter().enumerate().filter_map(|(place, it)| Some((place, it?)))
         {
-            let collation = if column == Column::Timestamp { times::COLLATION } else { "binary" };
             if matches!(operator, Operator::Compare(_))
-                && !info.collation(place)?.eq_ignore_ascii_case(collation)
+                && !info.collation(place)?.eq_ignore_ascii_case("binary")
             {
                 continue;
             }
@@ -207,10 +194,10 @@ unsafe impl VTab for Table {
             conditions.push(Condition { column, operator, is_join });
             let mut usage = info.constraint_usage(place);
             usage.set_argv_index(conditions.len() as c_int);
-            usage.set_omit(is_join);
         }
         let size =
-            self.topic.offsets.iter().map(|it| it.end.saturating_sub(it.start) as f64).sum::<f64>() + 1000.0;
+            self.topic.sample.offsets.iter().map(|it| it.end.saturating_sub(it.start) as f64).sum::<f64>()
+                + 1000.0;
         let is_join = conditions.iter().any(|it| it.is_join);
         // Two scans always cost more than one, or SQLite would read the topic once for each side of an `or`.
         info.set_estimated_cost(if is_join { size * share + 1.0 } else { size * (8.0 + 2.0 * share) });
@@ -229,6 +216,7 @@ unsafe impl VTab for Table {
             at: 0,
             stream: None,
             is_on_row: false,
+            joined: RefCell::default(),
         })
     }
 }
@@ -249,13 +237,7 @@ impl Cursor<'_> {
                 _ => vec![owned(argument)],
             });
             if condition.is_join {
-                let part = match condition.column {
-                    Column::Timestamp => conditions::time_ms(&owned(argument), &table.run.times)
-                        .map_err(QueryError::Invalid)?
-                        .map(|ms| times::text(ms).into()),
-                    _ => join_key(argument),
-                };
-                key = key.zip(part).map(|(mut key, part)| {
+                key = key.zip(bucket(argument)).map(|(mut key, part)| {
                     key.push(part);
                     key
                 });
@@ -272,6 +254,7 @@ impl Cursor<'_> {
 
     /// Goes on until it is on a row, or at the end.
     fn settle(&mut self) -> Result<(), QueryError> {
+        *self.joined.get_mut() = None;
         let run = &self.table.run;
         while self.at >= self.rows.len()
             && let Some((chunks, conditions, key)) = &mut self.stream
@@ -317,7 +300,19 @@ unsafe impl VTabCursor for Cursor<'_> {
     }
 
     fn column(&self, result: &mut Context, column: c_int) -> Result<()> {
-        let cell = self.table.columns[column as usize].of(&self.rows[self.at], &self.table.run);
+        let Table { topic, run, .. } = self.table;
+        let index = column as usize % topic.columns.len();
+        let is_join_key = index != column as usize;
+        let mut joined = self.joined.borrow_mut();
+        let read = || topic.columns[index].of(&self.rows[self.at], run);
+        if is_join_key && joined.as_ref().is_none_or(|(cached, _)| *cached != index) {
+            *joined = Some((index, owned(read().get())));
+        }
+        let cell = match &*joined {
+            Some((_, value)) if is_join_key => Cell::Owned(bucket(value.into()).into()),
+            Some((cached, value)) if *cached == index => Cell::Borrowed(value.into()),
+            _ => read(),
+        };
         result.set_result(cell.get())
     }
 

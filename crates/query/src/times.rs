@@ -1,13 +1,21 @@
-//! SQLite has no type for times. A timestamp is text in the form that its functions take, and its column has a collation that
-//! reads the other side of a comparison as a time. So `timestamp > '2026-12-01T10:00Z'` is exact wherever it stands.
+//! SQLite has no type for times. A record's timestamp is text that sorts chronologically, and decoded times keep the form that
+//! they have in JSON. The binder converts the operands of each comparison to one [`Scale`].
 
-use std::borrow::Cow;
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use chrono::{DateTime, Datelike, Timelike};
+use chrono::{DateTime, Datelike, NaiveDateTime, NaiveTime, Timelike};
+use rusqlite::Connection;
+use rusqlite::functions::Context;
+use rusqlite::types::{Value, ValueRef};
+use vltava_filter::json::Scalar;
+use vltava_filter::times::{NANOS_PER_MS, NANOS_PER_SECOND, nanos, unit_nanos};
+use vltava_model::timestamps::implausible_time_warning;
+use vltava_model::value_types::{TimeUnit, ValueType};
 
-pub const COLLATION: &str = "time";
+use crate::statement::{QueryError, Run};
+use crate::{conversions, join_keys, math};
+
 /// The years 0 to 9999, in which the texts sort as the times do.
 const RANGE_MS: (i64, i64) = (-62_167_219_200_000, 253_402_300_799_999);
 const FORM: &[u8; 23] = b"0000-00-00 00:00:00.000";
@@ -59,12 +67,143 @@ impl Times {
         Ok(ms)
     }
 
-    /// In the form of the column.
-    pub fn normal<'a>(&self, time: &'a str) -> Result<Cow<'a, str>, String> {
-        let fits = |(byte, form): (u8, &u8)| byte == *form || (*form == b'0' && byte.is_ascii_digit());
-        match time.len() == FORM.len() && time.bytes().zip(FORM).all(fits) {
-            true => Ok(time.into()),
-            false => Ok(text(self.ms(time)?).into()),
+    /// Parses what a user or an untyped field gives as a time. `target` tells a time of day from one of today.
+    fn parse_nanos(&self, text: &str, target: Scale) -> Result<i128, String> {
+        let time = match target {
+            Scale::Decoded(ValueType::Time(_)) => {
+                let time: NaiveTime =
+                    text.parse().map_err(|_| format!("`{text}` is not a time of day, such as 10:30:00"))?;
+                Some(DateTime::UNIX_EPOCH.date_naive().and_time(time))
+            }
+            // The general parser would drop everything below a millisecond.
+            _ => DateTime::parse_from_rfc3339(text)
+                .or_else(|_| DateTime::parse_from_rfc3339(&format!("{text}Z")))
+                .ok()
+                .map(|it| it.naive_utc()),
+        };
+        Ok(match time {
+            Some(time) => {
+                i128::from(time.and_utc().timestamp()) * NANOS_PER_SECOND + i128::from(time.nanosecond())
+            }
+            None => i128::from(self.ms(text)?) * NANOS_PER_MS,
+        })
+    }
+}
+
+/// The inverse of [`text`].
+pub fn parse_text(time: &str) -> Option<i64> {
+    let ms = NaiveDateTime::parse_from_str(time, "%F %T%.3f").ok()?.and_utc().timestamp_millis();
+    // The ends of the range also stand for all times beyond them.
+    (text(ms) == time && RANGE_MS.0 < ms && ms < RANGE_MS.1).then_some(ms)
+}
+
+/// Formats a time that is stored as a number.
+pub fn display(units: i64, value_type: ValueType) -> Option<String> {
+    let nanos = nanos(&Scalar::Integer(units), value_type)?;
+    let time = DateTime::from_timestamp(
+        nanos.div_euclid(NANOS_PER_SECOND).try_into().ok()?,
+        nanos.rem_euclid(NANOS_PER_SECOND) as u32,
+    )?;
+    let format = match value_type {
+        ValueType::Date => "%F",
+        // MySQL's times can be negative, or longer than a day.
+        ValueType::Time(_) => (time.date_naive() == DateTime::UNIX_EPOCH.date_naive()).then_some("%T%.f")?,
+        ValueType::Timestamp(TimeUnit::Millis) => "%F %T%.3f",
+        ValueType::Timestamp(TimeUnit::Micros) => "%F %T%.6f",
+        _ => "%F %T%.9f",
+    };
+    Some(time.format(format).to_string())
+}
+
+/// How a time is represented.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scale {
+    /// Any of the spellings that users may write.
+    Unknown,
+    /// The text of the `timestamp` column.
+    Record,
+    Decoded(ValueType),
+}
+
+/// Rewritten statements name a scale by its index. Of two scales, a comparison uses the later one.
+const SCALES: [Scale; 11] = [
+    Scale::Unknown,
+    Scale::Decoded(ValueType::Time(TimeUnit::Millis)),
+    Scale::Decoded(ValueType::Time(TimeUnit::Micros)),
+    Scale::Decoded(ValueType::Time(TimeUnit::Nanos)),
+    Scale::Decoded(ValueType::DateObject),
+    Scale::Decoded(ValueType::Date),
+    Scale::Decoded(ValueType::Timestamp(TimeUnit::Millis)),
+    Scale::Decoded(ValueType::Timestamp(TimeUnit::Micros)),
+    Scale::Decoded(ValueType::Timestamp(TimeUnit::Nanos)),
+    Scale::Decoded(ValueType::TimestampText),
+    Scale::Record,
+];
+
+impl Scale {
+    pub fn of(value_type: ValueType) -> Option<Self> {
+        Some(Self::Decoded(value_type)).filter(|scale| SCALES.contains(scale))
+    }
+
+    pub fn code(self) -> usize {
+        SCALES.iter().position(|scale| *scale == self).unwrap_or_default()
+    }
+
+    pub fn common(scales: impl Iterator<Item = Self>) -> Option<Self> {
+        scales.max_by_key(|scale| scale.code())
+    }
+
+    /// Whether SQLite compares its values correctly. Converting to any other scale yields nanoseconds.
+    pub fn is_ordered(self) -> bool {
+        self == Self::Record || self.unit_nanos().is_some()
+    }
+
+    fn unit_nanos(self) -> Option<i128> {
+        match self {
+            Self::Decoded(value_type) => unit_nanos(value_type),
+            Self::Unknown | Self::Record => None,
         }
     }
+}
+
+fn convert(value: ValueRef<'_>, source: Scale, target: Scale, run: &Run) -> Result<Value, String> {
+    let Some(bytes) = join_keys::bytes(value) else { return Ok(Value::Null) };
+    let spelling = String::from_utf8_lossy(&bytes);
+    let nanos = match (source, target.unit_nanos(), math::real(value)) {
+        (Scale::Decoded(value_type), ..) => {
+            match nanos(&value.as_i64().map_or(Scalar::Text(spelling), Scalar::Integer), value_type) {
+                Some(nanos) => nanos,
+                None => return Ok(Value::Null),
+            }
+        }
+        // A number that is compared with a numeric field is in that field's unit.
+        (_, Some(unit), Some(number)) => {
+            if matches!(target, Scale::Decoded(ValueType::Timestamp(_)))
+                && let Some(warning) =
+                    implausible_time_warning(&spelling, (number * unit as f64 / 1e6).ceil() as i64)
+            {
+                run.warn(warning);
+            }
+            return Ok(conversions::owned(math::numeric(value)));
+        }
+        _ => run.times.parse_nanos(&spelling, target)?,
+    };
+    if target == Scale::Record {
+        return Ok(
+            text(nanos.div_euclid(NANOS_PER_MS).clamp(RANGE_MS.0.into(), RANGE_MS.1.into()) as i64).into()
+        );
+    }
+    let unit = target.unit_nanos().unwrap_or(1);
+    let whole = i64::try_from(nanos / unit).ok().filter(|_| nanos % unit == 0);
+    Ok(whole.map_or(Value::Real(nanos.div_euclid(unit) as f64 + 0.5), Value::Integer))
+}
+
+pub fn register(connection: &Connection, run: &Arc<Run>) -> rusqlite::Result<()> {
+    let run = run.clone();
+    connection.create_scalar_function("vltava_time", 3, math::PURE, move |call: &mut Context<'_>| {
+        let scale = |index| {
+            call.get::<u8>(index).map(|code| SCALES.get(usize::from(code)).copied().unwrap_or(Scale::Unknown))
+        };
+        convert(call.get_raw(0), scale(1)?, scale(2)?, &run).map_err(|why| run.fail(QueryError::Invalid(why)))
+    })
 }

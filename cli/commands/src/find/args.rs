@@ -37,7 +37,7 @@ pub struct FindArgs {
     #[arg(required = true, value_name = "TOPIC")]
     pub topics: Vec<String>,
 
-    /// Match text in the key or value, including JSON-escaped non-ASCII characters (repeatable)
+    /// Match text in the key or value, regardless of JSON escapes and layout (repeatable)
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     contains: Vec<String>,
 
@@ -53,16 +53,16 @@ pub struct FindArgs {
     #[arg(long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
 
-    /// Match a field of a JSON value, such as customer.id=17 or items[0].name=tea
+    /// Match a field of a JSON value, such as customer.id=17, items[0].name!=tea or 'amount >= 100' (repeatable)
     #[arg(long = "json", value_name = "FIELD=VALUE")]
     fields: Vec<String>,
 
     /// Match records at or after this time, such as 2h or 2026-12-01T10:00
-    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = times::time, allow_hyphen_values = true)]
     since: Option<i64>,
 
     /// Match records before this time
-    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = times::time, allow_hyphen_values = true)]
     until: Option<i64>,
 
     /// Assume that timestamps within a batch differ by at most this much, such as 1m, so that --until can
@@ -88,11 +88,6 @@ pub struct FindArgs {
 
     #[command(flatten)]
     pub read: ReadArgs,
-}
-
-/// A duration needs no minus here: nobody searches the future.
-fn time(text: &str) -> Result<i64, String> {
-    times::time(text).or_else(|error| times::time(&format!("-{text}")).map_err(|_| error))
 }
 
 pub fn time_text(ms: i64) -> String {

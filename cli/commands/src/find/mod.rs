@@ -3,6 +3,7 @@
 mod args;
 
 use std::fmt::Write;
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use vltava_client::ConsumedRecord;
@@ -12,8 +13,9 @@ pub use self::args::FindArgs;
 use self::args::time_text;
 use crate::consume::record_format::{Json, RecordView};
 use crate::context::Context;
+use crate::csv;
 use crate::exit::{CliError, CliResult};
-use crate::output::{Format, counted, write_out};
+use crate::output::{OutputFlag, counted, write_out};
 use crate::progress_line::ProgressLine;
 use crate::searching::{remarks, searched};
 use crate::signals::Signals;
@@ -24,19 +26,25 @@ const PROGRESS_AFTER: Duration = Duration::from_millis(300);
 const KEY_WIDTH: usize = 12;
 
 struct Printer {
-    format: Format,
+    format: OutputFlag,
+    is_terminal: bool,
     topic_width: usize,
     began: Instant,
 }
 
-pub async fn run(mut args: FindArgs, context: &Context) -> CliResult {
+pub async fn run(mut args: FindArgs, output: OutputFlag, context: &Context) -> CliResult {
     args.topics.sort_unstable();
     args.topics.dedup();
     let order = if args.newest { Order::NewestFirst } else { Order::OldestFirst };
     let options =
         SearchOptions { filter: args.filter()?, order, hits_max: args.max_hits.unwrap_or(u64::MAX) };
     let topic_width = args.topics.iter().map(String::len).fold("TOPIC".len(), usize::max);
-    let printer = Printer { format: context.format, topic_width, began: Instant::now() };
+    let printer = Printer {
+        format: output,
+        is_terminal: std::io::stdout().is_terminal(),
+        topic_width,
+        began: Instant::now(),
+    };
     let (searcher, signals) = (args.read.searcher(context)?, Signals::handle()?);
     let begin = async {
         let ranges = match args.resume.clone() {
@@ -66,7 +74,11 @@ pub async fn run(mut args: FindArgs, context: &Context) -> CliResult {
     eprint!("{}", remarks(search.totals()));
     let left = search.left();
     if !left.0.is_empty() {
-        let output = if context.format == Format::Json { " --output json" } else { "" };
+        let output = match output {
+            OutputFlag::Json => " --output json",
+            OutputFlag::Csv => " --output csv",
+            OutputFlag::Table => "",
+        };
         let command = format!("vltava {}{output} find {}", context.cluster_flags(), args.to_go_on(&left));
         eprintln!(
             "Not searched to the end, with {} left. To go on:\n  {command}",
@@ -80,9 +92,12 @@ impl Printer {
     /// Every hit that it has taken is printed when it waits, so it can be cancelled.
     async fn print_hits(&self, search: &mut Search) -> CliResult {
         let (mut progress, mut lines) = (ProgressLine::new(), String::new());
+        if self.format == OutputFlag::Csv {
+            lines += "topic,partition,offset,timestamp,key,value\n";
+        }
         loop {
             while let Some(hit) = search.next_hit() {
-                if search.hits() == 1 && self.format == Format::Table {
+                if search.hits() == 1 && self.format == OutputFlag::Table {
                     self.add_line(&mut lines, ["TOPIC", "PARTITION", "OFFSET", "TIME", "KEY", "VALUE"]);
                 }
                 self.add_hit(&mut lines, &hit)?;
@@ -106,10 +121,18 @@ impl Printer {
     }
 
     fn add_hit(&self, lines: &mut String, hit: &ConsumedRecord) -> CliResult {
-        if self.format == Format::Json {
+        if self.format == OutputFlag::Json {
             let json =
                 serde_json::to_string(&Json::from(&RecordView::from(hit))).map_err(CliError::failed)?;
             lines.extend([printable_json(json).as_str(), "\n"]);
+            return Ok(());
+        }
+        if self.format == OutputFlag::Csv {
+            let [key, value] = [&hit.key, &hit.value]
+                .map(|part| part.as_deref().map(|bytes| self.csv_cell(bytes)).unwrap_or_default());
+            let topic = csv::cell(hit.topic.to_string());
+            let time = hit.timestamp_ms.map(time_text).unwrap_or_default();
+            *lines += &format!("{topic},{},{},{time},{key},{value}\n", hit.partition, hit.offset);
             return Ok(());
         }
         let [key, value] = [&hit.key, &hit.value].map(|bytes| printable(bytes.as_deref().unwrap_or(b"null")));
@@ -119,6 +142,11 @@ impl Printer {
             [&hit.topic, &hit.partition.to_string(), &hit.offset.to_string(), &time, &key, &value],
         );
         Ok(())
+    }
+
+    fn csv_cell(&self, bytes: &[u8]) -> String {
+        let text = str::from_utf8(bytes).ok().filter(|_| !self.is_terminal);
+        csv::cell(text.map_or_else(|| printable(bytes), str::to_owned))
     }
 
     fn add_line(&self, lines: &mut String, [topic, partition, offset, time, key, value]: [&str; 6]) {

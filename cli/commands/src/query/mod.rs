@@ -12,7 +12,7 @@ use std::time::Instant;
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 use vltava_node::config::parse_size;
-use vltava_query::{Engine, QueryError, statement_end};
+use vltava_query::{Engine, QueryError, Summary, statement_end};
 
 use self::printer::Printer;
 use self::topics::ClusterTopics;
@@ -46,13 +46,17 @@ Timestamps are in UTC, and are compared with times such as '2026-12-01', '2026-1
     after_help = EXAMPLES
 )]
 pub struct QueryArgs {
-    /// SQL statements [default: read from standard input or an interactive prompt]
+    /// SQL statements, `.tables` or `.columns TOPIC` [default: read from standard input or an interactive prompt]
     #[arg(value_name = "SQL")]
     sql: Option<String>,
 
     /// Memory limit for the topics that a join holds in memory
     #[arg(long, value_name = "SIZE", default_value = "512MiB", value_parser = parse_size)]
     join_memory: u64,
+
+    /// In JSON and CSV, print booleans as true and false, decimals as numbers, and decoded times as text, as the table does
+    #[arg(long)]
+    typed: bool,
 
     #[command(flatten)]
     read: ReadArgs,
@@ -73,6 +77,7 @@ pub async fn run(args: QueryArgs, output: OutputFlag, context: &Context) -> CliR
         topics: topics.clone(),
         parse_time: times::time_in_utc,
         kept_bytes_max,
+        has_typed_results: args.typed || output == OutputFlag::Table,
         is_interrupted: is_interrupted.clone(),
     };
     let (runner, history) = (Runner { engine, topics, output }, context.home.query_history_file());
@@ -113,6 +118,11 @@ impl Runner {
     fn run_all(&self, mut sql: &str) -> CliResult {
         while !sql.is_empty() {
             let statement;
+            if let Some(command) = sql.trim_start().strip_prefix('.') {
+                (statement, sql) = command.split_once(['\n', '\r', ';']).unwrap_or((command, ""));
+                prompt::run_command(self, statement)?;
+                continue;
+            }
             (statement, sql) = sql.split_at(statement_end(sql).unwrap_or(sql.len()));
             self.run_one(statement)?;
         }
@@ -125,7 +135,7 @@ impl Runner {
         self.topics.begin();
         let result = self.engine.run(sql, &mut printer);
         let mut totals = self.topics.end();
-        let nulls = result?;
+        let Summary { nulls, warnings } = result?;
         totals.values_not_json += nulls.values_not_json;
         totals.values_without_field += nulls.values_without_field;
         if let Some(rows) = printer.finish()? {
@@ -136,6 +146,9 @@ impl Runner {
                 began.elapsed(),
                 remarks(&totals)
             );
+        }
+        for warning in warnings {
+            eprintln!("vltava: warning: {}", one_line(&warning));
         }
         Ok(())
     }

@@ -5,8 +5,9 @@ use std::io::IsTerminal;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use unicode_width::UnicodeWidthStr;
-use vltava_query::{BoxError, Output, Value};
+use vltava_query::{BoxError, Output, ResultValue, Value};
 
+use crate::csv;
 use crate::exit::CliResult;
 use crate::output::OutputFlag;
 use crate::text::{printable, printable_json};
@@ -58,12 +59,13 @@ fn csv_of(value: &Value<'_>, is_terminal: bool) -> String {
         Value::Text(text) if !is_terminal => String::from_utf8_lossy(text).into_owned(),
         Value::Text(_) | Value::Blob(_) => text_of(value),
     };
-    // A spreadsheet would run it, quoted or not.
-    let is_formula = text.trim_start().starts_with(['=', '+', '-', '@'])
-        && !text.bytes().skip(1).all(|it| it.is_ascii_digit());
-    match is_formula || text.is_empty() || text.contains([',', ';', '"', '\t', '\r', '\n']) {
-        true => format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\"")),
-        false => text,
+    csv::cell(text)
+}
+
+fn plain<'a>(value: &'a ResultValue<'_>) -> Value<'a> {
+    match value {
+        ResultValue::Sql(value) => *value,
+        ResultValue::Text(text) | ResultValue::Literal(text) => text.as_str().into(),
     }
 }
 
@@ -83,25 +85,26 @@ impl Printer {
         }
     }
 
-    fn add_line(&mut self, values: &[Value<'_>]) {
+    fn add_line(&mut self, values: &[ResultValue<'_>]) {
         match self.format {
             OutputFlag::Table => {
-                let cells: Vec<String> = values.iter().map(text_of).collect();
+                let cells: Vec<String> = values.iter().map(|value| text_of(&plain(value))).collect();
                 self.cell_bytes += cells.iter().map(|cell| cell.len() + 1).sum::<usize>();
                 self.cells.push(cells);
             }
             OutputFlag::Csv => {
-                self.text +=
-                    &values.iter().map(|value| csv_of(value, self.is_terminal)).collect::<Vec<_>>().join(",");
+                self.text += &values
+                    .iter()
+                    .map(|value| csv_of(&plain(value), self.is_terminal))
+                    .collect::<Vec<_>>()
+                    .join(",");
                 self.text.push('\n');
             }
             OutputFlag::Json => {
-                let members = self
-                    .names
-                    .iter()
-                    .flatten()
-                    .zip(values)
-                    .map(|(name, value)| format!("{name}:{}", json_of(value)));
+                let members = self.names.iter().flatten().zip(values).map(|(name, value)| match value {
+                    ResultValue::Literal(token) => format!("{name}:{token}"),
+                    _ => format!("{name}:{}", json_of(&plain(value))),
+                });
                 let object = printable_json(members.collect::<Vec<_>>().join(","));
                 self.text += &format!("{}{{{object}}}", if self.rows == 0 { "\n" } else { ",\n" });
             }
@@ -154,13 +157,12 @@ impl Output for Printer {
             (Some(names.iter().enumerate().map(member).collect()), vec![0; names.len()]);
         match self.format {
             OutputFlag::Json => self.text.push('['),
-            OutputFlag::Table | OutputFlag::Csv => {
-                self.add_line(&names.iter().map(|name| Value::from(*name)).collect::<Vec<_>>())
-            }
+            OutputFlag::Table | OutputFlag::Csv => self
+                .add_line(&names.iter().map(|name| ResultValue::Sql(Value::from(*name))).collect::<Vec<_>>()),
         }
     }
 
-    fn row(&mut self, values: &[Value<'_>]) -> Result<(), BoxError> {
+    fn row(&mut self, values: &[ResultValue<'_>]) -> Result<(), BoxError> {
         self.add_line(values);
         self.rows += 1;
         if self.text.len() + self.cell_bytes >= BUFFER_BYTES {
@@ -181,7 +183,7 @@ mod tests {
             Box::new(move |bytes| sender.send(bytes.to_vec()).map_err(crate::exit::CliError::failed)),
         );
         printer.columns(&["a", "a"]);
-        rows.iter().for_each(|row| printer.row(row).unwrap());
+        rows.iter().for_each(|row| printer.row(&row.map(ResultValue::Sql)).unwrap());
         assert_eq!(printer.finish().unwrap(), Some(rows.len() as u64));
         String::from_utf8(written.iter().flatten().collect()).unwrap()
     }

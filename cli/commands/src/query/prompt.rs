@@ -46,19 +46,29 @@ pub fn run(runner: &Runner, mut history: Option<&Path>) -> CliResult {
         runner.engine.is_interrupted.store(false, Relaxed);
         let result = match input.trim_end().trim_end_matches(';').split_whitespace().collect::<Vec<_>>()[..] {
             [".quit" | ".exit"] => return Ok(()),
-            [".tables"] => print_names(runner.engine.topics.names().map_err(QueryError::Other)),
-            [".columns", topic] => {
-                let fields = runner.engine.fields(topic.trim_matches('"'));
-                print_names(
-                    fields.map(|fields| OWN_COLUMNS.map(String::from).into_iter().chain(fields).collect()),
-                )
-            }
-            _ if input.starts_with('.') => write_out(format!("{HELP}\n").as_bytes()),
             _ => runner.run_all(&input),
         };
         if let Err(error) = result {
             eprintln!("vltava: {error}");
         }
+    }
+}
+
+/// Runs a command such as `.tables`, given without its dot.
+pub fn run_command(runner: &Runner, command: &str) -> CliResult {
+    match command.split_whitespace().collect::<Vec<_>>()[..] {
+        ["tables"] => print_names(runner.engine.topics.names().map_err(QueryError::Other)),
+        ["columns", topic] => {
+            let fields = runner.engine.fields(topic.trim_matches('"'));
+            print_names(
+                fields.map(|fields| OWN_COLUMNS.map(String::from).into_iter().chain(fields).collect()),
+            )
+        }
+        ["help"] => write_out(format!("{HELP}\n").as_bytes()),
+        _ => Err(CliError::usage(format!(
+            "`.{}` is not a command: use .tables, .columns TOPIC or .help",
+            one_line(command)
+        ))),
     }
 }
 

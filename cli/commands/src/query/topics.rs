@@ -51,7 +51,15 @@ impl Statement {
 }
 
 fn row(ConsumedRecord { partition, offset, timestamp_ms, key, value, headers, .. }: ConsumedRecord) -> Row {
-    Row { partition: partition.get(), offset: offset.get(), timestamp_ms, key, value, headers }
+    Row {
+        partition: partition.get(),
+        offset: offset.get(),
+        timestamp_ms,
+        key,
+        value,
+        headers,
+        ..Row::default()
+    }
 }
 
 /// Ends when nobody takes the chunks.

@@ -1,5 +1,9 @@
 //! Statements over topics in memory.
 
+mod binding;
+mod differential;
+mod types;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -39,12 +43,17 @@ impl Topics for Memory {
         let filter = Filter::new(&selection.filter)?;
         let is_hit = |row: &&Row| {
             let (key, value, headers) = (row.key.as_deref(), row.value.as_deref(), std::iter::empty());
+            let types = row.value_types.as_deref().cloned().unwrap_or_default();
             let parts =
                 RecordParts { timestamp_ms: row.timestamp_ms.unwrap_or(NO_TIMESTAMP), key, value, headers };
             selection.offsets[row.partition as usize].contains(&row.offset)
-                && filter.matches(&parts, &mut Counts::default())
+                && filter.matches_typed(&parts, &types, &mut Counts::default())
         };
-        let rows: Vec<Row> = self.topics[topic].iter().filter(is_hit).cloned().collect();
+        let mut rows: Vec<Row> = self.topics[topic].iter().filter(is_hit).cloned().collect();
+        if let Some(count) = selection.sample {
+            rows.reverse();
+            rows.truncate(count as usize);
+        }
         self.searches
             .lock()
             .unwrap()
@@ -59,7 +68,7 @@ struct Lines(Vec<String>);
 impl Output for Lines {
     fn columns(&mut self, _: &[&str]) {}
 
-    fn row(&mut self, values: &[Value<'_>]) -> Result<(), BoxError> {
+    fn row(&mut self, values: &[ResultValue<'_>]) -> Result<(), BoxError> {
         let text = |value: &Value<'_>| match value {
             Value::Null => "null".to_owned(),
             Value::Integer(number) => number.to_string(),
@@ -67,7 +76,11 @@ impl Output for Lines {
             Value::Text(text) => String::from_utf8_lossy(text).into_owned(),
             Value::Blob(bytes) => format!("{bytes:?}"),
         };
-        self.0.push(values.iter().map(text).collect::<Vec<_>>().join("|"));
+        let cells = values.iter().map(|value| match value {
+            ResultValue::Sql(value) => text(value),
+            ResultValue::Text(text) | ResultValue::Literal(text) => text.clone(),
+        });
+        self.0.push(cells.collect::<Vec<_>>().join("|"));
         Ok(())
     }
 }
@@ -91,7 +104,7 @@ fn rows<'a>(records: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<Row> {
             timestamp_ms,
             key: part(key),
             value: part(value),
-            headers: Vec::new(),
+            ..Row::default()
         }
     };
     (0..).zip(records).map(row).collect()
@@ -110,6 +123,7 @@ impl Fixture {
                 topics: memory.clone(),
                 parse_time,
                 kept_bytes_max: 1 << 20,
+                has_typed_results: false,
                 is_interrupted: Arc::default(),
             },
             memory,
@@ -128,12 +142,16 @@ impl Fixture {
 
     fn counted(&self, sql: &str) -> (String, Nulls) {
         let mut lines = Lines::default();
-        let nulls = self.0.run(sql, &mut lines).unwrap_or_else(|error| panic!("{sql}: {error}"));
+        let nulls = self.0.run(sql, &mut lines).unwrap_or_else(|error| panic!("{sql}: {error}")).nulls;
         (lines.0.join(" "), nulls)
     }
 
     fn run(&self, sql: &str) -> String {
         self.counted(sql).0
+    }
+
+    fn warnings(&self, sql: &str) -> String {
+        self.0.run(sql, &mut Lines::default()).expect(sql).warnings.join("\n")
     }
 
     fn error(&self, sql: &str) -> String {
@@ -162,7 +180,7 @@ fn a_record_has_its_own_columns_and_its_fields() {
         key: Some(vec![255].into()),
         value: None,
         headers: Vec::new(),
-        ..rows[0]
+        ..Row::default()
     });
     let topics = Fixture::new([("t", rows)]);
     assert_eq!(topics.run("select * from t where offset = 1"), "0|1|null|[255]|null|{}");
@@ -235,12 +253,7 @@ fn what_the_search_leaves_out_would_not_be_in_the_result() {
             let operator = *["=", "<", "<=", ">", ">=", "in", "like", "glob"].choose(&mut random).unwrap();
             let collation = if random.random_bool(0.1) { " collate nocase" } else { "" };
             let mut pick = |list: &[&'static str]| *list.choose(&mut random).unwrap();
-            // The last literal would make an equality a join, in which a number equals its text.
-            let operands: &[_] = if column == "timestamp" {
-                &times
-            } else {
-                &literals[..literals.len() - usize::from(operator == "=")]
-            };
+            let operands: &[_] = if column == "timestamp" { &times } else { &literals };
             match operator {
                 "in" => format!("{column}{collation} in ({}, {})", pick(operands), pick(operands)),
                 "like" | "glob" => format!("{column} {operator} {}", pick(&patterns)),
@@ -390,11 +403,8 @@ fn errors_say_what_to_write() {
         ("select timestmap from orders", "did you mean timestamp?"),
         ("select 1 from orders where key = \"something\"", "single quotes"),
         ("select discount from orders", "value->>'discount'"),
-        ("select 1 from \"a.b\" where timestamp > 'yesterday'", "`yesterday` is not a valid time"),
-        (
-            "select count(*) from orders where id = 1 or timestamp != 'yesterday'",
-            "`yesterday` is not a valid time",
-        ),
+        ("select 1 from \"a.b\" where timestamp > 'soon'", "`soon` is not a valid time"),
+        ("select count(*) from orders where id = 1 or timestamp != 'soon'", "`soon` is not a valid time"),
         ("select value->>'$..a' from orders", "is not a valid path"),
     ] {
         assert!(shop.error(sql).contains(expected), "{sql}: {}", shop.error(sql));
@@ -412,7 +422,7 @@ fn an_endless_statement_can_be_interrupted() {
             self.0.is_interrupted.store(true, std::sync::atomic::Ordering::Relaxed);
         }
 
-        fn row(&mut self, _: &[Value<'_>]) -> Result<(), BoxError> {
+        fn row(&mut self, _: &[ResultValue<'_>]) -> Result<(), BoxError> {
             Err("a row".into())
         }
     }

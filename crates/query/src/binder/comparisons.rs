@@ -1,0 +1,118 @@
+//! Brings the operands of a comparison to a common type, and notices text that is compared with numbers.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::{Affinity, Binder, Operand, Type};
+use crate::sample::Profile;
+use crate::syntax::{Relation, Span};
+use crate::times::Scale;
+
+const QUOTED_CHARS_MAX: usize = 80;
+
+/// Evaluated after the statement has run, when the profiles cover all records that it read.
+pub struct TypeCheck {
+    comparison: Span,
+    text: Arc<Profile>,
+    number: Arc<Profile>,
+}
+
+impl TypeCheck {
+    pub fn warning(&self, sql: &str) -> Option<String> {
+        (self.text.has_text.load(Relaxed) && self.number.has_numbers.load(Relaxed)).then(|| {
+            format!(
+                "`{:.QUOTED_CHARS_MAX$}` compares text with a number, which SQLite does not do numerically: convert the text with cast(… as numeric)",
+                &sql[self.comparison.clone()]
+            )
+        })
+    }
+}
+
+impl Operand {
+    pub fn convert_time(&mut self, target: Scale) {
+        let source = self.of_type.time.unwrap_or(Scale::Unknown);
+        if (source != target || !target.is_ordered()) && !self.is_null {
+            self.apply("vltava_time", &format!(", {}, {}", source.code(), target.code()));
+        }
+    }
+
+    fn member_list(&self) -> String {
+        self.members.iter().map(|it| it.sql.as_str()).collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl Binder<'_> {
+    /// The first operand is compared with each of the others. Without a `span`, there is no warning.
+    pub fn compare(&mut self, relation: Relation, mut operands: Vec<&mut Operand>, span: Option<&Span>) {
+        let lists: Vec<_> = operands.iter().map(|it| it.member_list()).collect();
+        for index in 0..operands.first().map_or(0, |it| it.members.len().max(1)) {
+            let scalars = operands.iter_mut().filter_map(|it| {
+                if it.members.is_empty() { Some(&mut **it) } else { it.members.get_mut(index) }
+            });
+            self.compare_scalars(relation, &mut scalars.collect::<Vec<_>>(), span);
+        }
+        for (operand, before) in operands.into_iter().zip(lists) {
+            let after = operand.member_list();
+            if after != before {
+                operand.sql = match operand.is_subquery {
+                    true => {
+                        let select = crate::text::without_parentheses(&operand.sql);
+                        format!("(with vltava_rows({before}) as ({select}) select {after} from vltava_rows)")
+                    }
+                    false => format!("({after})"),
+                };
+            }
+        }
+    }
+
+    fn compare_scalars(&mut self, relation: Relation, operands: &mut [&mut Operand], span: Option<&Span>) {
+        let scales: Vec<_> = operands.iter().filter(|it| !it.is_null).map(|it| it.of_type.time).collect();
+        // Leaving both columns of an equality as they are lets either of them be indexed.
+        let is_uniform = relation != Relation::Order && scales.iter().all(|it| *it == scales[0]);
+        if !is_uniform
+            && !operands.iter().any(|it| it.has_collation)
+            && let Some(target) = Scale::common(scales.into_iter().flatten())
+        {
+            operands.iter_mut().for_each(|it| it.convert_time(target));
+            return;
+        }
+        // Decimals and bytes can also be written as the strings that decoded JSON shows.
+        if let Some(function) = operands.iter().find_map(|it| it.of_type.conversion()) {
+            for operand in operands.iter_mut().filter(|it| it.sql.starts_with('\'')) {
+                operand.apply(function, "");
+                operand.of_type = Type::of(Profile {
+                    has_long_integers: operand.of_type.profile.has_long_integers,
+                    ..Profile::default()
+                });
+            }
+        }
+        if relation == Relation::Order
+            && operands.iter().any(|it| it.of_type.profile.has_long_integers)
+            && operands.iter().all(|it| it.of_type.affinity != Affinity::Text)
+        {
+            operands.iter_mut().for_each(|it| it.apply("vltava_magnitude", ""));
+        }
+        let [left, rights @ ..] = &*operands else { return };
+        for right in rights {
+            self.check_types(relation, &left.of_type, &right.of_type, span);
+            self.check_types(relation, &right.of_type, &left.of_type, span);
+        }
+    }
+
+    /// Considers the case that one side holds text and the other a number.
+    fn check_types(&mut self, relation: Relation, text: &Type, number: &Type, span: Option<&Span>) {
+        match (text.affinity, number.affinity) {
+            (Affinity::Mixed, _) | (Affinity::Text | Affinity::Blob, Affinity::Numeric) => {
+                self.binding.coercions.converts_columns = true
+            }
+            (Affinity::Numeric, _) | (_, Affinity::Numeric) => {}
+            // `key = 17` does what it seems to.
+            (Affinity::Text, Affinity::None) if relation != Relation::Order => {}
+            _ => self.binding.checks.extend(span.map(|span| TypeCheck {
+                comparison: span.clone(),
+                text: text.profile.clone(),
+                number: number.profile.clone(),
+            })),
+        }
+    }
+}

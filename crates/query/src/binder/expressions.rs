@@ -1,0 +1,260 @@
+//! Infers the types of expressions, and gives values that are extracted from JSON the types of their schemas.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use rusqlite::types::ValueRef;
+use vltava_filter::json::PATH_NAMES_MAX;
+use vltava_model::value_types::ValueType;
+
+use super::selects::Role;
+use super::{Affinity, Binder, Edit, Operand, Origin, Result, Type};
+use crate::conversions::{TYPE_FUNCTIONS, is_long_integer};
+use crate::functions::SqlPath;
+use crate::sample::Profile;
+use crate::syntax::{Expr, ExprKind, Relation, Select};
+use crate::text::is_one_of;
+use crate::times::Scale;
+
+const TEXT_FUNCTIONS: &str =
+    "date datetime format hex lower ltrim printf replace rtrim strftime substr substring time trim upper";
+const NUMBER_FUNCTIONS: &str = "abs avg count julianday length round sum total unixepoch";
+/// These return one of the values of their first argument.
+const SELECTING_FUNCTIONS: &str = "first_value lag last_value lead nth_value nullif";
+
+impl Origin {
+    pub fn join(self, names: Vec<String>) -> Option<Self> {
+        let Self::Value { topic, mut path } = self else { return None };
+        path.names.extend(names);
+        (path.names.len() <= PATH_NAMES_MAX).then_some(Self::Value { topic, path })
+    }
+}
+
+impl Affinity {
+    fn of_type_name(name: &str) -> Self {
+        match ["int", "char", "clob", "text", "blob"].into_iter().find(|part| name.contains(part)) {
+            Some("char" | "clob" | "text") => Self::Text,
+            Some("blob") => Self::Blob,
+            _ => Self::Numeric,
+        }
+    }
+}
+
+impl Type {
+    /// The function that converts a JSON string to this type.
+    pub fn conversion(&self) -> Option<&'static str> {
+        TYPE_FUNCTIONS.iter().find(|(it, _)| Some(*it) == self.profile.value_type).map(|(_, name)| *name)
+    }
+}
+
+impl Operand {
+    pub fn with_declared_type(mut self) -> Self {
+        if let Some(function) = self.of_type.conversion() {
+            self.exact_sql =
+                (self.of_type.profile.value_type != Some(ValueType::Bytes)).then(|| self.sql.clone());
+            self.apply(function, "");
+        }
+        self
+    }
+
+    /// Passes it to a function as the first argument, which `rest` follows.
+    pub fn apply(&mut self, function: &str, rest: &str) {
+        self.sql = format!("{function}({}{rest})", self.sql);
+        self.of_type.affinity = Affinity::None;
+        self.column = None;
+    }
+
+    /// Adds a collation if its text does not sort like its values.
+    pub fn sort_key(&self) -> String {
+        match self.of_type.profile.value_type {
+            _ if self.has_collation => self.sql.clone(),
+            Some(ValueType::TimestampText | ValueType::DateObject) => {
+                format!("({}) collate vltava_times", self.sql)
+            }
+            _ if self.of_type.profile.has_long_integers => format!("({}) collate vltava_integers", self.sql),
+            _ => self.sql.clone(),
+        }
+    }
+
+    /// An expression of unknown type that is computed from `parts`.
+    pub fn combining(sql: String, parts: &[Self]) -> Self {
+        Self {
+            sql,
+            sources: parts.iter().flat_map(|it| &it.sources).copied().collect(),
+            has_collation: parts.iter().any(|it| it.has_collation),
+            is_unrepeatable: parts.iter().any(|it| it.is_unrepeatable),
+            ..Self::default()
+        }
+    }
+}
+
+impl Binder<'_> {
+    pub fn expr(&mut self, expr: &Expr) -> Result<Operand> {
+        if let ExprKind::Subquery(select) = &expr.kind {
+            return self.subquery(select);
+        }
+        let mut children = Vec::new();
+        for child in &expr.children {
+            self.is_reading_json = matches!(child.kind, ExprKind::Column { .. })
+                && matches!(&expr.kind, ExprKind::Call { name, .. } if is_one_of(name, "-> ->> json_extract"));
+            children.push(self.expr(child)?);
+            self.is_reading_json = false;
+        }
+        self.node(expr, children)
+    }
+
+    fn subquery(&mut self, select: &Select) -> Result<Operand> {
+        let body = self.select(select, Role::Subquery)?;
+        let members: Vec<_> = (0..)
+            .zip(body.columns)
+            .map(|(index, column)| Operand {
+                sql: format!("c{index}"),
+                of_type: column.operand.of_type,
+                ..Operand::default()
+            })
+            .collect();
+        let of_type = members.first().map(|it| it.of_type.clone()).unwrap_or_default();
+        Ok(Operand {
+            sql: format!("({})", body.sql),
+            of_type,
+            members,
+            is_subquery: true,
+            is_unrepeatable: true,
+            ..Operand::default()
+        })
+    }
+
+    fn assemble(&self, expr: &Expr, children: &[Operand]) -> Operand {
+        let edits = expr
+            .children
+            .iter()
+            .zip(children)
+            .map(|(child, operand)| Edit { span: child.span.clone(), sql: operand.sql.clone() });
+        Operand::combining(self.splice(&expr.span, edits.collect()), children)
+    }
+
+    fn node(&mut self, expr: &Expr, mut children: Vec<Operand>) -> Result<Operand> {
+        match &expr.kind {
+            ExprKind::Call { name, arguments } => return self.call(expr, name, *arguments, children),
+            ExprKind::Comparison(Relation::Equal) if self.is_join(&children[0], &children[1]) => {
+                let sql = self.join_condition(children[0].clone(), children[1].clone());
+                return Ok(Operand { is_unrepeatable: true, ..Operand::combining(sql, &children) });
+            }
+            ExprKind::Comparison(relation) => {
+                self.compare(*relation, children.iter_mut().collect(), Some(&expr.span))
+            }
+            ExprKind::CaseOf => {
+                let last = children.len() - 1;
+                let compared = children
+                    .iter_mut()
+                    .enumerate()
+                    .filter(|(index, _)| *index == 0 || (index % 2 == 1 && *index < last));
+                self.compare(Relation::Identity, compared.map(|(_, it)| it).collect(), Some(&expr.span));
+            }
+            _ => {}
+        }
+        let mut operand = self.assemble(expr, &children);
+        match &expr.kind {
+            ExprKind::Column { table, name } => return self.column(table.as_deref(), name, operand.sql),
+            ExprKind::Number if is_long_integer(&operand.sql) => {
+                operand.sql = format!("'{}'", operand.sql);
+                operand.of_type = Type::of(Profile { has_long_integers: true, ..Profile::default() });
+            }
+            ExprKind::Number | ExprKind::Arithmetic => operand.of_type = Type::of(Profile::number()),
+            ExprKind::Text(_) => operand.of_type = Type::of(Profile::text()),
+            ExprKind::Null => operand.is_null = true,
+            ExprKind::Parentheses if children.len() == 1 => {
+                operand = Operand { sql: operand.sql, ..children.remove(0) }
+            }
+            ExprKind::Parentheses => operand.members = children,
+            ExprKind::SortKey => operand.sql = children[0].sort_key(),
+            ExprKind::Plus => {
+                operand.of_type = Type { affinity: Affinity::None, ..children.remove(0).of_type }
+            }
+            ExprKind::Collate => {
+                self.binding.coercions.has_collations = true;
+                operand.has_collation = true;
+                operand.column = children[0].column;
+                operand.of_type = Type { time: None, ..children.remove(0).of_type };
+            }
+            ExprKind::Cast(name) => operand.of_type.affinity = Affinity::of_type_name(name),
+            ExprKind::InTable => self.binding.coercions.converts_columns = true,
+            _ => {}
+        }
+        Ok(operand)
+    }
+
+    fn call(&mut self, expr: &Expr, name: &str, count: usize, mut children: Vec<Operand>) -> Result<Operand> {
+        let first = children
+            .first()
+            .map(|it| Type { affinity: Affinity::None, ..it.of_type.clone() })
+            .unwrap_or_default();
+        let arguments = &mut children[..count];
+        convert_time_arguments(name, arguments);
+        let of_type = match (name, count) {
+            ("->", 2) => {
+                Type { origin: self.follow(first.origin, &expr.children[1]), ..Type::of(Profile::text()) }
+            }
+            ("->>" | "json_extract", 2) => {
+                let mut operand = self.assemble(expr, &children);
+                if matches!(first.origin, Some(Origin::Headers)) {
+                    operand.apply("vltava_header", "");
+                    return Ok(Operand { of_type: Type::of(Profile::text()), ..operand });
+                }
+                operand.of_type = self.type_at(self.follow(first.origin, &expr.children[1]))?;
+                return Ok(operand.with_declared_type());
+            }
+            ("min" | "max", _) => {
+                if first.time == Some(Scale::Record) {
+                    self.compare(Relation::Order, arguments.iter_mut().collect(), None);
+                }
+                arguments.iter_mut().for_each(|it| it.sql = it.sort_key());
+                first
+            }
+            // A fallback such as 'none' is not a time.
+            ("coalesce" | "ifnull", _)
+                if !first.profile.is_boolean
+                    && arguments.iter().all(|it| {
+                        it.of_type.time == first.time
+                            || !(first.time == Some(Scale::Record)
+                                || it.of_type.profile.has_text.load(Relaxed))
+                    }) =>
+            {
+                first
+            }
+            _ if is_one_of(name, SELECTING_FUNCTIONS) => first,
+            _ if is_one_of(name, TEXT_FUNCTIONS) => Type::of(Profile::text()),
+            _ if is_one_of(name, NUMBER_FUNCTIONS) => Type::of(Profile::number()),
+            _ => Type::default(),
+        };
+        let operand = self.assemble(expr, &children);
+        Ok(Operand { of_type, is_unrepeatable: operand.is_unrepeatable || name == "random", ..operand })
+    }
+
+    /// `None` unless the path is a literal.
+    pub fn follow(&self, origin: Option<Origin>, path: &Expr) -> Option<Origin> {
+        let path = match &path.kind {
+            ExprKind::Text(text) => ValueRef::from(text.as_str()),
+            ExprKind::Number => ValueRef::Integer(self.text(&path.span).parse().ok()?),
+            _ => return None,
+        };
+        origin?.join(SqlPath::parse(path).ok()?.into_names())
+    }
+
+    pub fn type_at(&self, origin: Option<Origin>) -> Result<Type> {
+        let Some(Origin::Value { topic, path }) = &origin else { return Ok(Type::default()) };
+        let profile = self.topics[*topic].sample.profile(path)?;
+        Ok(Type { origin, ..Type::of(profile) })
+    }
+}
+
+/// SQLite's time functions would read a decoded time as a Julian day.
+fn convert_time_arguments(function: &str, arguments: &mut [Operand]) {
+    if is_one_of(function, "date datetime julianday strftime time timediff unixepoch")
+        && !arguments.iter().any(|it| is_one_of(&it.sql, "'unixepoch' 'julianday' 'auto'"))
+    {
+        arguments
+            .iter_mut()
+            .filter(|it| it.of_type.time.is_some())
+            .for_each(|it| it.convert_time(Scale::Record));
+    }
+}

@@ -1,0 +1,166 @@
+//! Resolves the names of a statement and rewrites it into plain SQL, so that its meaning does not depend on SQLite's plan.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `selects` | common tables, compounds and result columns |
+//! | `scope` | the tables of a `select`, and name resolution |
+//! | `expressions` | infers the types of expressions |
+//! | `comparisons` | converts the operands of times, decimals and long integers |
+//! | `joins` | joins a number with its text |
+
+mod comparisons;
+mod expressions;
+mod joins;
+mod scope;
+mod selects;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use vltava_filter::JsonPath;
+
+use self::comparisons::TypeCheck;
+use self::scope::{Scope, SourceId};
+use crate::columns::Topic;
+use crate::conditions::Coercions;
+use crate::results::ResultType;
+use crate::sample::Profile;
+use crate::statement::{QueryError, Run};
+use crate::syntax::{self, Span};
+use crate::times::Scale;
+
+type Result<T> = std::result::Result<T, QueryError>;
+
+#[derive(Default)]
+pub struct Binding {
+    pub sql: String,
+    pub results: Vec<ResultType>,
+    pub coercions: Coercions,
+    pub checks: Vec<TypeCheck>,
+}
+
+struct Binder<'a> {
+    sql: &'a str,
+    topics: &'a [Arc<Topic>],
+    run: &'a Run,
+    /// Innermost last.
+    scopes: Vec<Scope>,
+    common_tables: Vec<CommonTable>,
+    /// Set while binding the `value` of `value->>'name'`, which cannot be mistaken for a field.
+    is_reading_json: bool,
+    binding: Binding,
+}
+
+struct CommonTable {
+    name: String,
+    columns: Vec<NamedOperand>,
+    /// False while its own body is bound, where a reference is recursive.
+    is_complete: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Affinity {
+    #[default]
+    None,
+    Blob,
+    Text,
+    Numeric,
+    /// The arms of a compound differ.
+    Mixed,
+}
+
+/// The part of a record that a value was taken from.
+#[derive(Clone)]
+enum Origin {
+    Value { topic: usize, path: JsonPath },
+    Headers,
+}
+
+/// The properties of an expression that pass through a subquery.
+#[derive(Clone, Default)]
+struct Type {
+    affinity: Affinity,
+    profile: Arc<Profile>,
+    time: Option<Scale>,
+    origin: Option<Origin>,
+}
+
+/// A rewritten expression.
+#[derive(Clone, Default)]
+struct Operand {
+    sql: String,
+    of_type: Type,
+    /// An expression for a decimal's unrounded text.
+    exact_sql: Option<String>,
+    /// The tables that it reads.
+    sources: BTreeSet<SourceId>,
+    /// Set if it is just a column of its only source.
+    column: Option<usize>,
+    /// The columns of a row value or a subquery.
+    members: Vec<Operand>,
+    is_subquery: bool,
+    is_null: bool,
+    has_collation: bool,
+    /// Whether its text must not be repeated, because it is random or could grow exponentially.
+    is_unrepeatable: bool,
+}
+
+#[derive(Clone)]
+struct NamedOperand {
+    name: String,
+    operand: Operand,
+}
+
+struct Edit {
+    span: Span,
+    sql: String,
+}
+
+/// SQLite must have accepted the statement.
+pub fn bind(sql: &str, topics: &[Arc<Topic>], run: &Run) -> Result<Binding> {
+    let select = syntax::parse(sql)?;
+    let mut binder = Binder {
+        sql,
+        topics,
+        run,
+        scopes: Vec::new(),
+        common_tables: Vec::new(),
+        is_reading_json: false,
+        binding: Binding::default(),
+    };
+    let is_explained =
+        crate::text::names(sql).next().is_some_and(|word| word.eq_ignore_ascii_case("explain"));
+    let body = binder
+        .select(&select, if is_explained { selects::Role::Subquery } else { selects::Role::Statement })?;
+    Ok(Binding { sql: format!("{}{}", &sql[..select.span.start], body.sql), ..binder.binding })
+}
+
+impl Type {
+    fn of(profile: impl Into<Arc<Profile>>) -> Self {
+        let profile: Arc<Profile> = profile.into();
+        Self { time: profile.value_type.and_then(Scale::of), profile, ..Self::default() }
+    }
+}
+
+impl Binder<'_> {
+    fn text(&self, span: &Span) -> &str {
+        &self.sql[span.clone()]
+    }
+
+    /// The text of `span` with `edits` applied, which must not overlap.
+    fn splice(&self, span: &Span, mut edits: Vec<Edit>) -> String {
+        edits.retain(|edit| edit.sql != self.text(&edit.span));
+        edits.sort_by_key(|edit| (edit.span.start, edit.span.end));
+        let mut sql = String::new();
+        let mut copied = span.start;
+        for edit in &edits {
+            sql.extend([&self.sql[copied..edit.span.start], " ", &edit.sql, " "]);
+            copied = edit.span.end;
+        }
+        sql + &self.sql[copied..span.end]
+    }
+
+    fn scope(&mut self) -> &mut Scope {
+        self.scopes.last_mut().expect("expressions are bound within a select")
+    }
+}

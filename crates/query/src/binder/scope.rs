@@ -1,0 +1,321 @@
+//! The tables of a `select`, and name resolution by SQLite's rules.
+
+use std::collections::{BTreeSet, HashSet};
+
+use vltava_filter::JsonPath;
+use vltava_model::value_types::ValueType;
+
+use super::selects::Role;
+use super::{Affinity, Binder, Edit, NamedOperand, Operand, Origin, Result, Type};
+use crate::columns::{Column, OWN_COLUMNS};
+use crate::join_keys;
+use crate::sample::Profile;
+use crate::statement::QueryError;
+use crate::syntax::{self, Expr, SourceKind};
+use crate::text::quote;
+use crate::times::Scale;
+
+const JSON_EACH_COLUMNS: [&str; 8] = ["key", "value", "type", "atom", "id", "parent", "fullkey", "path"];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SourceId {
+    pub scope: usize,
+    pub index: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Scope {
+    pub sources: Vec<Source>,
+    pub aliases: Vec<NamedOperand>,
+    /// Set within `on` and `where`, to the parenthesized join that the clause belongs to.
+    pub joining_group: Option<usize>,
+    /// Whether `using` and `natural` were rewritten to `on`.
+    pub has_rewritten_using: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Provider {
+    Topic(usize),
+    Subquery,
+    /// `json_each` and the like.
+    Function,
+    /// A recursive reference, or a table of SQLite.
+    Other,
+}
+
+pub(super) struct Source {
+    pub name: String,
+    group_alias: Option<String>,
+    pub group: usize,
+    pub provider: Provider,
+    sql: String,
+    pub columns: Vec<SourceColumn>,
+    /// The columns of a subquery that need a join key.
+    pub join_keys: BTreeSet<usize>,
+}
+
+pub(super) struct SourceColumn {
+    pub name: String,
+    pub operand: Operand,
+    pub is_hidden: bool,
+    /// On the left of `using`: the meaning of the unqualified name.
+    pub merged: Option<Operand>,
+    /// On the right of `using`: only the qualified name refers to it.
+    pub is_merged_away: bool,
+}
+
+/// A source before it has a name and a position.
+struct Contents {
+    provider: Provider,
+    sql: String,
+    columns: Vec<NamedOperand>,
+}
+
+impl Source {
+    fn is_named(&self, name: &str) -> bool {
+        std::iter::once(&self.name).chain(&self.group_alias).any(|it| it.eq_ignore_ascii_case(name))
+    }
+
+    pub fn edit(&self, syntax: &syntax::Source) -> Edit {
+        let mut sql = self.sql.clone();
+        if !self.join_keys.is_empty() {
+            let key = |index: &usize| {
+                format!(
+                    "vltava_bucket({}) as {}",
+                    quote(&self.columns[*index].name),
+                    join_keys::column_name(*index)
+                )
+            };
+            let keys: Vec<_> = self.join_keys.iter().map(key).collect();
+            // The offset prevents flattening, after which the keys would be expressions that SQLite cannot index.
+            sql = format!("(select *, {} from {sql} limit -1 offset 0)", keys.join(", "));
+        }
+        if syntax.alias.is_none() && self.provider == Provider::Subquery {
+            sql += &format!(" as {}", quote(&self.name));
+        }
+        Edit { span: syntax.span.clone(), sql }
+    }
+}
+
+impl Scope {
+    /// Whether `*` would mean other columns in the rewritten statement.
+    pub fn changes_columns(&self) -> bool {
+        self.has_rewritten_using || self.sources.iter().any(|source| !source.join_keys.is_empty())
+    }
+
+    /// Whether every column can be written with a qualifier. SQLite allows two tables of one name.
+    pub fn is_addressable(&self) -> bool {
+        let mut names = HashSet::new();
+        self.sources.iter().all(|it| !it.columns.is_empty() && names.insert(it.name.to_ascii_lowercase()))
+    }
+
+    fn columns(&self, table: Option<&str>) -> impl Iterator<Item = (&Source, &SourceColumn)> {
+        let sources =
+            self.sources.iter().filter(move |source| table.is_none_or(|name| source.is_named(name)));
+        sources
+            .flat_map(|source| source.columns.iter().map(move |column| (source, column)))
+            .filter(move |(_, column)| table.is_some() || !column.is_merged_away)
+    }
+
+    /// The columns of `*` or `table.*`.
+    pub fn expand(&self, table: Option<&str>) -> Vec<NamedOperand> {
+        let visible = self.columns(table).map(|(_, column)| column).filter(|column| !column.is_hidden);
+        visible
+            .map(|it| NamedOperand {
+                name: it.name.clone(),
+                operand: it.merged.as_ref().unwrap_or(&it.operand).clone(),
+            })
+            .collect()
+    }
+}
+
+fn column_of_type(name: &str, of_type: Type) -> NamedOperand {
+    NamedOperand { name: name.to_owned(), operand: Operand { of_type, ..Operand::default() } }
+}
+
+fn type_of(topic: usize, column: &Column) -> Type {
+    let text = Type { affinity: Affinity::Text, ..Type::of(Profile::text()) };
+    let origin = |names| Some(Origin::Value { topic, path: JsonPath { names } });
+    match column {
+        Column::Partition | Column::Offset => {
+            Type { affinity: Affinity::Numeric, ..Type::of(Profile::number()) }
+        }
+        Column::Numeric(_) => Type {
+            affinity: Affinity::Numeric,
+            ..Type::of(Profile { value_type: Some(ValueType::Number), ..Profile::number() })
+        },
+        Column::Timestamp => Type { time: Some(Scale::Record), ..text },
+        Column::Key | Column::JoinKey(_) => text,
+        Column::Value => Type { origin: origin(Vec::new()), ..text },
+        Column::Headers => Type { origin: Some(Origin::Headers), ..text },
+        Column::Field { name, profile } => {
+            Type { affinity: Affinity::Blob, origin: origin(vec![name.clone()]), ..Type::of(profile.clone()) }
+        }
+    }
+}
+
+/// SQLite names the duplicates in a subquery `id:1`, `id:2` and so on.
+fn unique_name(mut name: String, taken: &mut HashSet<String>) -> String {
+    let stem =
+        name.trim_end_matches(|it: char| it.is_ascii_digit()).strip_suffix(':').unwrap_or(&name).to_owned();
+    let mut count = 0;
+    while !taken.insert(name.to_ascii_lowercase()) {
+        count += 1;
+        name = format!("{stem}:{count}");
+    }
+    name
+}
+
+impl Binder<'_> {
+    /// Opens the scope of a `select`.
+    pub fn enter(&mut self, sources: &[syntax::Source]) -> Result<()> {
+        self.scopes.push(Scope::default());
+        for (index, source) in sources.iter().enumerate() {
+            let Contents { provider, sql, columns } = self.contents(source)?;
+            let name = source.alias.clone().unwrap_or_else(|| match &source.kind {
+                SourceKind::Table(name) | SourceKind::Function { name, .. } => name.clone(),
+                SourceKind::Subquery(_) => format!("vltava_subquery_{}", source.span.start),
+            });
+            let id = SourceId { scope: self.scopes.len() - 1, index };
+            let mut taken = HashSet::new();
+            let columns = columns.into_iter().enumerate().map(|(index, column)| {
+                let own_name = unique_name(column.name, &mut taken);
+                let of_type = column.operand.of_type;
+                let is_hidden = matches!(provider, Provider::Topic(_)) && index >= OWN_COLUMNS.len();
+                let is_rounded = is_hidden
+                    && matches!(of_type.profile.value_type, Some(ValueType::Decimal | ValueType::Float));
+                let operand = Operand {
+                    sql: format!("{}.{}", quote(&name), quote(&own_name)),
+                    exact_sql: is_rounded
+                        .then(|| format!("{}.value->>'{}'", quote(&name), own_name.replace('\'', "''"))),
+                    of_type,
+                    sources: [id].into(),
+                    column: Some(index),
+                    ..Operand::default()
+                };
+                SourceColumn { name: own_name, operand, is_hidden, merged: None, is_merged_away: false }
+            });
+            let columns = columns.collect();
+            self.scope().sources.push(Source {
+                name,
+                group_alias: source.group_alias.clone(),
+                group: source.group,
+                provider,
+                sql,
+                columns,
+                join_keys: BTreeSet::new(),
+            });
+        }
+        Ok(())
+    }
+
+    fn contents(&mut self, source: &syntax::Source) -> Result<Contents> {
+        let name = match &source.kind {
+            SourceKind::Subquery(select) => {
+                // A subquery sees the enclosing selects, but not the tables beside it.
+                let siblings = std::mem::take(self.scope());
+                let body = self.select(select, Role::Subquery)?;
+                *self.scope() = siblings;
+                return Ok(Contents {
+                    provider: Provider::Subquery,
+                    sql: format!("({})", body.sql),
+                    columns: body.columns,
+                });
+            }
+            SourceKind::Function { name, arguments } => return self.table_function(name, arguments),
+            SourceKind::Table(name) => name,
+        };
+        let sql = self.text(&source.span).to_owned();
+        let has_schema = crate::text::tokens(&sql).count() > 1;
+        if let Some(table) =
+            self.common_tables.iter().rfind(|it| !has_schema && it.name.eq_ignore_ascii_case(name))
+        {
+            let provider = if table.is_complete { Provider::Subquery } else { Provider::Other };
+            return Ok(Contents { provider, sql, columns: table.columns.clone() });
+        }
+        let Some(topic) = self.topics.iter().position(|it| it.sample.topic.eq_ignore_ascii_case(name)) else {
+            return Ok(Contents { provider: Provider::Other, sql, columns: Vec::new() });
+        };
+        let columns =
+            self.topics[topic].columns.iter().map(|it| column_of_type(it.name(), type_of(topic, it)));
+        Ok(Contents { provider: Provider::Topic(topic), sql, columns: columns.collect() })
+    }
+
+    fn table_function(&mut self, name: &str, arguments: &[Expr]) -> Result<Contents> {
+        let operands = arguments.iter().map(|it| self.expr(it)).collect::<Result<Vec<_>>>()?;
+        let mut array = operands
+            .first()
+            .and_then(|it| it.of_type.origin.clone())
+            .filter(|_| name.eq_ignore_ascii_case("json_each"));
+        if let Some(path) = arguments.get(1) {
+            array = self.follow(array, path);
+        }
+        let item = self.type_at(array.and_then(|array| array.join(vec!["0".to_owned()])))?;
+        let columns = JSON_EACH_COLUMNS.map(|name| {
+            let of_type = if matches!(name, "value" | "atom") { item.clone() } else { Type::default() };
+            column_of_type(name, Type { affinity: Affinity::Blob, ..of_type })
+        });
+        let arguments: Vec<_> = operands.into_iter().map(|it| it.sql).collect();
+        Ok(Contents {
+            provider: Provider::Function,
+            sql: format!("{}({})", quote(name), arguments.join(", ")),
+            columns: columns.into(),
+        })
+    }
+
+    /// Resolves a reference that is written as `sql`.
+    pub fn column(&self, table: Option<&str>, name: &str, sql: String) -> Result<Operand> {
+        for scope in self.scopes.iter().rev() {
+            if let Some((source, column)) =
+                scope.columns(table).find(|(_, it)| it.name.eq_ignore_ascii_case(name))
+            {
+                if let Provider::Topic(topic) = source.provider {
+                    self.check_spelling(topic, column, name)?;
+                }
+                return Ok(match column.merged.clone().filter(|_| table.is_none()) {
+                    Some(merged) if scope.has_rewritten_using => merged,
+                    Some(merged) => Operand { sql, ..merged },
+                    None if source.provider == Provider::Function => {
+                        Operand { sql, ..column.operand.clone() }.with_declared_type()
+                    }
+                    None => Operand { sql, ..column.operand.clone() },
+                });
+            }
+            if let Some(alias) =
+                scope.aliases.iter().find(|it| table.is_none() && it.name.eq_ignore_ascii_case(name))
+            {
+                return Ok(Operand { sql, members: Vec::new(), is_subquery: false, ..alias.operand.clone() });
+            }
+        }
+        // `rowid` has integer affinity. The other unresolved names are constants, such as `true`.
+        let is_rowid = crate::text::is_one_of(name, "rowid oid _rowid_");
+        let affinity = if is_rowid { Affinity::Numeric } else { Affinity::None };
+        Ok(Operand { sql, of_type: Type { affinity, ..Type::default() }, ..Operand::default() })
+    }
+
+    /// Reports the fields that `name` could mean, but does not.
+    fn check_spelling(&self, topic: usize, column: &SourceColumn, name: &str) -> Result<()> {
+        let sample = &self.topics[topic].sample;
+        let topic = &sample.topic;
+        let own = &column.name;
+        for field in sample
+            .names
+            .iter()
+            .filter(|it| it.eq_ignore_ascii_case(name) && !(column.is_hidden && *it == own))
+        {
+            let remedy = format!("write value->>'{field}'");
+            if column.is_hidden && field == name {
+                return Err(QueryError::Invalid(format!(
+                    "SQL cannot tell the fields {own} and {field} of {topic} apart: {remedy}"
+                )));
+            }
+            if !self.is_reading_json {
+                let kind = if column.is_hidden { "field" } else { "built-in column" };
+                self.run.warn(format!(
+                    "the {kind} {own} hides the field {field} of {topic}: to read that field, {remedy}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,53 @@
+//! Equality in joins, where a number also equals its text.
+
+use rusqlite::Connection;
+use rusqlite::functions::Context;
+use rusqlite::types::ValueRef;
+
+use crate::math::{self, PURE};
+
+/// The hidden column that holds the [`bucket`] of the column at `index`.
+pub fn column_name(index: usize) -> String {
+    format!("vltava_bucket_{index}")
+}
+
+/// The text of a number, or the bytes of another value. `None` for null.
+pub fn bytes(value: ValueRef<'_>) -> Option<Vec<u8>> {
+    match value {
+        ValueRef::Null => None,
+        ValueRef::Integer(number) => Some(number.to_string().into()),
+        ValueRef::Real(number) if number.fract() == 0.0 => Some(format!("{:.0}", number + 0.0).into()),
+        ValueRef::Real(number) => Some(number.to_string().into()),
+        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => Some(bytes.to_vec()),
+    }
+}
+
+/// Values that are equal under any affinity or collation share a bucket. An index on buckets therefore only narrows the
+/// candidates, and the comparison itself decides.
+pub fn bucket(value: ValueRef<'_>) -> Option<Vec<u8>> {
+    match math::numeric(value) {
+        ValueRef::Text(text) => Some(text.trim_ascii_end().to_ascii_lowercase()),
+        other => bytes(other),
+    }
+}
+
+/// Whether the values are identical, or a number and its text. `None` if either is null.
+fn is_same(one: ValueRef<'_>, other: ValueRef<'_>) -> Option<bool> {
+    match (one, other) {
+        (ValueRef::Null, _) | (_, ValueRef::Null) => None,
+        (ValueRef::Text(text), number @ (ValueRef::Integer(_) | ValueRef::Real(_)))
+        | (number @ (ValueRef::Integer(_) | ValueRef::Real(_)), ValueRef::Text(text)) => {
+            Some(bytes(number)? == text)
+        }
+        _ => Some(one == other),
+    }
+}
+
+pub fn register(connection: &Connection) -> rusqlite::Result<()> {
+    connection.create_scalar_function("vltava_bucket", 1, PURE, |call: &mut Context<'_>| {
+        Ok(bucket(call.get_raw(0)))
+    })?;
+    connection.create_scalar_function("vltava_same", 2, PURE, |call: &mut Context<'_>| {
+        Ok(is_same(call.get_raw(0), call.get_raw(1)))
+    })
+}

@@ -1,0 +1,142 @@
+//! Infers a topic's fields and their types from its newest records.
+
+use std::collections::HashSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use vltava_filter::JsonPath;
+use vltava_filter::json::{self, Lookup, Scalar};
+use vltava_model::value_types::ValueType;
+use vltava_proto::v1::{Comparison, FieldCondition, Operand, SearchFilter, operand};
+
+use crate::columns::OWN_COLUMNS;
+use crate::conversions::is_long_integer;
+use crate::source::{Row, Selection, Topics};
+use crate::statement::QueryError;
+
+pub const SAMPLE_RECORDS: u64 = 200;
+const NAMES_MAX: usize = 100_000;
+
+pub struct Sample {
+    topics: Arc<dyn Topics>,
+    pub topic: String,
+    pub offsets: Vec<Range<u64>>,
+    /// Newest first.
+    pub rows: Vec<Row>,
+    /// The top-level member names, those of newer records first.
+    pub names: Vec<String>,
+}
+
+/// What is known about the values of a field or an expression.
+#[derive(Default, Debug)]
+pub struct Profile {
+    pub value_type: Option<ValueType>,
+    /// The number of fractional digits of a decimal.
+    pub scale: usize,
+    pub is_boolean: bool,
+    pub has_long_integers: bool,
+    /// For a field, these two also cover the records that the statement has read.
+    pub has_text: AtomicBool,
+    pub has_numbers: AtomicBool,
+}
+
+impl Profile {
+    pub fn text() -> Self {
+        Self { has_text: true.into(), ..Self::default() }
+    }
+
+    pub fn number() -> Self {
+        Self { has_numbers: true.into(), ..Self::default() }
+    }
+
+    pub fn observe(&self, value: &Scalar<'_>) {
+        match value {
+            Scalar::Null => {}
+            Scalar::Text(text) if self.has_long_integers && is_long_integer(text) => {}
+            Scalar::Text(_) => self.has_text.store(true, Relaxed),
+            Scalar::Integer(_) | Scalar::Real(_) => self.has_numbers.store(true, Relaxed),
+        }
+    }
+
+    /// `None` if the path is missing or null in all rows.
+    fn of(rows: &[Row], path: &JsonPath) -> Option<Self> {
+        let mut profile = None;
+        for row in rows {
+            let Some(Lookup::Found(json)) = row.value.as_deref().map(|value| path.lookup(value)) else {
+                continue;
+            };
+            if json == "null" {
+                continue;
+            }
+            let profile = profile.get_or_insert_with(|| Self { is_boolean: true, ..Self::default() });
+            let value_type = row.type_of(json);
+            let digits = if value_type == Some(ValueType::Decimal) { json.trim_matches('"') } else { json };
+            if profile.value_type.is_none() {
+                profile.value_type = value_type;
+                profile.scale = digits.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+            }
+            profile.is_boolean &= matches!(json, "true" | "false");
+            profile.has_long_integers |= is_long_integer(digits);
+            profile.observe(&Scalar::of_json(json).with_type(value_type));
+        }
+        profile
+    }
+}
+
+impl Sample {
+    pub fn read(topics: &Arc<dyn Topics>, topic: &str) -> Result<Self, QueryError> {
+        let offsets = topics.offsets(topic).map_err(QueryError::Other)?;
+        let mut sample = Self {
+            topics: topics.clone(),
+            topic: topic.to_owned(),
+            offsets,
+            rows: Vec::new(),
+            names: Vec::new(),
+        };
+        sample.rows = sample.newest(SearchFilter::default(), SAMPLE_RECORDS)?;
+        let mut known = HashSet::new();
+        let names = sample.rows.iter().filter_map(|row| row.value.as_deref()).flat_map(json::names);
+        sample.names = names
+            .filter(|name| !name.is_empty() && !name.contains('\0') && known.insert(name.clone()))
+            .take(NAMES_MAX)
+            .collect();
+        Ok(sample)
+    }
+
+    fn newest(&self, filter: SearchFilter, count: u64) -> Result<Vec<Row>, QueryError> {
+        let selection = Selection { offsets: self.offsets.clone(), filter, sample: Some(count) };
+        let chunks =
+            self.topics.search(&self.topic, selection).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        Ok(chunks.map_err(QueryError::Other)?.concat())
+    }
+
+    /// The names that no built-in column hides.
+    pub fn fields(&self) -> impl Iterator<Item = &String> {
+        self.names.iter().filter(|name| !OWN_COLUMNS.iter().any(|own| own.eq_ignore_ascii_case(name)))
+    }
+
+    /// Whether values seem to be in a schema registry's wire format.
+    pub fn has_encoded_values(&self) -> bool {
+        self.rows.iter().any(|row| matches!(row.value.as_deref(), Some([0, 0, _, _, _, ..])))
+    }
+
+    pub fn profile(&self, path: &JsonPath) -> Result<Arc<Profile>, QueryError> {
+        let mut profile = Profile::of(&self.rows, path);
+        let may_have_more = self.rows.len() as u64 >= SAMPLE_RECORDS;
+        // The type of an optional field decides how it is compared, so the search goes back until it has a value.
+        if profile.is_none() && may_have_more && self.rows.iter().any(|row| row.value_types.is_some()) {
+            let not_null = FieldCondition {
+                path: path.names.clone(),
+                comparison: Comparison::NotEqual.into(),
+                operands: vec![Operand { value: Some(operand::Value::Text("null".to_owned())) }],
+            };
+            profile = Profile::of(
+                &self.newest(SearchFilter { fields: vec![not_null], ..SearchFilter::default() }, 1)?,
+                path,
+            );
+        }
+        Ok(Arc::new(profile.unwrap_or_default()))
+    }
+}
