@@ -11,9 +11,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use vltava_client::{Client, Record, TransactionalOptions, TransactionalProducer};
-use vltava_tests::Cluster;
 use vltava_tests::cli::{self, CommandOutput};
 use vltava_tests::load::{Load, LoadOptions};
+use vltava_tests::{Cluster, ClusterOptions, Role};
 
 use crate::scheduled_delivery::{eventually, now_ms, single};
 use crate::support::{create, number, progress, rng, three, wait_in_sync};
@@ -423,7 +423,7 @@ fn the_manual_runs_as_printed() {
         (&["query", "select amout from orders"][..], 2, "did you mean amount?"),
         (&["query", "select * from orders where timestamp > '2026-13-01'"], 2, "is not a valid time"),
         (&["query", "select 1; attach 'x' as x"], 2, "only `select`"),
-        (&["find", ORDERS, "--since", "yesterday"], 2, "is not a valid time"),
+        (&["find", ORDERS, "--since", "soon"], 2, "is not a valid time"),
         (&["find", ORDERS, "--partition", "1"], 3, "there is no partition 1"),
         (&["find", "none"], 3, "none"),
         (&["topics", "list", "--output", "csv"], 2, "only `vltava query`"),
@@ -439,6 +439,78 @@ fn the_manual_runs_as_printed() {
     assert!(cluster.cli_with(&["query"], b"select 1;\npragma temp_store;").err.contains("only `select`"));
     cluster.cli_with(&["produce", "customers"], b"a\x1b[2J\xff\n").ok();
     assert!(cluster.cli(&["find", "customers", "--contains", "2J"]).ok().ends_with(" a\\u{1b}[2J\\xff\n"));
+}
+
+/// Each record is found only with the filter semantics of release 0.4.0.
+fn assert_json_is_matched_by_meaning(cluster: &Cluster) {
+    create(cluster, ORDERS, 1, 1, &[]);
+    let values = [
+        r#"{"team":"R\u0026D","paid":true}"#,
+        r#"{"id": 4711}"#,
+        r#"{"log.level":"error"}"#,
+        r#"{"n":7,"x":NaN}"#,
+    ];
+    let others = std::iter::repeat_n(r#"{"n":"3"}"#, 3_000);
+    produce(
+        cluster,
+        ORDERS,
+        others.chain(values).map(|value| json!({"value": value, "timestamp_ms": CLOCK_MS})),
+        &[],
+    );
+    let conditions = [
+        ["--contains", "R&D"],
+        ["--contains", "\"id\":4711"],
+        ["--json", "log.level=error"],
+        ["--json", "n > 5"],
+    ];
+    for (condition, value) in conditions.iter().zip(values) {
+        for flags in [&[][..], &["--newest", "--max-hits", "1"]] {
+            let output = find(cluster, ORDERS, &[&condition[..], flags].concat());
+            assert!(!flags.is_empty() || searched(&output.err) == 3_004, "{}", output.err);
+            let found: Vec<_> = lines(&output.ok()).iter().map(|hit| hit["value"].clone()).collect();
+            assert_eq!(found, [json!(value)], "{condition:?} {flags:?}");
+        }
+    }
+    assert_eq!(
+        cluster.cli(&["query", "select n from orders where n = 7", "--output", "json"]).json(),
+        json!([{"n": 7}])
+    );
+}
+
+#[test]
+fn find_and_query_share_their_paths_warnings_and_output_formats() {
+    let cluster = single("");
+    assert_json_is_matched_by_meaning(&cluster);
+    assert!(crate::tiered_storage::metric(&cluster, "vltava_broker_fetched_records_total") >= 3_004);
+    assert_eq!(
+        cluster.cli(&["find", ORDERS, "--json", "id = 4711", "--output", "csv"]).ok(),
+        "topic,partition,offset,timestamp,key,value\norders,0,3001,2026-12-01T00:00:00.000Z,,\"{\"\"id\"\": 4711}\"\n"
+    );
+    assert!(cluster.cli(&["query", ".tables"]).ok().contains("orders\n"));
+    let paid = ["query", "select paid from orders where paid", "--output", "json", "--typed"];
+    assert_eq!(cluster.cli(&paid).json(), json!([{"paid": true}]));
+    assert_eq!(cluster.cli(&paid[..4]).json(), json!([{"paid": 1}]));
+    for (arguments, words) in [
+        (&["query", "select count(*) from orders where n > 5"][..], "warning: `n > 5` compares text"),
+        (&["query", "select count(*) from orders where timestamp > 2026-12-01"], "is read as 1970-01-01"),
+        (&["find", ORDERS, "--since", "20261201", "--max-hits", "1"], "is read as 1970-01-01"),
+    ] {
+        let output = cluster.cli(arguments);
+        assert!(output.code == Some(0) && output.err.contains(words), "{arguments:?}: {}", output.err);
+    }
+}
+
+/// `.ci/released` runs it.
+#[test]
+#[ignore = "needs the binary of release 0.3.0 as VLTAVA_EARLIER_BIN"]
+fn searches_are_complete_on_older_brokers() {
+    let earlier = std::env::var_os("VLTAVA_EARLIER_BIN").expect("VLTAVA_EARLIER_BIN is set");
+    let mut cluster =
+        Cluster::prepare(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
+    cluster.run_with(1, Some(std::path::Path::new(&earlier)));
+    cluster.spawn(1);
+    cluster.wait_ready();
+    assert_json_is_matched_by_meaning(&cluster);
 }
 
 /// Answers with one Avro schema, whose id is 1.

@@ -72,6 +72,53 @@ fn time_of(cluster: &Cluster, arguments: &[&str], lines: usize) -> Duration {
     median(|| assert_eq!(cluster.cli(arguments).ok().lines().count(), lines, "{arguments:?}"))
 }
 
+fn report_produce_latency(cluster: &Cluster, topic: &str) {
+    create(cluster, PROBED, 1, 1, &[]);
+    let probe = || {
+        let began_at = Instant::now();
+        produce_p99(cluster, || began_at.elapsed() < Duration::from_secs(10))
+    };
+    let (quiet, is_done, servers) = (probe(), AtomicBool::new(false), cluster.servers());
+    let busy = std::thread::scope(|scope| {
+        for flags in [["--contains", "x4711"], ["--json", "id=-1"]] {
+            let (is_done, servers) = (&is_done, &servers);
+            scope.spawn(move || {
+                while !is_done.load(Ordering::Relaxed) {
+                    cli::run(servers, &[&["find", topic][..], &flags].concat(), b"").ok();
+                }
+            });
+        }
+        let busy = probe();
+        is_done.store(true, Ordering::Relaxed);
+        busy
+    });
+    eprintln!(
+        "a producer's p99 is {quiet:.2?}, and {busy:.2?} beside two searches; the node had {} MB",
+        cluster.peak_memory(1) >> 10
+    );
+}
+
+/// Takes about a minute, and also runs with release 0.3.0 for comparison.
+#[test]
+#[ignore = "needs a release binary as VLTAVA_BIN"]
+fn quick_comparison() {
+    let cluster = single("");
+    fill(&cluster, "orders", (MILLION, BATCH_RECORDS), Compression::None, now_ms(), order);
+    fill(&cluster, "prices", (1_000, BATCH_RECORDS), Compression::None, now_ms(), order);
+    for (arguments, lines) in [
+        (&["find", "orders", "--contains", "x4711"][..], 0),
+        (&["find", "orders", "--contains", "\"id\":471100,"], 2),
+        (&["find", "orders", "--json", "customer.id=-1"], 0),
+        (&["query", "select state, count(*) from orders group by 1"], 4),
+        (&["query", "select value->>'state', count(*) from orders group by 1"], 4),
+        (&["query", "select count(*) from orders where amount > 990"], 2),
+        (&["query", "select count(*) from orders o join prices p on p.key = o.amount"], 2),
+    ] {
+        eprintln!("{:>8.0?}  {}", time_of(&cluster, arguments, lines), arguments.join(" "));
+    }
+    report_produce_latency(&cluster, "orders");
+}
+
 #[test]
 #[ignore = "needs a release binary as VLTAVA_BIN, and 4 GB of disk"]
 fn a_million_and_ten_million_records() {
@@ -114,29 +161,7 @@ fn a_million_and_ten_million_records() {
         eprintln!("{small}: {time:.2?}; with ten times the records {:.1?}", began_at.elapsed());
     }
 
-    create(&cluster, PROBED, 1, 1, &[]);
-    let probe = || {
-        let began_at = Instant::now();
-        produce_p99(&cluster, || began_at.elapsed() < Duration::from_secs(10))
-    };
-    let (quiet, is_done, servers) = (probe(), AtomicBool::new(false), cluster.servers());
-    let busy = std::thread::scope(|scope| {
-        for flags in [["--contains", "x4711"], ["--json", "id=-1"]] {
-            let (is_done, servers) = (&is_done, &servers);
-            scope.spawn(move || {
-                while !is_done.load(Ordering::Relaxed) {
-                    cli::run(servers, &[&["find", "large"][..], &flags].concat(), b"").ok();
-                }
-            });
-        }
-        let busy = probe();
-        is_done.store(true, Ordering::Relaxed);
-        busy
-    });
-    eprintln!(
-        "a producer's p99 is {quiet:.2?}, and {busy:.2?} beside two searches; the node had {} MB",
-        cluster.peak_memory(1) >> 10
-    );
+    report_produce_latency(&cluster, "large");
     cluster.assert_healthy();
 }
 
