@@ -7,9 +7,10 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use vltava_client::ClientError;
 use vltava_model::ErrorCode;
-use vltava_proto::v1::{DescribeGroupResponse, GroupMember, GroupPartition, LagReason, NamedPartition};
+use vltava_proto::v1::{
+    DescribeGroupResponse, GroupMember, GroupPartition, LagReason, ListedGroup, NamedPartition,
+};
 
-use super::list::Group;
 use super::queue_view::{self, QueueView};
 use crate::client::{self, FirstError};
 use crate::context::Context;
@@ -88,6 +89,27 @@ struct Member {
     host: String,
     /// By topic.
     partitions: BTreeMap<String, Vec<u32>>,
+}
+
+#[derive(Serialize)]
+pub struct Group {
+    pub group: String,
+    pub r#type: String,
+    pub state: String,
+    pub protocol_type: String,
+    pub coordinator: u32,
+}
+
+impl From<ListedGroup> for Group {
+    fn from(listed: ListedGroup) -> Self {
+        Self {
+            group: listed.group_id,
+            r#type: listed.r#type,
+            state: listed.state,
+            protocol_type: listed.protocol_type,
+            coordinator: listed.coordinator_id,
+        }
+    }
 }
 
 pub async fn run(args: DescribeArgs, context: &Context) -> CliResult {
@@ -268,7 +290,6 @@ fn block(group: &GroupDescription) -> String {
 
 #[cfg(test)]
 mod tests {
-    use vltava_proto::v1::ListedGroup;
 
     use super::*;
 

@@ -10,7 +10,7 @@ use vltava_client::{Admin, ClientError};
 use vltava_model::ErrorCode;
 use vltava_proto::v1::{DescribeGroupResponse, ListedGroup};
 
-use super::describe::{CONCURRENCY, lag_seconds};
+use super::describe::{CONCURRENCY, Group, lag_seconds};
 use crate::client;
 use crate::context::Context;
 use crate::exit::CliResult;
@@ -64,27 +64,6 @@ impl Row {
         // A sum without the partitions that have no leader would look better than it is.
         self.lag = committed().map(|it| it.lag).sum();
         self.lag_seconds = self.lag.and(lag_seconds(&described.partitions));
-    }
-}
-
-#[derive(Serialize)]
-pub struct Group {
-    pub group: String,
-    pub r#type: String,
-    pub state: String,
-    pub protocol_type: String,
-    pub coordinator: u32,
-}
-
-impl From<ListedGroup> for Group {
-    fn from(listed: ListedGroup) -> Self {
-        Self {
-            group: listed.group_id,
-            r#type: listed.r#type,
-            state: listed.state,
-            protocol_type: listed.protocol_type,
-            coordinator: listed.coordinator_id,
-        }
     }
 }
 
