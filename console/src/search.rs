@@ -48,6 +48,9 @@ impl From<SearchError> for ApiError {
         match error {
             SearchError::Filter(error) => Self::InvalidRequest(error.to_string()),
             SearchError::Client(error) => error.into(),
+            SearchError::Registry(reason) => {
+                vltava_client::ClientError::new(vltava_model::ErrorCode::NetworkException, reason).into()
+            }
         }
     }
 }

@@ -165,8 +165,10 @@ impl BrowserSessions {
 impl BrowserSession {
     /// If the node knows a schema registry. What can't be decoded says why in the place of its value.
     pub async fn decode(&self, record: &mut ConsumedRecord) {
-        if let Some(decoder) = &self.settings.decoder {
-            decoder.decode(&mut record.key, &mut record.value, &record.headers).await;
+        let mut records =
+            vltava_search::DecodedRecords::new(self.settings.decoder.as_deref(), vec![record.clone()]);
+        if let Some(decoded) = records.next().await {
+            *record = decoded.record;
         }
     }
 

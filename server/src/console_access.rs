@@ -10,7 +10,7 @@ use vltava_console::{ChangePolicy, Login, Options, Settings};
 use vltava_metadata::{BrokerState, Image};
 use vltava_model::ErrorCode;
 use vltava_node::config::{Address, Config, ListenerName, ListenerSecurity, SecurityConfig, in_own_unit};
-use vltava_schemas::Decoder;
+use vltava_schemas::{Decoder, Priority, RegistryOptions};
 use vltava_security::sasl::Mechanism;
 use vltava_transport::ClientAuth;
 
@@ -81,9 +81,7 @@ impl ConsoleAccess {
             },
             config_value: in_own_unit,
             on_thread_start: vltava_remote_log::make_thread_preemptible,
-            decoder: config.schema_registry.as_ref().map(|it| {
-                Arc::new(Decoder::new(it.url.clone(), it.user_info.as_deref().map(String::as_str)))
-            }),
+            decoder: Some(Arc::new(Decoder::new(registry_options(config), Priority::Background))),
         };
         Options { hosts, connect: Box::new(connect), settings }
     }
@@ -95,6 +93,16 @@ pub fn address(config: &Config) -> Option<Address> {
     let http = config.advertised.get(&ListenerName::Http).filter(|_| config.console)?;
     let named = if http.is_wildcard() { config.advertised.get(&ListenerName::Grpc)? } else { http };
     Some(Address::new(named.host.clone(), http.port))
+}
+
+fn registry_options(config: &Config) -> Option<RegistryOptions> {
+    let registry = config.schema_registry.clone()?;
+    Some(RegistryOptions {
+        urls: registry.urls,
+        user_info: registry.user_info.as_deref().cloned(),
+        truststore: registry.truststore,
+        keystore: registry.keystore,
+    })
 }
 
 fn login_policy(config: &SecurityConfig) -> LoginPolicy {

@@ -177,6 +177,7 @@ impl Cli {
         if self.command.uses_cluster() {
             let selection = contexts::select(&self.flags)?;
             context.name = selection.name;
+            context.schema_registry = selection.connection.schema_registry;
             context.servers = selection.connection.servers;
             if let Some(file) = &selection.connection.command_config {
                 context.security = read_security(file).map_err(|error| context.named(error))?;

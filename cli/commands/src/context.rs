@@ -24,6 +24,8 @@ pub struct Context {
     pub security: Security,
     /// The file that `security` is from.
     pub command_config: Option<PathBuf>,
+    /// The URLs that the named context has for its schema registry.
+    pub schema_registry: Option<String>,
     /// All clients of the command, for [`Self::waiting`].
     pub(crate) clients: Arc<Mutex<Vec<Client>>>,
 }

@@ -19,6 +19,7 @@ mod context;
 mod contexts;
 mod csv;
 mod dead_letters;
+mod decoding;
 mod disk_usage;
 pub mod exit;
 mod files;
@@ -80,6 +81,9 @@ pub struct Program {
 
 /// Runs the command line of this process.
 pub fn main(program: &Program) -> ExitCode {
+    if let Some(code) = vltava_schemas::run_if_decoder_process() {
+        return code;
+    }
     if work::reaper::run_if_requested() {
         return ExitCode::SUCCESS;
     }

@@ -1,33 +1,99 @@
-//! `--schema-registry`, for the commands that show records.
+//! Finds the schema registry of a command: in its flags, its context or its `--command-config` file.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::str::FromStr;
 
-use clap::Args;
-use vltava_schemas::Decoder;
-use vltava_transport::WebAddress;
+use vltava_client::security::read_properties;
+use vltava_schemas::RegistryOptions;
+use vltava_transport::{Pem, WebAddress};
+
+use crate::context::Context;
+use crate::exit::{CliError, CliResult};
+use crate::files;
 
 /// Not a flag, since other users can read command lines.
 const USER_INFO: &str = "VLTAVA_SCHEMA_REGISTRY_USER_INFO";
+const URL_PROPERTY: &str = "schema.registry.url";
 
-#[derive(Args, Debug)]
-pub struct RegistryArgs {
-    /// Decode Avro, Protobuf and JSON Schema using this schema registry. Set credentials in
-    /// VLTAVA_SCHEMA_REGISTRY_USER_INFO as USER:PASSWORD
-    #[arg(long, value_name = "URL", value_parser = address)]
-    schema_registry: Option<WebAddress>,
+#[derive(Clone, Debug)]
+pub struct RegistryUrls(Vec<WebAddress>);
+
+/// The properties of a `--command-config` file, with the names that Confluent's clients use.
+#[derive(Default)]
+pub struct RegistryProperties(BTreeMap<String, String>);
+
+impl FromStr for RegistryUrls {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let urls: Result<Vec<WebAddress>, _> = text.split(',').map(|url| url.trim().parse()).collect();
+        urls.map(Self).map_err(|_| format!("write an address as http://HOST:PORT or https://HOST:PORT; a user and a password go into {USER_INFO}"))
+    }
 }
 
-fn address(text: &str) -> Result<WebAddress, String> {
-    text.parse().map_err(|_| format!("write an address as http://HOST:PORT or https://HOST:PORT; a user and a password go into {USER_INFO}"))
+impl fmt::Display for RegistryUrls {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.0.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
+    }
 }
 
-impl RegistryArgs {
-    pub fn url(&self) -> Option<String> {
-        self.schema_registry.as_ref().map(ToString::to_string)
+impl RegistryProperties {
+    pub fn read(context: &Context) -> CliResult<Self> {
+        // A pipe was consumed when the security settings were read.
+        let Some(file) = context.command_config.as_ref().filter(|file| file.is_file()) else {
+            return Ok(Self::default());
+        };
+        read_properties(&files::read(file)?)
+            .map(Self)
+            .map_err(|error| CliError::usage(format!("{}: {error}", file.display())))
     }
 
-    pub fn decoder(&self) -> Option<Arc<Decoder>> {
-        let url = self.schema_registry.clone()?;
-        Some(Arc::new(Decoder::new(url, std::env::var(USER_INFO).ok().as_deref())))
+    /// An unusable value, such as the placeholder in a template, is reported but does not stop the command.
+    pub fn urls(&self) -> Option<RegistryUrls> {
+        let urls = self.get(URL_PROPERTY)?.parse::<RegistryUrls>();
+        urls.inspect_err(|error| eprintln!("vltava: ignoring {URL_PROPERTY} in --command-config: {error}"))
+            .ok()
+    }
+
+    pub fn options(mut self, urls: RegistryUrls, context: &Context) -> RegistryOptions {
+        // The file's credentials must not go to a registry other than the one that it names.
+        let is_covered = |own: RegistryUrls| {
+            urls.0.iter().all(|url| {
+                own.0.iter().any(|own| own.server() == url.server() && own.is_https() == url.is_https())
+            })
+        };
+        if self.get(URL_PROPERTY).is_some_and(|own| !own.parse().is_ok_and(is_covered)) {
+            self.0.clear();
+        }
+        let directory = context.command_config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
+        let store = |name: &str| self.get(name).map(|path| Pem::File(directory.join(path)));
+        let user_info = self.get("schema.registry.basic.auth.user.info").or(self.get("basic.auth.user.info"));
+        RegistryOptions {
+            urls: urls.0,
+            user_info: std::env::var(USER_INFO).ok().or(user_info.map(str::to_owned)),
+            truststore: store("schema.registry.ssl.truststore.location")
+                .filter(|_| self.is_pem("truststore")),
+            keystore: store("schema.registry.ssl.keystore.location").filter(|_| self.is_pem("keystore")),
+        }
+    }
+
+    /// A file that is shared with Java's tools may name stores that only those can read, which always have a password.
+    fn is_pem(&self, store: &str) -> bool {
+        let has_password = self.get(&format!("schema.registry.ssl.{store}.password")).is_some();
+        let is_pem = self
+            .get(&format!("schema.registry.ssl.{store}.type"))
+            .map_or(!has_password, |kind| kind.eq_ignore_ascii_case("PEM"));
+        if !is_pem {
+            eprintln!(
+                "vltava: ignoring schema.registry.ssl.{store}.location in --command-config: only PEM files are supported"
+            );
+        }
+        is_pem
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
 }

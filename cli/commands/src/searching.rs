@@ -8,10 +8,10 @@ use vltava_search::{SearchError, Searcher, Totals};
 use crate::client;
 use crate::consume::IsolationArg;
 use crate::context::Context;
+use crate::decoding::{DecodingArgs, DefaultOutput};
 use crate::disk_usage::size_text;
-use crate::exit::{CliError, CliResult};
+use crate::exit::{CliError, CliResult, Failure};
 use crate::output::{counted, grouped};
-use crate::schema_registry::RegistryArgs;
 use crate::text::one_line;
 
 /// For a partition's next leader, without `--timeout`.
@@ -24,12 +24,13 @@ pub struct ReadArgs {
     isolation: IsolationArg,
 
     #[command(flatten)]
-    registry: RegistryArgs,
+    decoding: DecodingArgs,
 }
 
 impl ReadArgs {
     pub fn searcher(&self, context: &Context) -> CliResult<Searcher> {
-        let (isolation, decoder) = (self.isolation.into(), self.registry.decoder());
+        let isolation = self.isolation.into();
+        let decoder = self.decoding.decoder(context, DefaultOutput::Decoded)?;
         Ok(Searcher {
             client: client::connect(context)?,
             isolation,
@@ -42,7 +43,7 @@ impl ReadArgs {
     pub fn flags(&self) -> Vec<(&'static str, String)> {
         let isolation = (self.isolation == IsolationArg::ReadCommitted)
             .then(|| ("isolation", "read_committed".to_owned()));
-        isolation.into_iter().chain(self.registry.url().map(|url| ("schema-registry", url))).collect()
+        isolation.into_iter().chain(self.decoding.flags()).collect()
     }
 }
 
@@ -51,6 +52,7 @@ impl From<SearchError> for CliError {
         match error {
             SearchError::Filter(error) => Self::usage(error),
             SearchError::Client(error) => error.into(),
+            SearchError::Registry(reason) => Self::new(Failure::Unavailable, one_line(&reason)),
         }
     }
 }
@@ -66,6 +68,7 @@ pub fn remarks(totals: &Totals) -> String {
         (totals.values_not_json, "Values that are not JSON", String::new()),
         (totals.values_without_field, "Values without the field", String::new()),
         (totals.deleted_offsets, "Offsets that were deleted before they were searched", String::new()),
+        (totals.partly_decoded, "Records with a field that is not decoded", String::new()),
         (totals.not_decoded, "Records that are not decoded", format!(", the first for {why}")),
     ];
     remarks

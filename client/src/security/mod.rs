@@ -22,6 +22,7 @@ use std::path::Path;
 
 pub use credentials::Credentials;
 pub(crate) use diagnosis::{diagnose, from_status};
+pub use settings::read_properties;
 use vltava_transport::{ClientTls, ClientTlsOptions, Dialer, TlsError};
 
 /// A client's TLS settings and credentials. Clones share them. The default has neither.

@@ -78,6 +78,16 @@ pub(super) fn read(text: &str, base: &Path) -> Result<Security, SecurityError> {
     Settings { base, properties }.security()
 }
 
+/// Reads all names and values of a file for [`Security::from_properties`], which may also configure other things.
+///
+/// # Errors
+/// If the text has an invalid escape sequence.
+pub fn read_properties(text: &str) -> Result<BTreeMap<String, String>, SecurityError> {
+    let properties =
+        java_properties::parse(text).map_err(|error| SecurityError::Unusable(error.to_string()))?;
+    Ok(properties.into_iter().map(|property| (property.name, property.value)).collect())
+}
+
 /// Rejects a misspelt name, whose setting would otherwise be ignored silently.
 fn check_name(property: &Property) -> Result<(), SecurityError> {
     let name = property.name.as_str();

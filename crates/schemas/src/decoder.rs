@@ -1,48 +1,68 @@
-//! Decodes the key and the value of a record, and keeps the schemas that it has fetched.
+//! Decides how each key and value of a batch is decoded, and sends those with a schema to a decoder process.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use vltava_model::batch::RecordHeader;
-use vltava_transport::WebAddress;
+use vltava_model::value_types::ValueTypes;
 
-use crate::registry::{FetchError, Registry, SchemaTexts};
-use crate::wire::{self, Encoded, SchemaId};
-use crate::{avro, protobuf};
+use crate::codec::{Framing, Payload, SchemaKind, SchemaTexts};
+use crate::decoding::{Decoded, FailureKind};
+use crate::format::{Format, FormatError, Formats};
+use crate::process::{Job, Pool, Priority, SchemaSource};
+use crate::registry::{FetchError, Registry, RegistryOptions};
+use crate::schema_cache::{Lookup, SchemaCache};
+use crate::wire::{self, Encoded, Part, SchemaId};
 
-/// With more, all are fetched again.
-const SCHEMAS_MAX: usize = 2_000;
-/// For so long a failure is the answer.
-const FAILURE_KEPT: Duration = Duration::from_secs(10);
-/// In that time. Binary values that begin with a zero name ever new ids.
-const MISSES_MAX: u32 = 100;
+/// A batch is large enough to amortize the round trip to the decoder process.
+const BATCH_BYTES: usize = 128 << 10;
+/// Bounds the schemas that one batch keeps in memory.
+const BATCH_SCHEMA_BYTES: usize = 16 << 20;
+/// Their records start with a version number, which looks like a schema id.
+const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+const DEADLINE_PASSED: &str = "the time limit of the request was reached";
 
+/// Clones share the schema cache and the decoder processes.
+#[derive(Clone)]
 pub struct Decoder {
-    registry: Registry,
-    state: Mutex<State>,
+    shared: Arc<Shared>,
+    formats: Formats,
 }
 
-type Entry = Arc<OnceCell<(Instant, Result<Arc<Schema>, FetchError>)>>;
+struct Shared {
+    schemas: Option<SchemaCache>,
+    pool: Pool,
+    connect_json: Arc<SchemaSource>,
+}
+
+#[derive(Clone, Copy)]
+pub struct EncodedRecord<'a> {
+    pub topic: &'a str,
+    pub key: Option<&'a Bytes>,
+    pub value: Option<&'a Bytes>,
+    pub headers: &'a [RecordHeader],
+}
+
+/// A part is `None` if it is null or stays as it is stored.
+#[derive(Default, Debug)]
+pub struct DecodedParts {
+    pub key: Option<Decoded>,
+    pub value: Option<Decoded>,
+}
 
 #[derive(Default)]
-struct State {
-    schemas: BTreeMap<SchemaId, Entry>,
-    /// Since when, how many ids were unknown.
-    misses: Option<(Instant, u32)>,
-    outage: Option<(Instant, FetchError)>,
-}
-
-enum Schema {
-    Avro(avro::Schema),
-    Protobuf(protobuf::Schema),
-    Json,
+struct Batch<'a> {
+    records: Vec<DecodedParts>,
+    jobs: Vec<Job<'a>>,
+    /// The index in `records` for each job.
+    job_records: Vec<usize>,
+    /// Saves taking the cache's lock for every record.
+    lookups: BTreeMap<(SchemaId, Part, &'a str), Lookup>,
+    payload_bytes: usize,
+    schema_bytes: usize,
 }
 
 impl fmt::Debug for Decoder {
@@ -51,112 +71,215 @@ impl fmt::Debug for Decoder {
     }
 }
 
-impl Schema {
-    fn parse(texts: &SchemaTexts) -> Result<Self, String> {
-        match texts.format.as_str() {
-            "AVRO" => avro::Schema::parse(texts).map(Self::Avro),
-            "PROTOBUF" => protobuf::Schema::parse(texts).map(Self::Protobuf),
-            "JSON" => Ok(Self::Json),
-            other => Err(format!("it has the unknown type {other:.40}")),
-        }
-    }
-
-    fn decode(&self, encoded: &Encoded<'_>) -> Result<Vec<u8>, String> {
-        match self {
-            Self::Avro(schema) => schema.decode(encoded.payload),
-            Self::Protobuf(schema) => schema.decode(encoded),
-            Self::Json => Ok(encoded.payload.to_vec()),
-        }
-    }
-}
-
 impl Decoder {
-    /// `user_info` is `USER:PASSWORD`. Sends no request.
-    pub fn new(url: WebAddress, user_info: Option<&str>) -> Self {
-        Self { registry: Registry::new(url, user_info), state: Mutex::default() }
+    /// Sends no request and starts no process.
+    pub fn new(registry: Option<RegistryOptions>, priority: Priority) -> Self {
+        Self::with_pool(registry, Pool::new(priority))
     }
 
-    /// Replaces a key and a value that name a schema by JSON; a mere string is not quoted. What can't be decoded becomes
-    /// `{"not_decoded": WHY, "base64": BYTES}`, and the first reason is returned.
-    pub async fn decode(
-        &self,
-        key: &mut Option<Bytes>,
-        value: &mut Option<Bytes>,
-        headers: &[RecordHeader],
-    ) -> Option<String> {
-        let mut failure = None;
-        for (part, name) in [(value, "__value_schema_id"), (key, "__key_schema_id")] {
-            let header =
-                headers.iter().rfind(|header| header.key == name).and_then(|header| header.value.as_deref());
-            let Some(bytes) = part else { continue };
-            let Some(encoded) = wire::parse(bytes, header) else { continue };
-            let decoded = self.schema(encoded.id).await.map_err(|error| error.to_string());
-            let json = decoded.and_then(|schema| schema.decode(&encoded)).unwrap_or_else(|why| {
-                let why = format!("schema {}: {why:.300}", encoded.id);
-                let mark = format!(
-                    r#"{{"not_decoded":{},"base64":"{}"}}"#,
-                    serde_json::Value::from(why.as_str()),
-                    BASE64_STANDARD.encode(&bytes)
-                );
-                failure.get_or_insert(why);
-                mark.into()
-            });
-            let text =
-                json.starts_with(b"\"").then(|| serde_json::from_slice::<String>(&json).ok()).flatten();
-            *bytes = text.map_or(json, String::into_bytes).into();
-        }
-        failure
+    pub(crate) fn with_pool(registry: Option<RegistryOptions>, pool: Pool) -> Self {
+        let schemas = registry.map(Registry::new).map(SchemaCache::new);
+        let connect_json =
+            Arc::new(SchemaSource::new(SchemaTexts::new(SchemaKind::ConnectJson, String::new())));
+        Self { shared: Arc::new(Shared { schemas, pool, connect_json }), formats: Formats::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    async fn schema(&self, id: SchemaId) -> Result<Arc<Schema>, FetchError> {
-        let entry = self.state().entry(id)?;
-        entry.get_or_init(|| self.fetch(id)).await.1.clone()
-    }
-
-    async fn fetch(&self, id: SchemaId) -> (Instant, Result<Arc<Schema>, FetchError>) {
-        let schema = match self.registry.fetch(id).await {
-            Ok(texts) => {
-                let parsed = tokio::task::spawn_blocking(move || Schema::parse(&texts))
-                    .await
-                    .unwrap_or_else(|error| Err(error.to_string()));
-                parsed.map(Arc::new).map_err(|why| FetchError::Unusable(format!("it can't be read: {why}")))
+    /// Compiles local schemas, so that an invalid one is reported before any record is read.
+    pub async fn with_formats(&self, formats: Formats) -> Result<Self, FormatError> {
+        for format in [&formats.key, &formats.value] {
+            match format {
+                Format::Registry if !self.has_registry() => return Err(FormatError::NoRegistry),
+                Format::Local(schema) => {
+                    let failure =
+                        self.shared.pool.check(&schema.source).await.err().map(|error| error.to_string());
+                    if let Some(reason) = failure.or(schema.source.rejection.get().cloned()) {
+                        return Err(FormatError::Schema { file: schema.file_name.clone(), reason });
+                    }
+                }
+                _ => {}
             }
-            Err(error) => Err(error),
-        };
-        let (now, mut state) = (Instant::now(), self.state());
-        match &schema {
-            Err(FetchError::Missing) => state.misses.get_or_insert((now, 0)).1 += 1,
-            Err(error @ FetchError::Unavailable(_)) => state.outage = Some((now, error.clone())),
-            Ok(_) | Err(FetchError::Unusable(_)) => {}
         }
-        (now, schema)
+        Ok(Self { shared: self.shared.clone(), formats })
+    }
+
+    pub fn has_registry(&self) -> bool {
+        self.shared.schemas.is_some()
+    }
+
+    pub const fn formats(&self) -> &Formats {
+        &self.formats
+    }
+
+    /// Whether it leaves every record as it is stored.
+    pub fn is_passthrough(&self) -> bool {
+        self.formats.is_automatic() && !self.has_registry()
+    }
+
+    /// Decodes as many of the first records as fit into one batch, and at least one. After the deadline, whatever would have to
+    /// wait is marked as not decoded.
+    pub async fn decode_batch(
+        &self,
+        records: &[EncodedRecord<'_>],
+        deadline: Option<Instant>,
+    ) -> Vec<DecodedParts> {
+        let mut batch = Batch::default();
+        for record in records {
+            let value = self.prepare(&mut batch, record, Part::Value, deadline).await;
+            let key = self.prepare(&mut batch, record, Part::Key, deadline).await;
+            batch.records.push(DecodedParts { key, value });
+            if batch.payload_bytes >= BATCH_BYTES || batch.schema_bytes >= BATCH_SCHEMA_BYTES {
+                break;
+            }
+        }
+        batch.run(&self.shared.pool, deadline).await;
+        if matches!(self.formats.key, Format::Auto) {
+            for parts in &mut batch.records {
+                parts.key.take_if(|key| is_wrong_guess(key));
+            }
+        }
+        batch.records
+    }
+
+    /// Returns the result, or a placeholder for which it has added a job.
+    async fn prepare<'a>(
+        &self,
+        batch: &mut Batch<'a>,
+        record: &EncodedRecord<'a>,
+        part: Part,
+        deadline: Option<Instant>,
+    ) -> Option<Decoded> {
+        let (format, raw) = match part {
+            Part::Key => (&self.formats.key, record.key?),
+            Part::Value => (&self.formats.value, record.value?),
+        };
+        let is_key = part == Part::Key;
+        let unframed = Payload { bytes: raw, framing: Framing::Unknown, is_key };
+        let Encoded { id, header_rest, payload } = match (format, wire::parse(part, raw, record.headers)) {
+            (Format::Auto, _) if INTERNAL_TOPICS.contains(&record.topic) => return None,
+            (Format::Auto, None) => return None,
+            (Format::Auto | Format::Registry, Some(encoded)) => encoded,
+            (Format::Local(schema), encoded) => {
+                let framing =
+                    encoded.and_then(|encoded| encoded.header_rest).map_or(Framing::Unknown, Framing::Header);
+                return Some(batch.add(schema.source.clone(), None, raw, Payload { framing, ..unframed }));
+            }
+            (Format::ConnectJson, _) => {
+                return Some(batch.add(self.shared.connect_json.clone(), None, raw, unframed));
+            }
+            _ => return Some(format.convert(raw)),
+        };
+        let lookup = match batch.lookups.get(&(id, part, record.topic)) {
+            Some(lookup) => lookup.clone(),
+            None => {
+                // Boxing keeps the large state of an HTTP request out of the future that is created for every record.
+                let lookup =
+                    before(deadline, Box::pin(self.shared.schemas.as_ref()?.get(record.topic, part, id)))
+                        .await;
+                let lookup = lookup.unwrap_or_else(|| Err(FetchError::Unusable(DEADLINE_PASSED.to_owned())));
+                batch.schema_bytes += lookup.as_ref().map_or(0, |schema| schema.texts.size());
+                batch.lookups.insert((id, part, record.topic), lookup.clone());
+                lookup
+            }
+        };
+        let framing = header_rest.map_or(Framing::Prefix, Framing::Header);
+        Some(match lookup {
+            Ok(schema) => batch.add(schema, Some(id), raw, Payload { bytes: payload, framing, is_key }),
+            Err(error) => without_schema(id, raw, &error),
+        })
     }
 }
 
-impl State {
-    fn entry(&mut self, id: SchemaId) -> Result<Entry, FetchError> {
-        let is_recent = |at: &Instant| at.elapsed() < FAILURE_KEPT;
-        let is_valid =
-            |entry: &&Entry| entry.get().is_none_or(|(at, schema)| schema.is_ok() || is_recent(at));
-        if let Some(entry) = self.schemas.get(&id).filter(is_valid) {
-            return Ok(entry.clone());
+impl<'a> Batch<'a> {
+    fn add(
+        &mut self,
+        schema: Arc<SchemaSource>,
+        id: Option<SchemaId>,
+        raw: &Bytes,
+        payload: Payload<'a>,
+    ) -> Decoded {
+        let mut decoded = Decoded::new(schema.texts.kind.name(), id, raw);
+        if let Some(reason) = schema.rejection.get() {
+            decoded.fail(FailureKind::Payload, reason);
+        } else if schema.is_plain_json && !(payload.is_key && may_be_binary(payload.bytes)) {
+            decoded.set_json(raw.slice_ref(payload.bytes), ValueTypes::default());
+        } else {
+            self.payload_bytes += raw.len();
+            self.jobs.push(Job { schema, payload });
+            self.job_records.push(self.records.len());
         }
-        if let Some((_, error)) = self.outage.as_ref().filter(|(at, _)| is_recent(at)) {
-            return Err(error.clone());
+        decoded
+    }
+
+    /// Runs the first jobs, and drops the records from the first unfinished one on.
+    async fn run(&mut self, pool: &Pool, deadline: Option<Instant>) {
+        let mut next = 0;
+        let mut end = self.jobs.len();
+        while next < end {
+            let result = before(deadline, pool.decode(&self.jobs[next..end])).await;
+            let outcomes = match result {
+                Some(Ok(outcomes)) => outcomes,
+                Some(Err(error)) => {
+                    return self.fail_from(next, FailureKind::DecoderUnavailable, &error.to_string());
+                }
+                None => return self.fail_from(next, FailureKind::Payload, DEADLINE_PASSED),
+            };
+            for outcome in outcomes {
+                let decoded = self.placeholder(next);
+                let kind = if outcome.json.is_empty() { FailureKind::Payload } else { FailureKind::Field };
+                decoded.set_json(outcome.json, outcome.types);
+                if let Some(reason) = outcome.failure {
+                    decoded.fail(kind, &reason);
+                }
+                next += 1;
+            }
+            // The process may have stopped between the value and the key of a record.
+            end = self.job_records.partition_point(|record| *record <= self.job_records[next - 1]);
         }
-        self.misses.take_if(|(since, _)| !is_recent(since));
-        if self.misses.is_some_and(|(_, count)| count >= MISSES_MAX) {
-            return Err(FetchError::Unusable(format!(
-                "the registry is not asked now, since it lacks {MISSES_MAX} others"
-            )));
+        if let Some(unfinished) = self.job_records.get(next) {
+            self.records.truncate(*unfinished);
         }
-        if self.schemas.len() >= SCHEMAS_MAX {
-            self.schemas.clear();
+    }
+
+    fn fail_from(&mut self, first: usize, kind: FailureKind, reason: &str) {
+        for job in first..self.jobs.len() {
+            self.placeholder(job).fail(kind, reason);
         }
-        Ok(self.schemas.entry(id).insert_entry(Entry::default()).get().clone())
+    }
+
+    fn placeholder(&mut self, job: usize) -> &mut Decoded {
+        let parts = &mut self.records[self.job_records[job]];
+        let part = if self.jobs[job].payload.is_key { &mut parts.key } else { &mut parts.value };
+        part.as_mut().expect("every job has a placeholder")
+    }
+}
+
+fn without_schema(id: SchemaId, raw: &Bytes, error: &FetchError) -> Decoded {
+    let kind = match error {
+        FetchError::Unavailable(_) | FetchError::Refused(_) => FailureKind::RegistryUnavailable,
+        FetchError::Missing | FetchError::Unusable(_) => FailureKind::Payload,
+    };
+    let mut decoded = Decoded::new(Format::Registry.name(), Some(id), raw);
+    decoded.fail(kind, &error.to_string());
+    decoded
+}
+
+/// Whether a key that claims to be JSON could be the rest of a long, or end in a window.
+fn may_be_binary(payload: &[u8]) -> bool {
+    payload.len() == 3 || payload.contains(&0)
+}
+
+/// A key that has the size of a long or a UUID and does not decode is probably one of those.
+fn is_wrong_guess(key: &Decoded) -> bool {
+    let raw = &key.decoding.raw;
+    matches!(raw.len(), 8 | 16)
+        && raw[0] == 0
+        && key.decoding.failure.as_ref().is_some_and(|failure| !failure.kind.is_outage())
+}
+
+async fn before<T>(deadline: Option<Instant>, work: impl Future<Output = T>) -> Option<T> {
+    match deadline {
+        None => Some(work.await),
+        Some(deadline) if deadline <= Instant::now() => None,
+        Some(deadline) => tokio::time::timeout_at(deadline, work).await.ok(),
     }
 }

@@ -1,22 +1,35 @@
-//! Turns keys and values in Avro, Protobuf and JSON Schema into JSON, with the schemas of a registry that has Confluent's
-//! HTTP interface.
+//! Turns keys and values into text: Avro, Protobuf and JSON Schema with the schemas of a Confluent-compatible registry or of
+//! local files, and the fixed-size formats of Kafka's serializers.
+//!
+//! Schemas and payloads come from any producer, so they are parsed in a child process. A binary that uses [`Decoder`] must
+//! call [`run_if_decoder_process`] at the start of `main`.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `decoder` | one record; the schemas that are kept |
+//! | `decoder` | decides how each key and value of a batch is decoded |
+//! | `decoding` | the outcome for one key or value |
+//! | `format`, `local_schema` | the formats that a user can choose |
 //! | `wire` | how a record names its schemas |
-//! | `registry` | fetches a schema with all that it refers to |
-//! | `avro`, `protobuf` | one format each |
+//! | `registry`, `schema_cache` | fetch schemas with their references, and limit failing requests |
+//! | `process` | the child processes, their protocol and their limits |
+//! | `codec` | the parsers that run in a child process; no I/O |
 
-mod avro;
+pub mod codec;
 mod decoder;
-mod protobuf;
+mod decoding;
+mod format;
+mod local_schema;
+mod process;
 mod registry;
+mod schema_cache;
 #[cfg(test)]
 mod tests;
 mod wire;
 
-pub use decoder::Decoder;
-
-/// Of one decoded key or value. A few bytes can stand for any number of nulls.
-const JSON_BYTES_MAX: usize = 64 << 20;
+pub use decoder::{DecodedParts, Decoder, EncodedRecord};
+pub use decoding::{Decoded, Decoding, Failure, FailureKind};
+pub use format::{Format, FormatError, Formats};
+pub use local_schema::LocalSchema;
+pub use process::{Priority, run_if_decoder_process};
+pub use registry::RegistryOptions;
+pub use wire::{Part, SchemaId, schema_id};

@@ -5,15 +5,21 @@
 //! |---|---|
 //! | `ranges` | the offsets to search, also as text |
 //! | `merge` | the order of hits, and which partition is asked next; no I/O |
-//! | `request` | one request with its retries, and its records decoded |
+//! | `request` | one request with its retries |
+//! | `decoded_records` | decodes records in batches |
+//! | `candidates` | applies the filter to the records that brokers cannot decide |
 //! | `search` | runs the requests, and counts |
 
+mod candidates;
+mod decoded_records;
 mod merge;
 mod older_brokers;
 mod ranges;
 mod request;
 mod search;
 
+pub use decoded_records::{DecodedRecord, DecodedRecords};
 pub use merge::Order;
 pub use ranges::{InvalidRanges, PartitionRange, Ranges};
 pub use search::{Search, SearchError, SearchOptions, Searcher, Totals};
+pub use vltava_schemas::Decoding;

@@ -6,6 +6,8 @@ use std::ops::Range;
 
 use vltava_client::ConsumedRecord;
 
+use crate::decoded_records::DecodedRecord;
+
 /// The hits of one partition are always in the order of their offsets, or in its reverse.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Order {
@@ -31,14 +33,26 @@ struct Source {
     /// All hits of a lower stage come first.
     stage: u32,
     unsearched: Range<u64>,
-    hits: VecDeque<ConsumedRecord>,
+    hits: VecDeque<Hit>,
     /// The time that its search has got to.
     reached_ms: Option<i64>,
 }
 
+pub struct Hit {
+    pub decoded: DecodedRecord,
+    /// Whether it waits in its stored form to save memory, and must be decoded again before it is given out.
+    pub is_deferred: bool,
+}
+
+impl From<ConsumedRecord> for Hit {
+    fn from(record: ConsumedRecord) -> Self {
+        Self { decoded: record.into(), is_deferred: false }
+    }
+}
+
 /// A response.
 pub struct Found {
-    pub hits: Vec<ConsumedRecord>,
+    pub hits: Vec<Hit>,
     pub unsearched: Range<u64>,
     pub reached_ms: Option<i64>,
 }
@@ -60,7 +74,7 @@ impl Merge {
 
     fn rank(&self, place: usize) -> (Rank, usize) {
         let Source { stage, hits, reached_ms, .. } = &self.sources[place];
-        let time = hits.front().map_or(*reached_ms, |hit| hit.timestamp_ms);
+        let time = hits.front().map_or(*reached_ms, |hit| hit.decoded.record.timestamp_ms);
         let rank = match self.order {
             Order::OldestFirst => (*stage, time.unwrap_or(i64::MIN), !hits.is_empty()),
             Order::NewestFirst => (*stage, time.map_or(i64::MIN, i64::saturating_neg), !hits.is_empty()),
@@ -86,20 +100,28 @@ impl Merge {
     pub fn add(&mut self, place: usize, found: Found) {
         self.open.remove(&self.rank(place));
         let source = &mut self.sources[place];
-        source.reached_ms =
-            found.reached_ms.or(found.hits.last().and_then(|hit| hit.timestamp_ms)).or(source.reached_ms);
+        source.reached_ms = found
+            .reached_ms
+            .or(found.hits.last().and_then(|hit| hit.decoded.record.timestamp_ms))
+            .or(source.reached_ms);
         (source.hits, source.unsearched) = (found.hits.into(), found.unsearched);
         self.enter(place);
     }
 
-    pub fn next_hit(&mut self) -> Option<ConsumedRecord> {
+    /// The hit whose turn it is, if that is deferred.
+    pub fn deferred_hit(&mut self) -> Option<&mut Hit> {
+        let (_, place) = *self.open.first()?;
+        self.sources[place].hits.front_mut().filter(|hit| hit.is_deferred)
+    }
+
+    pub fn next_hit(&mut self) -> Option<DecodedRecord> {
         let rank @ (_, place) = *self.open.first()?;
-        let hit = self.sources[place].hits.pop_front()?;
+        let hit = self.sources[place].hits.pop_front_if(|hit| !hit.is_deferred)?;
         if self.rank(place) != rank || self.sources[place].hits.is_empty() {
             self.open.remove(&rank);
             self.enter(place);
         }
-        Some(hit)
+        Some(hit.decoded)
     }
 
     pub fn is_done(&self) -> bool {
@@ -115,7 +137,7 @@ impl Merge {
     /// What is not searched, and the hits that are not given out.
     pub fn left(&self, place: usize) -> Range<u64> {
         let Source { unsearched, hits, .. } = &self.sources[place];
-        match (hits.front().map(|hit| hit.offset.get()), self.order) {
+        match (hits.front().map(|hit| hit.decoded.record.offset.get()), self.order) {
             (None, _) => unsearched.clone(),
             (Some(next), Order::NewestFirst) => unsearched.start..next + 1,
             (Some(next), _) => next..unsearched.end,
@@ -154,7 +176,8 @@ mod tests {
             value: None,
             headers: Vec::new(),
         };
-        let hits = searched.iter().filter(|offset| log[**offset as usize].1).map(record).collect();
+        let hits =
+            searched.iter().filter(|offset| log[**offset as usize].1).map(record).map(Hit::from).collect();
         Found { hits, unsearched, reached_ms: searched.last().map(|offset| log[*offset as usize].0) }
     }
 
@@ -174,9 +197,11 @@ mod tests {
                     merge
                         .add(place, respond(&logs[place], place, offsets, order, random.random_range(1..12)));
                 }
-                _ => {
-                    hits.extend(merge.next_hit().map(|hit| (hit.partition.get() as usize, hit.offset.get())))
-                }
+                _ => hits.extend(
+                    merge
+                        .next_hit()
+                        .map(|hit| (hit.record.partition.get() as usize, hit.record.offset.get())),
+                ),
             }
         }
         hits

@@ -1,17 +1,14 @@
-//! One request to a partition's leader: tried again while leaders change, and its records decoded.
+//! One request to a partition's leader: tried again while leaders change.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_client::{Admin, ClientError, ConsumedRecord, RecordHeader};
-use vltava_filter::{Counts, Filter, RecordParts};
-use vltava_model::batch::NO_TIMESTAMP;
 use vltava_model::{ErrorCode, Offset, PartitionIndex};
 use vltava_proto::v1::{Record, SearchRequest, SearchResponse};
-use vltava_schemas::Decoder;
 
-use crate::search::{SearchError, Searcher, Totals};
+use crate::search::{SearchError, Searcher};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -53,38 +50,4 @@ pub fn consumed(topic: &Arc<str>, partition: u32, record: Record) -> ConsumedRec
         value: record.value,
         headers: record.headers.into_iter().map(|it| RecordHeader { key: it.key, value: it.value }).collect(),
     }
-}
-
-fn parts(record: &ConsumedRecord) -> RecordParts<'_, impl Iterator<Item = (&[u8], Option<&[u8]>)> + Clone> {
-    RecordParts {
-        timestamp_ms: record.timestamp_ms.unwrap_or(NO_TIMESTAMP),
-        key: record.key.as_deref(),
-        value: record.value.as_deref(),
-        headers: record.headers.iter().map(|header| (header.key.as_bytes(), header.value.as_deref())),
-    }
-}
-
-/// The broker has passed every record that may name a schema, so those are decided here.
-pub async fn decode(
-    decoder: &Decoder,
-    filter: &Filter,
-    records: Vec<ConsumedRecord>,
-    totals: &mut Totals,
-) -> Vec<ConsumedRecord> {
-    let (mut hits, mut counts) = (Vec::new(), Counts::default());
-    for mut record in records {
-        let is_undecided = parts(&record).may_have_schema();
-        if is_undecided
-            && let Some(why) = decoder.decode(&mut record.key, &mut record.value, &record.headers).await
-        {
-            totals.not_decoded += 1;
-            totals.why_not_decoded.get_or_insert(why);
-        }
-        if !is_undecided || filter.matches(&parts(&record), &mut counts) {
-            hits.push(record);
-        }
-    }
-    totals.values_not_json += counts.values_not_json;
-    totals.values_without_field += counts.values_without_field;
-    hits
 }

@@ -13,7 +13,9 @@ use vltava_model::key_hash::partition_of_key;
 use vltava_proto::v1::{IsolationLevel, SearchFilter, SearchRequest, TopicMetadata};
 use vltava_schemas::Decoder;
 
-use crate::merge::{Found, Merge, Order};
+use crate::candidates::{self, Candidates};
+use crate::decoded_records::{DecodedRecord, DecodedRecords};
+use crate::merge::{Found, Hit, Merge, Order};
 use crate::ranges::{PartitionRange, Ranges};
 use crate::request;
 
@@ -21,6 +23,8 @@ const REQUESTS_AT_ONCE: usize = 4;
 const LOOKUPS_AT_ONCE: usize = 32;
 /// Of the hits of all partitions that wait for their turn.
 const HELD_BYTES_MAX: usize = 64 << 20;
+/// The decoded hits of a partition may take this multiple of the limit for its responses.
+const DECODED_GROWTH: usize = 2;
 /// Responses begin small, since many searches are stopped after a few hits.
 const FIRST_RESPONSE_BYTES: usize = 32 << 10;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
@@ -31,6 +35,9 @@ pub enum SearchError {
     Filter(#[from] FilterError),
     #[error(transparent)]
     Client(#[from] ClientError),
+    /// The schema registry or the decoder process is unavailable.
+    #[error("{0}")]
+    Registry(String),
 }
 
 /// Where and how topics are read.
@@ -57,6 +64,8 @@ pub struct Totals {
     pub deleted_offsets: u64,
     pub values_not_json: u64,
     pub values_without_field: u64,
+    /// Records in which only some fields could not be decoded.
+    pub partly_decoded: u64,
     pub not_decoded: u64,
     /// Of the first.
     pub why_not_decoded: Option<String>,
@@ -67,7 +76,7 @@ pub struct Search {
     options: SearchOptions,
     partitions: Vec<Partition>,
     merge: Merge,
-    requests: JoinSet<Result<(usize, Found, Totals), SearchError>>,
+    requests: JoinSet<Result<Step, SearchError>>,
     offset_count: u64,
     hits: u64,
     totals: Totals,
@@ -76,6 +85,27 @@ pub struct Search {
 struct Shared {
     searcher: Searcher,
     filter: Filter,
+    order: Order,
+    /// The share of each partition in [`HELD_BYTES_MAX`].
+    bytes_max: usize,
+}
+
+impl Shared {
+    async fn decide(
+        self: Arc<Self>,
+        place: usize,
+        mut candidates: Candidates,
+        mut totals: Totals,
+    ) -> Result<Step, SearchError> {
+        let found =
+            candidates.step(&self.filter, self.order, DECODED_GROWTH * self.bytes_max, &mut totals).await?;
+        Ok(Step {
+            place,
+            found,
+            totals,
+            candidates: Some(candidates).filter(|rest| rest.records.peek().is_some()),
+        })
+    }
 }
 
 struct Partition {
@@ -84,6 +114,16 @@ struct Partition {
     index: u32,
     leader: Admin,
     response_bytes: usize,
+    /// The rest of the last response, which comes before the next request.
+    candidates: Option<Candidates>,
+}
+
+/// The progress that one task has made in a partition.
+struct Step {
+    place: usize,
+    found: Found,
+    totals: Totals,
+    candidates: Option<Candidates>,
 }
 
 impl AddAssign for Totals {
@@ -93,6 +133,7 @@ impl AddAssign for Totals {
         self.deleted_offsets += more.deleted_offsets;
         self.values_not_json += more.values_not_json;
         self.values_without_field += more.values_without_field;
+        self.partly_decoded += more.partly_decoded;
         self.not_decoded += more.not_decoded;
         self.why_not_decoded = self.why_not_decoded.take().or(more.why_not_decoded);
     }
@@ -154,8 +195,16 @@ impl Searcher {
 
     /// Sends no request but for the metadata of topics.
     pub async fn search(&self, ranges: Ranges, mut options: SearchOptions) -> Result<Search, SearchError> {
-        let shared = Arc::new(Shared { searcher: self.clone(), filter: Filter::new(&options.filter)? });
-        options.filter.passes_encoded = self.decoder.is_some();
+        let decoder = self.decoder.clone().filter(|decoder| !decoder.is_passthrough());
+        let shared = Arc::new(Shared {
+            searcher: Self { decoder, ..self.clone() },
+            filter: Filter::new(&options.filter)?,
+            order: options.order,
+            bytes_max: (HELD_BYTES_MAX / ranges.0.len().max(1)).clamp(1, RESPONSE_BYTES_MAX),
+        });
+        if let Some(decoder) = &shared.searcher.decoder {
+            candidates::relax_for_brokers(&mut options.filter, decoder);
+        }
         let (admin, mut partitions) = (Admin::new(self.client.clone()), Vec::new());
         for PartitionRange { topic, partition, .. } in &ranges.0 {
             let metadata = self.client.topic(topic).await?;
@@ -167,6 +216,7 @@ impl Searcher {
                 index: *partition,
                 leader,
                 response_bytes: FIRST_RESPONSE_BYTES,
+                candidates: None,
             });
         }
         // First where Kafka's clients put the key. Other partitioners exist, so the rest follows.
@@ -204,8 +254,13 @@ fn check_partition(topic: &TopicMetadata, index: u32) -> Result<(), ClientError>
 }
 
 impl Search {
-    /// `None` when [`Self::advance`] has to be called first.
+    /// As [`Self::next_decoded_hit`], without the formats and types.
     pub fn next_hit(&mut self) -> Option<ConsumedRecord> {
+        self.next_decoded_hit().map(|hit| hit.record)
+    }
+
+    /// `None` when [`Self::advance`] has to be called first.
+    pub fn next_decoded_hit(&mut self) -> Option<DecodedRecord> {
         (self.hits < self.options.hits_max).then(|| self.merge.next_hit())?.inspect(|_| self.hits += 1)
     }
 
@@ -216,9 +271,24 @@ impl Search {
 
     /// Waits for one response. It may be cancelled, and nothing is lost. After an error only [`Self::left`] is of use.
     pub async fn advance(&mut self) -> Result<(), SearchError> {
+        if let Some(hit) = self.merge.deferred_hit() {
+            let mut records = DecodedRecords::new(
+                self.shared.searcher.decoder.as_deref(),
+                vec![hit.decoded.record.clone()],
+            );
+            if let Some(decoded) = records.next().await {
+                let mut totals = Totals::default();
+                candidates::count_failures(&decoded, &mut totals)?;
+                // Failed fields were counted when the record was first decoded.
+                self.totals += Totals { partly_decoded: 0, ..totals };
+                *hit = Hit { decoded, is_deferred: false };
+            }
+            return Ok(());
+        }
         self.send_requests();
         if let Some(response) = self.requests.join_next().await {
-            let (place, found, totals) = joined(response)?;
+            let Step { place, found, totals, candidates } = joined(response)?;
+            self.partitions[place].candidates = candidates;
             self.merge.add(place, found);
             self.totals += totals;
         }
@@ -226,11 +296,14 @@ impl Search {
     }
 
     fn send_requests(&mut self) {
-        let bytes_max = (HELD_BYTES_MAX / self.partitions.len().max(1)).clamp(1, RESPONSE_BYTES_MAX);
         while self.requests.len() < REQUESTS_AT_ONCE
             && let Some((place, offsets)) = self.merge.next_request()
         {
             let (shared, partition) = (self.shared.clone(), &mut self.partitions[place]);
+            if let Some(candidates) = partition.candidates.take() {
+                self.requests.spawn(shared.decide(place, candidates, Totals::default()));
+                continue;
+            }
             let request = SearchRequest {
                 start_offset: offsets.start,
                 end_offset: Some(offsets.end),
@@ -240,14 +313,14 @@ impl Search {
                 max_hits: u32::try_from(self.options.hits_max - self.hits)
                     .ok()
                     .filter(|_| shared.searcher.decoder.is_none()),
-                max_bytes: partition.response_bytes.min(bytes_max) as u32,
+                max_bytes: partition.response_bytes.min(shared.bytes_max) as u32,
                 ..shared.searcher.request(&partition.metadata, partition.index)
             };
             partition.response_bytes = (partition.response_bytes * 8).min(RESPONSE_BYTES_MAX);
             let (topic, index, leader) = (partition.topic.clone(), partition.index, partition.leader.clone());
             self.requests.spawn(async move {
                 let response = request::send(&shared.searcher, &leader, request).await?;
-                let mut totals = Totals {
+                let totals = Totals {
                     searched_records: response.searched_records,
                     read_bytes: response.read_bytes,
                     deleted_offsets: response.deleted_offsets,
@@ -258,19 +331,15 @@ impl Search {
                 let reached_ms = response
                     .reached_timestamp_ms
                     .or(response.records.last().and_then(|record| record.timestamp_ms));
-                let mut hits = response
-                    .records
-                    .into_iter()
-                    .map(|record| request::consumed(&topic, index, record))
-                    .collect();
-                if let Some(decoder) = &shared.searcher.decoder {
-                    hits = request::decode(decoder, &shared.filter, hits, &mut totals).await;
-                }
-                Ok((
-                    place,
-                    Found { hits, unsearched: response.start_offset..response.end_offset, reached_ms },
-                    totals,
-                ))
+                let unsearched = response.start_offset..response.end_offset;
+                let records =
+                    response.records.into_iter().map(move |record| request::consumed(&topic, index, record));
+                let Some(decoder) = shared.searcher.decoder.as_deref().cloned() else {
+                    let found = Found { hits: records.map(Hit::from).collect(), unsearched, reached_ms };
+                    return Ok(Step { place, found, totals, candidates: None });
+                };
+                let records = DecodedRecords::owning(decoder, records.collect());
+                shared.decide(place, Candidates { records, unsearched, reached_ms }, totals).await
             });
         }
     }

@@ -95,7 +95,7 @@ async fn read(
         let room =
             usize::try_from(options.limit - printer.printed()).unwrap_or(usize::MAX).min(records.len());
         let before = printer.printed();
-        let result = records[..room].iter().try_for_each(|record| printer.print(record));
+        let result = printer.print(&records[..room]);
         let printed = usize::try_from(printer.printed() - before).unwrap_or(room);
         // Also when writing to standard output failed.
         rewind(consumer, &records[printed..]);

@@ -5,9 +5,11 @@ mod offset_lookup;
 mod printer;
 mod reader;
 pub mod record_format;
+mod record_view;
 mod share_reader;
 mod template;
 
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -22,9 +24,9 @@ use self::share_reader::ShareReadOptions;
 use self::template::{PLACEHOLDERS, Template, template};
 use crate::client;
 use crate::context::Context;
+use crate::decoding::{DecodingArgs, DefaultOutput};
 use crate::exit::{CliError, CliResult};
 use crate::output::Format;
-use crate::schema_registry::RegistryArgs;
 use crate::signals::Signals;
 use crate::text::{self, Separator};
 use crate::times::{self, time};
@@ -39,6 +41,7 @@ Examples:
   vltava consume orders --timestamp 2026-12-01 --until 2026-12-02T12:00 --output json | jq -r .value
   vltava consume orders --from-beginning --format '%T %p:%o %k=%s\\n'
   vltava consume orders --from-beginning --schema-registry http://registry:8081
+  vltava consume orders --from-beginning --print-key --key-format long --value-format order.proto
 
   in a consumer group; start several processes to share the partitions:
   vltava consume orders --group billing --from-beginning
@@ -53,7 +56,8 @@ Examples:
 #[derive(Args, Debug)]
 #[command(
     long_about = "\
-Consumes topics and prints the exact bytes of each value, followed by a newline. By default it starts at \
+Consumes topics and prints the exact bytes of each value, followed by a newline. On a terminal, control \
+characters are escaped. By default it starts at \
 the end of each partition, and it picks up partitions that are added later. It exits with code 0 at a stop \
 condition (--to-end, --to-offset, --until, --max-messages, --timeout-ms), on Ctrl-C and on SIGTERM. \
 Records are ordered within a partition. An unavailable partition is reported on standard error and retried \
@@ -157,7 +161,7 @@ pub struct ConsumeArgs {
     null_marker: String,
 
     #[command(flatten)]
-    registry: RegistryArgs,
+    decoding: DecodingArgs,
 }
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
@@ -217,7 +221,8 @@ impl ConsumeArgs {
             null: self.null_marker.clone().into_bytes(),
             template: self.format.clone(),
             json: format == Format::Json,
-            decoder: self.registry.decoder(),
+            decoder: None,
+            is_terminal: false,
         }
     }
 
@@ -285,6 +290,10 @@ pub async fn run(args: ConsumeArgs, context: &Context) -> CliResult {
     if args.format.is_some() && context.format == Format::Json {
         return Err(CliError::usage("--format and --output json are two ways to print a record: choose one"));
     }
+    let is_terminal = std::io::stdout().is_terminal();
+    let default_output = if is_terminal { DefaultOutput::Decoded } else { DefaultOutput::StoredBytes };
+    let decoder = args.decoding.decoder(context, default_output)?;
+    let format = RecordFormat { decoder, is_terminal, ..args.record_format(context.format) };
     args.print_times();
     let signals = Signals::handle()?;
     let second_signal = signals.clone();
@@ -294,19 +303,12 @@ pub async fn run(args: ConsumeArgs, context: &Context) -> CliResult {
     if let Some(group) = args.share_group.clone() {
         let ReadOptions { topics, limit, timeout, .. } = options;
         let options = ShareReadOptions { group, topics, from_beginning: args.from_beginning, limit, timeout };
-        return share_reader::run(options, context, args.record_format(context.format), &signals).await;
+        return share_reader::run(options, context, format, &signals).await;
     }
     if let Some(group_options) = group_options {
-        return group_reader::run(
-            group_options,
-            client::connect(context)?,
-            args.record_format(context.format),
-            &signals,
-        )
-        .await;
+        return group_reader::run(group_options, client::connect(context)?, format, &signals).await;
     }
-    let mut reader =
-        RecordReader::new(options, client::connect(context)?, args.record_format(context.format));
+    let mut reader = RecordReader::new(options, client::connect(context)?, format);
     let result = tokio::select! {
         result = reader.read() => result,
         _ = signals.first() => Ok(()),

@@ -2,10 +2,12 @@
 
 use std::io::{self, BufWriter, Write};
 
-use tokio::runtime::Handle;
 use vltava_client::ConsumedRecord;
+use vltava_schemas::FailureKind;
+use vltava_search::{DecodedRecord, DecodedRecords};
 
 use super::record_format::{RecordFormat, RecordView};
+use crate::decoding::wait_for;
 use crate::exit::CliResult;
 use crate::output::check_write;
 use crate::text::one_line;
@@ -29,32 +31,39 @@ impl Printer {
         self.printed
     }
 
-    /// The record may stay in the buffer until [`Self::flush`].
-    pub fn print(&mut self, record: &ConsumedRecord) -> CliResult {
-        let decoded = self.decode(record);
-        check_write(self.format.print(&mut self.out, &RecordView::from(decoded.as_ref().unwrap_or(record))))?;
+    /// The records may stay in the buffer until [`Self::flush`].
+    pub fn print<'a>(&mut self, records: impl IntoIterator<Item = &'a ConsumedRecord>) -> CliResult {
+        let Some(decoder) = self.format.decoder.clone() else {
+            return records.into_iter().try_for_each(|record| self.write(record));
+        };
+        let mut records = DecodedRecords::new(Some(&*decoder), records.into_iter().cloned().collect());
+        // A signal must not come between the poll of a record and its printing, or a group would commit it unprinted.
+        wait_for(async {
+            while let Some(decoded) = records.next().await {
+                self.report_failure(&decoded);
+                self.write(&decoded.record)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn write(&mut self, record: &ConsumedRecord) -> CliResult {
+        check_write(self.format.print(&mut self.out, &RecordView::from(record)))?;
         self.printed += 1;
         Ok(())
     }
 
-    /// Blocks as a write does: a signal must not come between the poll of a record and its printing, or a group would commit
-    /// it unprinted.
-    fn decode(&mut self, record: &ConsumedRecord) -> Option<ConsumedRecord> {
-        let (decoder, mut record) = (self.format.decoder.as_ref()?, record.clone());
-        let decoding = decoder.decode(&mut record.key, &mut record.value, &record.headers);
-        if let Some(why) = tokio::task::block_in_place(|| Handle::current().block_on(decoding)) {
-            if self.not_decoded == 0 {
-                eprintln!(
-                    "vltava: offset {} of {}-{} is not decoded: {}",
-                    record.offset,
-                    record.topic,
-                    record.partition,
-                    one_line(&why)
-                );
-            }
-            self.not_decoded += 1;
+    fn report_failure(&mut self, decoded: &DecodedRecord) {
+        let Some(failure) = decoded.failures().next() else { return };
+        if self.not_decoded == 0 {
+            let ConsumedRecord { topic, partition, offset, .. } = &decoded.record;
+            let place = if failure.kind == FailureKind::Field { "a field at offset" } else { "offset" };
+            eprintln!(
+                "vltava: {place} {offset} of {topic}-{partition} is not decoded: {}",
+                one_line(&failure.reason)
+            );
         }
-        Some(record)
+        self.not_decoded += 1;
     }
 
     pub fn flush(&mut self) -> CliResult {

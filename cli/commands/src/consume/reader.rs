@@ -347,8 +347,9 @@ impl RecordReader {
             let ends_at = chunk.iter().position(is_after_end);
             let wanted = &chunk[..ends_at.unwrap_or(chunk.len())];
             let room = usize::try_from(self.options.limit - self.printer.printed()).unwrap_or(usize::MAX);
-            for record in wanted.iter().take(room) {
-                self.printer.print(record)?;
+            let wanted = &wanted[..room.min(wanted.len())];
+            self.printer.print(wanted)?;
+            if let Some(record) = wanted.last() {
                 open_partition.next = Offset::new(record.offset.get() + 1);
             }
             if ends_at.is_some() {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde::Serialize;
-use vltava_client::ConsumedRecord;
-use vltava_model::batch::RecordHeader;
 use vltava_schemas::Decoder;
 
+use super::record_view::FieldStyle;
+pub use super::record_view::RecordView;
 use super::template::Template;
-use crate::text::Separator;
+use crate::text::{Separator, printable_json};
 
 /// The flags of the output.
 #[derive(Clone, Debug)]
@@ -33,44 +33,24 @@ pub struct RecordFormat {
     pub template: Option<Template>,
     /// One object per line, with all fields.
     pub json: bool,
+    pub is_terminal: bool,
     /// Applied by the printer.
     pub decoder: Option<Arc<Decoder>>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct RecordView<'a> {
-    pub topic: &'a str,
-    pub partition: u32,
-    pub offset: u64,
-    pub timestamp_ms: Option<i64>,
-    pub key: Option<&'a [u8]>,
-    pub value: Option<&'a [u8]>,
-    pub headers: &'a [RecordHeader],
-}
-
-impl<'a> From<&'a ConsumedRecord> for RecordView<'a> {
-    fn from(record: &'a ConsumedRecord) -> Self {
-        Self {
-            topic: &record.topic,
-            partition: record.partition.get(),
-            offset: record.offset.get(),
-            timestamp_ms: record.timestamp_ms,
-            key: record.key.as_deref(),
-            value: record.value.as_deref(),
-            headers: &record.headers,
-        }
-    }
 }
 
 impl RecordFormat {
     /// Writes a record and a line break.
     pub fn print(&self, out: &mut impl Write, record: &RecordView<'_>) -> io::Result<()> {
+        if self.json && self.is_terminal {
+            return writeln!(out, "{}", printable_json(serde_json::to_string(&Json::from(record))?));
+        }
         if self.json {
             serde_json::to_writer(&mut *out, &Json::from(record)).map_err(io::Error::other)?;
             return out.write_all(b"\n");
         }
+        let style = FieldStyle { null: &self.null, is_terminal: self.is_terminal };
         if let Some(template) = &self.template {
-            return template.print(out, record, &self.null);
+            return template.print(out, record, style);
         }
         let separator = &self.separator.0;
         if self.timestamp {
@@ -91,33 +71,17 @@ impl RecordFormat {
         if self.headers {
             match record.headers {
                 [] => out.write_all(b"NO_HEADERS")?,
-                headers => print_headers(out, headers, b":", &self.null)?,
+                headers => style.print_headers(out, headers, b":")?,
             }
             out.write_all(separator)?;
         }
         if self.key {
-            out.write_all(record.key.unwrap_or(&self.null))?;
+            style.print(out, record.key)?;
             out.write_all(separator)?;
         }
-        out.write_all(record.value.unwrap_or(&self.null))?;
+        style.print(out, record.value)?;
         out.write_all(b"\n")
     }
-}
-
-/// Writes headers separated by commas, with `sign` between name and value.
-pub fn print_headers(
-    out: &mut impl Write,
-    headers: &[RecordHeader],
-    sign: &[u8],
-    null: &[u8],
-) -> io::Result<()> {
-    for (i, header) in headers.iter().enumerate() {
-        let comma = if i == 0 { "" } else { "," };
-        write!(out, "{comma}{}", header.key)?;
-        out.write_all(sign)?;
-        out.write_all(header.value.as_deref().unwrap_or(null))?;
-    }
-    Ok(())
 }
 
 /// Bytes that are not UTF-8 are in the `_base64` fields.
@@ -177,6 +141,7 @@ fn text_or_base64(bytes: Option<&[u8]>) -> (Option<&str>, Option<String>) {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use vltava_model::batch::RecordHeader;
 
     use super::*;
 
@@ -191,6 +156,7 @@ mod tests {
             null: b"null".to_vec(),
             template: None,
             json: false,
+            is_terminal: false,
             decoder: None,
         }
     }

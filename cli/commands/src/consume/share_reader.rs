@@ -105,7 +105,7 @@ async fn read(
         }
         last = Instant::now();
         records.truncate(usize::try_from(options.limit - printer.printed()).unwrap_or(usize::MAX));
-        records.iter().try_for_each(|held| printer.print(&held.record))?;
+        printer.print(records.iter().map(|held| &held.record))?;
         printer.flush()?;
         records.iter().for_each(|held| consumer.acknowledge(held, AcknowledgeType::Accept));
     }

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use super::record_format::{RecordView, print_headers};
+use super::record_view::{FieldStyle, RecordView};
 
 /// The placeholders, for help texts.
 pub const PLACEHOLDERS: &str = "\
@@ -100,21 +100,25 @@ fn escape(rest: &mut std::str::Chars<'_>) -> Result<u8, String> {
 }
 
 impl Template {
-    /// Writes a record, with `null` in place of null values.
-    pub fn print(&self, out: &mut impl Write, record: &RecordView<'_>, null: &[u8]) -> io::Result<()> {
+    pub fn print(
+        &self,
+        out: &mut impl Write,
+        record: &RecordView<'_>,
+        style: FieldStyle<'_>,
+    ) -> io::Result<()> {
         let length = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i64);
         for piece in &self.0 {
             match piece {
                 Piece::Text(text) => out.write_all(text)?,
-                Piece::Value => out.write_all(record.value.unwrap_or(null))?,
+                Piece::Value => style.print(out, record.value)?,
                 Piece::ValueLength => write!(out, "{}", length(record.value))?,
-                Piece::Key => out.write_all(record.key.unwrap_or(null))?,
+                Piece::Key => style.print(out, record.key)?,
                 Piece::KeyLength => write!(out, "{}", length(record.key))?,
                 Piece::Topic => out.write_all(record.topic.as_bytes())?,
                 Piece::Partition => write!(out, "{}", record.partition)?,
                 Piece::Offset => write!(out, "{}", record.offset)?,
                 Piece::Timestamp => write!(out, "{}", record.timestamp_ms.unwrap_or(-1))?,
-                Piece::Headers => print_headers(out, record.headers, b"=", null)?,
+                Piece::Headers => style.print_headers(out, record.headers, b"=")?,
             }
         }
         Ok(())
@@ -142,7 +146,10 @@ mod tests {
         };
         let print = |format: &str| {
             let mut out = Vec::new();
-            template(format).unwrap().print(&mut out, &record, b"NULL").unwrap();
+            template(format)
+                .unwrap()
+                .print(&mut out, &record, FieldStyle { null: b"NULL", is_terminal: false })
+                .unwrap();
             out
         };
         assert_eq!(print("%t/%p@%o %T %k(%K) [%h] %S%%\\n"), b"t/2@7 99 NULL(-1) [a=1,b=NULL] 2%\n");

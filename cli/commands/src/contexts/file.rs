@@ -27,6 +27,8 @@ pub struct Contexts {
 pub struct Connection {
     pub servers: Vec<String>,
     pub command_config: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema_registry: Option<String>,
 }
 
 impl Contexts {

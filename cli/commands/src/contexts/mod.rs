@@ -15,6 +15,7 @@ use crate::exit::{CliError, CliResult, Failure};
 use crate::global_flags::{GlobalFlags, Invocation, Origin, read_security};
 use crate::home::Home;
 use crate::output::{self, Rows, or_dash};
+use crate::schema_registry::RegistryUrls;
 
 /// Keep several clusters under names, and choose one
 #[derive(Args, Debug)]
@@ -53,6 +54,9 @@ A context stores only the path of the --command-config file, never a password.")
         /// Replace a context of this name
         #[arg(long)]
         replace: bool,
+        /// Schema registry for `consume`, `find` and `query` (comma-separated URLs)
+        #[arg(long, value_name = "URL")]
+        schema_registry: Option<RegistryUrls>,
     },
     /// Set the current context for all terminals
     #[command(after_help = "\
@@ -98,19 +102,28 @@ struct ContextView {
     name: String,
     servers: Vec<String>,
     command_config: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema_registry: Option<String>,
 }
 
 pub fn run(args: &ContextArgs, flags: &GlobalFlags) -> CliResult {
     let home = &flags.invocation.home;
     let done = match &args.command {
-        ContextCommand::Add { name, is_used, replace } => Some(add(flags, name, *is_used, *replace)?),
+        ContextCommand::Add { name, is_used, replace, schema_registry } => {
+            Some(add(flags, name, schema_registry.as_ref(), *is_used, *replace)?)
+        }
         ContextCommand::Use { name, .. } => Some(choose(home, name.as_deref())?),
         ContextCommand::Remove { name } => Some(remove(home, name)?),
         ContextCommand::List => None,
     };
     let contexts = Contexts::read(home)?;
     let in_force = name_in_force(flags, &contexts).map(str::to_owned);
-    let view = |(name, Connection { servers, command_config })| ContextView { name, servers, command_config };
+    let view = |(name, Connection { servers, command_config, schema_registry })| ContextView {
+        name,
+        servers,
+        command_config,
+        schema_registry,
+    };
     let list = ContextList {
         current: contexts.current,
         in_force,
@@ -134,12 +147,22 @@ fn overriding_variable(invocation: &Invocation, current: &str) -> Option<&'stati
 }
 
 /// Takes flags only: what the environment has may be meant for another cluster.
-fn add(flags: &GlobalFlags, name: &str, is_used: bool, replace: bool) -> CliResult<String> {
+fn add(
+    flags: &GlobalFlags,
+    name: &str,
+    registry: Option<&RegistryUrls>,
+    is_used: bool,
+    replace: bool,
+) -> CliResult<String> {
     if flags.invocation.server != Origin::Flag {
         let message = format!("name the cluster's nodes: `vltava context add {name} --server HOST:PORT`");
         return Err(CliError::usage(message));
     }
-    let mut connection = Connection { servers: flags.server.clone(), command_config: None };
+    let mut connection = Connection {
+        servers: flags.server.clone(),
+        command_config: None,
+        schema_registry: registry.map(ToString::to_string),
+    };
     match (selection::command_config(flags), flags.invocation.command_config) {
         (Some(file), Origin::Flag) => {
             read_security(&file)?;

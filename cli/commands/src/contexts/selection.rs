@@ -31,7 +31,11 @@ pub fn select(flags: &GlobalFlags) -> CliResult<Selection> {
 }
 
 fn select_among(flags: &GlobalFlags, contexts: &Contexts) -> CliResult<Selection> {
-    let given = Connection { servers: flags.server.clone(), command_config: command_config(flags) };
+    let given = Connection {
+        servers: flags.server.clone(),
+        command_config: command_config(flags),
+        schema_registry: None,
+    };
     let Some(name) = name_in_force(flags, contexts) else {
         return Ok(Selection { name: None, connection: given });
     };
@@ -65,7 +69,11 @@ mod tests {
         let context = |name: &str| {
             (
                 name.to_owned(),
-                Connection { servers: vec![format!("{name}:1")], command_config: Some(name.into()) },
+                Connection {
+                    servers: vec![format!("{name}:1")],
+                    command_config: Some(name.into()),
+                    schema_registry: None,
+                },
             )
         };
         let contexts =
@@ -78,7 +86,7 @@ mod tests {
         flags.invocation =
             Invocation { server, command_config: login, context_variable, ..Invocation::default() };
         match select_among(&flags, &contexts) {
-            Ok(Selection { name, connection: Connection { servers, command_config } }) => {
+            Ok(Selection { name, connection: Connection { servers, command_config, .. } }) => {
                 let login = command_config.unwrap_or("-".into());
                 format!("{} {} {}", name.as_deref().unwrap_or("-"), servers[0], login.display())
             }

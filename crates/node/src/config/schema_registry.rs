@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use vltava_transport::WebAddress;
+use vltava_transport::{Pem, WebAddress};
 use zeroize::Zeroizing;
 
 use super::build::ConfigBuilder;
@@ -12,25 +12,30 @@ const USER_INFO: &str = "schema.registry.basic.auth.user.info";
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct SchemaRegistryConfig {
-    pub url: WebAddress,
+    pub urls: Vec<WebAddress>,
+    pub truststore: Option<Pem>,
+    pub keystore: Option<Pem>,
     /// `USER:PASSWORD`.
     pub user_info: Option<Zeroizing<String>>,
 }
 
 impl fmt::Debug for SchemaRegistryConfig {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("SchemaRegistryConfig").field("url", &self.url).finish_non_exhaustive()
+        out.debug_struct("SchemaRegistryConfig").field("urls", &self.urls).finish_non_exhaustive()
     }
 }
 
 impl ConfigBuilder {
     pub(super) fn schema_registry(&mut self) -> Option<SchemaRegistryConfig> {
         let user_info = self.text(USER_INFO).map(Zeroizing::new);
-        let url = self.text(URL).filter(|text| !text.is_empty())?.parse();
+        let truststore = self.path("schema.registry.ssl.truststore.location").map(Pem::File);
+        let keystore = self.path("schema.registry.ssl.keystore.location").map(Pem::File);
+        let text = self.text(URL).filter(|text| !text.is_empty())?;
+        let urls: Result<Vec<WebAddress>, _> = text.split(',').map(|url| url.trim().parse()).collect();
         let advice =
-            format!("write one address, as https://HOST:PORT; a user and a password go into `{USER_INFO}`");
-        let url =
-            url.inspect_err(|_| self.reject(URL, "is not a URL, or contains credentials", advice)).ok()?;
-        Some(SchemaRegistryConfig { url, user_info })
+            format!("write each address as https://HOST:PORT; a user and a password go into `{USER_INFO}`");
+        let urls =
+            urls.inspect_err(|_| self.reject(URL, "is not a URL, or contains credentials", advice)).ok()?;
+        Some(SchemaRegistryConfig { urls, truststore, keystore, user_info })
     }
 }

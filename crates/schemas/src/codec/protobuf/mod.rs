@@ -1,0 +1,89 @@
+//! Protobuf as JSON, with the field names of the schema, default values included, and 64-bit integers as numbers.
+
+mod built_in;
+mod compiler;
+mod schema;
+mod tokens;
+mod transcoder;
+mod well_known;
+mod wire;
+
+pub use self::schema::Schema;
+pub use self::tokens::imports;
+use self::transcoder::Transcoder;
+use super::{DecodeError, Framing, JsonWriter, Payload, take_varint};
+
+const NO_MESSAGE: DecodeError = DecodeError::Mismatch("it lacks the message that the record names");
+
+/// The ways in which serializers write the indexes that select a message, most common first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IndexStyle {
+    Standard,
+    /// Clients that work from descriptors also count the entry types that are generated for maps.
+    WithMapEntries,
+    /// Used by old versions of the Python and .NET clients.
+    WithoutZigzag,
+}
+
+#[derive(Clone, Copy)]
+struct Candidate<'a> {
+    message: usize,
+    bytes: &'a [u8],
+}
+
+pub fn decode(schema: &Schema, payload: Payload<'_>, out: &mut JsonWriter) -> Result<(), DecodeError> {
+    let styles = [IndexStyle::Standard, IndexStyle::WithMapEntries, IndexStyle::WithoutZigzag];
+    let mut candidates = styles.into_iter().filter_map(|style| candidate(schema, payload, style));
+    let first = candidates.next().ok_or(NO_MESSAGE)?;
+    let start = out.position();
+    let mut attempt = |candidate: Candidate<'_>| {
+        out.truncate(start);
+        Transcoder { schema, out: &mut *out }.root(candidate.message, candidate.bytes)
+    };
+    let result = attempt(first);
+    if matches!(result, Err(DecodeError::Mismatch(_))) && candidates.any(|other| attempt(other).is_ok()) {
+        return Ok(());
+    }
+    result
+}
+
+fn candidate<'a>(schema: &Schema, payload: Payload<'a>, style: IndexStyle) -> Option<Candidate<'a>> {
+    let mut bytes = payload.bytes;
+    let indexes = match payload.framing {
+        Framing::Prefix => take_indexes(&mut bytes, style)?,
+        Framing::Header([]) => Vec::new(),
+        Framing::Header(mut header) => take_indexes(&mut header, style)?,
+        // No message starts with a zero byte, so the prefix is unambiguous.
+        Framing::Unknown => match crate::wire::parse_prefix(bytes) {
+            Some(encoded) => {
+                bytes = encoded.payload;
+                take_indexes(&mut bytes, style)?
+            }
+            None => Vec::new(),
+        },
+    };
+    Some(Candidate { message: schema.chosen.or_else(|| select(schema, &indexes, style))?, bytes })
+}
+
+/// Reads a count, then the index of the message in the file and in each enclosing message.
+fn take_indexes(input: &mut &[u8], style: IndexStyle) -> Option<Vec<usize>> {
+    let mut next = || {
+        let number = usize::try_from(take_varint(input).ok()?).ok()?;
+        if style == IndexStyle::WithoutZigzag {
+            Some(number)
+        } else {
+            number.is_multiple_of(2).then_some(number / 2)
+        }
+    };
+    (0..next()?).map(|_| next()).collect()
+}
+
+fn select(schema: &Schema, indexes: &[usize], style: IndexStyle) -> Option<usize> {
+    let outermost = *schema.top_level.get(indexes.first().copied().unwrap_or(0))?;
+    indexes.iter().skip(1).try_fold(outermost, |outer, index| {
+        let nested = schema.messages[outer].nested.iter().copied();
+        nested
+            .filter(|inner| style != IndexStyle::Standard || !schema.messages[*inner].is_generated)
+            .nth(*index)
+    })
+}

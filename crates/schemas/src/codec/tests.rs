@@ -1,0 +1,1 @@
+//! Payloads and the JSON that they decode to.

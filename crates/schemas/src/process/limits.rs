@@ -1,0 +1,51 @@
+//! The limits that a decoder process imposes on itself. None needs a privilege.
+
+use std::io;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::Priority;
+
+pub const MEMORY_BYTES_MAX: u64 = 512 << 20;
+/// The limit of one request. It counts CPU time, so a busy machine does not make valid records fail.
+pub const CPU_SECONDS_MAX: u8 = 5;
+
+pub fn apply(priority: Priority) -> io::Result<()> {
+    lower(Resource::Data, MEMORY_BYTES_MAX)?;
+    lower(Resource::Core, 0)?;
+    rustix::thread::set_name(c"vltava-decoder")?;
+    // Offers this process to the OOM killer before the node. A chroot may lack /proc, and the memory limit holds anyway.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    // SAFETY: all zeros are a valid `sched_param`, which outlives the call.
+    if priority == Priority::Background
+        && unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) } != 0
+    {
+        // Some sandboxes have no scheduling classes.
+        rustix::process::nice(19)?;
+    }
+    // The socket is open, and nothing else is needed.
+    lower(Resource::Nofile, 0)
+}
+
+fn lower(resource: Resource, limit: u64) -> io::Result<()> {
+    let limit = Some(getrlimit(resource).current.map_or(limit, |inherited| inherited.min(limit)));
+    Ok(setrlimit(resource, Rlimit { current: limit, maximum: limit })?)
+}
+
+/// Makes the kernel terminate the process with SIGPROF after another [`CPU_SECONDS_MAX`].
+pub fn restart_cpu_timer() -> io::Result<()> {
+    let timer = libc::itimerval {
+        it_interval: libc::timeval { tv_sec: 0, tv_usec: 0 },
+        it_value: libc::timeval { tv_sec: CPU_SECONDS_MAX.into(), tv_usec: 0 },
+    };
+    // SAFETY: `timer` outlives the call, and the pointer for the previous value may be null.
+    let result = unsafe {
+        libc::syscall(
+            libc::SYS_setitimer,
+            libc::ITIMER_PROF,
+            &raw const timer,
+            std::ptr::null_mut::<libc::itimerval>(),
+        )
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
