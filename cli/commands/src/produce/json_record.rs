@@ -5,11 +5,13 @@ use std::borrow::Cow;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use serde::de::IgnoredAny;
+use serde::de::{Error, IgnoredAny};
 use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 use vltava_model::batch::RecordHeader;
 
-use super::line_format::RecordParts;
+use super::kcat_record;
+use super::record_parts::RecordParts;
 
 /// Unknown fields are refused, since a mistyped name would lose its value.
 #[derive(Deserialize)]
@@ -57,13 +59,25 @@ impl<'de: 'a, 'a> Deserialize<'de> for Field<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
-        let text = Option::<Text<'a>>::deserialize(deserializer)?;
+        let json = <&'de RawValue>::deserialize(deserializer)?.get();
+        // A document is sent as it is written. A number is refused, because it could mean digits or binary.
+        if json.starts_with(['{', '[']) {
+            return Ok(Self::Text(json.into()));
+        }
+        let text = serde_json::from_str::<Option<Text<'a>>>(json).map_err(|error| {
+            // The position is relative to the field, and the outer parser adds the right one.
+            D::Error::custom(error.to_string().split(" at line ").next().unwrap_or_default())
+        })?;
         Ok(text.map_or(Self::Null, |Text(text)| Self::Text(text)))
     }
 }
 
 /// The error continues a sentence about the line.
 pub fn parse(line: &[u8]) -> Result<RecordParts, String> {
+    parse_native(line).or_else(|error| kcat_record::parse(line).unwrap_or(Err(error)))
+}
+
+fn parse_native(line: &[u8]) -> Result<RecordParts, String> {
     let line: Line<'_> = serde_json::from_slice(line).map_err(|error| {
         // The parser sees one line only.
         let error = error.to_string().replace(" at line 1 column ", " at column ");
@@ -124,11 +138,40 @@ mod tests {
     }
 
     #[test]
+    fn a_document_as_value_is_sent_as_written() {
+        assert_eq!(
+            parse(br#"{"value":{"b":1.10, "a":[]}}"#).unwrap().value,
+            Some(r#"{"b":1.10, "a":[]}"#.into())
+        );
+    }
+
+    #[test]
+    fn kcat_lines_keep_their_bytes_and_headers() {
+        let line = [
+            &br#"{"topic":"t","partition":2,"offset":7,"tstype":"create","ts":99,"broker":1,"#[..],
+            br#""headers":["h","1","h",null],"key":null,"payload":"\u0000"#,
+            b"\xff\"}",
+        ]
+        .concat();
+        let expected = RecordParts {
+            partition: Some(2),
+            timestamp_ms: Some(99),
+            key: None,
+            value: Some(Bytes::from_static(b"\0\xff")),
+            headers: vec![RecordHeader::new("h", Some("1".into())), RecordHeader::new("h", None)],
+        };
+        assert_eq!(parse(&line), Ok(expected));
+        assert_eq!(parse(br#"{"ts":-1,"payload":null}"#), Ok(RecordParts::default()));
+    }
+
+    #[test]
     fn what_is_no_record_is_named() {
         for (line, word) in [
             (r#"{"key":"k"}"#, "has no `value`"),
             (r#"{"value":"v","kye":"k"}"#, "unknown field `kye`"),
-            (r#"{"value":{"a":1}}"#, "expected"),
+            (r#"{"payload":"v","headers":["h"]}"#, "without a value"),
+            (r#"{"payload":"v","kye":"k"}"#, "unknown field `kye`"),
+            (r#"{"payload":{},"value_schema_id":1}"#, "without -s"),
             (r#"{"value":5}"#, "invalid type: integer `5`"),
             (r#"{"value":"v""#, "column"),
             (r#"{"value":"a","value_base64":"YQ=="}"#, "both"),

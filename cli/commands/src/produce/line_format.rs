@@ -4,17 +4,8 @@ use bytes::Bytes;
 use vltava_model::batch::RecordHeader;
 
 use super::json_record;
+use super::record_parts::RecordParts;
 use crate::text::Separator;
-
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct RecordParts {
-    pub partition: Option<u32>,
-    /// Milliseconds since 1970.
-    pub timestamp_ms: Option<i64>,
-    pub key: Option<Bytes>,
-    pub value: Option<Bytes>,
-    pub headers: Vec<RecordHeader>,
-}
 
 #[derive(Clone, Debug, Default)]
 pub struct LineFormat {

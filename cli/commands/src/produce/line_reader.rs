@@ -24,6 +24,8 @@ pub enum LineKind {
     Text,
     /// All bytes up to a line feed.
     Bytes,
+    /// All bytes of the input, as one line.
+    Whole,
 }
 
 #[derive(Debug, Default)]
@@ -175,7 +177,7 @@ impl<R: Read, F: FnMut(&R) -> bool> LineParser<R, F> {
 
     /// Removes the complete lines. There is no line break before `searched`.
     fn complete_lines(&mut self, searched: usize) -> BytesMut {
-        if self.encoding == Encoding::Unknown {
+        if self.encoding == Encoding::Unknown || self.reading == LineKind::Whole {
             return BytesMut::new();
         }
         let searched = searched.min(self.rest.len());
@@ -186,6 +188,9 @@ impl<R: Read, F: FnMut(&R) -> bool> LineParser<R, F> {
     }
 
     fn block(&mut self, whole: Bytes) -> io::Result<Block> {
+        if self.reading == LineKind::Whole {
+            return Ok(Block { lines: vec![whole], position: self.position, note: None });
+        }
         if self.reading == LineKind::Text && self.ended && self.number == 0 {
             refuse_carriage_returns(&whole)?;
         }

@@ -3,9 +3,11 @@
 mod delivery_counter;
 mod encoding;
 mod json_record;
+mod kcat_record;
 mod line_format;
 mod line_reader;
 mod producer_args;
+mod record_parts;
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -20,9 +22,10 @@ use vltava_model::PartitionIndex;
 use vltava_model::batch::RecordHeader;
 
 use self::delivery_counter::DeliveryCounter;
-use self::line_format::{LineFormat, RecordParts};
+use self::line_format::LineFormat;
 use self::line_reader::{LineKind, LineReader};
 pub use self::producer_args::{Acks, ProducerArgs};
+use self::record_parts::RecordParts;
 use crate::client;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
@@ -43,6 +46,7 @@ command stops reading, waits for in-flight records and exits with code 1.",
 Examples:
   echo 'hello' | vltava produce orders
   vltava produce orders < a-million-lines.txt
+  vltava produce orders --input whole --file order.json
   vltava produce orders --key-separator :  <<< 'customer7:two pairs of boots'
   vltava produce orders --key customer7  <<< 'two pairs of boots'
   vltava produce orders --headers-separator '\\t' --key-separator :  <<< $'trace:42\\tkey:value'
@@ -109,8 +113,10 @@ pub enum InputKind {
     Text,
     /// The exact bytes of each line
     Bytes,
-    /// A record in JSON, as `vltava consume --output json` writes it
+    /// A record in JSON, as `vltava consume --output json` or `kcat -J` writes it
     Json,
+    /// The exact bytes of the whole input, as one record
+    Whole,
 }
 
 impl ProduceArgs {
@@ -121,7 +127,7 @@ impl ProduceArgs {
                 "--input json says itself what is key, value, header and null: leave out --key-separator, \
                  --headers-separator and --null-marker",
             )),
-            InputKind::Text | InputKind::Bytes if self.keep_partitions => {
+            InputKind::Text | InputKind::Bytes | InputKind::Whole if self.keep_partitions => {
                 Err(CliError::usage("--keep-partitions needs --input json: other lines name no partition"))
             }
             _ => Ok(()),
@@ -174,10 +180,15 @@ pub async fn run(args: ProduceArgs, context: &Context) -> CliResult {
         signal = signals.first() => signal.exit(),
     }
     if args.file.is_none() && io::stdin().is_terminal() {
-        eprintln!("A line is a record; Ctrl-D ends.");
+        let unit = if args.input == InputKind::Whole { "The whole input" } else { "A line" };
+        eprintln!("{unit} is a record; Ctrl-D ends.");
     }
     let producer = Producer::new(client, client::limit_timeouts(context, args.batching.options(args.acks)));
-    let kind = if args.input == InputKind::Bytes { LineKind::Bytes } else { LineKind::Text };
+    let kind = match args.input {
+        InputKind::Text | InputKind::Json => LineKind::Text,
+        InputKind::Bytes => LineKind::Bytes,
+        InputKind::Whole => LineKind::Whole,
+    };
     let input = LineReader::start(file, kind);
     let counter = Arc::new(DeliveryCounter::new(length));
     let all = async {
@@ -234,6 +245,12 @@ async fn send_all(
         }
         for line in block.lines {
             number += 1;
+            if number == 1 && args.input != InputKind::Whole && matches!(line.trim_ascii(), b"{" | b"[") {
+                counter.print(
+                    "the input looks like indented JSON, but each line is a record: `--input whole` sends it \
+                     as one record, and `jq -c '.[]'` gives a line for each item of an array",
+                );
+            }
             let parts = format.parse(&line).map_err(|problem| {
                 CliError::failed(format!("line {number} {problem}; nothing after it was sent"))
             })?;
