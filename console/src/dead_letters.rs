@@ -10,7 +10,8 @@ use vltava_model::access::AclOperation;
 use vltava_proto::v1::{DeadLetter, DeadLetterFilter, DeadLetterRange, DescribeDeadLettersResponse};
 
 use crate::list::{Cell, Columns, Page, page};
-use crate::records::record_view::RecordView;
+use crate::records::presentation::Presentation;
+use crate::records::record_view::{RecordView, Room};
 use crate::response::{ApiError, Json};
 use crate::sessions::{ApiRequest, BrowserSession};
 
@@ -127,7 +128,7 @@ pub async fn show(ApiRequest { session, query }: ApiRequest) -> Result<Json<Dead
         vltava_client::ClientError::new(ErrorCode::ResourceNotFound, message)
     })?;
     let row = DeadLetterRow::new(partition.partition, &letter);
-    let mut record = letter.record.map(|record| ConsumedRecord {
+    let record = letter.record.map(|record| ConsumedRecord {
         topic: row.topic.as_str().into(),
         partition: PartitionIndex::new(row.partition),
         offset: Offset::new(row.offset),
@@ -140,9 +141,8 @@ pub async fn show(ApiRequest { session, query }: ApiRequest) -> Result<Json<Dead
             .map(|header| RecordHeader::new(header.key, header.value))
             .collect(),
     });
-    if let Some(record) = &mut record {
-        session.decode(record).await;
-    }
-    let record = record.map(|record| RecordView::new(record, 1));
+    let presentation = Presentation::automatic(&session);
+    let decoded = presentation.decode(Vec::from_iter(record)).next().await;
+    let record = decoded.map(|decoded| presentation.view(&decoded, Room::share_of(1)));
     Ok(Json(DeadLetterDetails { row, record, record_error: letter.record_error.map(|error| error.message) }))
 }

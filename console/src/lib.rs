@@ -13,6 +13,7 @@
 //! | `changes` | changes with their previews; the command lines that do the same |
 //! | `records` | the records of a topic, read from either end |
 //! | `search` | the records that meet conditions, found by the brokers |
+//! | `times` | times as users type them |
 //! | `cache` | responses of the cluster that several requests share |
 //!
 //! The console is a client like any other, and knows nothing of the node that serves it. Everything that
@@ -41,6 +42,7 @@ mod response;
 mod runtime;
 mod search;
 mod sessions;
+mod times;
 mod topics;
 mod transactions;
 
@@ -107,8 +109,9 @@ pub fn router(options: Options) -> std::io::Result<Router> {
         .route("/api/topic", get(topics::describe))
         .route("/api/deleted-topics", get(deleted_topics::list))
         .route("/api/configs", get(configs::list))
-        .route("/api/records", get(records::read))
-        .route("/api/search", get(search::search))
+        .route("/api/records", get(records::read).post(records::read))
+        .route("/api/search", get(search::search).post(search::search))
+        .route("/api/time", get(times::resolve))
         .route("/api/groups", get(groups::list))
         .route("/api/group", get(groups::partitions))
         .route("/api/members", get(groups::members))

@@ -27,6 +27,11 @@ impl Query {
         self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
+    /// The items of a parameter that has one on each line.
+    pub fn lines(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.get(name).unwrap_or_default().lines().filter(|line| !line.trim().is_empty())
+    }
+
     /// A required parameter. It may be empty, as the id of a group may.
     pub fn required(&self, name: &str) -> Result<&str, ApiError> {
         let value = self.0.get(name).map(String::as_str);

@@ -51,6 +51,10 @@ struct ErrorBody {
 }
 
 impl ApiError {
+    pub fn invalid(reason: impl std::fmt::Display) -> Self {
+        Self::InvalidRequest(reason.to_string())
+    }
+
     pub fn status(&self) -> StatusCode {
         let error = match self {
             Self::InvalidRequest(_) => return StatusCode::BAD_REQUEST,

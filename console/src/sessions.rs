@@ -11,7 +11,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use vltava_client::{Admin, Client, ClientError, ConsumedRecord, TopicSurvey};
+use vltava_client::{Admin, Client, ClientError, TopicSurvey};
 use vltava_health::Health;
 use vltava_health::moves::Moves;
 use vltava_health::overview::{Order, Overview, Rates};
@@ -163,15 +163,6 @@ impl BrowserSessions {
 }
 
 impl BrowserSession {
-    /// If the node knows a schema registry. What can't be decoded says why in the place of its value.
-    pub async fn decode(&self, record: &mut ConsumedRecord) {
-        let mut records =
-            vltava_search::DecodedRecords::new(self.settings.decoder.as_deref(), vec![record.clone()]);
-        if let Some(decoded) = records.next().await {
-            *record = decoded.record;
-        }
-    }
-
     fn new(client: Client, login: Option<Login>, settings: Arc<Settings>) -> Self {
         Self {
             login,

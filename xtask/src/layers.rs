@@ -51,7 +51,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("crates/search", &["client", "schemas", "filter", "proto", "model"]),
     ("crates/query", &["filter", "proto", "model"]),
     ("crates/health", &["client", "proto", "model"]),
-    ("console", &["health", "search", "schemas", "filter", "client", "proto", "model"]),
+    ("console", &["health", "search", "kafka", "schemas", "filter", "client", "proto", "model"]),
     (
         "cli/commands",
         &[

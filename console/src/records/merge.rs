@@ -7,10 +7,13 @@
 
 use std::collections::BTreeMap;
 
-use vltava_client::ConsumedRecord;
+use bytes::Bytes;
+use vltava_client::{ConsumedRecord, RecordHeader};
 
 use super::OffsetRange;
-use super::record_view::RecordView;
+
+/// Of the records that are kept. A page of large records has fewer than its limit, but at least one.
+const KEPT_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Direction {
@@ -36,7 +39,8 @@ struct Timestamps {
 pub struct RecordMerger {
     limit: usize,
     direction: Direction,
-    records: BTreeMap<SortKey, RecordView>,
+    records: BTreeMap<SortKey, ConsumedRecord>,
+    kept_bytes: usize,
     timestamps: BTreeMap<u32, Timestamps>,
     /// The dropped offset nearest to the kept ones, by partition.
     dropped: BTreeMap<u32, u64>,
@@ -46,7 +50,7 @@ impl RecordMerger {
     /// Keeps `limit` records.
     pub fn new(limit: usize, direction: Direction) -> Self {
         let (records, timestamps, dropped) = Default::default();
-        Self { limit, direction, records, timestamps, dropped }
+        Self { limit, direction, records, kept_bytes: 0, timestamps, dropped }
     }
 
     /// To be called before the records of the next windows. Within a window, records come in the order of
@@ -76,13 +80,26 @@ impl RecordMerger {
             self.drop(key);
             return;
         }
-        self.records.insert(key, RecordView::new(record, self.limit));
-        if self.records.len() > self.limit {
+        self.kept_bytes += size(&record);
+        self.records.insert(key, detach(record));
+        self.truncate(self.limit);
+        while self.kept_bytes > KEPT_BYTES_MAX && self.records.len() > 1 {
+            self.truncate(self.records.len() - 1);
+        }
+    }
+
+    /// Lowers the limit, and leaves the records beyond it to the next request.
+    pub fn truncate(&mut self, limit: usize) {
+        self.limit = limit;
+        while self.records.len() > limit {
             let worst = match self.direction {
                 Direction::Forwards => self.records.pop_last(),
                 Direction::Backwards => self.records.pop_first(),
             };
-            worst.into_iter().for_each(|(key, _)| self.drop(key));
+            if let Some((key, record)) = worst {
+                self.kept_bytes -= size(&record);
+                self.drop(key);
+            }
         }
     }
 
@@ -131,12 +148,28 @@ impl RecordMerger {
     }
 
     /// In the order of the direction.
-    pub fn into_records(self) -> Vec<RecordView> {
+    pub fn records(&self) -> Vec<ConsumedRecord> {
         match self.direction {
-            Direction::Forwards => self.records.into_values().collect(),
-            Direction::Backwards => self.records.into_values().rev().collect(),
+            Direction::Forwards => self.records.values().cloned().collect(),
+            Direction::Backwards => self.records.values().rev().cloned().collect(),
         }
     }
+}
+
+fn size(record: &ConsumedRecord) -> usize {
+    let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+    let headers =
+        record.headers.iter().map(|it| size_of::<RecordHeader>() + it.key.len() + length(&it.value));
+    length(&record.key) + length(&record.value) + headers.sum::<usize>()
+}
+
+/// Copies a record's bytes, which would otherwise keep its whole batch in memory.
+fn detach(mut record: ConsumedRecord) -> ConsumedRecord {
+    let headers = record.headers.iter_mut().map(|header| &mut header.value);
+    for bytes in headers.chain([&mut record.key, &mut record.value]).flatten() {
+        *bytes = Bytes::copy_from_slice(bytes);
+    }
+    record
 }
 
 #[cfg(test)]
@@ -182,9 +215,23 @@ mod tests {
                 }
             }
             ranges = merger.remaining(ranges);
-            pages.push(merger.into_records().iter().map(RecordView::place).collect());
+            pages.push(merger.records().iter().map(|it| (it.partition.get(), it.offset.get())).collect());
         }
         pages
+    }
+
+    #[test]
+    fn large_records_end_a_page_early_without_a_gap() {
+        let mut merger = RecordMerger::new(50, Direction::Forwards);
+        for (offset, bytes) in (0..).zip([1, KEPT_BYTES_MAX / 2, KEPT_BYTES_MAX / 2, 1]) {
+            merger.offer(ConsumedRecord { value: Some(vec![0; bytes].into()), ..record(0, offset, 0) }, true);
+        }
+        let next = |merger: &RecordMerger| {
+            merger.remaining([(0, OffsetRange { start: 4, end: 4 })].into())[&0].start
+        };
+        assert_eq!((merger.records().len(), next(&merger)), (2, 2));
+        merger.truncate(1);
+        assert_eq!((merger.records().len(), next(&merger)), (1, 1));
     }
 
     #[test]

@@ -4,7 +4,10 @@
 //! |---|---|
 //! | `request` | the parameters of a request |
 //! | `range_reader` | reads a range of offsets in each partition |
+//! | `collector` | selects the records with the requested key |
 //! | `merge` | merges the records of several partitions in the order of their timestamps, up to the limit |
+//! | `presentation` | the chosen formats and columns |
+//! | `consumer_offsets`, `json_object` | the records of `__consumer_offsets` as JSON |
 //! | `record_view` | a record as JSON, truncated to the size that it may have |
 //!
 //! Partitions are read window by window, each larger than the one before: so the newest records of a busy
@@ -12,27 +15,35 @@
 //! still have the next record. After a second no other window is begun, and the response says where the next
 //! request continues.
 
+mod collector;
+pub mod consumer_offsets;
+mod json_object;
 mod merge;
-mod range_reader;
+pub mod presentation;
+pub mod range_reader;
 pub mod record_view;
 mod request;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::time::error::Elapsed;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use vltava_client::{ClientError, Consumer, ConsumerOptions, StartAt};
 use vltava_health::permissions::Resource;
 use vltava_model::ErrorCode;
 use vltava_model::access::AclOperation;
 
+use self::collector::Collector;
 use self::merge::{Direction, RecordMerger};
+use self::presentation::Presentation;
 use self::range_reader::UnreadPartition;
-use self::record_view::RecordView;
+use self::record_view::{RecordView, Room};
 use self::request::{RecordsRequest, Start};
+use crate::query::Query;
 use crate::response::{ApiError, Json};
 use crate::sessions::{ApiRequest, BrowserSession};
 use crate::topics;
@@ -45,6 +56,10 @@ const PARTITIONS_MAX: usize = 100;
 
 /// After this time a request begins no other window.
 const READ_TIME: Duration = Duration::from_secs(1);
+/// After this time a response leaves the records that are not yet decoded to the next request.
+const DECODE_TIME: Duration = Duration::from_secs(1);
+/// A response needs at least one record. After this time it has the first one marked as not decoded.
+const FIRST_RECORD_TIMEOUT: Duration = Duration::from_secs(6);
 /// The limit for a whole request, with its wait for [`READERS`].
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The next window is larger if the last one took less than this.
@@ -54,7 +69,7 @@ const FIRST_SEARCH_WINDOW: u64 = 2_000;
 /// How long leaders may take to look up a timestamp.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-#[derive(Serialize)]
+#[derive(Serialize, Default)]
 pub struct RecordsResponse {
     records: Vec<RecordView>,
     /// The parameter `at` of the next request; `None` when everything is read.
@@ -65,15 +80,20 @@ pub struct RecordsResponse {
     unread: Vec<UnreadPartition>,
     /// The sum of the partitions' high watermarks: it grows when records are written.
     end: u64,
+    /// The parameter `after` of a request for newer records.
+    tail: String,
+    offsets_left: u64,
 }
 
-/// `/api/records?topic=`; see [`RecordsRequest`] for the other parameters.
-pub async fn read(ApiRequest { session, query }: ApiRequest) -> Result<Json<RecordsResponse>, ApiError> {
-    let request = RecordsRequest::parse(&query)?;
+/// `/api/records?topic=`; see [`RecordsRequest`] and [`Presentation`] for the other parameters.
+pub async fn read(
+    ApiRequest { session, query }: ApiRequest,
+    body: Bytes,
+) -> Result<Json<RecordsResponse>, ApiError> {
     let reading = async {
         // The semaphore is never closed.
         let _permit = READERS.acquire().await;
-        respond(&session, request).await
+        respond(&session, &query, &body).await
     };
     let slow = |_: Elapsed| {
         let message = "reading takes too long: choose a single partition, or try again";
@@ -84,15 +104,18 @@ pub async fn read(ApiRequest { session, query }: ApiRequest) -> Result<Json<Reco
 
 /// Offsets of a partition that are yet to be read, from `start` to before `end`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct OffsetRange {
-    start: u64,
-    end: u64,
+pub struct OffsetRange {
+    pub start: u64,
+    pub end: u64,
 }
 
-async fn respond(session: &BrowserSession, request: RecordsRequest) -> Result<RecordsResponse, ApiError> {
+async fn respond(session: &BrowserSession, query: &Query, body: &[u8]) -> Result<RecordsResponse, ApiError> {
+    let request = RecordsRequest::parse(query)?;
     session.require(AclOperation::Read, Resource::Topic(&request.topic)).await?;
     let topic = topics::find(session, &request.topic).await?;
-    let (partitions, key_partition) = request.partitions(topic.partitions.len())?;
+    let presentation = Presentation::parse(session, query, body).await?;
+    let (partitions, key_partition) =
+        request.partitions(topic.partitions.len(), &presentation.formats.key)?;
     let (mut ranges, mut unread) = (BTreeMap::new(), Vec::new());
     for described in topic.partitions {
         let partition = described.metadata.unwrap_or_default().partition;
@@ -105,16 +128,8 @@ async fn respond(session: &BrowserSession, request: RecordsRequest) -> Result<Re
         }
     }
     let end = ranges.values().map(|range| range.end).sum();
-    let response = |records, more, looked_at, unread| RecordsResponse {
-        records,
-        more,
-        looked_at,
-        key_partition,
-        unread,
-        end,
-    };
     if request.limit == 0 {
-        return Ok(response(Vec::new(), None, 0, unread));
+        return Ok(RecordsResponse { key_partition, unread, end, ..RecordsResponse::default() });
     }
     if ranges.len() > PARTITIONS_MAX {
         let message = format!(
@@ -124,10 +139,52 @@ async fn respond(session: &BrowserSession, request: RecordsRequest) -> Result<Re
         );
         return Err(ApiError::InvalidRequest(message));
     }
+    let readable = ranges.clone();
     limit_to_start(session, &request, &mut ranges).await?;
-    let (merger, looked_at) = read_windows(session, &request, &mut ranges, &mut unread).await?;
-    let remaining = request::format_offsets(&merger.remaining(ranges), request.direction());
-    Ok(response(merger.into_records(), remaining, looked_at, unread))
+    let mut collector = Collector {
+        merger: RecordMerger::new(request.limit, request.direction()),
+        presentation: &presentation,
+        key: request.key.as_deref(),
+        looked_at: 0,
+        outage: None,
+    };
+    read_windows(session, &request, &mut ranges, &mut unread, &mut collector).await?;
+    let Collector { mut merger, looked_at, .. } = collector;
+    let room = if request.is_whole { Room::WHOLE } else { Room::share_of(request.limit) };
+    let records = decode_page(&presentation, &mut merger, room).await;
+    // A partition that could not be read keeps its position.
+    let mut tail = request.after.clone();
+    tail.extend(ranges.keys().map(|partition| (*partition, readable[partition].end)));
+    let tail: Vec<String> = tail.iter().map(|(partition, end)| format!("{partition}:{end}")).collect();
+    let remaining = merger.remaining(ranges);
+    Ok(RecordsResponse {
+        records,
+        more: request::format_offsets(&remaining, request.direction()),
+        looked_at,
+        key_partition,
+        unread,
+        end,
+        tail: tail.join(","),
+        offsets_left: remaining.values().map(|range| range.end.saturating_sub(range.start)).sum(),
+    })
+}
+
+/// Decodes the records that were kept, and gives back to the merger those for which there is no time.
+async fn decode_page(presentation: &Presentation, merger: &mut RecordMerger, room: Room) -> Vec<RecordView> {
+    let begun_at = Instant::now();
+    let mut records = presentation.decode(merger.records()).with_deadline(begun_at + FIRST_RECORD_TIMEOUT);
+    let mut views = Vec::new();
+    let mut next = records.next().await;
+    while let Some(decoded) = next {
+        views.push(presentation.view(&presentation.decode_internal(decoded), room));
+        if begun_at.elapsed() >= FIRST_RECORD_TIMEOUT {
+            break;
+        }
+        tokio::task::yield_now().await;
+        next = timeout_at(begun_at + DECODE_TIME, records.next()).await.unwrap_or(None);
+    }
+    merger.truncate(views.len());
+    views
 }
 
 /// Cuts off the offsets before the start of the request; behind it when reading backwards.
@@ -149,6 +206,7 @@ async fn limit_to_start(
         (None, Start::Newest | Start::Oldest) => BTreeMap::new(),
     };
     for (partition, range) in ranges {
+        range.start = range.start.max(request.after.get(partition).copied().unwrap_or(0));
         let Some(start) = starts.get(partition) else { continue };
         match request.direction() {
             Direction::Forwards => range.start = (*start).clamp(range.start, range.end.max(range.start)),
@@ -178,24 +236,22 @@ async fn look_up(
 }
 
 /// Reads window by window until the limit or [`READ_TIME`] is reached. Removes what was read from `ranges`.
-/// Returns also how many records were examined.
 async fn read_windows(
     session: &BrowserSession,
     request: &RecordsRequest,
     ranges: &mut BTreeMap<u32, OffsetRange>,
     unread: &mut Vec<UnreadPartition>,
-) -> Result<(RecordMerger, u64), ClientError> {
+    collector: &mut Collector<'_>,
+) -> Result<(), ClientError> {
     let begun_at = Instant::now();
-    let mut merger = RecordMerger::new(request.limit, request.direction());
     let mut size = match request.key {
         Some(_) => FIRST_SEARCH_WINDOW,
         None => (request.limit.div_ceil(ranges.len().max(1)) as u64).max(8),
     };
-    let mut looked_at = 0;
     while begun_at.elapsed() < READ_TIME {
         let windows: BTreeMap<_, _> = ranges
             .iter_mut()
-            .filter(|(partition, _)| merger.needs(**partition))
+            .filter(|(partition, _)| collector.merger.needs(**partition))
             .filter_map(|(partition, range)| {
                 Some((*partition, range.take_window(size, request.direction())?))
             })
@@ -203,16 +259,15 @@ async fn read_windows(
         if windows.is_empty() {
             break;
         }
-        merger.begin_round();
+        collector.merger.begin_round();
         let round_at = Instant::now();
-        let is_wanted =
-            |key: Option<&[u8]>| request.key.as_deref().is_none_or(|wanted| key == Some(wanted.as_bytes()));
-        let failed = range_reader::read(session, &request.topic, windows, |record| {
-            looked_at += 1;
-            let is_wanted = is_wanted(record.key.as_deref());
-            merger.offer(record, is_wanted);
-        })
-        .await?;
+        let failed = range_reader::read(session, &request.topic, windows, collector).await?;
+        if let Some(reason) = collector.outage.take() {
+            return Err(ClientError::new(
+                ErrorCode::NetworkException,
+                format!("keys cannot be decoded: {reason}"),
+            ));
+        }
         for lost in &failed {
             ranges.remove(&lost.partition);
         }
@@ -221,7 +276,7 @@ async fn read_windows(
             size = size.saturating_mul(4);
         }
     }
-    Ok((merger, looked_at))
+    Ok(())
 }
 
 impl OffsetRange {

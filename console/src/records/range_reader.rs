@@ -28,7 +28,11 @@ pub struct UnreadPartition {
     pub why: String,
 }
 
-/// Passes each record to `take`, in order within a partition. Returns the partitions that could not be read
+pub trait RecordSink {
+    fn take(&mut self, records: Vec<ConsumedRecord>) -> impl Future<Output = ()> + Send;
+}
+
+/// Passes the records to `sink`, in order within a partition. Returns the partitions that could not be read
 /// to the end of their range.
 ///
 /// # Errors
@@ -37,7 +41,7 @@ pub async fn read(
     session: &BrowserSession,
     topic: &str,
     mut windows: BTreeMap<u32, OffsetRange>,
-    mut take: impl FnMut(ConsumedRecord),
+    sink: &mut impl RecordSink,
 ) -> Result<Vec<UnreadPartition>, ClientError> {
     let ahead = (READ_AHEAD_BYTES / windows.len().max(1) as u64).max(PARTITION_READ_AHEAD_BYTES_MIN);
     let options = ConsumerOptions {
@@ -55,14 +59,15 @@ pub async fn read(
     let mut unread = Vec::new();
     while !windows.is_empty() {
         match consumer.poll(POLL_TIMEOUT).await {
-            Ok(records) => {
-                for mut record in records {
-                    let window = windows.get(&record.partition.get());
-                    if window.is_some_and(|window| record.offset.get() < window.end) {
-                        session.decode(&mut record).await;
-                        take(record);
-                    }
-                }
+            Ok(mut records) => {
+                records.retain(|record| {
+                    windows
+                        .get(&record.partition.get())
+                        .is_some_and(|window| record.offset.get() < window.end)
+                });
+                sink.take(records).await;
+                // A consumer with records read ahead never waits, so timeouts and other pages would get no turn.
+                tokio::task::yield_now().await;
             }
             Err(error) if error.is_retriable() || error.code() == ErrorCode::CorruptMessage => {
                 // The consumer has unassigned the partition.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use vltava_model::key_hash::partition_of_key;
+use vltava_schemas::Format;
 
 use super::OffsetRange;
 use super::merge::Direction;
@@ -42,6 +43,10 @@ pub struct RecordsRequest {
     pub limit: usize,
     /// `at`: the offsets by partition where the previous response ended.
     pub at: Option<BTreeMap<u32, u64>>,
+    /// `after`: the `tail` of an earlier response, to read only what was written since.
+    pub after: BTreeMap<u32, u64>,
+    /// `whole=true`: one record without truncation, and with its stored bytes.
+    pub is_whole: bool,
 }
 
 impl RecordsRequest {
@@ -58,19 +63,21 @@ impl RecordsRequest {
                 return Err(ApiError::InvalidRequest(message));
             }
         };
-        let at = query.get("at").map(|text| {
-            parse_offsets(text).ok_or_else(|| {
-                ApiError::InvalidRequest(format!("`at` is not of the form 0:12,1:7: `{text}`"))
-            })
-        });
+        let offsets = |name: &str| {
+            let invalid = |text| ApiError::invalid(format!("`{name}` is not of the form 0:12,1:7: `{text}`"));
+            query.get(name).map(|text| parse_offsets(text).ok_or_else(|| invalid(text))).transpose()
+        };
+        let is_whole = query.get("whole").is_some();
         Ok(Self {
             topic: query.required("topic")?.to_owned(),
             start,
             partition: query.parsed("partition")?,
             key: query.get("key").map(str::to_owned),
             everywhere: query.get("everywhere").is_some(),
-            limit: query.parsed("limit")?.unwrap_or(50).min(LIMIT_MAX),
-            at: at.transpose()?,
+            limit: query.parsed("limit")?.unwrap_or(50).min(if is_whole { 1 } else { LIMIT_MAX }),
+            at: offsets("at")?,
+            after: offsets("after")?.unwrap_or_default(),
+            is_whole,
         })
     }
 
@@ -79,7 +86,11 @@ impl RecordsRequest {
     ///
     /// # Errors
     /// When the topic has no such partition.
-    pub fn partitions(&self, count: usize) -> Result<(std::ops::Range<u32>, Option<u32>), ApiError> {
+    pub fn partitions(
+        &self,
+        count: usize,
+        key_format: &Format,
+    ) -> Result<(std::ops::Range<u32>, Option<u32>), ApiError> {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         match (self.partition, &self.key) {
             (Some(partition), _) if partition < count => Ok((partition..partition + 1, None)),
@@ -88,7 +99,8 @@ impl RecordsRequest {
                 self.topic
             ))),
             (None, Some(key)) if !self.everywhere && count > 1 => {
-                let partition = partition_of_key(key.as_bytes(), count).get();
+                let encoded = key_format.encode(key);
+                let partition = partition_of_key(encoded.as_deref().unwrap_or(key.as_bytes()), count).get();
                 Ok((partition..partition + 1, Some(partition)))
             }
             (None, _) => Ok((0..count, None)),
@@ -142,14 +154,14 @@ mod tests {
 
     #[test]
     fn a_key_leads_to_its_partition() {
-        let partitions = |query: &str, count| read(query).partitions(count).unwrap();
+        let partitions = |query: &str, count| read(query).partitions(count, &Format::Auto).unwrap();
         assert_eq!(partitions("topic=t", 3), (0..3, None));
         assert_eq!(partitions("topic=t&partition=2", 3), (2..3, None));
         // The hash of `foobar` is -790332482.
         assert_eq!(partitions("topic=t&key=foobar", 10), (6..7, Some(6)));
         assert_eq!(partitions("topic=t&key=foobar&everywhere=true", 10), (0..10, None));
         assert_eq!(partitions("topic=t&key=foobar", 1), (0..1, None), "there is no other one");
-        assert!(read("topic=t&partition=3").partitions(3).is_err());
+        assert!(read("topic=t&partition=3").partitions(3, &Format::Auto).is_err());
     }
 
     #[test]
