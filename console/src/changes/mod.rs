@@ -8,12 +8,13 @@
 //! | `config` | sets or clears a config |
 //! | `offsets` | resets the offsets of a group |
 //! | `dead_letters` | redrives or discards dead letters |
-//! | `record` | sends a record |
+//! | `record`, `schema_check` | sends a record; warns if it lacks the schema of the topic's other records |
 
 mod config;
 mod dead_letters;
 mod offsets;
 mod record;
+mod schema_check;
 mod topics;
 
 use std::time::Duration;

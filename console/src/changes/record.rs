@@ -1,12 +1,16 @@
 //! Sends one record.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use vltava_client::{PartitionIndex, Producer, ProducerOptions, Record, RecordHeader, TopicId};
 use vltava_health::permissions::Resource;
 use vltava_health::shell::{self, CommandLine};
 use vltava_model::access::AclOperation;
+use vltava_schemas::Format;
 
-use super::{CHANGE_TIMEOUT, Change, Report, counted};
+use super::{CHANGE_TIMEOUT, Change, Report, counted, schema_check};
 use crate::response::ApiError;
 use crate::topics::find;
 
@@ -17,6 +21,9 @@ pub struct Sending {
     /// `None` leaves the choice to the key, as in Kafka's clients.
     partition: Option<u32>,
     record: Content,
+    /// How the text of the key is encoded, such as `long`; `None` for UTF-8.
+    key_format: Option<String>,
+    value_format: Option<String>,
 }
 
 /// Also a line of `vltava produce --input json`.
@@ -24,7 +31,11 @@ pub struct Sending {
 #[serde(deny_unknown_fields)]
 struct Content {
     key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
+    key_base64: Option<String>,
     value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
+    value_base64: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     headers: Vec<Header>,
 }
@@ -33,11 +44,53 @@ struct Content {
 #[serde(deny_unknown_fields)]
 struct Header {
     key: String,
-    value: String,
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+}
+
+impl Content {
+    fn to_record(&self, topic: &str) -> Result<Record, ApiError> {
+        let header = |it: &Header| {
+            bytes(&it.value, &it.value_base64).map(|value| RecordHeader::new(it.key.clone(), value))
+        };
+        Ok(Record {
+            key: bytes(&self.key, &self.key_base64)?,
+            value: bytes(&self.value, &self.value_base64)?,
+            headers: self.headers.iter().map(header).collect::<Result<_, _>>()?,
+            ..Record::new(topic)
+        })
+    }
+}
+
+fn bytes(text: &Option<String>, base64: &Option<String>) -> Result<Option<Bytes>, ApiError> {
+    match base64 {
+        Some(base64) => Ok(Some(STANDARD.decode(base64).map_err(ApiError::invalid)?.into())),
+        None => Ok(text.clone().map(Bytes::from)),
+    }
+}
+
+/// For a binary format, takes the text and returns its encoding in base64.
+fn encode(part: &str, text: &mut Option<String>, format: Option<&str>) -> Result<Option<String>, ApiError> {
+    let (Some(typed), Some(name)) = (text.as_deref(), format) else { return Ok(None) };
+    match name.parse::<Format>().map_err(ApiError::invalid)? {
+        Format::String => Ok(None),
+        Format::Json => match serde_json::from_str::<serde::de::IgnoredAny>(typed) {
+            Ok(_) => Ok(None),
+            Err(error) => Err(ApiError::invalid(format!("The {part} is not valid JSON: {error}."))),
+        },
+        format => {
+            let encoded = format
+                .encode(typed.trim())
+                .ok_or_else(|| ApiError::invalid(format!("The {part} cannot be encoded as {name}.")))?;
+            *text = None;
+            Ok(Some(STANDARD.encode(encoded)))
+        }
+    }
 }
 
 pub(super) async fn send(change: &Change<'_>, wanted: Sending) -> Result<Report, ApiError> {
-    let Sending { topic: name, partition, record: content } = wanted;
+    let Sending { topic: name, partition, record: mut content, key_format, value_format } = wanted;
     change.require(AclOperation::Write, Resource::Topic(&name)).await?;
     // Also keeps the record from creating a topic.
     let topic = find(change.session, &name).await?;
@@ -51,6 +104,13 @@ pub(super) async fn send(change: &Change<'_>, wanted: Sending) -> Result<Report,
             "There is no partition {partition}: {name} has {has}, from 0."
         )));
     }
+    content.key_base64 = encode("key", &mut content.key, key_format.as_deref())?;
+    content.value_base64 = encode("value", &mut content.value, value_format.as_deref())?;
+    let record = Record {
+        topic_id: TopicId::from_slice(&topic.topic_id),
+        partition: partition.map(PartitionIndex::new),
+        ..content.to_record(&name)?
+    };
     let json =
         serde_json::to_string(&content).map_err(|error| ApiError::InvalidRequest(error.to_string()))?;
     let line =
@@ -58,26 +118,18 @@ pub(super) async fn send(change: &Change<'_>, wanted: Sending) -> Result<Report,
     let command = format!("printf '%s\\n' {} | {}", shell::word(&json), change.command(line));
     let mut report = Report { command, ..Report::default() };
     if change.is_preview {
-        let place = match (partition, &content.key) {
+        let place = match (partition, &record.key) {
             (Some(partition), _) => format!("partition {partition}"),
             (None, Some(_)) => "its key's partition".to_owned(),
             (None, None) => "any partition".to_owned(),
         };
         report.summary = format!("Sends one record to {place} of topic {name}. It can't be taken back.");
-        if content.value.is_none() {
+        report.warnings = schema_check::warnings(change.session, &topic, &record).await;
+        if record.value.is_none() {
             report.warnings.push("Its value is null: in a compacted topic it deletes its key.".to_owned());
         }
         return Ok(report);
     }
-    let header = |Header { key, value }| RecordHeader::new(key, Some(value.into()));
-    let record = Record {
-        topic_id: TopicId::from_slice(&topic.topic_id),
-        partition: partition.map(PartitionIndex::new),
-        key: content.key.map(Into::into),
-        value: content.value.map(Into::into),
-        headers: content.headers.into_iter().map(header).collect(),
-        ..Record::new(&name)
-    };
     let options = ProducerOptions { delivery_timeout: CHANGE_TIMEOUT, ..ProducerOptions::default() };
     let producer = Producer::new(change.session.client.clone(), options);
     let written = producer.send(record).await?.await?;
