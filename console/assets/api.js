@@ -30,6 +30,10 @@ export function refusal(error) {
  */
 export const ask = (path, signal) => send(path, {}, READ_TIMEOUT_MS, signal);
 
+/** As `ask`, with parameters that are too large for an address. @type {(path: string, body: object, signal: AbortSignal) => Promise<any>} */
+export const askWith = (path, body, signal) =>
+  send(path, { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) }, READ_TIMEOUT_MS, signal);
+
 /** @type {(path: string, token: string, body: object) => Promise<any>} */
 export const post = (path, token, body) =>
   send(path, { method: "POST", headers: { "content-type": "application/json", "x-vltava-token": token }, body: JSON.stringify(body) }, CHANGE_TIMEOUT_MS);

@@ -1,7 +1,14 @@
 // The forms of the changes, and the requests that they make.
 
+import { Refusal } from "./api.js";
+import { hexOf } from "./content.js";
 import { ZONE } from "./format.js";
+import { headerList } from "./record-export.js";
+import { ENCODINGS } from "./record-formats.js";
 import { link } from "./route.js";
+
+/** As hex, this fits into the 2 MiB of a request. */
+const SENT_BYTES_MAX = 1_000_000;
 
 /** @param {string | undefined} text */
 const numberOrNull = (text) => (text ? Number(text) : null);
@@ -115,21 +122,46 @@ export const handleDeadLetters = (group, id, discard) => ({
   next: () => link("dead-letters", { name: group }),
 });
 
-/** @type {(topic: string) => ChangeForm} */
-export const sendRecord = (topic) => ({
-  kind: "record",
-  title: `Send a record to ${topic}`,
-  action: "Send",
-  fields: ({ tombstone }) => [
-    { name: "key", label: "Key", placeholder: "none" },
-    !tombstone && { name: "value", label: "Value", type: "textarea" },
-    { name: "tombstone", label: "Null, a tombstone", type: "checkbox" },
-    { name: "headers", label: "Headers", type: "textarea", placeholder: "trace=42", hint: "One per line" },
-    { name: "partition", label: "Partition", type: "number", min: 0, placeholder: "by the key" },
-  ],
-  request: ({ key, value = "", tombstone, headers, partition }) => ({
-    topic,
-    partition: numberOrNull(partition),
-    record: { key: key || null, value: tombstone ? null : value, headers: pairs(headers).map(([name, text]) => ({ key: name, value: text })) },
-  }),
-});
+/** A text and a format that give the stored bytes again. What a schema has decoded is repeated as hex. @param {PartContent | null} [part] */
+function editable(part) {
+  if (!part) return { text: "", format: "string" };
+  if (part.stored_bytes > SENT_BYTES_MAX) throw new Refusal(413, "This record is too large to send from the console: use vltava produce.");
+  if (part.base64 !== undefined) return { text: hexOf(part.stored_base64 ?? part.base64), format: "hex" };
+  if (part.stored_base64 === undefined) return { text: part.text, format: "string" };
+  const isReversible = ["int", "long", "double", "uuid"].includes(part.format) && !part.error;
+  return isReversible ? { text: part.text, format: part.format } : { text: hexOf(part.stored_base64), format: "hex" };
+}
+
+/** With `original`, the form begins with that record's content. @type {(topic: string, original?: RecordRow) => ChangeForm} */
+export function sendRecord(topic, original) {
+  const firstKey = editable(original?.key);
+  const firstValue = editable(original?.value);
+  const oldHeaders = original ? headerList(original) : [];
+  return {
+    kind: "record",
+    title: `Send a record to ${topic}`,
+    action: "Send",
+    values: { key: firstKey.text, keyFormat: firstKey.format, value: firstValue.text, valueFormat: firstValue.format, tombstone: original?.value === null ? "on" : "", keepsHeaders: "on" },
+    fields: ({ tombstone }) => [
+      { name: "key", label: "Key", placeholder: "none", width: "major" },
+      { name: "keyFormat", label: "Key format", options: ENCODINGS, width: "minor" },
+      !tombstone && { name: "value", label: "Value", type: "textarea", width: "major" },
+      !tombstone && { name: "valueFormat", label: "Value format", options: ENCODINGS, width: "minor" },
+      { name: "tombstone", label: "Null, a tombstone", type: "checkbox" },
+      oldHeaders.length > 0 && { name: "keepsHeaders", label: "Keep the original headers", type: "checkbox" },
+      { name: "headers", label: "Headers", type: "textarea", placeholder: "trace=42", hint: "One per line" },
+      { name: "partition", label: "Partition", type: "number", min: 0, placeholder: "by the key" },
+    ],
+    request: ({ key, keyFormat, value, valueFormat, tombstone, keepsHeaders, headers, partition }) => ({
+      topic,
+      partition: numberOrNull(partition),
+      key_format: keyFormat,
+      value_format: valueFormat,
+      record: {
+        key: key || (original?.key?.stored_bytes === 0 ? "" : null),
+        value: tombstone ? null : value,
+        headers: [...(keepsHeaders ? oldHeaders : []), ...pairs(headers).map(([name, text]) => ({ key: name, value: text }))],
+      },
+    }),
+  };
+}

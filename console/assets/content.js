@@ -1,26 +1,34 @@
 // Lays out keys and values of records: JSON with a line for each member, bytes that are no text as a hex dump.
 
 import { h } from "./dom.js";
+import { highlight } from "./highlight.js";
 
 /** Longer texts are shown as they are: an element for each word of them would make the page slow. */
 const LAID_OUT_MAX = 300_000;
+/** Without a limit, deeply nested JSON would grow with the square of its size. */
+const INDENTS_MAX = 40;
+/** Characters before the first hit in a preview. */
+const HIT_CONTEXT = 20;
 
 /** The same width as in `style.css`. */
 export const PHONE = matchMedia("(max-width: 640px)");
 
-/** A key or a value. @param {Content | null} part */
-export function content(part) {
+/** A key or a value. @type {(part: Content | null, pattern?: RegExp | null) => Child} */
+export function content(part, pattern) {
   if (part === null) return h("p", { class: "none" }, "null");
   if (part.base64 !== undefined) return h("pre", { class: "text dump" }, dump(part.base64));
   const { text } = part;
-  return h("pre", { class: "text", tabindex: "0" }, text.length <= LAID_OUT_MAX && isJson(text) ? laidOut(text) : text);
+  return h("pre", { class: "text", tabindex: "0" }, highlight(text.length <= LAID_OUT_MAX && isJson(text) ? laidOut(text) : [text], pattern));
 }
 
-/** The beginning of a key or a value, on one line. @param {Content | null} part */
-export function preview(part) {
+/** A key or a value on one line, from its beginning or its first hit. @type {(part: Content | null, pattern?: RegExp | null) => Child} */
+export function preview(part, pattern) {
   if (part === null) return h("span", { class: "none" }, "null");
   if (part.base64 !== undefined) return h("span", { class: "none" }, `${part.bytes} bytes: ${hex(decoded(part.base64).subarray(0, 16))}`);
-  return (/^\s*[{[]/.test(part.text) ? readable(part.text.slice(0, 1800)) : part.text).slice(0, 300);
+  const hit = pattern ? part.text.search(pattern) : 0;
+  const start = hit > HIT_CONTEXT + 5 ? hit - HIT_CONTEXT : 0;
+  const text = part.text.slice(start, start + 1800);
+  return [start > 0 && "…", highlight([(/^\s*[{[]/.test(part.text) ? readable(text) : text).slice(0, 300)], pattern)];
 }
 
 /**
@@ -35,7 +43,7 @@ function readable(json) {
 }
 
 /** @param {string} text */
-function isJson(text) {
+export function isJson(text) {
   if (!/^\s*[{[]/.test(text)) return false;
   try {
     JSON.parse(text);
@@ -50,7 +58,7 @@ function laidOut(text) {
   /** @type {Leaf[]} */
   const out = [];
   let depth = 0;
-  const line = () => out.push(`\n${"  ".repeat(depth)}`);
+  const line = () => out.push(`\n${"  ".repeat(Math.min(depth, INDENTS_MAX))}`);
   const words = text.match(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g) ?? [];
   words.forEach((word, at) => {
     const next = words[at + 1];
@@ -86,6 +94,9 @@ function joined(parts) {
 const decoded = (base64) => Uint8Array.from(atob(base64), (char) => char.charCodeAt(0));
 /** @param {Uint8Array} bytes */
 const hex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
+
+/** Without spaces, as the format `hex` has it. @param {string} base64 */
+export const hexOf = (base64) => hex(decoded(base64)).replaceAll(" ", "");
 
 /** @param {string} base64 */
 function dump(base64) {

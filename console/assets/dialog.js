@@ -3,15 +3,15 @@
 import { post, refusal } from "./api.js";
 import { cluster } from "./cluster.js";
 import { byId, draw, h } from "./dom.js";
-import { advice, copyable } from "./parts.js";
+import { advice, copyable, download } from "./parts.js";
 
 const dialog = /** @type {HTMLDialogElement} */ (byId("dialog"));
 
 /** A button that opens the dialog. @type {(label: string, form: () => ChangeForm, attributes?: Attributes) => Described} */
-export const changeButton = (label, form, attributes = {}) => h("button", { ...attributes, onclick: () => open(form()) }, label);
+export const changeButton = (label, form, attributes = {}) => h("button", { ...attributes, onclick: () => openDialog(form()) }, label);
 
 /** @param {ChangeForm} form */
-function open(form) {
+export function openDialog(form) {
   const values = { ...form.values };
   /** Only the request of the preview that is shown can be applied. @type {{request: object, report: ChangeReport} | null} */
   let preview = null;
@@ -100,10 +100,10 @@ function open(form) {
 }
 
 /** @type {(field: Field, value: string) => Described} */
-function field({ name, label, type, options, hint, ...rest }, value) {
+function field({ name, label, type, options, hint, width, ...rest }, value) {
   if (type === "checkbox") return h("label", { key: name, class: "check" }, h("input", { name, type, checked: value !== "" }), label);
   const common = { ...rest, name, value, id: `field-${name}`, spellcheck: "false", autocomplete: "off", autocapitalize: "off" };
-  return h("div", { key: name },
+  return h("div", { key: name, class: width },
     h("label", { for: common.id }, label),
     options ? h("select", common, Object.entries(options).map(([choice, text]) => h("option", { value: choice }, text)))
       : type === "textarea" ? h("textarea", { ...common, rows: 3 }) : h("input", { ...common, type, step: type && 1 }),
@@ -118,15 +118,8 @@ function reportView({ summary, warnings, table: [headings, ...rows], command, ol
     headings && h("div", { class: "scrolls", tabindex: "0" }, h("table", {},
       h("thead", {}, h("tr", {}, headings.map((heading) => h("th", { scope: "col" }, heading)))),
       h("tbody", {}, rows.map((row) => h("tr", {}, row.map((cell) => h("td", {}, cell))))))),
-    file && h("p", {}, h("button", { type: "button", onclick: () => download(fileName, file) }, "Save the old offsets"),
+    file && h("p", {}, h("button", { type: "button", onclick: () => download(fileName, [file], "text/csv") }, "Save the old offsets"),
       " ", h("code", {}, "vltava groups reset-offsets --from-file"), " restores them."),
     h("h3", {}, "Equivalent command"),
     copyable(command));
-}
-
-/** @type {(name: string, text: string) => void} */
-function download(name, text) {
-  const href = URL.createObjectURL(new Blob([text], { type: "text/csv" }));
-  Object.assign(document.createElement("a"), { href, download: name }).click();
-  setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }

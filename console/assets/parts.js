@@ -89,7 +89,7 @@ export const copyable = (shown, copied = shown) => h("span", { class: "command" 
   h("button", { type: "button", title: copied, onclick: (/** @type {Event} */ event) => copy(/** @type {HTMLElement} */ (event.currentTarget), copied) }, "Copy"));
 
 /** @type {(button: HTMLElement, text: string) => Promise<void>} */
-async function copy(button, text) {
+export async function copy(button, text) {
   try {
     await navigator.clipboard.writeText(text);
     button.dataset.outcome = "✓";
@@ -103,6 +103,13 @@ async function copy(button, text) {
     button.focus();
   }
   setTimeout(() => delete button.dataset.outcome, 2000);
+}
+
+/** @type {(name: string, parts: string[], type: string) => void} */
+export function download(name, parts, type) {
+  const href = URL.createObjectURL(new Blob(parts, { type }));
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
 /** A message, with the command that helps if there is one. @param {{message: string, command?: string}} problem */

@@ -18,3 +18,6 @@ export function read(hash) {
 
 /** The name of the topic, group or transactional id that an address is about. @param {URLSearchParams} params */
 export const nameIn = (params) => params.get("name") ?? "";
+
+/** The items of a parameter that has one on each line. @type {(params: URLSearchParams, name: string) => string[]} */
+export const linesIn = (params, name) => (params.get(name) ?? "").split("\n").filter((line) => line.trim());

@@ -56,7 +56,7 @@ interface Column<Row> {
   number?: boolean;
   /** 1 is left out on phones, 2 on tablets, too. */
   wide?: 1 | 2;
-  width?: "short" | "middle" | "long" | "room" | "rate" | "why";
+  width?: "short" | "middle" | "long" | "room" | "rate" | "why" | "reason";
 }
 
 type Fact = [name: string, value: Child];
@@ -93,6 +93,8 @@ interface Field {
   hint?: string;
   required?: boolean;
   min?: number;
+  /** A major and a minor field share a row. */
+  width?: "major" | "minor";
 }
 
 /** The form of a change. */
@@ -276,30 +278,32 @@ interface TransactionRow { id: string; state: string; open_ms: number | null; pa
 interface TransactionAbout extends TransactionRow { timeout_ms: number }
 interface TransactionPartitionRow { topic: string; partition: number; marker: string | null; readers_wait_at: number | null }
 
-/** A key or a value. */
 type Content = { bytes: number; cut?: boolean } & ({ text: string; base64?: undefined } | { base64: string });
+/** A key or a value. */
+type PartContent = Content & { format: string; schema_id: string | null; error: string | null; stored_bytes: number; stored_base64?: string };
+type Feed = import("./record-feed.js").RecordFeed;
+/** What a search highlights. `fields` are paths. */
+interface Marks { key?: RegExp | null; value?: RegExp | null; headers?: RegExp | null; headerNames?: string[]; fields?: string[] }
 interface RecordRow {
   /** Of a hit. */
   topic?: string;
   partition: number;
   offset: number;
   timestamp_ms: number | null;
-  key: Content | null;
-  value: Content | null;
+  key: PartContent | null;
+  value: PartContent | null;
+  fields: (Content | null)[];
+  omitted_headers: number;
   headers: { key: string; value: Content | null }[];
 }
-interface RecordsData {
-  records: RecordRow[];
-  more: string | null;
+interface FeedData { records: RecordRow[]; more: string | null; tail: string; offsets_left: number }
+interface RecordsData extends FeedData {
   looked_at: number;
   key_partition: number | null;
   unread: { partition: number; why: string }[];
   end: number;
 }
-interface SearchData {
-  records: RecordRow[];
-  more: string | null;
+interface SearchData extends FeedData {
   searched_offsets: number;
-  offsets_left: number;
   remarks: string[];
 }

@@ -82,7 +82,7 @@ test("records are text, whatever is in them", async () => {
   await tab.sees("50 records");
   await tab.press("Show more");
   await tab.sees("100 records");
-  await page.getByLabel("Key").fill(MARKUP);
+  await page.getByLabel("Key", { exact: true }).fill(MARKUP);
   await tab.press("Show");
   await tab.sees(/^50 records with this key among/);
   await page.getByRole("button", { name: /^Record \d+ of partition/ }).first().press("Enter");
@@ -94,7 +94,7 @@ test("records are text, whatever is in them", async () => {
 });
 
 test("records are read from an offset and from a time on", async () => {
-  await page.getByLabel("Key").fill("");
+  await page.getByLabel("Key", { exact: true }).fill("");
   await page.getByLabel("Start").selectOption("oldest");
   await tab.sees(/^50 records$/, `{"number":0,`);
   await page.getByLabel("Start").selectOption("offset");
@@ -109,10 +109,10 @@ test("new records are announced, and move nothing", async () => {
   await page.getByLabel("Start").selectOption("newest");
   await tab.sees("4 bytes: 00 01 02 ff", "50 records");
   const before = await page.locator("tbody tr").first().boundingBox();
-  await page.getByLabel("Key").fill("half a ke");
+  await page.getByLabel("Key", { exact: true }).fill("half a ke");
   await producer.send({ topic: "orders", messages: [order(1000)] });
   await tab.sees("Show 1 newer record");
-  assert.equal(await page.getByLabel("Key").inputValue(), "half a ke", "what is being typed stays");
+  assert.equal(await page.getByLabel("Key", { exact: true }).inputValue(), "half a ke", "what is being typed stays");
   assert.deepEqual(await page.locator("tbody tr").first().boundingBox(), before);
   await tab.press("Show 1 newer record");
   await tab.sees(`{"number":1000`);

@@ -103,7 +103,7 @@ function panels(data, context) {
       { label: "Group", width: "long", show: (row) => to("group", { name: row.group }, row.group) },
       { label: "Lag", number: true, width: "short", wide: 1, show: (row) => number(row.lag) },
       { label: "Time lag", number: true, show: (row) => (row.is_lag_time_unknown ? "unknown" : duration(row.lag_ms)) },
-      { label: "Reason", width: "why", show: (row) => heldUpBy({ lag_reason: row.reason, trend: row.trend_text }) },
+      { label: "Reason", width: "reason", show: (row) => heldUpBy({ lag_reason: row.reason, trend: row.trend_text }) },
     ]),
     panel("Fullest disks", "brokers?sort=free_bytes", data.disks?.slice(0, DISKS_MAX) ?? [], "Currently unavailable.", (row) => `${row.broker}${row.path}`, [
       { label: "Broker", width: "long", show: (row) => h("span", { title: row.path }, toBroker(row.broker)) },

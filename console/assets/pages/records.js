@@ -1,26 +1,24 @@
 // The records of a topic: from the newest, the oldest, an offset or a time on, of all partitions or one, with a key or any.
 
-import { ask, refusal } from "../api.js";
+import { ask } from "../api.js";
 import { h } from "../dom.js";
 import { ZONE, count, local, number } from "../format.js";
 import { advice } from "../parts.js";
+import { RecordFeed } from "../record-feed.js";
+import { askForRecords } from "../record-formats.js";
 import { recordTable } from "../record-table.js";
-import { nameIn, withQuery } from "../route.js";
+import { recordTools, statusLine } from "../record-tools.js";
+import { linesIn, nameIn, withQuery } from "../route.js";
 import { TOPIC } from "./topics.js";
 
 /**
  * @typedef {object} Reading
- * @property {RecordRow[]} found
- * @property {string | null} more Where to read on.
  * @property {number} looked How many records were looked at.
- * @property {number | null} end The sum of the high watermarks at the first answer.
+ * @property {number | null} end The sum of the high watermarks when the newest records were read.
  * @property {number} newer
- * @property {boolean} busy
- * @property {import("../api.js").Refusal | null} error
  * @property {RecordsData | null} last
  */
 
-const ROWS = 50;
 /** How often it is looked whether there are newer records. */
 const LOOK_MS = 3000;
 const STARTS = { newest: "Newest first", oldest: "Oldest first", offset: "From offset", time: "From time" };
@@ -29,40 +27,25 @@ const STARTS = { newest: "Newest first", oldest: "Oldest first", offset: "From o
 export const records = { ...TOPIC, title: "Records", open };
 
 /** @param {Context} context */
-function open({ params, signal, redraw, change }) {
+function open(context) {
+  const { params, signal, redraw, change } = context;
   const topic = nameIn(params);
   const start = Object.keys(STARTS).find((name) => name === params.get("start")) ?? "newest";
   /** @type {Reading} */
-  const page = { found: [], more: null, looked: 0, end: null, newer: 0, busy: false, error: null, last: null };
-  /** @type {(more: Params) => Promise<RecordsData>} */
-  const query = (more) => ask(withQuery("api/records", { ...Object.fromEntries(params), name: null, topic, start, ...more }), signal);
-
-  /** Reads on until there are as many more records as fit on a screen. A search for a key takes many answers. */
-  async function read() {
-    const wanted = page.found.length + ROWS;
-    Object.assign(page, { busy: true, error: null });
-    redraw();
-    try {
-      do {
-        const answer = await query({ limit: wanted - page.found.length, at: page.more });
-        page.found.push(...answer.records);
-        page.looked += answer.looked_at;
-        page.end ??= answer.end;
-        Object.assign(page, { more: answer.more, last: answer });
-        redraw();
-      } while (page.busy && page.more && page.found.length < wanted);
-    } catch (error) {
-      if (signal.aborted) return;
-      page.error = refusal(error);
-    }
-    page.busy = false;
-    redraw();
-  }
+  const page = { looked: 0, end: null, newer: 0, last: null };
+  const feed = new RecordFeed(context, linesIn(params, "columns"), async (more) => {
+    /** @type {RecordsData} */
+    const answer = await askForRecords("api/records", { ...Object.fromEntries(params), name: null, topic, start, ...more }, context);
+    page.looked += answer.looked_at;
+    page.last = answer;
+    if (!more.at) Object.assign(page, { end: answer.end, newer: 0 });
+    return answer;
+  });
 
   async function look() {
-    if (page.end === null || page.busy || document.hidden) return;
+    if (page.end === null || feed.isLoading || feed.live || document.hidden) return;
     try {
-      const { end } = await query({ limit: 0 });
+      const { end } = await ask(withQuery("api/records", { topic, partition: page.last?.key_partition ?? params.get("partition"), limit: 0 }), signal);
       page.newer = end - page.end;
       redraw();
     } catch {
@@ -78,18 +61,19 @@ function open({ params, signal, redraw, change }) {
     change({ start: from, offset, time: from === "time" && at ? new Date(at).getTime() : null, partition, key, everywhere: null });
   }
 
-  queueMicrotask(read);
+  queueMicrotask(feed.load);
   const timer = start === "newest" ? setInterval(look, LOOK_MS) : undefined;
   signal.addEventListener("abort", () => clearInterval(timer));
-  const table = recordTable(page, topic, signal, redraw);
-  return () => page.error?.command ? h("div", { class: "empty", role: "alert" }, advice(page.error)) : [form(params, start, submit, change), status(page, params, read, change), table(), foot(page, read)];
+  return () => feed.failure?.error.command ? h("div", { class: "empty", role: "alert" }, advice(feed.failure.error)) : [
+    form(params, start, submit, change), recordTools(feed, start === "newest"), statusLine(feed, summary(page, feed)), recordTable(feed), foot(feed),
+  ];
 }
 
 /** For an input of a date and a time. @type {(params: URLSearchParams, name: string) => string} */
-export const timeIn = (params, name) => (params.has(name) ? local(Number(params.get(name))).slice(0, 19).replace(" ", "T") : "");
+const timeIn = (params, name) => (params.has(name) ? local(Number(params.get(name))).slice(0, 19).replace(" ", "T") : "");
 
 /** @param {HTMLFormElement} element */
-export const valuesOf = (element) => /** @type {Values} */ (Object.fromEntries(new FormData(element)));
+const valuesOf = (element) => /** @type {Values} */ (Object.fromEntries(new FormData(element)));
 
 /** @type {(params: URLSearchParams, start: string, submit: unknown, change: Context["change"]) => Child} */
 function form(params, start, submit, change) {
@@ -113,27 +97,23 @@ function form(params, start, submit, change) {
 
 /**
  * One line, however much there is to say: the records below stay where they are.
- * @type {(page: Reading, params: URLSearchParams, read: () => void, change: Context["change"]) => Child}
+ * @type {(page: Reading, feed: Feed) => Child}
  */
-function status(page, params, read, change) {
-  const { error, last, newer, busy } = page;
-  const say = (/** @type {Child[]} */ ...parts) => h("p", { class: "status", role: "status" }, parts);
-  if (error) return say(h("span", { class: "bad" }, error.message), " ", h("button", { onclick: read }, "Try again"));
-  if (newer > 0) return say(h("button", { onclick: () => change({}) }, `Show ${count(newer, "newer record")}`));
-  if (!last) return say("Reading…");
+function summary({ last, newer, looked }, { records: found, live, context: { params, change } }) {
+  if (newer > 0 && !live) return h("button", { onclick: () => change({}) }, `Show ${count(newer, "newer record")}`);
+  if (!last) return "Reading…";
   /** @type {Child[]} */
-  const parts = [params.get("key") ? `${count(page.found.length, "record")} with this key among ${number(page.looked)}` : count(page.found.length, "record")];
+  const parts = [params.get("key") ? `${count(found.length, "record")} with this key among ${number(looked)}` : count(found.length, "record")];
   if (last.key_partition !== null) {
     parts.push(`, in partition ${last.key_partition}, where Kafka's clients put it. `, h("button", { onclick: () => change({ everywhere: true }) }, "Look in all partitions"));
   }
   if (last.unread.length) parts.push(" ", h("span", { class: "bad" }, `Not read: ${last.unread.map(({ partition, why }) => `partition ${partition} (${why})`).join(", ")}`));
-  if (busy) parts.push(" ", h("button", { onclick: () => { page.busy = false; } }, "Stop"));
-  return say(parts);
+  return parts;
 }
 
-/** @type {(page: Reading, read: () => void) => Child} */
-function foot(page, read) {
-  if (page.busy || page.error || !page.last) return null;
-  if (page.more) return h("p", { class: "foot" }, h("button", { onclick: read }, "Show more"));
-  return h("p", { class: "foot quiet" }, page.found.length ? "There are no more." : "There are no such records.");
+/** @param {Feed} feed */
+function foot(feed) {
+  if (feed.isLoading || feed.failure || feed.tail === null || feed.live || feed.hasDroppedRows) return null;
+  if (feed.more) return h("p", { class: "foot" }, h("button", { onclick: feed.load }, "Show more"));
+  return h("p", { class: "foot quiet" }, feed.records.length ? "There are no more." : "There are no such records.");
 }

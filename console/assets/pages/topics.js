@@ -7,6 +7,7 @@ import { h } from "../dom.js";
 import { ZONE, bytes, count, duration, inBothZones, local, number } from "../format.js";
 import { listPage } from "../list.js";
 import { READ, WRITTEN, command, moving, none, rateFacts, to, toBroker, toTopic, warned } from "../parts.js";
+import { displayParams } from "../record-formats.js";
 import { link, nameIn, withQuery } from "../route.js";
 import { configValue, configsPage } from "./configs.js";
 
@@ -16,7 +17,8 @@ export const TOPIC = {
   subject: nameIn,
   tabs(params) {
     const named = { name: nameIn(params) };
-    return [["topic", "Partitions", named], ["records", "Records", named], ["search", "Search", named], ["readers", "Groups", named], ["configs", "Configs", named]];
+    const shown = { ...named, ...displayParams(params) };
+    return [["topic", "Partitions", named], ["records", "Records", shown], ["search", "Search", shown], ["readers", "Groups", named], ["configs", "Configs", named]];
   },
   actions: (params) => [
     changeButton("Send a record", () => sendRecord(nameIn(params))),
@@ -44,6 +46,10 @@ const remoteFacts = (remote) => (remote ? [
   ["In the remote store", `${bytes(remote.bytes)} in ${count(remote.segments, "segment")}`],
   ["Pending upload", remote.unsaved_bytes ? `${bytes(remote.unsaved_bytes)}, for ${duration(remote.unsaved_age_ms)}` : "nothing"],
 ] : []);
+
+/** Brokers never require more replicas than a topic has. @param {TopicAbout} about */
+const minInSync = ({ min_insync_replicas: configured, replication_factor: replicas }) =>
+  (configured !== null && configured > replicas ? [number(replicas), h("span", { class: "quiet" }, ` (${configured} with more replicas)`)] : number(configured));
 
 /** @param {PartitionRow} row */
 const isTiered = (row) => row.local_log_start_offset !== null;
@@ -105,7 +111,7 @@ export const topic = listPage(/** @type {List<PartitionRow, TopicAbout>} */ ({
     ["Size", bytes(about.size_bytes)],
     ...remoteFacts(about.remote),
     ["Replicas", number(about.replication_factor)],
-    ["Minimum in-sync replicas", number(about.min_insync_replicas)],
+    ["Minimum in-sync replicas", minInSync(about)],
     ...Object.entries(about.configs).map(([name, value]) => /** @type {Fact} */ ([name, configValue(name, value)])),
   ],
   key: (row) => row.partition,
