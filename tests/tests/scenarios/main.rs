@@ -92,6 +92,7 @@ mod compaction;
 mod compatibility;
 mod configs;
 mod console;
+mod console_figures;
 mod cross_protocol;
 mod damage;
 mod dead_letter_topics;
