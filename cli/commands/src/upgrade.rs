@@ -83,7 +83,7 @@ pub async fn run(args: UpgradeArgs, context: &Context) -> CliResult {
             output::print(context.format, &upgrade, table)?;
             match upgrade.ready {
                 true => Ok(()),
-                false => Err(CliError::failed("not every node can follow to the next feature level")),
+                false => Err(CliError::failed("not every node supports the next feature level")),
             }
         }
         UpgradeCommand::Finalize => {
@@ -154,10 +154,10 @@ fn table(upgrade: &Upgrade) -> String {
     let verdict = match (level == highest, ready) {
         (true, _) => "nothing to finalize".to_owned(),
         (false, true) => format!(
-            "every node can follow to {highest}: run `vltava upgrade finalize` when you are sure that no \
+            "every node supports level {highest}: run `vltava upgrade finalize` when you are sure that no \
              node needs a rollback to the previous release"
         ),
-        (false, false) => format!("not every node can follow to {highest}"),
+        (false, false) => format!("not every node supports level {highest}"),
     };
     let mut rows = Rows::new(&["node", "role", "reads", "problem"]);
     for node in nodes {
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn the_table_has_the_next_step() {
         let text = table(&found("it is old"));
-        assert!(text.starts_with("Feature level: 1, not every node can follow to 2\n"), "{text}");
+        assert!(text.starts_with("Feature level: 1, not every node supports level 2\n"), "{text}");
         assert!(text.contains("  1     broker  1-1    it is old\n"), "{text}");
         assert!(table(&found("")).contains("`vltava upgrade finalize`"));
     }

@@ -87,7 +87,7 @@ fn run_shell(cluster: &Cluster, script: &str) -> (String, String) {
 }
 
 fn command_that_goes_on(err: &str) -> Option<&str> {
-    Some(err.split_once("To go on:\n")?.1.lines().next()?.trim())
+    Some(err.split_once("To continue:\n")?.1.lines().next()?.trim())
 }
 
 /// The first number of the line with these words.

@@ -107,7 +107,7 @@ fn validate(batches: Bytes) -> Result<Vec<Batch>, Refusal> {
     for batch in &batches {
         let header = batch.header();
         if header.author != Author::Anonymous || header.is_transactional || header.is_control {
-            return Err(invalid("a restored batch has no producer, and is no part of a transaction"));
+            return Err(invalid("a restored batch must have no producer and must not be transactional"));
         }
         if header.end_offset().get() > OFFSET_MAX || header.written_count() > i32::MAX as u32 {
             return Err(invalid(format!(

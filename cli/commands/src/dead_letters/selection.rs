@@ -65,8 +65,8 @@ impl SelectionArgs {
         if described.topic.is_empty() {
             let (name, config) = (shell_word(&self.group), DEAD_LETTER_TOPIC.name());
             let message = format!(
-                "share group '{}' has no dead-letter topic, and skips the records that it gives up: see `vltava configs \
-                 alter --group {name} --add-config {config}=TOPIC`",
+                "share group '{}' has no dead-letter topic, and skips rejected and undeliverable records: \
+                 see `vltava configs alter --group {name} --add-config {config}=TOPIC`",
                 one_line(&self.group)
             );
             return Err(CliError::new(Failure::NotFound, message));

@@ -81,7 +81,7 @@ pub async fn run(mut args: FindArgs, output: OutputFlag, context: &Context) -> C
         };
         let command = format!("vltava {}{output} find {}", context.cluster_flags(), args.to_go_on(&left));
         eprintln!(
-            "Not searched to the end, with {} left. To go on:\n  {command}",
+            "Not searched to the end, with {} left. To continue:\n  {command}",
             counted(left.offset_count(), "offset")
         );
     }

@@ -219,7 +219,7 @@ fn table(view: &ReassignmentList) -> String {
         None => String::new(),
         Some(more) => format!("and {} more; --output json shows all\n", grouped(more as u64 + 1)),
     };
-    format!("Under way: {}{throttle}\n{}{more}", view.description, rows.render())
+    format!("In progress: {}{throttle}\n{}{more}", view.description, rows.render())
 }
 
 #[cfg(test)]
@@ -281,7 +281,7 @@ mod tests {
         assert_eq!(table(&view(0)), "No reassignment is in progress.\n");
         let text = table(&view(3000));
         assert!(
-            text.starts_with("Under way: a move, at most 1MB/s (leader.replication.throttled.rate)\n"),
+            text.starts_with("In progress: a move, at most 1MB/s (leader.replication.throttled.rate)\n"),
             "{text}"
         );
         assert!(text.contains("1          1,2->3,2  1.00KiB  2.00KiB  broker 3 is down\n"), "{text}");

@@ -69,7 +69,7 @@ impl Receiver {
         for attempt in 1..=ATTEMPTS_MAX {
             let Err(cause) = self.try_once(notification).await else { return };
             if attempt == ATTEMPTS_MAX {
-                return eprintln!("vltava: {name}: {cause}; given up: {}", notification.text);
+                return eprintln!("vltava: {name}: {cause}; notification dropped: {}", notification.text);
             }
             let pause = BACKOFF.delay(attempt - 1);
             eprintln!("vltava: {name}: {cause}; trying again in {} s", pause.as_secs());
