@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use vltava_client::{Admin, ConsumedRecord};
+use vltava_client::Admin;
 use vltava_query::{BoxError, Chunks, QueryError, Row, Selection, Topics};
-use vltava_search::{Order, PartitionRange, Ranges, Search, SearchOptions, Searcher, Totals};
+use vltava_search::{DecodedRecord, Order, PartitionRange, Ranges, Search, SearchOptions, Searcher, Totals};
 
 use crate::command_timeout::{WaitMode, run_with_timeout};
 use crate::context::Context;
@@ -50,22 +50,27 @@ impl Statement {
     }
 }
 
-fn row(ConsumedRecord { partition, offset, timestamp_ms, key, value, headers, .. }: ConsumedRecord) -> Row {
+fn row(DecodedRecord { record, key, value }: DecodedRecord) -> Row {
+    // Plain JSON has no types that a query would have to look for.
+    let value =
+        value.filter(|it| !matches!(it.format, "string" | "json" | "json-schema") || !it.types.is_empty());
     Row {
-        partition: partition.get(),
-        offset: offset.get(),
-        timestamp_ms,
-        key,
-        value,
-        headers,
-        ..Row::default()
+        partition: record.partition.get(),
+        offset: record.offset.get(),
+        timestamp_ms: record.timestamp_ms,
+        key: record.key,
+        value: record.value,
+        headers: record.headers,
+        key_type: key.and_then(|it| it.types.at(0)),
+        value_types: value.map(|it| Box::new(it.types)),
     }
 }
 
 /// Ends when nobody takes the chunks.
 async fn feed(mut search: Search, chunks: mpsc::Sender<Chunk>) {
     loop {
-        let rows: Vec<Row> = std::iter::from_fn(|| search.next_hit()).take(CHUNK_ROWS).map(row).collect();
+        let rows: Vec<Row> =
+            std::iter::from_fn(|| search.next_decoded_hit()).take(CHUNK_ROWS).map(row).collect();
         let has_more_hits = rows.len() == CHUNK_ROWS;
         if chunks.send(Ok((rows, search.totals().clone(), search.share_done()))).await.is_err()
             || search.is_done()
