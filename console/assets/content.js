@@ -18,7 +18,7 @@ export function content(part, pattern) {
   if (part === null) return h("p", { class: "none" }, "null");
   if (part.base64 !== undefined) return h("pre", { class: "text dump" }, dump(part.base64));
   const { text } = part;
-  return h("pre", { class: "text", tabindex: "0" }, highlight(text.length <= LAID_OUT_MAX && isJson(text) ? laidOut(text) : [text], pattern));
+  return h("pre", { class: "text", tabindex: "0" }, highlight(text.length <= LAID_OUT_MAX && isJson(text) ? laidOut(text, part.times) : [text], pattern));
 }
 
 /** A key or a value on one line, from its beginning or its first hit. @type {(part: Content | null, pattern?: RegExp | null) => Child} */
@@ -53,13 +53,14 @@ export function isJson(text) {
   }
 }
 
-/** The text itself with other blanks, not what a parser makes of it: long numbers keep their digits, and repeated names stay. @param {string} text */
-function laidOut(text) {
+/** The text itself with other blanks, not what a parser makes of it: long numbers keep their digits, and repeated names stay. @type {(text: string, times: Content["times"]) => Leaf[]} */
+function laidOut(text, times) {
   /** @type {Leaf[]} */
   const out = [];
   let depth = 0;
   const line = () => out.push(`\n${"  ".repeat(Math.min(depth, INDENTS_MAX))}`);
-  const words = text.match(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g) ?? [];
+  const matches = [...text.matchAll(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g)];
+  const words = matches.map(([word]) => word);
   words.forEach((word, at) => {
     const next = words[at + 1];
     if (word === "{" || word === "[") {
@@ -74,7 +75,7 @@ function laidOut(text) {
       out.push(word);
       line();
     } else if (word === ":") out.push(": ");
-    else out.push(h("span", { class: next === ":" ? "name" : word[0] === '"' ? "string" : "literal" }, readable(word)));
+    else out.push(h("span", { class: next === ":" ? "name" : word[0] === '"' ? "string" : "literal", "data-time": times?.[matches[at].index] }, readable(word)));
   });
   return joined(out);
 }

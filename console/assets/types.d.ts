@@ -278,7 +278,7 @@ interface TransactionRow { id: string; state: string; open_ms: number | null; pa
 interface TransactionAbout extends TransactionRow { timeout_ms: number }
 interface TransactionPartitionRow { topic: string; partition: number; marker: string | null; readers_wait_at: number | null }
 
-type Content = { bytes: number; cut?: boolean } & ({ text: string; base64?: undefined } | { base64: string });
+type Content = { bytes: number; cut?: boolean; times?: Record<number, string> } & ({ text: string; base64?: undefined } | { base64: string });
 /** A key or a value. */
 type PartContent = Content & { format: string; schema_id: string | null; error: string | null; stored_bytes: number; stored_base64?: string };
 type Feed = import("./record-feed.js").RecordFeed;

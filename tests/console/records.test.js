@@ -15,7 +15,11 @@ const ORDER = JSON.stringify({ type: "record", name: "Order", fields: [
   { name: "state", type: "string" },
 ] });
 const BASKET = `syntax = "proto3"; message Basket { repeated Item items = 1; } message Item { ${Array.from({ length: 50 }, (_, at) => `string attribute_${at} = ${at + 1};`).join(" ")} }`;
-const SCHEMAS = { 7: { schema: ORDER }, 8: { schemaType: "PROTOBUF", schema: BASKET } };
+const VISIT = JSON.stringify({ type: "record", name: "Visit", fields: [
+  { name: "who", type: "string" },
+  ...[["int", "date"], ["int", "time-millis"], ["long", "timestamp-micros"], ["int"]].map(([type, logicalType], at) => ({ name: `n${at}`, type: { type, logicalType } })),
+] });
+const SCHEMAS = { 6: { schema: VISIT }, 7: { schema: ORDER }, 8: { schemaType: "PROTOBUF", schema: BASKET } };
 const UNAVAILABLE_SCHEMA = 9;
 const GROUP = "billing-reconciliation-eu-west";
 const LARGE = `{"padding":"${"x".repeat(100_000)}","exact":12345678901234567890,"a.b":[${JSON.stringify(MARKUP)}]}`;
@@ -85,6 +89,14 @@ test("a chosen format applies to lookups and searches, and decimals compare as n
   assert.deepEqual((await cells("middle")).sort(), ["4712", "4714", "4715"]);
   await page.getByRole("button", { name: /^Record \d/ }).last().click();
   await tab.shoot("console-search");
+});
+
+test("numbers that are dates and times show what they mean", async () => {
+  await create("visits", [{ value: framed(6, Buffer.from("\x08😀\x02\x02\x01\x02")) }]);
+  await tab.visit("records", { name: "visits" });
+  await tab.press("Record 0 of partition 0");
+  const notes = await page.locator(".opened .literal").evaluateAll((all) => all.map((it) => [it.innerText, it.dataset.time]));
+  assert.deepEqual(notes, [["1", "1970-01-02"], ["1", "00:00:00.001"], ["-1", "1969-12-31 23:59:59.999999 UTC"], ["1", undefined]]);
 });
 
 test("schema files decode records without a registry's prefix", async () => {

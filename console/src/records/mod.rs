@@ -8,6 +8,7 @@
 //! | `merge` | merges the records of several partitions in the order of their timestamps, up to the limit |
 //! | `presentation` | the chosen formats and columns |
 //! | `consumer_offsets`, `json_object` | the records of `__consumer_offsets` as JSON |
+//! | `time_notes` | readable forms of numeric dates and times |
 //! | `record_view` | a record as JSON, truncated to the size that it may have |
 //!
 //! Partitions are read window by window, each larger than the one before: so the newest records of a busy
@@ -23,6 +24,7 @@ pub mod presentation;
 pub mod range_reader;
 pub mod record_view;
 mod request;
+mod time_notes;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! A record as JSON. Binary data is sent in base64, and long values are truncated.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
@@ -9,6 +11,8 @@ use vltava_filter::JsonPath;
 use vltava_filter::json::Lookup;
 use vltava_schemas::{Decoding, Part, schema_id};
 use vltava_search::DecodedRecord;
+
+use super::time_notes::time_notes;
 
 /// Bytes of all records in a response.
 const BYTES_MAX: usize = 2 << 20;
@@ -83,6 +87,7 @@ struct PartView {
     schema_id: Option<String>,
     /// Why it, or one of its fields, was not decoded.
     error: Option<String>,
+    times: BTreeMap<usize, String>,
     stored_bytes: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
     stored_base64: Option<String>,
@@ -154,6 +159,10 @@ impl PartView {
         let id = decoding.map_or_else(|| schema_id(part, bytes, headers), |decoding| decoding.schema_id);
         Self {
             format: decoding.map_or_else(|| content.apparent_format(), |decoding| decoding.format),
+            times: decoding
+                .zip(content.text.as_deref())
+                .map(|(decoding, json)| time_notes(json, &decoding.types))
+                .unwrap_or_default(),
             content,
             schema_id: id.map(|id| id.to_string()),
             error: decoding.and_then(|decoding| Some(decoding.failure.as_ref()?.reason.clone())),
