@@ -116,6 +116,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "broker-services",
             "coordinator",
             "schedule",
+            "schemas",
             "security",
             "controller",
             "node",

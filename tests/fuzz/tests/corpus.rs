@@ -81,6 +81,9 @@ replays!(
     metadata,
     raft,
     schedules,
+    schemas_avro,
+    schemas_json,
+    schemas_protobuf,
     transactions,
     wal
 );

@@ -20,6 +20,8 @@ mod raft;
 #[cfg(feature = "cluster")]
 mod schedules;
 #[cfg(feature = "cluster")]
+mod schemas;
+#[cfg(feature = "cluster")]
 mod transactions;
 #[cfg(feature = "cluster")]
 mod wal;
@@ -117,6 +119,30 @@ pub const TARGETS: &[Target] = &[
         seeds: schedules::seeds,
         fixture_bytes: 0,
         growth: PROTOBUF_GROWTH,
+    },
+    #[cfg(feature = "cluster")]
+    Target {
+        name: "schemas_avro",
+        run: schemas::run_avro,
+        seeds: schemas::avro_seeds,
+        fixture_bytes: schemas::OUTPUT_BYTES,
+        growth: BUFFER_GROWTH,
+    },
+    #[cfg(feature = "cluster")]
+    Target {
+        name: "schemas_json",
+        run: schemas::run_json,
+        seeds: schemas::json_seeds,
+        fixture_bytes: schemas::OUTPUT_BYTES,
+        growth: BUFFER_GROWTH,
+    },
+    #[cfg(feature = "cluster")]
+    Target {
+        name: "schemas_protobuf",
+        run: schemas::run_protobuf,
+        seeds: schemas::protobuf_seeds,
+        fixture_bytes: schemas::OUTPUT_BYTES,
+        growth: BUFFER_GROWTH,
     },
     #[cfg(feature = "cluster")]
     Target {
