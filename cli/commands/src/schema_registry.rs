@@ -97,3 +97,23 @@ impl RegistryProperties {
         self.0.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_credentials_go_only_to_its_own_registry() {
+        let text = "schema.registry.url=https://a:1, https://b:1\nbasic.auth.user.info=u:p\n\
+                    schema.registry.ssl.keystore.location=client.pem";
+        let context = Context { command_config: Some("dir/client.properties".into()), ..Context::default() };
+        for (url, is_own) in
+            [("https://b:1/contexts/x", true), ("http://b:1", false), ("https://a:1,https://c:1", false)]
+        {
+            let options =
+                RegistryProperties(read_properties(text).unwrap()).options(url.parse().unwrap(), &context);
+            assert_eq!(options.user_info.as_deref(), is_own.then_some("u:p"), "{url}");
+            assert_eq!(options.keystore, is_own.then(|| Pem::File("dir/client.pem".into())), "{url}");
+        }
+    }
+}

@@ -9,7 +9,13 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use vltava_model::batch::RecordHeader;
 
-use crate::Decoder;
+use crate::process::Pool;
+use crate::process::protocol::Request;
+use crate::process::server::{Codecs, serve};
+use crate::{DecodedParts, Decoder, EncodedRecord, FailureKind, Format, Priority, RegistryOptions};
+
+/// Makes the test binary run [`decoder_process`].
+const CHILD_ARGUMENTS: &[&str] = &["--exact", "tests::decoder_process", "--ignored"];
 
 const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","fields":[
     {"name":"id","type":"long"},{"name":"note","type":["null","string"]},{"name":"buyer","type":"people.Customer"},
@@ -25,7 +31,15 @@ const PARCEL: &str = r#"syntax = "proto3"; import "a/size.proto"; import "google
 
 fn answer(path: &str) -> Option<Value> {
     let reference = |name, subject| json!([{"name": name, "subject": subject, "version": 2}]);
+    let path = path.strip_suffix("?subject=t-value").or(path.strip_suffix("?subject=t-key")).unwrap_or(path);
     Some(match path {
+        "/r/schemas/ids/4?subject=linked-value" => {
+            json!({"subject": ":.eu:linked-value", "schema": "\"E\"", "references": reference("E", "e")})
+        }
+        "/r/subjects/%3A%2Eeu%3Ae/versions/2?deleted=true" => {
+            json!({"schema": r#"{"type":"enum","name":"E","symbols":["EU"]}"#})
+        }
+        "/r/schemas/ids/10" => json!({"schema": "!abort"}),
         "/r/schemas/ids/1" => {
             json!({"schema": ORDER, "references": reference("people.Customer", "customer")})
         }
@@ -41,7 +55,9 @@ fn answer(path: &str) -> Option<Value> {
         "/r/schemas/ids/5" => {
             json!({"schema": r#"{"type":"array","items":{"type":"record","name":"Empty","fields":[{"name":"a","type":"null"}]}}"#})
         }
-        "/r/schemas/ids/6" => json!({"schemaType": "PROTOBUF", "schema": "import \"/etc/passwd\";"}),
+        "/r/schemas/ids/6" => {
+            json!({"schemaType": "PROTOBUF", "schema": "import \"absent.proto\"; message M { optional Absent a = 1; }"})
+        }
         "/r/schemas/ids/7" => json!({"schemaType": "PROTOBUF", "schema": "message A {".repeat(100_000)}),
         "/r/schemas/ids/8" => {
             let fields = json!([{"name": "a-b", "type": ["null", "Link"], "default": 5}, {"name": "kind", "type": ["null", "people.Kind"]}]);
@@ -76,7 +92,12 @@ async fn decoder(user_info: &str) -> (Decoder, Arc<AtomicUsize>) {
                 .unwrap();
         }
     });
-    (Decoder::new(url.parse().unwrap(), Some(user_info)), requests)
+    let registry = RegistryOptions {
+        urls: vec![url.parse().unwrap()],
+        user_info: Some(user_info.into()),
+        ..RegistryOptions::default()
+    };
+    (Decoder::with_pool(Some(registry), Pool::with_arguments(CHILD_ARGUMENTS, 1)), requests)
 }
 
 fn prefixed(id: u32, payload: &[u8]) -> Vec<u8> {
@@ -84,9 +105,60 @@ fn prefixed(id: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 async fn decoded(decoder: &Decoder, value: Vec<u8>, headers: &[RecordHeader]) -> (String, Option<String>) {
-    let mut value = Some(value.into());
-    let failure = decoder.decode(&mut None, &mut value, headers).await;
-    (String::from_utf8_lossy(&value.unwrap()).into_owned(), failure)
+    let value = Bytes::from(value);
+    let parts = decode_all(decoder, &[EncodedRecord { headers, ..record(&value) }]).await.remove(0);
+    let text =
+        String::from_utf8_lossy(parts.value.as_ref().map_or(&value, |decoded| &decoded.text)).into_owned();
+    (text, parts.value.and_then(|decoded| decoded.decoding.failure).map(|failure| failure.reason))
+}
+
+fn record(value: &Bytes) -> EncodedRecord<'_> {
+    EncodedRecord { topic: "t", key: None, value: Some(value), headers: &[] }
+}
+
+async fn decode_all(decoder: &Decoder, records: &[EncodedRecord<'_>]) -> Vec<DecodedParts> {
+    let mut all = Vec::new();
+    while all.len() < records.len() {
+        let batch = decoder.decode_batch(&records[all.len()..], None).await;
+        all.extend(batch);
+    }
+    all
+}
+
+fn value_text(parts: &DecodedParts) -> &str {
+    std::str::from_utf8(&parts.value.as_ref().unwrap().text).unwrap()
+}
+
+/// The real decoder process with its real limits, plus the bugs that a parser could have.
+#[test]
+#[ignore = "the other tests run it as their child process"]
+fn decoder_process() {
+    if !std::env::args().skip(1).eq(CHILD_ARGUMENTS.iter().copied()) {
+        return;
+    }
+    let mut codecs = Codecs::default();
+    let result = serve(Priority::Normal, |request, response| {
+        match &request {
+            Request::Compile { texts, .. } if String::from_utf8_lossy(texts).contains("!abort") => {
+                std::process::abort()
+            }
+            Request::Compile { .. } => {}
+            Request::Decode(items) => items.iter().for_each(|item| misbehave(item.payload.bytes)),
+        }
+        codecs.answer(request, response)
+    });
+    result.unwrap();
+}
+
+fn misbehave(payload: &[u8]) {
+    match payload {
+        b"!abort" => std::process::abort(),
+        b"!allocate" => drop(std::hint::black_box(vec![0_u8; 600 << 20])),
+        b"!spin" => loop {
+            std::hint::spin_loop();
+        },
+        _ => {}
+    }
 }
 
 const AVRO_ORDER: &[u8] = b"\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01\x02\x04hi\x02\x02\x02k\x02\xff\x00\xcd\xcc\x8c\x3f\x04\x04\xd2";
@@ -115,8 +187,6 @@ async fn all_formats_become_json_with_all_their_digits() {
     assert_eq!(requests.load(Ordering::Relaxed), 8, "schemas are kept");
     let header = RecordHeader::new("__value_schema_id", Some([&[1; 17][..], &[2, 2]].concat().into()));
     assert_eq!(decoded(&decoder, PROTOBUF_PARCEL.to_vec(), &[header]).await, (parcel.to_owned(), None));
-    let (mut key, mut value) = (Some(Bytes::from(prefixed(4, b"\x02k"))), None);
-    assert_eq!((decoder.decode(&mut key, &mut value, &[]).await, key, value), (None, Some("k".into()), None));
 }
 
 #[tokio::test]
@@ -128,11 +198,11 @@ async fn what_can_not_be_decoded_is_marked_and_keeps_its_bytes() {
         (prefixed(1, &AVRO_ORDER[..12]), "do not fit"),
         (prefixed(4, b"\x02ab"), "some are left"),
         (prefixed(2, b"\x02\x7e"), "lacks the message"),
-        (prefixed(5, b"\xfe\xff\xff\x7f"), "67108864"),
-        (prefixed(8, &[2; 100_000]), "recursion"),
+        (prefixed(5, b"\xfe\xff\xff\x7f"), "16 MiB"),
+        (prefixed(8, &[2; 100_000]), "256 levels"),
         (prefixed(8, b"\x00"), "do not fit"),
         (prefixed(4, b"\x06a"), "do not fit"),
-        (prefixed(6, b"\x00"), "can't be read"),
+        (prefixed(6, b"\x00"), "not found: absent.proto"),
         (prefixed(7, b"\x00"), "nested"),
     ] {
         let (mark, failure) = decoded(&decoder, value, &[]).await;
@@ -164,4 +234,101 @@ async fn a_registry_that_refuses_is_named_and_not_asked_for_each_record() {
         assert!(why.contains("401") && why.contains("127.0.0.1") && !why.contains("Moldau"), "{why}");
     }
     assert_eq!(requests.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test]
+async fn a_crash_or_a_limit_marks_only_the_record_that_caused_it() {
+    let (decoder, _) = decoder("a:b").await;
+    let good = Bytes::from(prefixed(4, b"\x04ok"));
+    for (bad, reason) in [
+        (prefixed(4, b"!abort"), "SIGABRT"),
+        (prefixed(4, b"!allocate"), "512 MiB"),
+        (prefixed(4, b"!spin"), "CPU time"),
+        (prefixed(10, b""), "can't be read: the decoder crashed"),
+    ] {
+        let bad = Bytes::from(bad);
+        let all = decode_all(
+            &decoder,
+            &[&good, &bad, &good].map(|value| EncodedRecord { key: Some(&good), ..record(value) }),
+        )
+        .await;
+        assert!(value_text(&all[1]).contains(reason), "{}", value_text(&all[1]));
+        assert_eq!([value_text(&all[0]), value_text(&all[2])], ["ok", "ok"]);
+        assert!(all.iter().all(|parts| parts.key.as_ref().unwrap().text == "ok"));
+    }
+}
+
+#[tokio::test]
+async fn a_deadline_abandons_the_process_and_the_next_call_gets_a_new_one() {
+    let (decoder, _) = decoder("a:b").await;
+    assert_eq!(decoded(&decoder, prefixed(4, b"\x02a"), &[]).await.0, "a");
+    let deadline = tokio::time::Instant::now() + std::time::Duration::from_millis(100);
+    let late = decoder.decode_batch(&[record(&prefixed(4, b"!spin").into())], Some(deadline)).await;
+    assert!(value_text(&late[0]).contains("time limit of the request"));
+    assert_eq!(decoded(&decoder, prefixed(4, b"\x02b"), &[]).await.0, "b");
+}
+
+#[tokio::test]
+async fn a_process_that_cannot_start_is_an_outage() {
+    let formats = crate::Formats { key: Format::Auto, value: Format::ConnectJson };
+    let decoder =
+        Decoder::with_pool(None, Pool::with_arguments(&["--list"], 1)).with_formats(formats).await.unwrap();
+    let parts = decode_all(&decoder, &[record(&"{}".into())]).await.remove(0);
+    assert_eq!(parts.value.unwrap().decoding.failure.unwrap().kind, FailureKind::DecoderUnavailable);
+}
+
+#[tokio::test]
+async fn long_keys_stay_as_they_are_and_do_not_starve_values() {
+    let (decoder, requests) = decoder("a:b").await;
+    let keys: Vec<_> =
+        (100..1100_u64).chain([1, 3]).map(|id| Bytes::from((id << 24).to_be_bytes().to_vec())).collect();
+    let values = [prefixed(4, b"\x02v"), prefixed(3, b"\"v\"")].map(Bytes::from);
+    let records = keys
+        .iter()
+        .enumerate()
+        .map(|(index, key)| EncodedRecord { key: Some(key), ..record(&values[usize::from(index > 500)]) });
+    let mut records: Vec<_> = records.collect();
+    // The keys that name existing schemas come first, before the scope's requests are used up.
+    records[0].key = keys.get(1000);
+    records[1].key = keys.get(1001);
+    for parts in decode_all(&decoder, &records).await {
+        assert_eq!((value_text(&parts), &parts.key), ("v", &None));
+    }
+    assert!(requests.load(Ordering::Relaxed) < 1000);
+}
+
+#[tokio::test]
+async fn the_subject_selects_the_context_of_an_id_and_of_its_references() {
+    let (decoder, _) = decoder("a:b").await;
+    let value = Bytes::from(prefixed(4, b"\0"));
+    let all = decode_all(
+        &decoder,
+        &["t", "linked", "unregistered"].map(|topic| EncodedRecord { topic, ..record(&value) }),
+    )
+    .await;
+    assert_eq!(all.iter().map(value_text).collect::<Vec<_>>(), ["", "EU", ""]);
+}
+
+#[test]
+fn formats_without_a_schema_round_trip_and_mark_what_does_not_fit() {
+    for name in Format::NAMES {
+        assert_eq!(name.parse::<Format>().unwrap().name(), name);
+    }
+    let uuid = "00112233-4455-6677-8899-aabbccddeeff";
+    for (format, text) in [
+        (Format::Int, "-7"),
+        (Format::Long, "9223372036854775807"),
+        (Format::Double, "1e300"),
+        (Format::Uuid, uuid),
+        (Format::Hex, "00ff"),
+    ] {
+        assert_eq!(format.convert(&format.encode(text).unwrap().into()).text, text);
+        assert_eq!(format.encode("x"), None);
+    }
+    assert_eq!(Format::Int.encode("258"), Some(vec![0, 0, 1, 2]));
+    assert_eq!(Format::Uuid.convert(&uuid.into()).text, uuid);
+    assert_eq!(Format::Json.convert(&prefixed(3, b"{}").into()).text, "{}");
+    for format in [Format::Int, Format::Long, Format::Double, Format::Uuid, Format::Json, Format::Registry] {
+        assert!(format.convert(&"abc".into()).text.ends_with(br#""base64":"YWJj"}"#), "{format:?}");
+    }
 }

@@ -127,6 +127,7 @@ mod pipes;
 mod point_in_time;
 mod quick_start;
 mod quorum;
+mod record_formats;
 mod redrive_safety;
 mod released_data;
 mod replicas;

@@ -1,0 +1,206 @@
+//! Chosen formats, registry settings and the limits of decoding, through the commands and the console.
+
+use std::fs;
+use std::process::Command;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use prost::encoding::encode_varint;
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+use vltava_tests::{Cluster, cli};
+
+use crate::scheduled_delivery::single;
+use crate::support::create;
+
+const CONSUME: &str = "consume t --from-beginning --to-end";
+
+/// Serves schemas with the ids 1, 2 and so on, until it is dropped.
+struct Registry {
+    url: String,
+    _runtime: Runtime,
+}
+
+impl Registry {
+    fn start(schemas: &[Value]) -> Self {
+        let runtime = Runtime::new().expect("threads can be started");
+        let listener =
+            runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).expect("a port is free");
+        let url = format!("http://{}", listener.local_addr().expect("it is bound"));
+        let mut router = axum::Router::new();
+        for (index, schema) in schemas.iter().enumerate() {
+            let body = schema.to_string();
+            router = router.route(
+                &format!("/schemas/ids/{}", index + 1),
+                axum::routing::get(move || std::future::ready(body.clone())),
+            );
+        }
+        runtime.spawn(async move { axum::serve(listener, router).await });
+        Self { url, _runtime: runtime }
+    }
+}
+
+fn avro(field: &str, schema: Value) -> Value {
+    json!({"schema": json!({"type": "record", "name": "R", "fields": [{"name": field, "type": schema}]}).to_string()})
+}
+
+fn framed(id: u8, payload: &[u8]) -> Vec<u8> {
+    [&[0, 0, 0, 0, id], payload].concat()
+}
+
+fn delimited(number: u8, bytes: &[u8]) -> Vec<u8> {
+    let mut field = vec![number << 3 | 2];
+    encode_varint(bytes.len() as u64, &mut field);
+    [&field, bytes].concat()
+}
+
+/// Creates the topic `t` with these values. Their keys are consecutive longs.
+fn load(cluster: &Cluster, first_key: i64, values: impl IntoIterator<Item = Vec<u8>>) {
+    create(cluster, "t", 1, 1, &[]);
+    let lines = (first_key..).zip(values).map(|(key, value)| {
+        let key = BASE64_STANDARD.encode(key.to_be_bytes());
+        json!({"key_base64": key, "value_base64": BASE64_STANDARD.encode(value)}).to_string() + "\n"
+    });
+    cluster.cli_with(&["produce", "t", "--input", "json"], lines.collect::<String>().as_bytes()).ok();
+}
+
+/// Runs a script in the scratch directory, with `$V` as the binary. Returns its output, and its errors if it has failed.
+fn shell(cluster: &Cluster, script: &str) -> String {
+    let mut shell = Command::new("bash");
+    shell.args(["-euo", "pipefail", "-c", script]).current_dir(cluster.scratch());
+    shell
+        .env("V", cli::binary())
+        .env("VLTAVA_SERVER", cluster.servers())
+        .env("VLTAVA_HOME", cluster.scratch());
+    let output = shell.output().expect("there is a shell");
+    let out = String::from_utf8_lossy(&output.stdout);
+    match output.status.success() {
+        true => out.into_owned(),
+        false => format!("{out}{}: {}", output.status, String::from_utf8_lossy(&output.stderr)),
+    }
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| text.contains(part)), "expected {parts:?} in {text:.2000}");
+}
+
+#[test]
+fn chosen_formats_apply_to_output_and_conditions() {
+    let cluster = single("");
+    load(&cluster, 41, (1..4).map(|cents| delimited(1, &[8, cents])));
+    let directory = cluster.scratch().join("shop");
+    fs::create_dir(&directory).unwrap();
+    fs::write(directory.join("price.proto"), "syntax = 'proto3'; message Price { int32 cents = 1; }")
+        .unwrap();
+    let order =
+        "syntax = 'proto3'; import 'shop/price.proto'; message A {} message Order { Price price = 1; }";
+    fs::write(directory.join("order.proto"), order).unwrap();
+    let run = |command: &str| {
+        shell(&cluster, &format!("$V {command} --key-format long --value-format shop/order.proto#Order"))
+    };
+    assert_eq!(run(&format!("{CONSUME} --print-key --max-messages 1")), "41\t{\"price\":{\"cents\":1}}\n");
+    for condition in ["--key 42", "--contains 42", "--json price.cents=2"] {
+        let hit: Value = run(&format!("find t --output json {condition}")).parse().unwrap();
+        assert_eq!(hit["key"], "42", "{condition}");
+    }
+    assert_eq!(run("query --output csv \"select price->>'cents' as c from t where key = 43\""), "c\n3\n");
+    assert_has(&run("find t --max-hits 1 2>&1"), &["--key-format", "order.proto#Order"]);
+    for (format, reason) in [
+        ("lung", "choose from"),
+        ("registry", "--schema-registry"),
+        ("none.avsc", "none.avsc"),
+        ("shop/order.proto#B", "choose from A, Order"),
+    ] {
+        assert_has(
+            &shell(&cluster, &format!("$V find t --value-format {format}")),
+            &["exit status: 2", reason],
+        );
+    }
+}
+
+#[test]
+fn the_registry_comes_from_flags_contexts_or_properties_and_its_outage_fails_a_search() {
+    let registry = Registry::start(&[avro("id", json!("int"))]);
+    let url = registry.url.clone();
+    let cluster = single("");
+    load(&cluster, 0, [framed(1, b"\x0e")]);
+    fs::write(cluster.scratch().join("client.properties"), format!("schema.registry.url={url}")).unwrap();
+    let run = |command: &str| shell(&cluster, &format!("$V {command}"));
+    assert_has(&run(&format!("context add c --server $VLTAVA_SERVER --schema-registry {url}")), &["Added"]);
+    let count = "query --output csv 'select count(*) as n from t where id = 7'";
+    for flags in ["--context c", "--command-config client.properties"] {
+        assert_eq!(run(&format!("{count} {flags}")), "n\n1\n");
+    }
+    let piped = format!("{CONSUME} --command-config client.properties");
+    assert_eq!(run(&piped), "\0\0\0\0\x01\x0e\n");
+    assert_eq!(run(&format!("{piped} --value-format auto")), "{\"id\":7}\n");
+    let survivor = Registry::start(&[avro("id", json!("int"))]);
+    drop(registry);
+    assert_eq!(run(&format!("{count} --schema-registry {url},{}", survivor.url)), "n\n1\n");
+    for command in [count, "find t --json id=7"] {
+        assert_has(
+            &run(&format!("{command} --schema-registry {url}")),
+            &["exit status", url.trim_start_matches("http://")],
+        );
+    }
+}
+
+#[test]
+fn records_beyond_the_limits_are_marked_within_bounded_memory_and_time() {
+    let any =
+        "syntax = 'proto3'; import 'google/protobuf/any.proto'; message M { google.protobuf.Any a = 2; }";
+    let item =
+        json!({"type": "record", "name": "Item", "fields": [{"name": "n".repeat(1000), "type": "null"}]});
+    let registry = Registry::start(&[
+        json!({"schemaType": "PROTOBUF", "schema": any}),
+        avro("items", json!({"type": "array", "items": item})),
+    ]);
+    let mut cluster = single(&format!("schema.registry.url = {:?}", registry.url));
+    let nested = (0..5000)
+        .fold(Vec::new(), |inner, _| delimited(2, &[delimited(1, b"x/M"), delimited(2, &inner)].concat()));
+    // The second record has a million items, which would be a gigabyte of JSON.
+    load(
+        &cluster,
+        0,
+        [framed(1, &[&[0], &nested[..]].concat()), framed(2, b"\x80\x89\x7a\0"), framed(2, b"\0")],
+    );
+    let expected = ["nested more than 256 levels", "expands to more than 16 MiB", "items"];
+    for command in [CONSUME, "find t", "query --output csv 'select value from t'"] {
+        let script = format!(
+            "ulimit -c 0 -d 400000 -t 20; $V {command} --schema-registry {} && echo finished",
+            registry.url
+        );
+        assert_has(&shell(&cluster, &script), &[&expected[..], &["finished"]].concat());
+    }
+    assert_has(&cluster.page(1, "/api/records?topic=t").unwrap(), &expected);
+    cluster.assert_healthy();
+}
+
+#[test]
+fn a_search_returns_each_greatly_expanded_record_once_and_in_order() {
+    let item =
+        json!({"type": "record", "name": "Item", "fields": [{"name": "n".repeat(100_000), "type": "null"}]});
+    let registry = Registry::start(&[avro("items", json!({"type": "array", "items": item}))]);
+    let cluster = single("");
+    // One response holds all records, which expand to 600 MB.
+    load(&cluster, 0, vec![framed(1, b"\x3c\0"); 200]);
+    let query = "select offset from t where octet_length(value) > 3000000";
+    let script =
+        format!("ulimit -c 0 -d 500000; $V query '{query}' --output csv --schema-registry {}", registry.url);
+    let expected: Vec<_> = (0..200).map(|offset| offset.to_string()).collect();
+    assert_eq!(shell(&cluster, &script), format!("offset\n{}\n", expected.join("\n")));
+}
+
+#[test]
+fn a_whole_file_round_trips_through_a_pipe_and_is_escaped_on_a_terminal() {
+    let cluster = single("");
+    create(&cluster, "t", 1, 1, &[]);
+    let value = "{\r\n\u{1b}[2J\u{9b}\u{202e}\n}";
+    cluster.cli_with(&["produce", "t", "--input", "whole", "--key", "\u{9b}"], value.as_bytes()).ok();
+    assert_eq!(shell(&cluster, &format!("$V {CONSUME} --format %o:%s")), format!("0:{value}"));
+    for flags in ["--print-key", "--output json", "--format %k%s"] {
+        let shown = shell(&cluster, &format!("script -qec \"$V {CONSUME} {flags} 2> /dev/null\" /dev/null"));
+        assert!(shown.contains("202e") && !shown.contains(['\u{1b}', '\u{9b}', '\u{202e}']), "{shown:?}");
+    }
+}
