@@ -112,7 +112,7 @@ fn check_internal(
     let allowed: Vec<&str> = INTERNAL_TOPIC_CONFIGS.iter().map(|key| key.name()).collect();
     let what = format!(
         "{} can't be changed: {topic} is an internal topic, and the change could lose offsets or \
-         transactions. Only {} can be changed",
+         transactions. Leave it out: only {} can be changed",
         refused.join(", "),
         allowed.join(", ")
     );
