@@ -2,21 +2,29 @@
 
 The registry is a stand-in that keeps what the serializers register.
 """
+import importlib
 import json
+import os
+import subprocess
 import sys
+import sysconfig
+import tempfile
 import threading
 import uuid
 from collections.abc import Callable
 from datetime import UTC, datetime
 from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from random import Random
 from typing import Any
 
+import samples
 from confluent_kafka import Producer, version
 from confluent_kafka.schema_registry import SchemaRegistryClient, header_schema_id_serializer
-from confluent_kafka.schema_registry.avro import AvroSerializer
-from confluent_kafka.schema_registry.json_schema import JSONSerializer
-from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
+from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
+from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
 from programs import PATIENCE, PORT, equal, suite, vltava
@@ -40,6 +48,7 @@ DESCRIPTOR = """name: "shop.proto" syntax: "proto3"
         field { name: "note" number: 2 type: TYPE_STRING label: LABEL_OPTIONAL }
         field { name: "items" number: 3 type: TYPE_STRING label: LABEL_REPEATED } } }"""
 ORDERS = [{"id": 2**62 + number, "note": f"řeka {number}", "items": ["a", "b"][:number]} for number in range(3)]
+SEED = int(os.environ.get("VLTAVA_SEED", Random().getrandbits(32)))
 SCHEMAS: list[dict[str, Any]] = []
 
 
@@ -47,13 +56,15 @@ class Registry(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         schema = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         if schema.get("schemaType") == "PROTOBUF":
-            schema["schema"] = PROTO  # a registry takes a descriptor, and gives out text
+            # A registry takes a descriptor, and gives out text unless it is asked for the descriptor.
+            schema |= {"serialized": schema["schema"], "schema": samples.PROTO if "/random_" in self.path else PROTO}
         SCHEMAS.append(schema | {"id": len(SCHEMAS) + 1, "guid": str(uuid.uuid4())})
         self.answer(SCHEMAS[-1])
 
     def do_GET(self) -> None:
         paths = {f"/schemas/{kind}s/{it[kind]}": it for it in SCHEMAS for kind in ["id", "guid"]}
-        self.answer(paths.get(self.path))
+        schema = paths.get(self.path.partition("?")[0])
+        self.answer(schema | {"schema": schema["serialized"]} if schema and "format=serialized" in self.path else schema)
 
     def answer(self, schema: dict[str, Any] | None) -> None:
         body = json.dumps(schema or {"error_code": 40403, "message": "not found"}).encode()
@@ -105,8 +116,42 @@ def json_schema() -> None:
     check("json_schema", lambda config: JSONSerializer(schema, CLIENT, conf=config), ORDERS, ORDERS)
 
 
+def compare(topic: str, serialize: Any, deserialize: Any, values: list[Any], as_json: Callable[[Any], Any]) -> None:
+    vltava("topics", "create", topic, "--partitions", "1")
+    producer = Producer({"bootstrap.servers": sys.argv[1], "enable.idempotence": True})
+    context = SerializationContext(topic, MessageField.VALUE)
+    records = [serialize(value, context) for value in values]
+    for record in records:
+        producer.produce(topic, record)
+    equal("records that are not acknowledged", producer.flush(PATIENCE), 0)
+    shown = vltava("consume", topic, "--from-beginning", "--to-end", "--schema-registry", URL).splitlines()
+    expected = [as_json(deserialize(record, context)) for record in records]
+    equal(f"differences in {topic} with VLTAVA_SEED={SEED}", samples.differences([json.loads(line) for line in shown], expected), [])
+
+
+def compile_sample() -> Any:
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "sample.proto").write_text(samples.PROTO)
+        protoc = [sys.executable, "-m", "grpc_tools.protoc", "-I.", f"-I{sysconfig.get_path('purelib')}"]
+        subprocess.run([*protoc, "--python_out=.", "sample.proto"], cwd=folder, check=True)
+        sys.path.append(folder)
+        return importlib.import_module("sample_pb2").Outer.All
+
+
+def random_records() -> None:
+    random = Random(SEED)
+    values = [samples.avro_value(random) for _ in range(200)]
+    compare("random_avro", AvroSerializer(CLIENT, json.dumps(samples.AVRO)), AvroDeserializer(CLIENT), values, samples.avro_json)
+    schema = json.dumps({"title": "All", "type": "object"})
+    compare("random_json", JSONSerializer(schema, CLIENT), JSONDeserializer(schema), samples.avro_json(values), lambda value: value)
+    message = compile_sample()
+    messages = [samples.fill(random, message()) for _ in range(200)]
+    compare("random_protobuf", ProtobufSerializer(message, CLIENT), ProtobufDeserializer(message), messages, samples.protobuf_json)
+
+
 threading.Thread(target=ThreadingHTTPServer(("127.0.0.1", PORT), Registry).serve_forever, daemon=True).start()
 CLIENT = SchemaRegistryClient({"url": URL})
 formats = {"Avro": avro, "Protobuf": protobuf, "JSON Schema": json_schema}
 scenarios = {f"{name} is decoded by consume, find and query": it for name, it in formats.items()}
+scenarios["random records decode to what the deserializers return"] = random_records
 suite("schemas", f"confluent-kafka {version()}", scenarios)
