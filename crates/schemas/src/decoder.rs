@@ -184,6 +184,15 @@ impl Decoder {
         let framing = header_rest.map_or(Framing::Prefix, Framing::Header);
         Some(match lookup {
             Ok(schema) => batch.add(schema, Some(id), raw, Payload { bytes: payload, framing, is_key }),
+            // A registry with access control refuses the ids that it does not know. Other answers prove that it works.
+            Err(FetchError::Refused(_))
+                if is_key
+                    && matches!(format, Format::Auto)
+                    && may_be_long_or_uuid(raw)
+                    && batch.lookups.values().any(Result::is_ok) =>
+            {
+                return None;
+            }
             Err(error) => without_schema(id, raw, &error),
         })
     }
@@ -268,11 +277,12 @@ fn may_be_binary(payload: &[u8]) -> bool {
     payload.len() == 3 || payload.contains(&0)
 }
 
-/// A key that has the size of a long or a UUID and does not decode is probably one of those.
+fn may_be_long_or_uuid(key: &[u8]) -> bool {
+    matches!(key.len(), 8 | 16) && key[0] == 0
+}
+
 fn is_wrong_guess(key: &Decoded) -> bool {
-    let raw = &key.decoding.raw;
-    matches!(raw.len(), 8 | 16)
-        && raw[0] == 0
+    may_be_long_or_uuid(&key.decoding.raw)
         && key.decoding.failure.as_ref().is_some_and(|failure| !failure.kind.is_outage())
 }
 

@@ -82,6 +82,7 @@ async fn decoder(user_info: &str) -> (Decoder, Arc<AtomicUsize>) {
             let (status, body) = match answer(head[0].split(' ').nth(1).unwrap()) {
                 _ if !head.contains(&"authorization: Basic YTpi".to_owned()) => (401, String::new()),
                 Some(schema) => (200, schema.to_string()),
+                None if head[0].contains("/ids/40300") => (403, String::new()),
                 None => (404, String::new()),
             };
             stream
@@ -295,6 +296,15 @@ async fn long_keys_stay_as_they_are_and_do_not_starve_values() {
         assert_eq!((value_text(&parts), &parts.key), ("v", &None));
     }
     assert!(requests.load(Ordering::Relaxed) < 1000);
+}
+
+#[tokio::test]
+async fn a_refused_guess_at_a_key_is_no_outage_while_values_decode() {
+    let (decoder, _) = decoder("a:b").await;
+    let key = Bytes::from(prefixed(40300, b"abc"));
+    let value = Bytes::from(prefixed(4, b"\x02v"));
+    let all = decode_all(&decoder, &[EncodedRecord { key: Some(&key), ..record(&value) }]).await;
+    assert_eq!((value_text(&all[0]), &all[0].key), ("v", &None));
 }
 
 #[tokio::test]

@@ -210,7 +210,7 @@ fn editions_select_presence_and_encodings() {
           int32 implicit = 1; int32 explicit = 2 [features.field_presence = EXPLICIT, default = 4];
           .p.N group = 3 [features.message_encoding = DELIMITED];
           oneof o { int32 x = 4; int32 y = 5; } repeated int32 list = 6; map<string, N> map = 7; }
-        message N { enum E { A = 0; } E e = 1; }"#;
+        message N { enum E { A = 0; } E e = 1; extensions 9 [verification = UNVERIFIED]; }"#;
     assert_eq!(
         show(&codec(SchemaKind::Protobuf, text, &[]), b"\x1b\x1c\x28\x01\x20\x02\x30\x01\x32\x02\x02\x03"),
         r#"{"implicit":0,"group":{"e":"A"},"x":2,"list":[1,2,3],"map":{}}"#

@@ -75,7 +75,7 @@ impl FileResolver for Resolver {
             facts.missing_imports.push(name.to_owned());
             String::new()
         });
-        let text = tokens::edition_as_proto2(&text).unwrap_or(text);
+        let text = tokens::with_extension_ranges(&tokens::edition_as_proto2(&text).unwrap_or(text));
         let mut file = File::from_source(name, &text)?.file_descriptor_proto().clone();
         facts.strip_file(&mut file);
         Ok(File::from_file_descriptor_proto(file))

@@ -51,6 +51,23 @@ pub fn imports(text: &str) -> Vec<String> {
     statements.map(|pair| pair[1].trim_matches(['"', '\'']).to_owned()).collect()
 }
 
+/// Turns `extensions 5 [` into `extensions 5 to 5 [`, because the parser accepts options only after a range.
+pub fn with_extension_ranges(text: &str) -> String {
+    let tokens: Vec<_> = tokens(text).collect();
+    let mut rewritten = String::new();
+    let mut copied = 0;
+    for window in tokens.windows(3) {
+        if let ["extensions" | ",", number, "["] = window
+            && number.starts_with(|c: char| c.is_ascii_digit())
+        {
+            let start = number.as_ptr().addr() - text.as_ptr().addr();
+            rewritten.extend([&text[copied..start], *number, " to "]);
+            copied = start;
+        }
+    }
+    rewritten + &text[copied..]
+}
+
 /// Rewrites a file that declares an edition as proto2, because the parser does not know editions. Both have explicit presence
 /// by default, and the transcoder accepts every encoding that a feature can select. Line numbers are preserved.
 pub fn edition_as_proto2(text: &str) -> Option<String> {
