@@ -234,7 +234,7 @@ async fn a_registry_that_refuses_is_named_and_not_asked_for_each_record() {
         let why = decoded(&decoder, prefixed(id, b""), &[]).await.1.unwrap();
         assert!(why.contains("401") && why.contains("127.0.0.1") && !why.contains("Moldau"), "{why}");
     }
-    assert_eq!(requests.load(Ordering::Relaxed), 1);
+    assert_eq!(requests.load(Ordering::Relaxed), 2, "one request with the subject, and one without");
 }
 
 #[tokio::test]
