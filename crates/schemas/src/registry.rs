@@ -204,6 +204,12 @@ impl Registry {
                 Err(WebError::Status(status)) if status.is_client_error() && status.as_u16() != 429 => {
                     return Err(FetchError::Refused(describe(&format!("it answers {status}"))));
                 }
+                // With TLS 1.3, a server rejects the client only after the handshake seems complete.
+                Err(WebError::Http(error)) if attempt == ATTEMPTS && base.is_https() => {
+                    let hint =
+                        "if it requires a client certificate, check schema.registry.ssl.keystore.location";
+                    return Err(unavailable(&format!("{error}; {hint}")));
+                }
                 Err(error) if attempt == ATTEMPTS => return Err(unavailable(&error)),
                 Err(_) => tokio::time::sleep(attempt * RETRY_PAUSE).await,
             }
