@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::Instant;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -202,5 +203,44 @@ fn a_whole_file_round_trips_through_a_pipe_and_is_escaped_on_a_terminal() {
     for flags in ["--print-key", "--output json", "--format %k%s"] {
         let shown = shell(&cluster, &format!("script -qec \"$V {CONSUME} {flags} 2> /dev/null\" /dev/null"));
         assert!(shown.contains("202e") && !shown.contains(['\u{1b}', '\u{9b}', '\u{202e}']), "{shown:?}");
+    }
+}
+
+/// It uses no flag that is newer than 0.3.0, so that releases can be compared.
+#[test]
+#[ignore = "needs a release binary as VLTAVA_BIN"]
+fn decoding_throughput() {
+    const RECORDS: usize = 300_000;
+    let fields = json!([{"name": "id", "type": "long"}, {"name": "state", "type": "string"}, {"name": "note", "type": "string"}]);
+    let message = "syntax = 'proto3'; message R { int64 id = 1; string state = 2; string note = 3; }";
+    let registry = Registry::start(&[
+        json!({"schema": json!({"type": "record", "name": "R", "fields": fields}).to_string()}),
+        json!({"schemaType": "PROTOBUF", "schema": message}),
+        json!({"schemaType": "JSON", "schema": "{}"}),
+    ]);
+    let note = ".".repeat(60);
+    for (format, value) in [
+        ("Avro", framed(1, format!("\x0e\x08paid\x78{note}").as_bytes())),
+        ("Protobuf", framed(2, format!("\0\x08\x07\x12\x04paid\x1a\x3c{note}").as_bytes())),
+        ("JSON Schema", framed(3, json!({"id": 7, "state": "paid", "note": note}).to_string().as_bytes())),
+    ] {
+        let cluster = single("");
+        load(&cluster, 0, std::iter::repeat_n(value, RECORDS));
+        for (command, expected) in
+            [("find t --json id=8", ""), ("query --output csv 'select sum(id) as n from t'", "n\n2100000\n")]
+        {
+            let times = (0..5).map(|_| {
+                let start = Instant::now();
+                assert_eq!(
+                    shell(&cluster, &format!("$V {command} --schema-registry {}", registry.url)),
+                    expected
+                );
+                start.elapsed()
+            });
+            eprintln!(
+                "{format}, {command}: {:.0} records/s",
+                RECORDS as f64 / times.min().unwrap().as_secs_f64()
+            );
+        }
     }
 }
