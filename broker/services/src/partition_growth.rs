@@ -21,6 +21,8 @@ use crate::services::Services;
 /// How long to wait for leaders and coordinators that are starting or catching up.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
+const OVERRIDE: &str =
+    "If no record depends on its key's partition, set unsafe.partition.growth.enable=true on the topic";
 
 /// # Errors
 /// POLICY_VIOLATION while scheduled or key-ordered records are unfinished, and LEADER_NOT_AVAILABLE if that is unknown.
@@ -35,10 +37,13 @@ pub async fn create_partitions(
     let mut backoff = RETRY_BACKOFF;
     while let Err(refusal) = check(services, caller, &request).await {
         if refusal.code == ErrorCode::PolicyViolation {
-            return Err(refusal);
+            return Err(Refusal::new(refusal.code, format!("{}. {OVERRIDE}", refusal.message)));
         }
         if tokio::time::Instant::now() >= deadline {
-            let message = format!("can't check whether partitions can be added safely: {}", refusal.message);
+            let message = format!(
+                "can't check whether partitions can be added safely: {}. {OVERRIDE}",
+                refusal.message
+            );
             return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
         }
         tokio::time::sleep(backoff.next_delay()).await;
@@ -57,7 +62,11 @@ async fn check(
     let topic =
         image.topic_named(&request.topic).filter(|topic| topic.partition_count() < request.total_count);
     let Some(topic) = topic else { return Ok(()) };
-    if state.topic_config(topic.id).delivery.is_some() {
+    let config = state.topic_config(topic.id);
+    if config.allows_unsafe_growth {
+        return Ok(());
+    }
+    if config.delivery.is_some() {
         check_schedule(services, topic).await?;
     }
     let mut ordered = Vec::new();
@@ -112,8 +121,7 @@ async fn check_key_order(
         Ok(_) => {
             let message = format!(
                 "{name} has share.key.order=true and unfinished records in topic '{topic}'. With more partitions, \
-                 newer records of a key could overtake them: pause the producers until the group has no lag, or turn \
-                 share.key.order off during the change"
+                 newer records of a key could overtake them: pause the producers until the group has no lag"
             );
             Err(Refusal::new(ErrorCode::PolicyViolation, message))
         }

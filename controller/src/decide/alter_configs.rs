@@ -188,6 +188,8 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     gated(&table::DELETE_PROTECTION, Level::DELETE_PROTECTION),
     gated(&table::DELIVER_TO, Level::SCHEDULED_DELIVERY),
     gated(&table::RESTORE_IN_PROGRESS, Level::BACKUPS),
+    gated(&table::UNSAFE_PARTITION_GROWTH_ENABLE, Level::UNSAFE_CONFIGS),
+    gated(&table::UNSAFE_REDRIVE_ENABLE, Level::UNSAFE_CONFIGS),
     gated(&vltava_model::configs::share::ACQUIRE_POLICY, Level::ACQUIRE_POLICY),
     GatedConfig {
         key: &table::REMOTE_STORAGE_ENABLE,

@@ -53,7 +53,7 @@ fn is_true(value: Option<&str>) -> bool {
 fn refusal(topic: &str) -> Refusal {
     let message = format!(
         "a dead-letter topic can't be compacted, because that would delete open dead letters: set \
-         cleanup.policy=delete on topic {topic}"
+         cleanup.policy=delete on topic {topic}, with retention.ms=-1 to keep its records indefinitely"
     );
     Refusal::new(ErrorCode::InvalidConfig, message)
 }

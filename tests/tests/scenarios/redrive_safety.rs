@@ -39,6 +39,12 @@ fn a_redrive_never_overwrites_a_newer_record() {
     assert!(planned.err.contains("will be refused"), "{planned:?}");
     assert_eq!(run(&cluster, "redrive", &["--to", "retries"])["done"], 1);
     assert_eq!(read(&cluster, JOBS)[1..], ["a=new trace=7"]);
+
+    reject(&cluster, WORKERS, 1);
+    wait_count(&cluster, 1);
+    assert_refused(&cluster, &[], "unsafe.redrive.enable=true");
+    cluster.cli(&["topics", "alter", JOBS, "--config", "unsafe.redrive.enable=true"]).ok();
+    assert_eq!(run(&cluster, "redrive", &[])["done"], 1);
 }
 
 #[test]

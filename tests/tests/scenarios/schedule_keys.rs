@@ -36,6 +36,11 @@ fn a_scheduled_topic_matches_its_target_and_grows_only_while_nothing_waits() {
     wait_waiting(&cluster, LATER, 0);
     let grown = grow(LATER);
     assert!(grown.code == Some(0) && grown.err.is_empty(), "{grown:?}");
+
+    const OVERRIDE: &str = "unsafe.partition.growth.enable=true";
+    assert!(refused.err.contains(OVERRIDE), "{refused:?}");
+    produce(&cluster, LATER, &[record(None, Some("has no key"), &[("deliver-after", "1h")])]);
+    cluster.cli(&["topics", "alter", LATER, "--partitions", "7", "--config", OVERRIDE]).ok();
 }
 
 #[test]

@@ -67,6 +67,8 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         is_delete_protected: _,
         // Read by `queues/dead_letters.rs`.
         takes_dead_letters: _,
+        allows_unsafe_growth: _,
+        allows_unsafe_redrive: _,
         // Read by `schedules/`, by retention, and when a client's batch is checked.
         delivery: _,
         is_restoring,

@@ -7,7 +7,7 @@ use clap::Args;
 use serde::Serialize;
 use tokio::time::Instant;
 use vltava_client::Admin;
-use vltava_model::configs::table::CLEANUP_POLICY;
+use vltava_model::configs::table::{CLEANUP_POLICY, UNSAFE_REDRIVE_ENABLE};
 use vltava_proto::v1::{ConfigResource, ConfigTarget, DeadLetterResult};
 
 use super::selection::{LetterSelection, SelectionArgs, counted};
@@ -170,7 +170,10 @@ async fn warn_of_compaction(admin: &Admin, topics: BTreeSet<String>) {
     let targets =
         topics.into_iter().map(|name| ConfigTarget { resource: ConfigResource::Topic.into(), name });
     for topic in admin.describe_configs(targets.collect()).await.unwrap_or_default() {
-        if topic.entries.iter().any(|it| it.name == CLEANUP_POLICY.name() && it.value.contains("compact")) {
+        let has = |name: &str, word: &str| {
+            topic.entries.iter().any(|it| it.name == name && it.value.to_lowercase().contains(word))
+        };
+        if has(CLEANUP_POLICY.name(), "compact") && !has(UNSAFE_REDRIVE_ENABLE.name(), "true") {
             let name = topic.target.unwrap_or_default().name;
             eprintln!("Topic {} is compacted, so its records will be refused: see --to.", one_line(&name));
         }

@@ -352,6 +352,14 @@ keys! {
         "backup-7:5b1c0e9ad2f34c7e8a6b3d9f01c2e4a7",
         "The backup that a topic was restored from, and its previous topic IDs. `vltava backup restore` \
          sets this and uses it to resume. Kafka has no such config.");
+    UNSAFE_PARTITION_GROWTH_ENABLE = cluster_wide_default("unsafe.partition.growth.enable",
+        "unsafe.partition.growth.enable", ConfigKind::Boolean, "false", "true",
+        "Whether partitions can be added while scheduled or key-ordered records are unfinished. That is safe \
+         only if they have no keys, or their keys do not move. Kafka has no such config.");
+    UNSAFE_REDRIVE_ENABLE = cluster_wide_default("unsafe.redrive.enable", "unsafe.redrive.enable",
+        ConfigKind::Boolean, "false", "true",
+        "Whether dead letters can be redriven into this topic even though compaction or deliver-replace lets \
+         them overwrite newer records with the same key. Kafka has no such config.");
     LEADER_REPLICATION_THROTTLED_REPLICAS = ignored("leader.replication.throttled.replicas", "0:1,1:2",
         "Has no effect: leader.replication.throttled.rate applies to all replicas that a reassignment adds, \
          and to no others. Kafka's tools set and clear it.");

@@ -79,6 +79,8 @@ fn topics_have_the_configs_that_are_promised() {
         "segment.jitter.ms",
         "segment.ms",
         "unclean.leader.election.enable",
+        "unsafe.partition.growth.enable",
+        "unsafe.redrive.enable",
     ];
     assert_eq!(names, promised);
 }

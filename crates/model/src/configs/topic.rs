@@ -87,6 +87,10 @@ pub struct TopicConfig {
     pub is_delete_protected: bool,
     /// `errors.deadletterqueue.group.enable`.
     pub takes_dead_letters: bool,
+    /// `unsafe.partition.growth.enable`.
+    pub allows_unsafe_growth: bool,
+    /// `unsafe.redrive.enable`.
+    pub allows_unsafe_redrive: bool,
     /// Present with `deliver.to`.
     pub delivery: Option<DeliveryConfig>,
     /// `remote.storage.enable`, and the configs that go with it.
@@ -184,6 +188,8 @@ impl TopicConfig {
             max_compaction_lag_ms: layers.integer(&table::MAX_COMPACTION_LAG_MS)?.max(min_compaction_lag_ms),
             is_delete_protected: layers.boolean(&table::DELETE_PROTECTION)?,
             takes_dead_letters: layers.boolean(&table::DEAD_LETTER_GROUP_ENABLE)?,
+            allows_unsafe_growth: layers.boolean(&table::UNSAFE_PARTITION_GROWTH_ENABLE)?,
+            allows_unsafe_redrive: layers.boolean(&table::UNSAFE_REDRIVE_ENABLE)?,
             delivery,
             tiering,
             is_restoring: layers.boolean(&table::RESTORE_IN_PROGRESS)?,

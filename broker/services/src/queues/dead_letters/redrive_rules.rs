@@ -25,10 +25,14 @@ pub async fn check_destination(
         return Err(Refusal::internal_topic(name));
     }
     check_not_compacted(state, topic)?;
-    if state.topic_config(topic.id).delivery.is_some() && vltava_schedule::is_replacement(&record.headers) {
+    let config = state.topic_config(topic.id);
+    if config.delivery.is_some()
+        && !config.allows_unsafe_redrive
+        && vltava_schedule::is_replacement(&record.headers)
+    {
         let message = format!(
             "the record has the header deliver-replace, so it would replace newer records that wait in topic \
-             '{name}': send it to another topic with --to, or discard it"
+             '{name}': send it to another topic with --to, or set unsafe.redrive.enable=true on this one"
         );
         return Err(Refusal::new(ErrorCode::PolicyViolation, message));
     }
@@ -50,10 +54,14 @@ pub fn check_not_compacted(state: &BrokerState, topic: &TopicImage) -> Result<()
     let mut topic = topic;
     for _ in 0..HOPS_MAX {
         let config = state.topic_config(topic.id);
-        if config.cleanup.compact && !seeded(SeededBug::RedrivesOverNewerValues) {
+        if config.cleanup.compact
+            && !config.allows_unsafe_redrive
+            && !seeded(SeededBug::RedrivesOverNewerValues)
+        {
             let message = format!(
                 "topic '{}' is compacted, so a redrive could overwrite a newer value or revive a deleted key: use \
-                 --to with a topic that has cleanup.policy=delete, and let the group read that",
+                 --to with a topic that has cleanup.policy=delete, and let the group read that. If no key has a \
+                 newer record, set unsafe.redrive.enable=true on the compacted topic",
                 topic.name
             );
             return Err(Refusal::new(ErrorCode::PolicyViolation, message));
