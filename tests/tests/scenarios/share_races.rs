@@ -243,7 +243,9 @@ fn locks_and_progress_survive_a_new_epoch_of_the_same_leader() {
     produce(&cluster, JOBS, ["held"]);
     let [mut holder, mut other] = ["a", "b"].map(|id| ShareMember::join(&cluster, WORKERS, id, JOBS));
     assert_eq!(holder.fetch_one(&cluster).0, "held");
-    cluster.cli(&["topics", "reassign", JOBS, "--partition", "0", "--to", "1"]).ok();
+    cluster
+        .cli(&["topics", "reassign", JOBS, "--partition", "0", "--to", "1", "--allow-fewer-replicas"])
+        .ok();
     produce(&cluster, JOBS, ["of the new epoch", "last"]);
     assert_eq!(other.fetch_one(&cluster).0, "of the new epoch");
     assert_eq!([holder.acknowledge([(0, ACCEPT)]), other.acknowledge([(1, ACCEPT)])], [Ok(()); 2]);
