@@ -162,6 +162,12 @@ fn narrow(
             offsets.iter_mut().for_each(|offsets| *offsets = offsets.start.max(start)..offsets.end.min(end));
         }
         (Column::Value, Operator::Compare(Comparison::Equal), [value]) => require(bytes(value)?, false),
+        (Column::JoinKey(column), Operator::Compare(Comparison::Equal), [Value::Blob(bucket)])
+            // A number has too many spellings to search for.
+            if matches!(**column, Column::Key) && String::from_utf8_lossy(bucket).parse::<f64>().is_err() =>
+        {
+            require(bucket.clone().into(), true);
+        }
         (Column::Key, ..) if comparison(condition) == Comparison::Equal && values.len() <= OPERANDS_MAX => {
             filter.keys = values.iter().map(bytes).collect::<Option<_>>()?;
         }

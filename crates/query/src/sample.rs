@@ -17,6 +17,8 @@ use crate::source::{Row, Selection, Topics};
 use crate::statement::QueryError;
 
 pub const SAMPLE_RECORDS: u64 = 200;
+/// Decoding can expand a tiny record to megabytes.
+const DECODED_BYTES_MAX: usize = 32 << 20;
 const NAMES_MAX: usize = 100_000;
 
 pub struct Sample {
@@ -107,9 +109,22 @@ impl Sample {
 
     fn newest(&self, filter: SearchFilter, count: u64) -> Result<Vec<Row>, QueryError> {
         let selection = Selection { offsets: self.offsets.clone(), filter, sample: Some(count) };
-        let chunks =
-            self.topics.search(&self.topic, selection).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        Ok(chunks.map_err(QueryError::Other)?.concat())
+        let mut rows = Vec::new();
+        let mut decoded_bytes = 0;
+        for chunk in self.topics.search(&self.topic, selection).map_err(QueryError::Other)? {
+            let chunk = chunk.map_err(QueryError::Other)?;
+            let values = chunk.iter().filter(|row| row.value_types.is_some()).map(|row| &row.value);
+            decoded_bytes += values
+                .chain(chunk.iter().map(|row| &row.key))
+                .flatten()
+                .map(bytes::Bytes::len)
+                .sum::<usize>();
+            rows.extend(chunk);
+            if decoded_bytes >= DECODED_BYTES_MAX {
+                break;
+            }
+        }
+        Ok(rows)
     }
 
     /// The names that no built-in column hides.
@@ -124,7 +139,8 @@ impl Sample {
 
     pub fn profile(&self, path: &JsonPath) -> Result<Arc<Profile>, QueryError> {
         let mut profile = Profile::of(&self.rows, path);
-        let may_have_more = self.rows.len() as u64 >= SAMPLE_RECORDS;
+        let may_have_more = self.offsets.iter().map(|it| it.end.saturating_sub(it.start)).sum::<u64>()
+            > self.rows.len() as u64;
         // The type of an optional field decides how it is compared, so the search goes back until it has a value.
         if profile.is_none() && may_have_more && self.rows.iter().any(|row| row.value_types.is_some()) {
             let not_null = FieldCondition {

@@ -78,6 +78,8 @@ impl Times {
             // The general parser would drop everything below a millisecond.
             _ => DateTime::parse_from_rfc3339(text)
                 .or_else(|_| DateTime::parse_from_rfc3339(&format!("{text}Z")))
+                // A month is a common bound, because it also works as a prefix of the text.
+                .or_else(|_| DateTime::parse_from_rfc3339(&format!("{text}-01T00:00:00Z")))
                 .ok()
                 .map(|it| it.naive_utc()),
         };

@@ -32,6 +32,10 @@ fn doubtful_names_and_comparisons_cause_warnings() {
 #[test]
 fn rewritten_joins_use_an_index() {
     let shop = Fixture::shop();
+    assert_eq!(
+        shop.traced("select id from (select 'o299' as k) cross join orders on key = k"),
+        "299 by orders 1"
+    );
     let latest = "(select key, max(offset) from customers group by key)";
     for tables in [
         format!("orders o left join {latest} c on c.key = o.customer"),
@@ -50,6 +54,7 @@ fn less_common_syntax_is_bound() {
     let shop = Fixture::shop();
     for (sql, expected) in [
         ("-- a comment\rselect 1;\r", "1"),
+        ("select max(timestamp) between '2026-12' and '2027-01' from customers", "1"),
         ("values (1, 'a'), (2, x'00')", "1|a 2|[0]"),
         (
             "select all 1 'a', 2 [b], 3 window, 4 over, cast(1 as decimal(3, 1)), -9223372036854775808",
