@@ -153,7 +153,12 @@ mod tests {
                 let cli = cli.unwrap_or_else(|error| panic!("{command}: {error}"));
                 let begun_at = Instant::now();
                 let mut said = vec![begun_at];
-                let result = crate::run(cli, |_| said.push(Instant::now()));
+                let program = crate::Program {
+                    version: "test",
+                    run_server: |_| unreachable!(),
+                    run_dev: |_| unreachable!(),
+                };
+                let result = crate::run(&program, cli, |_| said.push(Instant::now()));
                 said.push(Instant::now());
                 let silence = said.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
                 (command, silence, begun_at.elapsed(), result)
