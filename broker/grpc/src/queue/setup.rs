@@ -44,9 +44,7 @@ pub async fn prepare(
             Err(refusal) if refusal.code.class() != ErrorClass::GiveUp && Instant::now() < deadline => {
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
-            prepared => {
-                return prepared.and_then(|()| dead_letters::topic::check_no_loop(state, group, &source.name));
-            }
+            prepared => return prepared,
         }
     }
 }

@@ -12,6 +12,7 @@ use vltava_broker_core::configs;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::groups::share_requests;
+use vltava_broker_services::queues::dead_letters::topic::check_no_loop;
 use vltava_coordinator::GroupId;
 use vltava_model::access::QuotaKey;
 use vltava_model::{ErrorClass, ErrorCode, NodeId, Refusal, TopicPartition};
@@ -98,6 +99,7 @@ impl Worker {
         let first = first.ok_or_else(|| invalid("a worker must name topics"))?;
         share_requests::check_level(&state)?;
         setup::prepare(&state, &caller, &group, &first).await?;
+        join.topics.iter().try_for_each(|name| check_no_loop(&state, &group, name))?;
         let is_paused = watch::Sender::new(false);
         let mut jobs = Jobs::default();
         jobs.grant = grant;
