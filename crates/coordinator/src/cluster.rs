@@ -13,6 +13,10 @@ pub trait Cluster: fmt::Debug + Send + Sync {
     fn topic(&self, name: &str) -> Option<Topic>;
     fn name(&self, topic: TopicId) -> Option<Arc<str>>;
     fn names(&self) -> Box<dyn Iterator<Item = Arc<str>> + '_>;
+    /// The topic that now has the name of this deleted one. The name is unknown once that is purged.
+    fn successor(&self, _: TopicId) -> Option<Topic> {
+        None
+    }
     /// Increases with each change of the metadata.
     fn version(&self) -> u64;
     /// The group's config overrides.

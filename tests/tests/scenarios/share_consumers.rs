@@ -240,3 +240,18 @@ fn the_rust_client_follows_leaders_and_gets_nothing_that_it_has_accepted() {
     assert!(!confirmed.is_empty());
     cluster.assert_healthy();
 }
+
+#[test]
+fn a_topic_that_is_recreated_without_members_starts_at_its_first_record() {
+    let cluster = single("");
+    configure(&cluster, WORKERS, &[]);
+    let consume = || cluster.cli(&["consume", JOBS, "--share-group", WORKERS, "--max-messages", "1"]).ok();
+    produce(&cluster, "old\n");
+    assert_eq!(consume(), "old\n");
+    cluster.cli(&["configs", "alter", "--group", WORKERS, "--delete-config", "share.auto.offset.reset"]).ok();
+    cluster.cli(&["topics", "delete", JOBS, "--yes"]).ok();
+    create(&cluster, JOBS, 1, 1, &[]);
+    produce(&cluster, "new\n");
+    wait_position(&cluster, WORKERS, (0, 1));
+    assert_eq!(consume(), "new\n");
+}

@@ -39,6 +39,10 @@ impl Cluster for ClusterView {
         Box::new(self.image.topics().map(|topic| topic.name.clone()))
     }
 
+    fn successor(&self, topic: TopicId) -> Option<Topic> {
+        self.topic(&self.image.stored_topic(topic).filter(|topic| topic.is_deleted())?.name)
+    }
+
     fn version(&self) -> u64 {
         self.image.offset().get()
     }

@@ -1,5 +1,5 @@
 //! Partitions that are added after a group has subscribed start at their first record. `share.auto.offset.reset` would
-//! skip the jobs that arrive before the first fetch.
+//! skip the jobs that arrive before the first fetch. The same applies to a topic that is deleted and created again.
 //!
 //! A group remembers a topic's partition count by having a state for its last partition, if necessary one without
 //! progress. Any partition above the highest one with a state is therefore new. Release 0.3.0 reads such states too.
@@ -35,14 +35,22 @@ impl ShareGroup {
         (last.topic == topic).then(|| last.partition.get().saturating_add(1))
     }
 
-    pub(super) fn has_grown(&self, topic: Topic) -> bool {
-        self.known_count(topic.id).is_some_and(|count| count < topic.partitions)
+    fn known_topics(&self) -> BTreeSet<TopicId> {
+        self.states.keys().map(|partition| partition.topic).collect()
+    }
+
+    /// Whether the group has read a deleted topic of the same name.
+    fn is_recreated(&self, cluster: &dyn Cluster, topic: TopicId) -> bool {
+        self.known_topics().into_iter().filter_map(|id| cluster.successor(id)).any(|it| it.id == topic)
     }
 
     /// The topics that have partitions which the group does not know yet.
     pub(super) fn grown_topics(&self, cluster: &dyn Cluster) -> Vec<Topic> {
-        let known: BTreeSet<TopicId> = self.states.keys().map(|partition| partition.topic).collect();
-        known.into_iter().filter_map(|id| find_topic(cluster, id)).filter(|it| self.has_grown(*it)).collect()
+        self.known_topics()
+            .into_iter()
+            .filter_map(|id| find_topic(cluster, id).or_else(|| cluster.successor(id)))
+            .filter(|topic| self.known_count(topic.id).unwrap_or(0) < topic.partitions)
+            .collect()
     }
 
     /// Must be called after a change of topics, before subscriptions or assignments change.
@@ -73,9 +81,18 @@ impl ShareGroup {
         self.track_topic(step, Topic { id: partition.topic, partitions });
     }
 
-    /// After offsets were deleted, their partitions follow `share.auto.offset.reset` again. A topic without any is forgotten.
-    pub(super) fn track_deletion(&mut self, id: &GroupId, topic: Topic, output: &mut Output) {
-        if self.states.range(all_partitions(topic.id)).any(|(_, state)| state.progress.is_some()) {
+    /// After offsets were deleted, their partitions follow `share.auto.offset.reset` again. A topic without any is
+    /// forgotten, unless it would then look newly recreated.
+    pub(super) fn track_deletion(
+        &mut self,
+        cluster: &dyn Cluster,
+        id: &GroupId,
+        topic: Topic,
+        output: &mut Output,
+    ) {
+        if self.states.range(all_partitions(topic.id)).any(|(_, state)| state.progress.is_some())
+            || self.is_recreated(cluster, topic.id)
+        {
             return self.remember_count(id, topic, output);
         }
         let unused: Vec<_> =
@@ -92,6 +109,7 @@ impl ShareGroup {
     fn track_topic(&mut self, step: &mut GroupStep, topic: Topic) {
         match self.known_count(topic.id) {
             Some(count) => self.start_partitions(step, topic, count),
+            None if self.is_recreated(step.cluster, topic.id) => self.start_partitions(step, topic, 0),
             None => self.remember_count(step.group, topic, step.output),
         }
     }

@@ -110,9 +110,8 @@ impl Coordinator {
     ) {
         let subscribes =
             |member: &Member| names.iter().any(|name| member.metadata.topics.binary_search(name).is_ok());
-        let topics: Vec<_> = names.iter().filter_map(|name| self.cluster.topic(name)).collect();
         let affected = self.shares.groups.iter().filter(|(_, group)| {
-            group.members.values().any(subscribes) || topics.iter().any(|topic| group.has_grown(*topic))
+            group.members.values().any(subscribes) || !group.grown_topics(&*self.cluster).is_empty()
         });
         for id in affected.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.step_share_group(&id, context, output, |group, step| {

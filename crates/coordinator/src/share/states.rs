@@ -190,7 +190,7 @@ impl Coordinator {
         for key in keys {
             if let Some(topic) = self.cluster.topic(&key.topic) {
                 group.delete_state(id, TopicPartition::new(topic.id, key.partition), output);
-                group.track_deletion(id, topic, output);
+                group.track_deletion(&*self.cluster, id, topic, output);
             }
         }
         Ok(())
