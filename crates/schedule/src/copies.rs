@@ -159,7 +159,7 @@ pub(crate) struct Selection {
 }
 
 pub(crate) struct RefusedRecord {
-    pub offset: Offset,
+    pub position: Position,
     pub key: Option<KeyDigest>,
     pub cause: RefusalCause,
 }
@@ -172,7 +172,7 @@ pub(crate) fn select(candidates: Vec<Option<RecordCopy>>, target: &Target) -> Se
         match candidate.map(|copy| (copy.refusal(target), copy)) {
             None => {}
             Some((Some(cause), copy)) => {
-                selection.refused.push(RefusedRecord { offset: copy.position.offset, key: copy.key, cause })
+                selection.refused.push(RefusedRecord { position: copy.position, key: copy.key, cause })
             }
             Some((None, copy)) => {
                 let size = sizes.entry(copy.partition).or_default();

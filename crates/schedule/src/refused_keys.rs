@@ -1,11 +1,12 @@
 //! Finds the replacements of records that the target has refused, which the index no longer has. A new leader
 //! rebuilds this from the log: the cleaner removes a replacement only together with the records that it replaces.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_model::batch::BatchError;
 use vltava_model::{Offset, OffsetRanges};
 
+use crate::copies::Selection;
 use crate::key_digest::KeyDigest;
 use crate::log::CommittedBatches;
 use crate::timing::{Effect, Timing};
@@ -27,6 +28,31 @@ impl RefusedKeys {
     /// Adds a record that has just left the index, and so has no replacement in the scanned part of the log.
     pub fn insert(&mut self, key: KeyDigest, offset: Offset) {
         self.records.insert((key, offset));
+    }
+
+    pub fn remove(&mut self, key: KeyDigest, offset: Offset) {
+        self.records.remove(&(key, offset));
+    }
+
+    /// The records, refused earlier or in this selection, whose key has a later record in the selection.
+    pub fn superseded_by(&self, selection: &Selection) -> Vec<(KeyDigest, Offset)> {
+        if self.records.is_empty() && selection.refused.is_empty() {
+            return Vec::new();
+        }
+        let refused = selection.refused.iter().filter_map(|it| Some((it.key?, it.position)));
+        let copied = selection.copies.iter().filter_map(|it| Some((it.key?, it.position)));
+        let mut latest = BTreeMap::new();
+        for (key, position) in refused.clone().chain(copied) {
+            let known = latest.entry(key).or_insert(position);
+            *known = position.max(*known);
+        }
+        let earlier =
+            latest.keys().flat_map(|key| self.records.range((*key, Offset::ZERO)..(*key, Offset::MAX)));
+        refused
+            .filter(|(key, position)| *position < latest[key])
+            .map(|(key, position)| (key, position.offset))
+            .chain(earlier.copied())
+            .collect()
     }
 
     /// Forgets records that were delivered or deleted.

@@ -387,19 +387,8 @@ impl Schedule {
         let (due, after) = self.index.first(self.step_records, due_ms, taken)?;
         let offsets: Vec<Offset> = due.iter().map(|position| position.offset).collect();
         let selection = self.select(log, &offsets, target)?;
-        if !selection.refused.is_empty() && !seeded(SeededBug::ForgetsRefused) {
-            let refused =
-                self.state.refused.with(selection.refused.iter().map(|it| it.offset..it.offset.next()));
-            if refused.ranges().len() > REFUSED_RANGES_MAX || self.refused_keys.count() > REFUSED_KEYS_MAX {
-                self.held_due_ms = None;
-                return Err(ScheduleError::TooManyRefused);
-            }
-            for record in &selection.refused {
-                if let Some(key) = record.key {
-                    self.refused_keys.insert(key, record.offset);
-                }
-            }
-            self.state.refused = refused;
+        if !seeded(SeededBug::ForgetsRefused) {
+            self.update_refused::<L::Error>(&selection, target)?;
         }
         self.next = due.get(selection.count).copied().or(after);
         self.index.remove_first(selection.count, self.next);
@@ -408,6 +397,32 @@ impl Schedule {
         }
         self.state.finished += selection.count as u64;
         Ok(selection)
+    }
+
+    fn update_refused<E>(&mut self, selection: &Selection, target: &Target) -> Result<(), ScheduleError<E>> {
+        // Delivered on time, these would be compacted away. Delivered late, they would overwrite a newer value.
+        let superseded =
+            if target.needs_keys { self.refused_keys.superseded_by(selection) } else { Vec::new() };
+        if selection.refused.is_empty() && superseded.is_empty() {
+            return Ok(());
+        }
+        let added = selection.refused.iter().map(|it| it.position.offset..it.position.offset.next());
+        let dropped = offset_set(superseded.iter().map(|(_, offset)| *offset));
+        let refused = self.state.refused.with(added).without(&dropped);
+        if refused.ranges().len() > REFUSED_RANGES_MAX || self.refused_keys.count() > REFUSED_KEYS_MAX {
+            self.held_due_ms = None;
+            return Err(ScheduleError::TooManyRefused);
+        }
+        for record in &selection.refused {
+            if let Some(key) = record.key {
+                self.refused_keys.insert(key, record.position.offset);
+            }
+        }
+        for (key, offset) in superseded {
+            self.refused_keys.remove(key, offset);
+        }
+        self.state.refused = refused;
+        Ok(())
     }
 
     fn take_refused<L: ScheduleLog>(
@@ -421,7 +436,7 @@ impl Schedule {
             let refused = &self.state.refused;
             let (before, after) =
                 (refused.within(Offset::ZERO..*first), refused.within(last.next()..Offset::MAX));
-            let again = selection.refused.iter().map(|it| it.offset..it.offset.next());
+            let again = selection.refused.iter().map(|it| it.position.offset..it.position.offset.next());
             self.state.refused = before.with(again.chain(after.ranges().iter().cloned()));
             self.retried = Some((*target, last.next()));
             if self.to_retry(target).next().is_none() {

@@ -361,10 +361,11 @@ fn a_copy_has_the_record_without_the_headers_that_delay_it() {
 fn a_refused_record_holds_up_no_other_and_goes_when_the_target_takes_it() {
     plant_bug();
     let mut it = Partition::new(100);
+    it.target.route.partitions = 1;
     it.target.needs_keys = true;
     let large = Sent { value: Some(vec![1; 5000]), ..due_at(0, Some("k")) };
-    it.append(&[due_at(0, None), large.clone(), due_at(0, Some("k"))], Compression::None);
-    it.append(&[large], Compression::Lz4);
+    it.append(&[due_at(0, None), large.clone(), due_at(0, Some("small"))], Compression::None);
+    it.append(&[Sent { key: Some("compressed".to_owned()), ..large }], Compression::Lz4);
     assert_eq!(it.deliver(), [2, 3], "the last one fits since it is compressed");
     let summary = it.index();
     assert_eq!((summary.waiting, summary.refused, summary.refusal), (0, 2, Some(RefusalCause::TooLarge)));

@@ -83,3 +83,30 @@ fn a_refused_record_is_replaced_also_after_a_failover() {
         assert_eq!(it.deliver(), [4, 1]);
     }
 }
+
+#[test]
+fn a_refused_record_does_not_overwrite_a_newer_value_in_a_compacted_target() {
+    let large = |due_ms, key| Sent { value: Some(vec![1; 5000]), ..due_at(due_ms, Some(key)) };
+    for is_compacted in [true, false] {
+        let mut it = Partition::new(100);
+        it.target.route.partitions = 1;
+        it.target.needs_keys = is_compacted;
+        let refused = [
+            large(0, "same step"),
+            large(0, "later step"),
+            large(0, "twice"),
+            large(0, "twice"),
+            large(1, "newest"),
+        ];
+        it.append(&refused, Compression::None);
+        it.append(&[due_at(0, Some("same step")), due_at(0, Some("newest"))], Compression::None);
+        assert_eq!(it.deliver(), [5, 6]);
+        it.change_leader(MemoryStorage::new());
+        it.append(&[due_at(0, Some("later step"))], Compression::None);
+        assert_eq!(it.deliver(), [7]);
+        it.change_leader(MemoryStorage::new());
+        it.target.batch_bytes_max = 100_000;
+        assert_eq!(it.deliver(), if is_compacted { vec![3, 4] } else { vec![0, 1, 2, 3, 4] });
+        assert_eq!(it.index().refused, 0);
+    }
+}
