@@ -1,5 +1,7 @@
 //! A redrive refuses what would harm other readers, and accepts every record that fitted its topic.
 
+use std::collections::BTreeSet;
+
 use rand::RngExt;
 use rand::distr::Alphanumeric;
 use vltava_tests::{Cluster, Role};
@@ -7,7 +9,7 @@ use vltava_tests::{Cluster, Role};
 use crate::dead_letters::{
     COPY, FAILED, TOPIC_NAME, create_dead_letter_topic, produce, read, reject, run, wait_count,
 };
-use crate::share_groups::{JOBS, WORKERS, configure, single};
+use crate::share_groups::{JOBS, WORKERS, configure, single, wait_position};
 use crate::support::{create, rng};
 use crate::transactional_producer::{Producer, Protocol, committed, wait_for_markers};
 
@@ -136,4 +138,40 @@ fn records_at_the_size_limit_are_copied_and_redriven_repeatedly() {
         assert_eq!(run(&cluster, "redrive", &[])["done"], 2);
         assert_eq!(values(), originals);
     }
+}
+
+#[test]
+fn an_ordered_record_follows_its_key_to_an_added_partition() {
+    const RECORDS: &str = "a:1\nb:1\nc:1\nd:1\n";
+    let cluster = single("");
+    create_dead_letter_topic(&cluster);
+    configure(&cluster, WORKERS, &[TOPIC_NAME, COPY, "share.key.order=true"]);
+    produce(&cluster, RECORDS);
+    reject(&cluster, WORKERS, 4);
+    wait_position(&cluster, WORKERS, (4, 0));
+    cluster.cli(&["topics", "delete-records", JOBS, "--partition", "0", "--before-offset", "4"]).ok();
+    cluster.cli(&["topics", "alter", JOBS, "--partitions", "4"]).ok();
+    assert_eq!(run(&cluster, "redrive", &[])["done"], 4);
+    produce(&cluster, RECORDS);
+    let placed = cluster.cli(&["consume", JOBS, "--from-beginning", "--to-end", "--format", "%k %p\\n"]).ok();
+    assert_eq!((placed.lines().count(), BTreeSet::from_iter(placed.lines()).len()), (8, 4), "{placed}");
+}
+
+#[test]
+fn a_wrong_topic_name_does_not_hide_dead_letters_silently() {
+    let cluster = single("");
+    create_dead_letter_topic(&cluster);
+    create(&cluster, "failed.later", 1, 1, &["deliver.to=failed"]);
+    configure(&cluster, WORKERS, &[TOPIC_NAME, COPY]);
+    produce(&cluster, "a:bad\n");
+    reject(&cluster, WORKERS, 1);
+    wait_count(&cluster, 1);
+    for topic in [FAILED, "failed.later"] {
+        assert_refused(&cluster, &["--to", topic], "'failed' is the dead-letter topic");
+    }
+    wait_count(&cluster, 1);
+
+    configure(&cluster, WORKERS, &["errors.deadletterqueue.topic.name=typo"]);
+    let listed = cluster.cli(&["dead-letters", "list", WORKERS]);
+    assert!(listed.code == Some(0) && listed.err.contains("typo does not exist"), "{listed:?}");
 }

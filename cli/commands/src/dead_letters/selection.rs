@@ -71,6 +71,14 @@ impl SelectionArgs {
             );
             return Err(CliError::new(Failure::NotFound, message));
         }
+        if described.ranges.is_empty() {
+            eprintln!(
+                "vltava: warning: the dead-letter topic {} does not exist. If the group had another one, set {} back \
+                 to see its dead letters",
+                one_line(&described.topic),
+                DEAD_LETTER_TOPIC.name()
+            );
+        }
         let filter = DeadLetterFilter {
             key: self.key.clone().map(Into::into),
             reason: self.reason.clone().unwrap_or_default(),

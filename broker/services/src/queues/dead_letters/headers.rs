@@ -25,6 +25,8 @@ pub struct Letter {
     pub copy: Option<Record>,
     /// The state when the copy was made. `None` outside a transaction, and if an earlier release wrote it.
     pub transaction: Option<TransactionState>,
+    /// The source topic's partition count when the record failed, if the group had key ordering.
+    pub partition_count: Option<u32>,
 }
 
 /// The state of a record's transaction, as `read_committed` consumers see it.
@@ -92,6 +94,11 @@ pub fn of_letter(
     headers.map(|(name, value)| RecordHeader::new(format!("{PREFIX}{name}"), Some(value.into()))).collect()
 }
 
+/// Lets a redrive tell whether added partitions have moved the record's key.
+pub fn partition_count(count: u32) -> RecordHeader {
+    RecordHeader::new(format!("{PREFIX}partition.count"), Some(count.to_string().into()))
+}
+
 impl Letter {
     /// `None` unless the record is a dead letter of this group.
     pub fn parse(mut record: Record, group: &GroupId) -> Option<Self> {
@@ -118,6 +125,7 @@ impl Letter {
             reason: text(&own, "message").unwrap_or_default().to_owned(),
             may_be_repeated: text(&own, "repeated").is_some(),
             transaction: text(&own, "transaction").map(TransactionState::parse),
+            partition_count: parsed::<u32>(&own, "partition.count").filter(|count| *count > 0),
             copy: has_copy.then_some(record),
         })
     }

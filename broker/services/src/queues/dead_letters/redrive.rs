@@ -84,6 +84,7 @@ pub async fn redrive(
             let topic = to.clone().map_or_else(|| source_topic(broker, caller, &letter.source), Ok)?;
             // The header of an earlier redrive does not count towards the size either.
             headers::set_redriven_for(&mut record.headers, None, &topic.name);
+            redrive_rules::check_not_dead_letter_topic(broker, &partition.group, &topic)?;
             redrive_rules::check_destination(broker, &topic, &record).await?;
             Ok::<_, Refusal>((topic, record))
         };
@@ -101,7 +102,7 @@ pub async fn redrive(
             results.retain(|offset, _| *offset < letter.offset);
             break;
         }
-        let target = topic.topic_partition(target_partition(broker, &topic, &letter.source, &record));
+        let target = topic.topic_partition(target_partition(broker, &topic, letter, &record));
         records.push(Redriven { letter: letter.offset, target, record });
     }
     if records.is_empty() {
@@ -239,16 +240,21 @@ fn source_topic(state: &BrokerState, caller: &Caller, source: &Source) -> Result
     writable(state, caller, id.map_or(TopicRef::named(&source.topic), TopicRef::with_id))
 }
 
-/// The partition of the same number, unless the topics differ in theirs: then a key decides.
+/// The partition of the same number, unless the topics differ in their counts or an ordered key has moved.
 fn target_partition(
     state: &BrokerState,
     topic: &TopicImage,
-    source: &Source,
+    letter: &Letter,
     record: &Record,
 ) -> PartitionIndex {
+    let source = &letter.source;
     let count = topic.partition_count();
     let source_count = source.topic_id.and_then(|id| state.image().topic(id).map(|it| it.partition_count()));
-    match record.key.as_deref().filter(|_| source_count != Some(count)) {
+    // A record that another partitioner has placed stays, because its key's new partition is unknown.
+    let follows_key = |key: &[u8]| {
+        letter.partition_count.is_some_and(|earlier| partition_of_key(key, earlier) == source.partition)
+    };
+    match record.key.as_deref().filter(|key| source_count != Some(count) || follows_key(key)) {
         Some(key) => partition_of_key(key, count),
         None => PartitionIndex::new(source.partition.get() % count),
     }

@@ -2,7 +2,8 @@
 //! the records that would harm those readers.
 
 use vltava_broker_core::state::BrokerState;
-use vltava_metadata::TopicImage;
+use vltava_coordinator::GroupId;
+use vltava_metadata::{Image, TopicImage};
 use vltava_model::batch::Record;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, Refusal};
@@ -10,6 +11,7 @@ use vltava_model::{ErrorCode, Refusal};
 use super::encoder::BatchEncoder;
 use super::headers::{Letter, TransactionState};
 use super::originals::Originals;
+use super::topic::is_dead_letter_topic_of;
 
 /// The controller refuses loops of `deliver.to`, and chains that are much shorter than this.
 const HOPS_MAX: usize = 1_000;
@@ -51,8 +53,7 @@ pub async fn check_destination(
 /// Looking for a newer record with the key would not be enough, because one can arrive before the append.
 pub fn check_not_compacted(state: &BrokerState, topic: &TopicImage) -> Result<(), Refusal> {
     let image = state.image();
-    let mut topic = topic;
-    for _ in 0..HOPS_MAX {
+    for topic in delivery_chain(state, &image, topic) {
         let config = state.topic_config(topic.id);
         if config.cleanup.compact
             && !config.allows_unsafe_redrive
@@ -66,10 +67,40 @@ pub fn check_not_compacted(state: &BrokerState, topic: &TopicImage) -> Result<()
             );
             return Err(Refusal::new(ErrorCode::PolicyViolation, message));
         }
-        let Some(next) = config.delivery.as_ref().and_then(|it| image.topic_named(&it.target)) else { break };
-        topic = next;
     }
     Ok(())
+}
+
+/// In the group's own dead-letter topic, a record would be neither a job nor an open dead letter.
+pub fn check_not_dead_letter_topic(
+    state: &BrokerState,
+    group: &GroupId,
+    topic: &TopicImage,
+) -> Result<(), Refusal> {
+    let image = state.image();
+    let own = delivery_chain(state, &image, topic)
+        .find(|it| is_dead_letter_topic_of(state, group.as_str(), &it.name));
+    let Some(own) = own else { return Ok(()) };
+    let message = format!(
+        "'{}' is the dead-letter topic of group '{group}', where the record would be neither retried nor listed: \
+         choose another topic with --to, or omit that flag",
+        own.name
+    );
+    Err(Refusal::new(ErrorCode::PolicyViolation, message))
+}
+
+/// The topic, and those that its records reach through `deliver.to`.
+fn delivery_chain<'a>(
+    state: &'a BrokerState,
+    image: &'a Image,
+    first: &'a TopicImage,
+) -> impl Iterator<Item = &'a TopicImage> {
+    std::iter::successors(Some(first), move |topic| {
+        let config = state.topic_config(topic.id);
+        let next: &TopicImage = image.topic_named(&config.delivery.as_ref()?.target)?;
+        Some(next)
+    })
+    .take(HOPS_MAX)
 }
 
 /// Why `read_committed` consumers must not see the record, if they must not.

@@ -113,6 +113,6 @@ pub fn is_looping(state: &BrokerState, group: &GroupId, source: &str, record: &R
         && headers::groups_of(record).last().is_some_and(|last| is_dead_letter_topic_of(state, last, source))
 }
 
-fn is_dead_letter_topic_of(state: &BrokerState, group: &str, topic: &str) -> bool {
+pub fn is_dead_letter_topic_of(state: &BrokerState, group: &str, topic: &str) -> bool {
     configs::share_group(&state.image(), &state.options, group).dead_letter_topic.as_deref() == Some(topic)
 }

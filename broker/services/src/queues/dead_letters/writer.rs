@@ -133,7 +133,12 @@ async fn build(
 ) -> Result<Option<Record>, Refusal> {
     let source = queue.handle.partition();
     let source_name = queue.handle.shared().topic_name();
-    let headers = headers::of_letter((&queue.group, &*source_name, source), letter, may_be_repeated);
+    let mut headers = headers::of_letter((&queue.group, &*source_name, source), letter, may_be_repeated);
+    if queue.config.load().keeps_key_order {
+        headers.extend(
+            state.image().topic(source.topic).map(|it| headers::partition_count(it.partition_count())),
+        );
+    }
     // A record that the topic can't take must not stop the group. Its dead letter still says where it is.
     let mut without_copy = Record { offset: letter.offset, timestamp_ms: 0, key: None, value: None, headers };
     let is_copied = queue.config.load().copies_dead_letters;
