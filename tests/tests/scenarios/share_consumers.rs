@@ -255,3 +255,22 @@ fn a_topic_that_is_recreated_without_members_starts_at_its_first_record() {
     wait_position(&cluster, WORKERS, (0, 1));
     assert_eq!(consume(), "new\n");
 }
+
+#[test]
+fn a_backoff_outlasts_the_last_member_but_not_a_reset() {
+    let cluster = single("");
+    configure(&cluster, WORKERS, &["share.release.backoff.mode=fixed", "share.release.backoff.ms=10m"]);
+    let release_next = || {
+        let mut worker = Worker::join(&cluster, WORKERS, JOBS);
+        let seen = worker.work(1, |_| AcknowledgeType::Release);
+        worker.close();
+        seen
+    };
+    for job in ["first", "second"] {
+        produce(&cluster, &format!("{job}\n"));
+        assert_eq!(release_next(), [(job.to_owned(), 1)]);
+    }
+    produce(&cluster, "third\n");
+    cluster.cli(&["groups", "reset-offsets", WORKERS, "--topic", JOBS, "--to-earliest"]).ok();
+    assert_eq!(release_next(), [("first".to_owned(), 1)]);
+}

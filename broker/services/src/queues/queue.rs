@@ -155,9 +155,9 @@ impl Queue {
         match &mut *self.phase() {
             Phase::Loading(members) => _ = members.insert(member.clone()),
             Phase::Serving(machine) => {
+                // The group may have been empty, and reset, while a delay or a dead member's session kept this open.
+                machine.verify_ownership();
                 machine.join(member);
-                // The group may have been empty, and reset, while the session of a dead member kept this open.
-                machine.store_again();
             }
             Phase::Closed(..) => {}
         }

@@ -140,9 +140,22 @@ impl SharePartition {
         self.version.0 += 1;
     }
 
-    /// Whether it can be dropped: it has no members, nothing to store and no dead letters to write.
+    /// A group without members may have been reset or deleted, so its records are withheld until the next write
+    /// succeeds. Call this before a member joins.
+    pub fn verify_ownership(&mut self) {
+        if self.members.is_empty() {
+            self.stored = None;
+        }
+        self.store_again();
+    }
+
+    /// Whether it can be dropped: it has no members, nothing to store, no dead letters to write, and no backoff
+    /// delays, which are not stored.
     pub fn is_idle(&self) -> bool {
-        self.members.is_empty() && !self.has_unstored() && self.dead_letters().next().is_none()
+        self.members.is_empty()
+            && !self.has_unstored()
+            && self.dead_letters().next().is_none()
+            && self.next_tick().is_none()
     }
 
     /// Whether a member holds any record.
