@@ -194,3 +194,26 @@ fn a_new_group_gets_safe_defaults_and_an_existing_one_a_warning() {
     assert!(existing.err.contains("no dead-letter topic"), "{existing:?}");
     assert_eq!(configs("old"), before);
 }
+
+#[test]
+fn a_job_that_outlasts_a_fixed_lock_fails_with_the_cause() {
+    let cluster = single("");
+    let configs = [
+        "share.key.order=true",
+        "share.renew.acknowledge.enable=false",
+        "share.record.lock.duration.ms=1000",
+        "share.delivery.count.limit=2",
+    ];
+    configure(&cluster, WORKERS, &configs);
+    cluster.cli_with(&["produce", JOBS, "--key", "k"], b"long\n").ok();
+    let pool = Pool::start(&cluster, &[], SCRIPT);
+    wait_position(&cluster, WORKERS, (1, 0));
+    let begun = lines(&cluster, "begun", 1);
+    assert!(begun.is_sorted_by(|a, b| a < b), "an attempt ran twice: {begun:?}");
+    pool.interrupt();
+    let (_, said) = pool.end(&cluster);
+    assert!(
+        said.contains("share.renew.acknowledge.enable is false") && !said.contains(" 0 failed"),
+        "{said}"
+    );
+}

@@ -29,12 +29,15 @@ struct WaitingJob {
     needs_isolation: bool,
     /// When it is given back or renewed.
     due: Instant,
+    fixed_until: Option<Instant>,
 }
 
 struct HeldJob {
     /// `None` once it is lost.
     lock: Option<Lock>,
     is_watched: bool,
+    /// The latest possible end of a lock that can't be renewed.
+    fixed_until: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -62,7 +65,15 @@ impl Jobs {
     }
 
     pub fn add(&mut self, lock: Lock, job: Job, needs_isolation: bool, now: Instant) {
-        self.surplus.push_back(WaitingJob { lock, job, needs_isolation, due: now + SURPLUS_TIME });
+        let fixed_until =
+            job.has_fixed_lock.then(|| now + Duration::from_millis(job.lock_duration_ms.into()));
+        self.surplus.push_back(WaitingJob {
+            lock,
+            job,
+            needs_isolation,
+            due: now + SURPLUS_TIME,
+            fixed_until,
+        });
     }
 
     /// The next job that the worker has room for, with its id.
@@ -81,7 +92,10 @@ impl Jobs {
         if next.needs_isolation {
             self.last_isolated_id = self.last_id;
         }
-        self.held.insert(self.last_id, HeldJob { lock: Some(next.lock), is_watched: false });
+        self.held.insert(
+            self.last_id,
+            HeldJob { lock: Some(next.lock), is_watched: false, fixed_until: next.fixed_until },
+        );
         Some(Job { id: self.last_id, ..next.job })
     }
 
@@ -109,6 +123,11 @@ impl Jobs {
 
     pub fn lock(&self, id: u64) -> Option<Lock> {
         self.held.get(&id)?.lock
+    }
+
+    /// The leader may already have locked such a record again, so giving it back would undo the next attempt.
+    pub fn has_expired(&self, id: u64, now: Instant) -> bool {
+        self.held.get(&id).and_then(|job| job.fixed_until).is_some_and(|until| until <= now)
     }
 
     pub fn held_locks(&self) -> Vec<Lock> {

@@ -313,7 +313,9 @@ impl Worker {
                 Refusal::new(ErrorCode::InvalidRecordState, format!("the worker holds no job {id}"));
             return self.send_result(id, Some(refusal.into())).await;
         }
-        let lock = self.jobs.lock(id);
+        let is_late =
+            acknowledge_type == AcknowledgeType::GiveBack && self.jobs.has_expired(id, Instant::now());
+        let lock = self.jobs.lock(id).filter(|_| !is_late);
         if acknowledge_type != AcknowledgeType::Renew {
             self.jobs.remove(id);
         }

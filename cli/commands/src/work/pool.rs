@@ -232,7 +232,10 @@ impl Pool {
                 let action = self.settle(&running, outcome);
                 self.send(running.stream, action);
             }
-            None => self.supersede(&running),
+            None => {
+                self.failed += u64::from(running.has_timed_out);
+                self.supersede(&running);
+            }
         }
         if running.stream < self.streams {
             self.update_grant();

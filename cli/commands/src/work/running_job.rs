@@ -12,6 +12,9 @@ use super::terminal::report;
 /// The lock of a job is extended so many times within its duration.
 const EXTENSIONS_PER_LOCK: u32 = 3;
 
+const FIXED_LOCK_EXPIRED: &str =
+    "it ran longer than share.record.lock.duration.ms, and share.renew.acknowledge.enable is false";
+
 pub struct RunningJob {
     /// The latest delivery of its record.
     pub job: Job,
@@ -19,6 +22,8 @@ pub struct RunningJob {
     pub stream: u64,
     pub task: AbortHandle,
     pub is_killed: bool,
+    /// Whether it was killed for running longer than a lock that can't be renewed.
+    pub has_timed_out: bool,
     /// `None` if the lock is fixed or lost.
     extend_at: Option<Instant>,
     /// When the extensions without a result were sent.
@@ -31,7 +36,16 @@ impl RunningJob {
     pub fn new(job: Job, stream: u64, task: AbortHandle, now: Instant) -> Self {
         let extend_at = (!job.has_fixed_lock).then(|| now + lock_duration(&job) / EXTENSIONS_PER_LOCK);
         let locked_until = Some(now + lock_duration(&job));
-        Self { job, stream, task, is_killed: false, extend_at, unconfirmed: VecDeque::new(), locked_until }
+        Self {
+            job,
+            stream,
+            task,
+            is_killed: false,
+            has_timed_out: false,
+            extend_at,
+            unconfirmed: VecDeque::new(),
+            locked_until,
+        }
     }
 
     pub fn name(&self) -> String {
@@ -55,7 +69,12 @@ impl RunningJob {
     /// Returns whether an extension has to be sent.
     pub fn tick(&mut self, now: Instant) -> bool {
         if self.job.is_ordered && self.locked_until.is_some_and(|until| until <= now) {
-            self.lose_lock("it was not extended in time");
+            self.has_timed_out = self.job.has_fixed_lock;
+            self.lose_lock(if self.has_timed_out {
+                FIXED_LOCK_EXPIRED
+            } else {
+                "it was not extended in time"
+            });
         }
         let is_due = self.extend_at.take_if(|at| *at <= now).is_some();
         if is_due {
