@@ -147,6 +147,7 @@ pub async fn run(args: ConfigsArgs, context: &Context) -> CliResult {
                 validate_only,
             };
             let is_route_changed = request.set.contains_key(DELIVER_TO.name());
+            schedule_warnings::unset_target(&admin, &view.name, &request).await;
             admin.alter_configs(request).await?;
             if is_route_changed && !validate_only {
                 schedule_warnings::partition_counts(&admin, &view.name).await;

@@ -12,6 +12,7 @@ use crate::share_groups::{self, JOBS, WORKERS, configure, single, wait_position}
 use crate::support::create;
 use crate::transactional_producer::{Producer, Protocol, ask};
 use crate::warnings::{wait_cleared, wait_warned};
+use crate::workers::{Pool, lines};
 
 const REPLACE: [(&str, &str); 1] = [("deliver-replace", "")];
 
@@ -89,4 +90,23 @@ fn a_cancellation_behind_an_open_transaction_applies_and_the_hold_is_reported() 
     wait_cleared(&cluster, "delivery-held");
     assert_eq!(values(&records(&cluster, ORDERS, 2)), ["kept", "behind"]);
     cluster.assert_healthy();
+}
+
+#[test]
+fn commands_warn_when_they_bypass_a_schedule() {
+    let cluster = single("");
+    let send = || cluster.cli_with(&["produce", JOBS, "--header", "deliver-after=1h"], b"job\n").err;
+    assert!(send().contains("deliver-after has no effect"));
+    cluster.cli(&["topics", "alter", JOBS, "--config", TO_ORDERS]).ok();
+    assert!(!send().contains("warning"));
+    wait_waiting(&cluster, JOBS, 1);
+
+    let _pool = Pool::start(&cluster, &[], "true");
+    let said = lines(&cluster, "said", 2).concat();
+    assert!(said.contains("run before they are due"), "{said}");
+
+    for command in [["topics", "alter", JOBS, "--dry-run"], ["configs", "alter", "--topic", JOBS]] {
+        let unset = cluster.cli(&[&command[..], &["--delete-config", "deliver.to"]].concat());
+        assert!(unset.code == Some(0) && unset.err.contains("records are waiting in jobs"), "{unset:?}");
+    }
 }

@@ -30,6 +30,7 @@ use crate::client;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
 use crate::output::{self, Format};
+use crate::schedule_warnings;
 use crate::signals::Signals;
 use crate::text::{self, Separator};
 
@@ -179,6 +180,12 @@ pub async fn run(args: ProduceArgs, context: &Context) -> CliResult {
         // Nothing was read yet.
         signal = signals.first() => signal.exit(),
     }
+    schedule_warnings::ignored_headers(
+        &client::admin_of(client.clone(), context),
+        &args.topic,
+        &args.headers,
+    )
+    .await;
     if args.file.is_none() && io::stdin().is_terminal() {
         let unit = if args.input == InputKind::Whole { "The whole input" } else { "A line" };
         eprintln!("{unit} is a record; Ctrl-D ends.");

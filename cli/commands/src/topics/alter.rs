@@ -110,6 +110,7 @@ async fn alter(args: &AlterArgs, admin: &Admin) -> CliResult<AlterReport> {
             clear: args.delete_configs.clone(),
             validate_only,
         };
+        schedule_warnings::unset_target(admin, &args.name, &request).await;
         admin.alter_configs(request).await?;
     }
     if let Some(total_count) = args.partitions {

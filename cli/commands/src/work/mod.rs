@@ -29,6 +29,7 @@ use crate::client;
 use crate::context::Context;
 use crate::exit::CliResult;
 use crate::global_flags::seconds;
+use crate::schedule_warnings;
 use crate::signals::Signals;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -81,5 +82,11 @@ pub async fn run(args: WorkArgs, context: &Context) -> CliResult {
     let member_id = format!("{:032x}", rand::random::<u128>());
     let join =
         JoinQueue { member_id, group_id: args.group, topics: args.topics, grant: args.parallel, client_id };
-    pool::run(client::connect(context)?, join, program, &signals).await
+    let client = client::connect(context)?;
+    // In the background, so that an unavailable cluster does not delay the handling of signals.
+    tokio::spawn(schedule_warnings::early_jobs(
+        client::admin_of(client.clone(), context),
+        join.topics.clone(),
+    ));
+    pool::run(client, join, program, &signals).await
 }
