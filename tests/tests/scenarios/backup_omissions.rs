@@ -13,6 +13,7 @@ use crate::backups::{
     spawn_slow,
 };
 use crate::scheduled_delivery::{ORDERS, eventually, single};
+use crate::share_groups::{WORKERS, configure};
 use crate::support::create;
 
 #[test]
@@ -137,4 +138,23 @@ fn a_wrong_empty_or_half_copied_store_is_named_and_left_alone() {
     assert_eq!(files(dir.path(), "segment").len(), 1);
     backup(&cluster, "prune", &url, &["--keep", "1", "--delete-orphans"]).ok();
     assert_eq!(files(dir.path(), "segment").len(), 0);
+}
+
+#[test]
+fn a_restore_names_the_share_groups_whose_configs_it_omits() {
+    let (_dir, url) = directory();
+    let cluster = single("");
+    create(&cluster, ORDERS, 1, 1, &[]);
+    produce(&cluster, ORDERS, numbered(0..1));
+    configure(&cluster, WORKERS, &[]);
+    cluster.cli(&["consume", ORDERS, "--share-group", WORKERS, "--max-messages", "1"]).ok();
+    let new = single("");
+    let has_note = |flags: &[&str]| {
+        report(&new, "restore", &url, flags)["notes"].to_string().contains("share groups: workers")
+    };
+    backup(&cluster, "create", &url, &[]).ok();
+    assert!(!has_note(&["--dry-run"]));
+    assert!(has_note(&["--dry-run", "--topic", ORDERS]));
+    backup(&cluster, "create", &url, &["--topic", ORDERS]).ok();
+    assert!(has_note(&["--backup", "2"]));
 }

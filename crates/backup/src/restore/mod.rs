@@ -203,6 +203,9 @@ pub async fn restore(
     }
     let restored = groups::positions(&saved_groups, consistent, &targets);
     report.groups = restored.groups.len() as u64;
+    if !options.topics.is_empty() || !backup.summary.selection.is_empty() {
+        report.notes.extend(group_configs_note(&restored.groups));
+    }
     report.moved_positions = restored.moved;
     let pinned = if options.is_dry_run {
         targets.iter().map(|target| target.plan.pinned.clone()).collect()
@@ -244,6 +247,17 @@ fn wanted_groups(
         notes.push(format!("without --with-groups, these groups get no positions in the copy, which would add to their lag: {names}"));
     }
     Vec::new()
+}
+
+/// A worker sets no defaults for an existing group, which would then drop its failed jobs.
+fn group_configs_note(groups: &[CatalogGroup]) -> Option<String> {
+    let names = some_of(groups.iter().filter(|it| it.is_share_group).map(|it| &it.group_id));
+    (!names.is_empty()).then(|| {
+        format!(
+            "a backup or restore with --topic omits group configs, such as the dead-letter topic and key ordering; check \
+             `vltava configs describe --group` before you start these share groups: {names}"
+        )
+    })
 }
 
 fn disk_note(target: &Target<'_>, defaults: &Defaults) -> Option<String> {
