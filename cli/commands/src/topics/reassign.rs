@@ -52,7 +52,7 @@ pub struct ReassignArgs {
     #[arg(long, value_name = "P", requires = "name")]
     partition: Option<u32>,
 
-    /// Target brokers
+    /// Target brokers. A whole topic keeps its replication factor: change that with `topics alter --replication-factor`
     #[arg(long, value_name = "BROKERS", value_delimiter = ',', requires = "name")]
     to: Vec<u32>,
 
