@@ -6,6 +6,7 @@ use vltava_model::value_types::ValueType;
 use vltava_proto::v1::operand::Value;
 use vltava_proto::v1::{Comparison, FieldCondition, Header, Operand};
 
+use crate::decimals::decimal_key;
 use crate::filter::{FilterError, OPERANDS_MAX};
 use crate::json::{PATH_NAMES_MAX, Scalar};
 use crate::path::JsonPath;
@@ -17,6 +18,8 @@ pub(crate) struct Field {
     is_bound: bool,
     /// The bound in milliseconds since the epoch, if it spells a date or a time.
     bound_ms: Option<i64>,
+    /// The unrounded key of the operand, if that is one number with its digits.
+    decimal: Option<String>,
     comparison: Comparison,
     /// Sorted.
     operands: Vec<Scalar<'static>>,
@@ -50,10 +53,18 @@ impl Field {
             [Scalar::Text(text)] if is_bound => absolute_time(text),
             _ => None,
         };
+        let decimal = match &condition.operands[..] {
+            [Operand { value: Some(Value::Bound(text)) }] => decimal_key(text),
+            [Operand { value: Some(Value::Text(text)) }, other] if scalar(other) == number(text) => {
+                decimal_key(text)
+            }
+            _ => None,
+        };
         Ok(Self {
             path: JsonPath { names: condition.path.clone() },
             is_bound,
             bound_ms,
+            decimal,
             comparison,
             operands,
         })
@@ -65,6 +76,8 @@ impl Field {
         let time_order = self.bound_ms.and_then(|ms| {
             Some(times::nanos(&value, value_type?)?.cmp(&(i128::from(ms) * times::NANOS_PER_MS)))
         });
+        let decimal = self.decimal.as_ref().filter(|_| value_type == Some(ValueType::Decimal));
+        let decimal_order = decimal.and_then(|key| Some(decimal_key(json.trim_matches('"'))?.cmp(key)));
         if self.is_bound {
             value = match (value, &self.operands[0]) {
                 (value @ Scalar::Text(_), Scalar::Text(_)) if json.starts_with('"') => value,
@@ -77,7 +90,7 @@ impl Field {
         let against = |operand: Option<&Scalar<'_>>| match value_type {
             // SQLite sorts blobs after all other values.
             Some(ValueType::Bytes) if !self.is_bound => Some(Ordering::Greater),
-            _ => time_order.or_else(|| value.compare(operand?)),
+            _ => time_order.or(decimal_order).or_else(|| value.compare(operand?)),
         };
         let has = |value: &Scalar<'_>| {
             self.operands.binary_search_by(|it| it.compare(value).unwrap_or(Ordering::Less)).is_ok()
@@ -88,8 +101,8 @@ impl Field {
                 || (matches!(json, "true" | "false" | "null" | "NaN") && has(&Scalar::Text(json.into())))
         };
         match self.comparison {
-            Comparison::Equal => is_equal(),
-            Comparison::NotEqual => !is_equal(),
+            Comparison::Equal => decimal_order.map_or_else(is_equal, Ordering::is_eq),
+            Comparison::NotEqual => !decimal_order.map_or_else(is_equal, Ordering::is_eq),
             Comparison::Less => against(self.operands.last()).is_some_and(Ordering::is_lt),
             Comparison::AtMost => against(self.operands.last()).is_some_and(Ordering::is_le),
             Comparison::Greater => against(self.operands.first()).is_some_and(Ordering::is_gt),
@@ -132,6 +145,9 @@ pub fn parse_field(text: &str) -> Result<FieldCondition, FilterError> {
         || (!is_equality && (value.is_empty() || value.starts_with(['<', '>'])))
     {
         return Err(FilterError::NoField);
+    }
+    if !is_equality && times::is_unusable_time(value) {
+        return Err(FilterError::NoAbsoluteTime);
     }
     let text = serde_json::from_str(value).unwrap_or_else(|_| value.to_owned());
     let operands = match Scalar::of_number(value) {

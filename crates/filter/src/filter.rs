@@ -26,6 +26,10 @@ pub enum FilterError {
     UnknownComparison,
     #[error("write a field, one of = != < <= > >=, and a value, as in customer.id=17")]
     NoField,
+    #[error(
+        "compare a field with a valid absolute time such as 2026-12-01T10:00Z, or put text in double quotes"
+    )]
+    NoAbsoluteTime,
     #[error(transparent)]
     Path(#[from] PathError),
 }

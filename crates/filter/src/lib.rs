@@ -9,10 +9,12 @@
 //! | `spelling` | normalizes JSON escapes and whitespace |
 //! | `path` | the JSON path syntax |
 //! | [`times`] | decoded dates and times as instants |
+//! | `decimals` | the exact order of decimals |
 //! | `fields` | conditions on fields of JSON |
 //! | [`json`] | finds a field |
 
 mod batch;
+mod decimals;
 mod fields;
 mod filter;
 pub mod json;
@@ -24,6 +26,7 @@ mod text_finder;
 pub mod times;
 
 pub use batch::BatchSearch;
+pub use decimals::decimal_key;
 pub use fields::{parse_field, parse_header};
 pub use filter::{Counts, Filter, FilterError, OPERANDS_MAX, RecordParts, TEXT_BYTES_MAX};
 pub use path::{JsonPath, PathError};

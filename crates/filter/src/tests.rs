@@ -241,6 +241,10 @@ fn batches_give_what_a_plain_loop_gives() {
 fn decoded_fields_compare_by_their_types() {
     use vltava_model::value_types::{TimeUnit, ValueType};
     for (condition, json, value_type, is_met) in [
+        ("a>1", r#""1.000000000000000001""#, ValueType::Decimal, true),
+        ("a<-1", r#""-1.000000000000000001""#, ValueType::Decimal, true),
+        ("a=-0.0", r#""0.00""#, ValueType::Decimal, true),
+        ("a=1.000000000000000002", r#""1.000000000000000001""#, ValueType::Decimal, false),
         ("a=9.5", r#""9.50""#, ValueType::Decimal, true),
         (r#"a="9.50""#, r#""9.50""#, ValueType::Decimal, true),
         ("a>=2026-12-01", "1796083200000000", ValueType::Timestamp(TimeUnit::Micros), true),
@@ -258,5 +262,15 @@ fn decoded_fields_compare_by_their_types() {
         let types = [(5, value_type)].into_iter().collect();
         let filter = Filter::new(&field(condition)).unwrap();
         assert_eq!(filter.matches_typed(&record, &types, &mut Counts::default()), is_met, "{condition}");
+    }
+}
+
+#[test]
+fn a_bound_that_only_looks_like_a_usable_time_is_rejected() {
+    for condition in ["at>-1h", "at<=2h", "at>2026-13-01"] {
+        assert_eq!(parse_field(condition), Err(FilterError::NoAbsoluteTime), "{condition}");
+    }
+    for condition in ["at=-1h", r#"at>"-1h""#, "at>-1.5", "at>10:00", "at>2026-12", "name>m"] {
+        assert!(parse_field(condition).is_ok(), "{condition}");
     }
 }

@@ -43,3 +43,11 @@ pub(crate) fn absolute_time(text: &str) -> Option<i64> {
     let at = |now_ms| parse_time(text, now_ms, &Utc).ok().map(|time| time.ms);
     at(0).filter(|ms| text.starts_with(|it: char| it.is_ascii_digit()) && at(1_000) == Some(*ms))
 }
+
+/// Whether `text` is a relative time or an invalid date, which a filter would silently compare as text.
+pub(crate) fn is_unusable_time(text: &str) -> bool {
+    let is_date = matches!(text.as_bytes(), [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _, ..]);
+    text.parse::<f64>().is_err()
+        && absolute_time(text).is_none()
+        && (is_date || parse_time(text, 0, &Utc).is_ok())
+}
