@@ -6,12 +6,12 @@ use rusqlite::types::ValueRef;
 use vltava_filter::json::PATH_NAMES_MAX;
 use vltava_model::value_types::ValueType;
 
-use super::selects::Role;
+use super::selects::{Body, Role};
 use super::{Affinity, Binder, Edit, Operand, Origin, Result, Type};
 use crate::conversions::{TYPE_FUNCTIONS, is_long_integer};
 use crate::functions::SqlPath;
 use crate::sample::Profile;
-use crate::syntax::{Expr, ExprKind, Relation, Select};
+use crate::syntax::{Expr, ExprKind, Relation};
 use crate::text::is_one_of;
 use crate::times::Scale;
 
@@ -19,7 +19,7 @@ const TEXT_FUNCTIONS: &str =
     "date datetime format hex lower ltrim printf replace rtrim strftime substr substring time trim upper";
 const NUMBER_FUNCTIONS: &str = "abs avg count julianday length round sum total unixepoch";
 /// These return one of the values of their first argument.
-const SELECTING_FUNCTIONS: &str = "first_value lag last_value lead nth_value nullif";
+const SELECTING_FUNCTIONS: &str = "first_value lag last_value lead nth_value";
 
 impl Origin {
     pub fn join(self, names: Vec<String>) -> Option<Self> {
@@ -90,7 +90,7 @@ impl Operand {
 impl Binder<'_> {
     pub fn expr(&mut self, expr: &Expr) -> Result<Operand> {
         if let ExprKind::Subquery(select) = &expr.kind {
-            return self.subquery(select);
+            return self.select(select, Role::Subquery).map(Self::subquery);
         }
         let mut children = Vec::new();
         for child in &expr.children {
@@ -102,8 +102,7 @@ impl Binder<'_> {
         self.node(expr, children)
     }
 
-    fn subquery(&mut self, select: &Select) -> Result<Operand> {
-        let body = self.select(select, Role::Subquery)?;
+    fn subquery(body: Body) -> Operand {
         let members: Vec<_> = (0..)
             .zip(body.columns)
             .map(|(index, column)| Operand {
@@ -113,14 +112,14 @@ impl Binder<'_> {
             })
             .collect();
         let of_type = members.first().map(|it| it.of_type.clone()).unwrap_or_default();
-        Ok(Operand {
+        Operand {
             sql: format!("({})", body.sql),
             of_type,
             members,
             is_subquery: true,
             is_unrepeatable: true,
             ..Operand::default()
-        })
+        }
     }
 
     fn assemble(&self, expr: &Expr, children: &[Operand]) -> Operand {
@@ -177,7 +176,18 @@ impl Binder<'_> {
                 operand.of_type = Type { time: None, ..children.remove(0).of_type };
             }
             ExprKind::Cast(name) => operand.of_type.affinity = Affinity::of_type_name(name),
-            ExprKind::InTable => self.binding.coercions.converts_columns = true,
+            ExprKind::Table(name) => {
+                let table = name.as_ref().and_then(|name| {
+                    self.common_tables.iter().rfind(|it| it.name.eq_ignore_ascii_case(name))
+                });
+                match table {
+                    Some(table) => {
+                        let sql = format!("select * from {}", operand.sql);
+                        operand = Self::subquery(Body { sql, columns: table.columns.clone() });
+                    }
+                    None => self.binding.coercions.converts_columns = true,
+                }
+            }
             _ => {}
         }
         Ok(operand)
@@ -202,6 +212,22 @@ impl Binder<'_> {
                 }
                 operand.of_type = self.type_at(self.follow(first.origin, &expr.children[1]))?;
                 return Ok(operand.with_declared_type());
+            }
+            ("nullif", 2) => {
+                let original = arguments[0].sql.clone();
+                let mut pair = arguments.to_vec();
+                self.compare(Relation::Identity, pair.iter_mut().collect(), None);
+                if pair[0].sql == original {
+                    arguments[1].sql.clone_from(&pair[1].sql);
+                } else if !pair[0].is_unrepeatable {
+                    let sql = format!("iif(({}) = ({}), null, {original})", pair[0].sql, pair[1].sql);
+                    return Ok(Operand {
+                        of_type: first,
+                        is_unrepeatable: true,
+                        ..Operand::combining(sql, &pair)
+                    });
+                }
+                first
             }
             ("min" | "max", _) => {
                 if first.time == Some(Scale::Record) {

@@ -9,7 +9,7 @@ use super::scope::{Provider, Source, SourceColumn};
 use super::{Affinity, Binder, Edit, Operand};
 use crate::join_keys;
 use crate::syntax::{Join, JoinKind, Relation};
-use crate::text::quote;
+use crate::text::{self, quote};
 
 /// Whether SQLite's own `=` already has the meaning of a join.
 fn is_native(left: &Operand, right: &Operand) -> bool {
@@ -24,6 +24,19 @@ fn find<'a>(sources: &'a mut [Source], side: &Range<usize>, name: &str) -> Optio
         .iter_mut()
         .flat_map(|it| &mut it.columns)
         .find(|it| it.name.eq_ignore_ascii_case(name))
+}
+
+/// A subquery around a topic has no `rowid` or schema, and exposes fields that could capture an unqualified name.
+fn can_wrap(topic: &Source, sql: &str) -> bool {
+    text::tokens(sql).zip(text::tokens(sql).skip(1)).all(|((_, before), (_, token))| {
+        let name = text::unquote(token);
+        let is_field = topic.columns.iter().any(|it| it.is_hidden && it.name.eq_ignore_ascii_case(&name));
+        if is_field {
+            before == "." || token.starts_with('\'')
+        } else {
+            !text::is_one_of(token, "rowid oid _rowid_ main indexed")
+        }
+    })
 }
 
 fn shared_names(sources: &[Source], join: &Join) -> Vec<String> {
@@ -101,13 +114,17 @@ impl Binder<'_> {
         let column = operand.column?;
         // A table of an enclosing select is constant here, and needs no index.
         let id = operand.sources.first().filter(|id| id.scope + 1 == self.scopes.len())?;
+        let sql = self.sql;
         let scope = Some(self.scope()).filter(|scope| scope.is_addressable())?;
         let source = &mut scope.sources[id.index];
         match source.provider {
             Provider::Topic(_) if scope.joining_group == Some(source.group) => {}
-            Provider::Subquery => _ = source.join_keys.insert(column),
+            // A parenthesized join does not pass hidden columns on.
+            Provider::Topic(_) if source.is_wrapped || can_wrap(source, sql) => source.is_wrapped = true,
+            Provider::Subquery => source.is_wrapped = true,
             _ => return None,
         }
+        source.join_keys.insert(column);
         Some(format!("{}.{}", quote(&source.name), join_keys::column_name(column)))
     }
 

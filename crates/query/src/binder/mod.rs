@@ -29,6 +29,9 @@ use crate::statement::{QueryError, Run};
 use crate::syntax::{self, Span};
 use crate::times::Scale;
 
+const STACK_BYTES_MIN: usize = 2 << 20;
+const STACK_BYTES_PER_LEVEL: usize = 16 << 10;
+
 type Result<T> = std::result::Result<T, QueryError>;
 
 #[derive(Default)]
@@ -118,6 +121,21 @@ struct Edit {
 
 /// SQLite must have accepted the statement.
 pub fn bind(sql: &str, topics: &[Arc<Topic>], run: &Run) -> Result<Binding> {
+    // The deepest statements that SQLite accepts need more stack than the caller's thread has.
+    let levels = crate::text::tokens(sql).take(syntax::DEPTH_MAX).count();
+    std::thread::scope(|scope| {
+        std::thread::Builder::new()
+            .stack_size(STACK_BYTES_MIN + levels * STACK_BYTES_PER_LEVEL)
+            .spawn_scoped(scope, || bind_statement(sql, topics, run))
+            .map_err(|error| {
+                QueryError::Other(format!("cannot start a thread for the query: {error}").into())
+            })?
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+fn bind_statement(sql: &str, topics: &[Arc<Topic>], run: &Run) -> Result<Binding> {
     let select = syntax::parse(sql)?;
     let mut binder = Binder {
         sql,

@@ -50,8 +50,10 @@ pub(super) struct Source {
     pub provider: Provider,
     sql: String,
     pub columns: Vec<SourceColumn>,
-    /// The columns of a subquery that need a join key.
+    /// The columns that need a join key.
     pub join_keys: BTreeSet<usize>,
+    /// Whether a subquery around it has to provide the join keys.
+    pub is_wrapped: bool,
 }
 
 pub(super) struct SourceColumn {
@@ -78,7 +80,12 @@ impl Source {
 
     pub fn edit(&self, syntax: &syntax::Source) -> Edit {
         let mut sql = self.sql.clone();
-        if !self.join_keys.is_empty() {
+        if self.is_wrapped && self.provider != Provider::Subquery {
+            let fields = self.columns.iter().filter(|it| it.is_hidden).map(|it| quote(&it.name));
+            let hidden: Vec<_> =
+                fields.chain(self.join_keys.iter().copied().map(join_keys::column_name)).collect();
+            sql = format!("(select *, {} from {sql})", hidden.join(", "));
+        } else if self.is_wrapped {
             let key = |index: &usize| {
                 format!(
                     "vltava_bucket({}) as {}",
@@ -87,10 +94,18 @@ impl Source {
                 )
             };
             let keys: Vec<_> = self.join_keys.iter().map(key).collect();
-            // The offset prevents flattening, after which the keys would be expressions that SQLite cannot index.
-            sql = format!("(select *, {} from {sql} limit -1 offset 0)", keys.join(", "));
+            // Both endings prevent flattening, after which the keys would be expressions that SQLite cannot index. The
+            // empty arm lets outer conditions in, which is safe only if each column has one affinity.
+            let ending = match self.columns.iter().any(|it| it.operand.of_type.affinity == Affinity::Mixed) {
+                true => "limit -1 offset 0".to_owned(),
+                false => format!(
+                    "union all select {} where 0",
+                    vec!["null"; self.columns.len() + keys.len()].join(", ")
+                ),
+            };
+            sql = format!("(select *, {} from {sql} {ending})", keys.join(", "));
         }
-        if syntax.alias.is_none() && self.provider == Provider::Subquery {
+        if syntax.alias.is_none() && (self.is_wrapped || self.provider == Provider::Subquery) {
             sql += &format!(" as {}", quote(&self.name));
         }
         Edit { span: syntax.span.clone(), sql }
@@ -100,7 +115,7 @@ impl Source {
 impl Scope {
     /// Whether `*` would mean other columns in the rewritten statement.
     pub fn changes_columns(&self) -> bool {
-        self.has_rewritten_using || self.sources.iter().any(|source| !source.join_keys.is_empty())
+        self.has_rewritten_using || self.sources.iter().any(|source| source.is_wrapped)
     }
 
     /// Whether every column can be written with a qualifier. SQLite allows two tables of one name.
@@ -204,6 +219,7 @@ impl Binder<'_> {
                 sql,
                 columns,
                 join_keys: BTreeSet::new(),
+                is_wrapped: false,
             });
         }
         Ok(())

@@ -89,8 +89,14 @@ impl Parser<'_> {
         } else if self.is(0, "(") {
             operands.extend(self.enclosed(Self::expr)?);
         } else {
-            self.operand(operands)?;
-            return Ok(ExprKind::InTable);
+            let start = self.start();
+            let mut children = Vec::new();
+            let name = match self.operand(&mut children)? {
+                ExprKind::Column { table: None, name } | ExprKind::Text(name) => Some(name),
+                _ => None,
+            };
+            self.tables.extend(name.clone());
+            operands.push(Expr { span: start..self.end(), kind: ExprKind::Table(name), children });
         }
         Ok(ExprKind::Comparison(Relation::Identity))
     }

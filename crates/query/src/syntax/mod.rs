@@ -7,7 +7,7 @@ mod selects;
 
 use std::ops::Range;
 
-pub use self::parser::parse;
+pub use self::parser::{DEPTH_MAX, parse};
 
 pub type Span = Range<usize>;
 
@@ -110,8 +110,8 @@ pub enum ExprKind {
     Parentheses,
     /// Compares the first child with each of the others.
     Comparison(Relation),
-    /// `x in table`.
-    InTable,
+    /// The right side of `x in table`, with its name if that is unqualified.
+    Table(Option<String>),
     /// `case x when …`, whose children are `x`, the pairs of `when` and `then`, and `else`.
     CaseOf,
     /// Includes `->` and `->>`. Children beyond the arguments belong to `filter`, `over` and `order by`.

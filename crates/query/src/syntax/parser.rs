@@ -4,8 +4,8 @@ use super::{Select, Span};
 use crate::statement::QueryError;
 use crate::text;
 
-/// Bounds the recursion of the parser and the binder.
-const DEPTH_MAX: usize = 150;
+/// Bounds the recursion of the parser and the binder. SQLite's own limits are lower.
+pub const DEPTH_MAX: usize = 5_000;
 /// The keywords that can follow a result column or a table, and are therefore no alias.
 const CLAUSE_WORDS: &str = "from where group having order limit union intersect except on using join natural left right full \
                             inner cross outer indexed not";

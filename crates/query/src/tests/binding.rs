@@ -100,11 +100,71 @@ fn less_common_syntax_is_bound() {
     ] {
         assert_eq!(shop.run(sql), expected, "{sql}");
     }
-    assert_eq!(shop.run(&format!("select 1 = 1{}", " or 1 = 2".repeat(900))), "1");
-    assert_eq!(shop.run(&format!("select {}1{}", "(".repeat(140), ")".repeat(140))), "1");
-    assert!(
-        shop.error(&format!("select {}1{}", "(".repeat(200), ")".repeat(200))).contains("nested more than")
+}
+
+#[test]
+fn long_chains_and_deep_nesting_are_accepted() {
+    let shop = Fixture::shop();
+    for link in [
+        " or id = -1",
+        " and id < 5",
+        " or (id < 0 and key like 'x')",
+        " or timestamp < '2026-01-01'",
+        " = 1",
+    ] {
+        assert_eq!(
+            shop.run(&format!("select id from orders where id = 1{}", link.repeat(990))),
+            "1",
+            "{link}"
+        );
+    }
+    for (open, close, count) in
+        [("(", ")", 2400), ("(", " or 0)", 990), ("abs(", ")", 600), ("* from (select ", ")", 200)]
+    {
+        assert_eq!(
+            shop.run(&format!("select {}1{}", open.repeat(count), close.repeat(count))),
+            "1",
+            "{open}"
+        );
+    }
+}
+
+#[test]
+fn nullif_and_common_tables_compare_times() {
+    let shop = Fixture::shop();
+    assert_eq!(shop.run("select count(nullif(timestamp, '2026-12-01')), count(nullif('2026-12-01', timestamp)) from customers"), "7|7");
+    assert_eq!(
+        shop.run("with d(t) as (values ('2026-12-02')) select key from customers where timestamp in d"),
+        "1"
     );
+    assert_eq!(
+        shop.run(
+            "with a as (select '2026-12-02' not in d), d as (select timestamp from customers) select * from a"
+        ),
+        "0"
+    );
+}
+
+#[test]
+fn outer_conditions_pass_through_a_joined_subquery() {
+    let shop = Fixture::shop();
+    for source in ["(select id, customer from orders)", "common"] {
+        let trace = shop.traced(&format!(
+            "with common as (select id, customer from orders) select name from {source} o join customers c on c.key = o.customer where o.id = 7"
+        ));
+        assert!(trace.starts_with("c7 by") && trace.contains("orders 1"), "{trace}");
+    }
+}
+
+#[test]
+fn a_join_into_a_parenthesized_join_uses_an_index() {
+    let shop = Fixture::shop();
+    let tables = "orders o left join (customers join customers b on customers.name = b.name) on customers.key = o.customer";
+    let sql = format!("select count(b.key) from {tables}");
+    assert_eq!(shop.run(&sql), "240");
+    let plan = shop.run(&format!("explain query plan {sql}"));
+    assert!(plan.contains("INDEX (vltava_bucket"), "{plan}");
+    assert_eq!(shop.run(&format!("select * from {tables} limit 1")).split('|').count(), 18);
 }
 
 #[test]

@@ -179,7 +179,7 @@ impl Generator {
         let join = self.pick(JOINS);
         let link = self.link("a.", "b.");
         let pair = "a.partition, a.offset, quote(a.id), b.partition, b.offset, quote(b.key)";
-        let select = match self.0.random_range(0..14) {
+        let select = match self.0.random_range(0..15) {
             0 | 1 => {
                 format!("select offset, quote({}) from {a} where {}", self.scalar(""), self.condition(""))
             }
@@ -218,6 +218,12 @@ impl Generator {
                 "select json_object('o', value->'o', 't', json_extract(value, '$.tags'), 's', value->>'o'), value->'tags'->>-1, rank() over (partition by key order by {}) from {a}",
                 self.scalar("")
             ),
+            13 => format!(
+                "select a.offset, b.key, c.offset from t a {join} (u b {} t c on «b.id = c.key¦{}») on «a.id = b.key¦{}»",
+                self.pick(JOINS),
+                joined("b.id", "c.key"),
+                joined("a.id", "b.key")
+            ),
             12 => format!(
                 "select a.key, e.key, b.offset from {a} a, json_each(a.value->'tags') e left join {b} b on «b.key = e.value¦{}»",
                 joined("b.key", "e.value")
@@ -228,6 +234,9 @@ impl Generator {
                 self.pick(&["union", "except"])
             ),
         };
+        if !select.contains("common") {
+            return select;
+        }
         format!(
             "with common as {} (select {COLUMNS} from u) {select}",
             self.pick(&["", "materialized", "not materialized"])
