@@ -65,7 +65,22 @@ pub fn explain(why: String, topics: &[Arc<Topic>]) -> String {
             "a field that the newest {SAMPLE_RECORDS} records lack is value->>'{column}', and one within another value->>'$.a.b'"
         ),
     };
-    format!("there is no column {name}: {advice}")
+    match topics.iter().find_map(|topic| about_missing_fields(topic)) {
+        Some(cause) => format!("there is no column {name}: {cause}; otherwise, {advice}"),
+        None => format!("there is no column {name}: {advice}"),
+    }
+}
+
+fn about_missing_fields(Topic { sample, .. }: &Topic) -> Option<String> {
+    let topic = &sample.topic;
+    if sample.rows.is_empty() {
+        return Some(format!(
+            "{topic} has no readable records to take fields from (read_committed stops at an open transaction)"
+        ));
+    }
+    sample.decoding_failure().map(|reason| {
+        format!("values of {topic} are not decoded ({reason}), so check --schema-registry and --value-format")
+    })
 }
 
 pub fn about_encoding(topic: &Topic) -> Option<String> {

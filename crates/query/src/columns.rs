@@ -14,6 +14,7 @@ use vltava_model::value_types::ValueType;
 use crate::sample::{Profile, Sample};
 use crate::source::Row;
 use crate::statement::{QueryError, Run};
+use crate::time_paths::TimePaths;
 use crate::{conversions, join_keys, math, text, times};
 
 pub const OWN_COLUMNS: [&str; 6] = ["partition", "offset", "timestamp", "key", "value", "headers"];
@@ -56,6 +57,7 @@ pub struct Topic {
     pub sample: Sample,
     /// Excludes the join keys, which follow in the same order.
     pub columns: Vec<Column>,
+    pub time_paths: TimePaths,
 }
 
 impl Topic {
@@ -80,7 +82,7 @@ impl Topic {
                 profile: sample.profile(&JsonPath { names: vec![name.clone()] })?,
             });
         }
-        Ok(Self { sample, columns })
+        Ok(Self { sample, columns, time_paths: TimePaths::default() })
     }
 
     pub fn declaration(&self) -> String {
@@ -121,6 +123,12 @@ fn field<'a>(row: &'a Row, name: &String, profile: &Profile, run: &Run) -> Optio
         && scalar != Scalar::Null
         && [value_type, profile.value_type].into_iter().flatten().any(|it| times::Scale::of(it).is_some())
     {
+        if let Some(time) =
+            value_type.zip(profile.value_type).and_then(|(own, newest)| times::rescale(&scalar, own, newest))
+        {
+            run.warn(format!("the time unit of {name} differs between records, and expressions convert it to that of the newest"));
+            return Some(Cell::Owned(time));
+        }
         run.warn(format!(
             "the time type of {name} differs between records, and comparisons assume that of the newest"
         ));

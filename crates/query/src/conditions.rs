@@ -5,10 +5,12 @@ use std::ops::Range;
 use bytes::Bytes;
 use rusqlite::types::{Value, ValueRef};
 use vltava_filter::{OPERANDS_MAX, TEXT_BYTES_MAX};
+use vltava_model::value_types::ValueType;
 use vltava_proto::v1::{Comparison, FieldCondition, Operand, SearchFilter, SearchText, operand};
 
 use crate::columns::Column;
-use crate::source::Selection;
+use crate::source::{Row, Selection};
+use crate::statement::Run;
 use crate::{join_keys, math, times};
 
 /// Half of what a broker takes; SQLite has no trouble with the rest.
@@ -52,6 +54,54 @@ impl Coercions {
                 !self.converts_columns
                     || (comparison(condition) == Comparison::Equal && values.iter().all(is_plain_text))
             }
+        }
+    }
+}
+
+/// A condition on a decimal or a time, whose value in SQL can differ from the stored one that a search would compare. Applying it
+/// before SQLite does keeps the inner side of a join small.
+pub struct NumericRange {
+    column: Column,
+    min: f64,
+    max: f64,
+}
+
+fn real(value: ValueRef<'_>) -> Option<f64> {
+    value.as_i64().map(|it| it as f64).or(value.as_f64()).ok()
+}
+
+impl NumericRange {
+    pub fn of(condition: &Condition, values: &[Value]) -> Option<Self> {
+        let Column::Field { profile, .. } = &condition.column else { return None };
+        let is_converted =
+            profile.value_type.is_some_and(|it| it == ValueType::Decimal || times::Scale::of(it).is_some());
+        if !is_converted || matches!(condition.operator, Operator::Like | Operator::Glob) {
+            return None;
+        }
+        let numbers: Vec<f64> = values
+            .iter()
+            .filter(|it| **it != Value::Null)
+            .map(|it| real(it.into()))
+            .collect::<Option<_>>()?;
+        let mut range = Self {
+            column: condition.column.clone(),
+            min: numbers.iter().copied().reduce(f64::min)?,
+            max: numbers.iter().copied().reduce(f64::max)?,
+        };
+        match comparison(condition) {
+            Comparison::Equal => {}
+            Comparison::NotEqual => return None,
+            Comparison::Less | Comparison::AtMost => range.min = f64::NEG_INFINITY,
+            Comparison::Greater | Comparison::AtLeast => range.max = f64::INFINITY,
+        }
+        Some(range)
+    }
+
+    pub fn may_match(&self, row: &Row, run: &Run) -> bool {
+        let cell = self.column.of(row, run);
+        match real(cell.get()) {
+            Some(number) => (self.min..=self.max).contains(&number),
+            None => cell.get() != ValueRef::Null,
         }
     }
 }

@@ -8,6 +8,7 @@ use chrono::DateTime;
 use rusqlite::Connection;
 use rusqlite::functions::Context;
 use rusqlite::types::{Value, ValueRef};
+use vltava_filter::decimal_key;
 use vltava_filter::json::Scalar;
 use vltava_model::value_types::ValueType;
 
@@ -48,11 +49,23 @@ pub fn typed(text: &str, value_type: ValueType, run: &Run) -> Value {
         return BASE64_STANDARD.decode(text).map_or_else(|_| text.to_owned().into(), Value::Blob);
     }
     let value = value_of(Scalar::Text(text.into()).with_type(Some(value_type)));
-    let digits = text.trim_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit).count();
-    if matches!(value, Value::Real(_)) && digits > f64::DIGITS as usize {
+    if matches!(value, Value::Real(_)) && is_long_decimal(text) {
         run.warn("decimals with more than 15 significant digits are rounded, except when selected directly from a topic");
     }
     value
+}
+
+/// Whether a real could lose some of its digits.
+pub fn is_long_decimal(text: &str) -> bool {
+    text.trim_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit).count() > f64::DIGITS as usize
+}
+
+/// Writes at least `scale` fractional digits.
+pub fn decimal_text(number: f64, scale: usize) -> String {
+    let shortest = number.to_string();
+    let (whole, fraction) = shortest.split_once('.').unwrap_or((&shortest, ""));
+    let zeros = "0".repeat(scale.saturating_sub(fraction.len()));
+    format!("{whole}.{fraction}{zeros}").trim_end_matches('.').to_owned()
 }
 
 /// Such integers are held as text, because SQLite would round them.
@@ -61,14 +74,8 @@ pub fn is_long_integer(text: &str) -> bool {
     digits.len() > 18 && digits.bytes().all(|it| it.is_ascii_digit()) && text.parse::<i64>().is_err()
 }
 
-/// Text that sorts like the number with these decimal digits.
 fn number_key(number: &str) -> String {
-    let digits = number.trim_start_matches(['-', '0']);
-    let key = format!("{:09}{digits}", digits.find('.').unwrap_or(digits.len()));
-    match number.starts_with('-') {
-        true => format!("-{}~", key.bytes().map(|it| char::from(b'0' + b'9' - it)).collect::<String>()),
-        false => key,
-    }
+    decimal_key(number).unwrap_or_default()
 }
 
 fn text_key(text: &str) -> String {
@@ -98,6 +105,23 @@ pub fn register(connection: &Connection, run: &Arc<Run>) -> rusqlite::Result<()>
             Ok(value.as_str().map_or_else(|_| owned(value), |text| typed(text, value_type, &run)))
         })?;
     }
+    connection.create_scalar_function("vltava_base64", 1, PURE, |call: &mut Context<'_>| {
+        Ok(match call.get_raw(0) {
+            ValueRef::Blob(bytes) => Value::Text(BASE64_STANDARD.encode(bytes)),
+            other => owned(other),
+        })
+    })?;
+    connection.create_scalar_function("vltava_decimal_text", 2, PURE, |call: &mut Context<'_>| {
+        Ok(match call.get_raw(0) {
+            ValueRef::Real(number) => Value::Text(decimal_text(number, call.get::<u16>(1)?.into())),
+            ValueRef::Integer(number) => Value::Text(number.to_string()),
+            other => owned(other),
+        })
+    })?;
+    connection.create_scalar_function("vltava_decimal_key", 1, PURE, |call: &mut Context<'_>| {
+        let value = call.get_raw(0);
+        Ok(value.as_str().ok().and_then(decimal_key).map_or_else(|| magnitude(value), Value::Text))
+    })?;
     connection.create_scalar_function("vltava_header", 1, PURE, |call: &mut Context<'_>| {
         Ok(binary_header(call.get_raw(0)).unwrap_or_else(|| owned(call.get_raw(0))))
     })?;

@@ -15,6 +15,7 @@
 //! | `kept` | the inner side of a join |
 //! | `functions` | `->>`, `->` and `json_extract` that do not fail, and their counts |
 //! | `times`, `conversions`, `join_keys` | the functions that rewritten statements call |
+//! | `time_paths` | notices a change of the time unit at a JSON path |
 //! | `math`, `percentiles` | functions that the bundled SQLite lacks |
 
 mod advice;
@@ -37,6 +38,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod text;
+mod time_paths;
 mod times;
 
 pub use columns::OWN_COLUMNS;

@@ -9,7 +9,7 @@ use vltava_model::value_types::ValueType;
 
 use crate::sample::Profile;
 use crate::source::BoxError;
-use crate::times;
+use crate::{conversions, times};
 
 /// A cell of a result.
 #[derive(Clone, PartialEq, Debug)]
@@ -47,10 +47,7 @@ impl ResultType {
                 decimal(format!("{number:?}"))
             }
             (Some(ValueType::Decimal), ValueRef::Real(number)) if number.is_finite() => {
-                let shortest = number.to_string();
-                let (whole, fraction) = shortest.split_once('.').unwrap_or((&shortest, ""));
-                let zeros = "0".repeat(self.profile.scale.saturating_sub(fraction.len()));
-                decimal(format!("{whole}.{fraction}{zeros}").trim_end_matches('.').to_owned())
+                decimal(conversions::decimal_text(number, self.profile.scale))
             }
             (Some(ValueType::Decimal), ValueRef::Text(text))
                 if serde_json::from_slice::<f64>(text).is_ok() =>

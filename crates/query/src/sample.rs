@@ -12,13 +12,17 @@ use vltava_model::value_types::ValueType;
 use vltava_proto::v1::{Comparison, FieldCondition, Operand, SearchFilter, operand};
 
 use crate::columns::OWN_COLUMNS;
-use crate::conversions::is_long_integer;
+use crate::conversions::{is_long_decimal, is_long_integer};
 use crate::source::{Row, Selection, Topics};
 use crate::statement::QueryError;
 
 pub const SAMPLE_RECORDS: u64 = 200;
 /// Decoding can expand a tiny record to megabytes.
 const DECODED_BYTES_MAX: usize = 32 << 20;
+/// A topic may have no values at all, and every statement pays for the search.
+const TOMBSTONES_MAX: u64 = 100_000;
+/// Each member of a map that is examined costs one pass over the map.
+const MEMBERS_MAX: usize = 100;
 const NAMES_MAX: usize = 100_000;
 
 pub struct Sample {
@@ -29,6 +33,8 @@ pub struct Sample {
     pub rows: Vec<Row>,
     /// The top-level member names, those of newer records first.
     pub names: Vec<String>,
+    /// Whether the search for a value gave up before the start of the topic.
+    pub has_only_tombstones: bool,
 }
 
 /// What is known about the values of a field or an expression.
@@ -39,6 +45,7 @@ pub struct Profile {
     pub scale: usize,
     pub is_boolean: bool,
     pub has_long_integers: bool,
+    pub has_long_decimals: bool,
     /// For a field, these two also cover the records that the statement has read.
     pub has_text: AtomicBool,
     pub has_numbers: AtomicBool,
@@ -81,6 +88,7 @@ impl Profile {
             }
             profile.is_boolean &= matches!(json, "true" | "false");
             profile.has_long_integers |= is_long_integer(digits);
+            profile.has_long_decimals |= value_type == Some(ValueType::Decimal) && is_long_decimal(digits);
             profile.observe(&Scalar::of_json(json).with_type(value_type));
         }
         profile
@@ -96,8 +104,15 @@ impl Sample {
             offsets,
             rows: Vec::new(),
             names: Vec::new(),
+            has_only_tombstones: false,
         };
-        sample.rows = sample.newest(SearchFilter::default(), SAMPLE_RECORDS)?;
+        sample.rows = sample.newest(SearchFilter::default(), SAMPLE_RECORDS, |_| true)?;
+        if sample.offset_count() > SAMPLE_RECORDS && sample.rows.iter().all(|row| row.value.is_none()) {
+            let older = sample.newest(SearchFilter::default(), TOMBSTONES_MAX, |row| row.value.is_some())?;
+            sample.has_only_tombstones =
+                older.is_empty() && !sample.rows.is_empty() && sample.offset_count() > TOMBSTONES_MAX;
+            sample.rows.extend(older);
+        }
         let mut known = HashSet::new();
         let names = sample.rows.iter().filter_map(|row| row.value.as_deref()).flat_map(json::names);
         sample.names = names
@@ -107,12 +122,24 @@ impl Sample {
         Ok(sample)
     }
 
-    fn newest(&self, filter: SearchFilter, count: u64) -> Result<Vec<Row>, QueryError> {
+    fn offset_count(&self) -> u64 {
+        self.offsets.iter().map(|it| it.end.saturating_sub(it.start)).sum()
+    }
+
+    /// Takes a sample of the wanted rows among the newest `count` matches.
+    fn newest(
+        &self,
+        filter: SearchFilter,
+        count: u64,
+        is_wanted: fn(&Row) -> bool,
+    ) -> Result<Vec<Row>, QueryError> {
         let selection = Selection { offsets: self.offsets.clone(), filter, sample: Some(count) };
         let mut rows = Vec::new();
         let mut decoded_bytes = 0;
         for chunk in self.topics.search(&self.topic, selection).map_err(QueryError::Other)? {
-            let chunk = chunk.map_err(QueryError::Other)?;
+            let mut chunk = chunk.map_err(QueryError::Other)?;
+            chunk.retain(is_wanted);
+            chunk.truncate(SAMPLE_RECORDS as usize - rows.len());
             let values = chunk.iter().filter(|row| row.value_types.is_some()).map(|row| &row.value);
             decoded_bytes += values
                 .chain(chunk.iter().map(|row| &row.key))
@@ -120,7 +147,7 @@ impl Sample {
                 .map(bytes::Bytes::len)
                 .sum::<usize>();
             rows.extend(chunk);
-            if decoded_bytes >= DECODED_BYTES_MAX {
+            if decoded_bytes >= DECODED_BYTES_MAX || rows.len() as u64 == SAMPLE_RECORDS {
                 break;
             }
         }
@@ -137,10 +164,39 @@ impl Sample {
         self.rows.iter().any(|row| matches!(row.value.as_deref(), Some([0, 0, _, _, _, ..])))
     }
 
+    /// The reason in the newest marker of a value that is not decoded.
+    pub fn decoding_failure(&self) -> Option<String> {
+        let marker = self
+            .rows
+            .iter()
+            .filter_map(|row| row.value.as_deref())
+            .find(|value| value.starts_with(br#"{"not_decoded":"#))?;
+        serde_json::from_slice::<serde_json::Value>(marker).ok()?["not_decoded"].as_str().map(str::to_owned)
+    }
+
+    /// The name of an item that has the type of all items of the array or map at `path`. `None` if their types differ.
+    pub fn typical_item(&self, path: &JsonPath) -> Option<String> {
+        for row in self.rows.iter().filter(|row| row.value_types.is_some()) {
+            let Some(Lookup::Found(map)) = row.value.as_deref().map(|value| path.lookup(value)) else {
+                continue;
+            };
+            let mut members =
+                json::names(map.as_bytes()).into_iter().take(MEMBERS_MAX).filter_map(
+                    |name| match json::lookup(map.as_bytes(), std::slice::from_ref(&name)) {
+                        Lookup::Found(json) if json != "null" => Some((name, row.type_of(json))),
+                        _ => None,
+                    },
+                );
+            if let Some((name, first)) = members.next() {
+                return members.all(|(_, other)| other == first).then_some(name);
+            }
+        }
+        Some("0".to_owned())
+    }
+
     pub fn profile(&self, path: &JsonPath) -> Result<Arc<Profile>, QueryError> {
         let mut profile = Profile::of(&self.rows, path);
-        let may_have_more = self.offsets.iter().map(|it| it.end.saturating_sub(it.start)).sum::<u64>()
-            > self.rows.len() as u64;
+        let may_have_more = self.offset_count() > self.rows.len() as u64;
         // The type of an optional field decides how it is compared, so the search goes back until it has a value.
         if profile.is_none() && may_have_more && self.rows.iter().any(|row| row.value_types.is_some()) {
             let not_null = FieldCondition {
@@ -149,7 +205,11 @@ impl Sample {
                 operands: vec![Operand { value: Some(operand::Value::Text("null".to_owned())) }],
             };
             profile = Profile::of(
-                &self.newest(SearchFilter { fields: vec![not_null], ..SearchFilter::default() }, 1)?,
+                &self.newest(
+                    SearchFilter { fields: vec![not_null], ..SearchFilter::default() },
+                    1,
+                    |_| true,
+                )?,
                 path,
             );
         }

@@ -15,7 +15,7 @@ use rusqlite::{Connection, Result, ffi};
 use vltava_proto::v1::Comparison;
 
 use crate::columns::{Cell, Column, Topic};
-use crate::conditions::{self, CONDITIONS_MAX, Condition, Operator};
+use crate::conditions::{self, CONDITIONS_MAX, Condition, NumericRange, Operator};
 use crate::conversions::owned;
 use crate::join_keys::bucket;
 use crate::kept::{self, JoinKey, Kept};
@@ -86,12 +86,36 @@ impl Table {
         &self,
         conditions: impl Iterator<Item = (&'a Condition, &'a Vec<Value>)>,
     ) -> Result<Chunks, QueryError> {
+        let mut ranges = Vec::new();
+        let mut searched = Vec::new();
+        for (condition, values) in conditions {
+            match NumericRange::of(condition, values) {
+                Some(range) => ranges.push(range),
+                None => searched.push((condition, values)),
+            }
+        }
         let selection = conditions::selection(
             &self.topic.sample.offsets,
-            conditions,
+            searched.into_iter(),
             self.run.coercions.get().copied().unwrap_or_default(),
         );
-        self.run.engine.topics.search(&self.topic.sample.topic, selection).map_err(QueryError::Other)
+        let topic = self.topic.clone();
+        let run = self.run.clone();
+        let chunks = run.engine.topics.search(&topic.sample.topic, selection).map_err(QueryError::Other)?;
+        Ok(Box::new(chunks.map(move |chunk| {
+            let mut rows = chunk?;
+            for range in &ranges {
+                // Nulls are counted per record only while a cursor is on a row.
+                run.note_cursor(true);
+                rows.retain(|row| {
+                    run.note_row();
+                    range.may_match(row, &run)
+                });
+                run.note_cursor(false);
+            }
+            topic.time_paths.check(&rows, &run);
+            Ok(rows)
+        })))
     }
 
     /// The rows that join `key`; `None` if the plan's rows are not kept, and have to be searched for.

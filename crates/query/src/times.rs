@@ -10,7 +10,7 @@ use rusqlite::functions::Context;
 use rusqlite::types::{Value, ValueRef};
 use vltava_filter::json::Scalar;
 use vltava_filter::times::{NANOS_PER_MS, NANOS_PER_SECOND, nanos, unit_nanos};
-use vltava_model::timestamps::implausible_time_warning;
+use vltava_model::timestamps::{is_plausible_time, utc_text};
 use vltava_model::value_types::{TimeUnit, ValueType};
 
 use crate::statement::{QueryError, Run};
@@ -68,7 +68,7 @@ impl Times {
     }
 
     /// Parses what a user or an untyped field gives as a time. `target` tells a time of day from one of today.
-    fn parse_nanos(&self, text: &str, target: Scale) -> Result<i128, String> {
+    pub fn parse_nanos(&self, text: &str, target: Scale) -> Result<i128, String> {
         let time = match target {
             Scale::Decoded(ValueType::Time(_)) => {
                 let time: NaiveTime =
@@ -173,18 +173,35 @@ fn convert(value: ValueRef<'_>, source: Scale, target: Scale, run: &Run) -> Resu
     let spelling = String::from_utf8_lossy(&bytes);
     let nanos = match (source, target.unit_nanos(), math::real(value)) {
         (Scale::Decoded(value_type), ..) => {
-            match nanos(&value.as_i64().map_or(Scalar::Text(spelling), Scalar::Integer), value_type) {
+            let nanos = match value {
+                ValueRef::Integer(units) => nanos(&Scalar::Integer(units), value_type),
+                ValueRef::Real(units) => unit_nanos(value_type)
+                    .map(|unit| i128::from(units as i64) * unit + (units.fract() * unit as f64) as i128),
+                // Text can also be a default, or another branch of a union.
+                _ => nanos(&Scalar::Text(spelling.clone()), value_type)
+                    .or_else(|| run.times.parse_nanos(&spelling, source).ok()),
+            };
+            match nanos {
                 Some(nanos) => nanos,
-                None => return Ok(Value::Null),
+                None if value_type == ValueType::DateObject => return Ok(Value::Null),
+                None => return Ok(conversions::owned(value)),
             }
         }
         // A number that is compared with a numeric field is in that field's unit.
         (_, Some(unit), Some(number)) => {
-            if matches!(target, Scale::Decoded(ValueType::Timestamp(_)))
-                && let Some(warning) =
-                    implausible_time_warning(&spelling, (number * unit as f64 / 1e6).ceil() as i64)
+            let ms = (number * unit as f64 / 1e6).ceil() as i64;
+            if let Scale::Decoded(ValueType::Timestamp(unit)) = target
+                && !is_plausible_time(ms)
             {
-                run.warn(warning);
+                let unit = match unit {
+                    TimeUnit::Millis => "milliseconds",
+                    TimeUnit::Micros => "microseconds",
+                    TimeUnit::Nanos => "nanoseconds",
+                };
+                run.warn(format!(
+                    "`{spelling}` is read as {}, because the field counts {unit} since 1970; if you meant another time, write it as in '2026-12-01', '2026-12-01T10:00Z' or '-2h'",
+                    utc_text(ms)
+                ));
             }
             return Ok(conversions::owned(math::numeric(value)));
         }
@@ -195,9 +212,18 @@ fn convert(value: ValueRef<'_>, source: Scale, target: Scale, run: &Run) -> Resu
             text(nanos.div_euclid(NANOS_PER_MS).clamp(RANGE_MS.0.into(), RANGE_MS.1.into()) as i64).into()
         );
     }
-    let unit = target.unit_nanos().unwrap_or(1);
+    Ok(in_units(nanos, target.unit_nanos().unwrap_or(1)))
+}
+
+/// A time between two units lies halfway, which keeps its order among whole units.
+fn in_units(nanos: i128, unit: i128) -> Value {
     let whole = i64::try_from(nanos / unit).ok().filter(|_| nanos % unit == 0);
-    Ok(whole.map_or(Value::Real(nanos.div_euclid(unit) as f64 + 0.5), Value::Integer))
+    whole.map_or(Value::Real(nanos.div_euclid(unit) as f64 + 0.5), Value::Integer)
+}
+
+/// `None` unless both types are times, and `target` is numeric.
+pub fn rescale(value: &Scalar<'_>, source: ValueType, target: ValueType) -> Option<Value> {
+    Some(in_units(nanos(value, source)?, unit_nanos(target)?))
 }
 
 pub fn register(connection: &Connection, run: &Arc<Run>) -> rusqlite::Result<()> {

@@ -3,7 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use vltava_filter::decimal_key;
+use vltava_model::value_types::ValueType;
+
 use super::{Affinity, Binder, Operand, Type};
+use crate::conversions::is_long_decimal;
 use crate::sample::Profile;
 use crate::syntax::{Relation, Span};
 use crate::times::Scale;
@@ -31,7 +35,7 @@ impl TypeCheck {
 impl Operand {
     pub fn convert_time(&mut self, target: Scale) {
         let source = self.of_type.time.unwrap_or(Scale::Unknown);
-        if (source != target || !target.is_ordered()) && !self.is_null {
+        if (source != target || !target.is_ordered() || self.of_type.has_untyped_values) && !self.is_null {
             self.apply("vltava_time", &format!(", {}, {}", source.code(), target.code()));
         }
     }
@@ -41,7 +45,32 @@ impl Operand {
     }
 }
 
+/// Compares decimals by their digits if a real cannot hold them. Returns whether it has rewritten the operands.
+fn compare_long_decimals(operands: &mut [&mut Operand]) -> bool {
+    let digits = |it: &Operand| it.literal.clone().unwrap_or_else(|| it.sql.clone());
+    if !(operands.iter().any(|it| it.has_type(ValueType::Decimal))
+        && operands.iter().any(|it| it.of_type.profile.has_long_decimals || is_long_decimal(&digits(it))))
+    {
+        return false;
+    }
+    let keys = operands.iter().map(|it| match &it.exact_sql {
+        Some(exact) if it.has_type(ValueType::Decimal) => Some(format!("vltava_decimal_key({exact})")),
+        _ => decimal_key(&digits(it)).map(|key| format!("'{key}'")),
+    });
+    let Some(keys) = keys.collect::<Option<Vec<_>>>() else { return false };
+    operands.iter_mut().zip(keys).for_each(|(operand, key)| operand.sql = key);
+    true
+}
+
 impl Binder<'_> {
+    /// The text of a string literal that does not spell a time.
+    pub fn invalid_time<'o>(&self, operand: &'o Operand, target: Scale) -> Option<&'o str> {
+        operand
+            .literal
+            .as_deref()
+            .filter(|text| text.parse::<f64>().is_err() && self.run.times.parse_nanos(text, target).is_err())
+    }
+
     /// The first operand is compared with each of the others. Without a `span`, there is no warning.
     pub fn compare(&mut self, relation: Relation, mut operands: Vec<&mut Operand>, span: Option<&Span>) {
         let lists: Vec<_> = operands.iter().map(|it| it.member_list()).collect();
@@ -73,7 +102,30 @@ impl Binder<'_> {
             && !operands.iter().any(|it| it.has_collation)
             && let Some(target) = Scale::common(scales.into_iter().flatten())
         {
-            operands.iter_mut().for_each(|it| it.convert_time(target));
+            // Unlike the `timestamp` column, a field or an expression can also hold ordinary text.
+            let may_be_text = operands.iter().map(|it| &it.of_type).any(|it| {
+                it.time.is_some()
+                    && it.affinity != Affinity::Text
+                    && (relation != Relation::Order
+                        || it.has_untyped_values
+                        || it.profile.has_text.load(Relaxed))
+            });
+            match operands.iter().filter(|_| may_be_text).find_map(|it| self.invalid_time(it, target)) {
+                Some(text) => self.run.warn(format!("'{text:.QUOTED_CHARS_MAX$}' is not a valid time, so its comparison uses the stored values")),
+                None => operands.iter_mut().for_each(|it| it.convert_time(target)),
+            }
+            return;
+        }
+        // A join has no span, and needs its columns unchanged for the index.
+        if span.is_some() && compare_long_decimals(operands) {
+            return;
+        }
+        // Comparing as text also matches the records in which the field is a string.
+        if relation != Relation::Order
+            && operands.iter().any(|it| it.literal.is_some())
+            && operands.iter().all(|it| it.literal.is_some() || it.has_type(ValueType::Bytes))
+        {
+            operands.iter_mut().for_each(|it| it.restore_string());
             return;
         }
         // Decimals and bytes can also be written as the strings that decoded JSON shows.

@@ -1,11 +1,10 @@
 //! Infers the types of expressions, and gives values that are extracted from JSON the types of their schemas.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use rusqlite::types::ValueRef;
 use vltava_filter::json::PATH_NAMES_MAX;
 use vltava_model::value_types::ValueType;
 
+use super::alternatives::{unify_results, unify_times};
 use super::selects::{Body, Role};
 use super::{Affinity, Binder, Edit, Operand, Origin, Result, Type};
 use crate::conversions::{TYPE_FUNCTIONS, is_long_integer};
@@ -18,6 +17,11 @@ use crate::times::Scale;
 const TEXT_FUNCTIONS: &str =
     "date datetime format hex lower ltrim printf replace rtrim strftime substr substring time trim upper";
 const NUMBER_FUNCTIONS: &str = "abs avg count julianday length round sum total unixepoch";
+/// These see decimals and bytes as the strings of decoded JSON.
+const STRING_FUNCTIONS: &str = "concat concat_ws glob group_concat json_array json_group_array json_group_object json_insert \
+                                json_object json_quote json_replace json_set like lower ltrim regexp replace rtrim string_agg trim upper";
+/// These see the text of a decimal, but have a meaning of their own for a blob.
+const BLOB_FUNCTIONS: &str = "hex instr length octet_length quote substr substring";
 /// These return one of the values of their first argument.
 const SELECTING_FUNCTIONS: &str = "first_value lag last_value lead nth_value";
 
@@ -54,6 +58,28 @@ impl Operand {
             self.apply(function, "");
         }
         self
+    }
+
+    pub fn has_type(&self, value_type: ValueType) -> bool {
+        self.of_type.profile.value_type == Some(value_type)
+    }
+
+    /// Turns a decimal back into its text, with all digits.
+    fn restore_decimal(&mut self) {
+        if self.has_type(ValueType::Decimal) {
+            match self.exact_sql.take() {
+                Some(exact) => self.sql = format!("({exact})"),
+                None => self.apply("vltava_decimal_text", &format!(", {}", self.of_type.profile.scale)),
+            }
+        }
+    }
+
+    /// Turns a decimal or bytes back into the string of decoded JSON.
+    pub fn restore_string(&mut self) {
+        self.restore_decimal();
+        if self.has_type(ValueType::Bytes) {
+            self.apply("vltava_base64", "");
+        }
     }
 
     /// Passes it to a function as the first argument, which `rest` follows.
@@ -132,6 +158,7 @@ impl Binder<'_> {
     }
 
     fn node(&mut self, expr: &Expr, mut children: Vec<Operand>) -> Result<Operand> {
+        let mut of_type = Type::default();
         match &expr.kind {
             ExprKind::Call { name, arguments } => return self.call(expr, name, *arguments, children),
             ExprKind::Comparison(Relation::Equal) if self.is_join(&children[0], &children[1]) => {
@@ -148,10 +175,16 @@ impl Binder<'_> {
                     .enumerate()
                     .filter(|(index, _)| *index == 0 || (index % 2 == 1 && *index < last));
                 self.compare(Relation::Identity, compared.map(|(_, it)| it).collect(), Some(&expr.span));
+                of_type = unify_results(&mut children[1..]);
+            }
+            ExprKind::Case => of_type = unify_results(&mut children),
+            ExprKind::Textual => children.iter_mut().for_each(Operand::restore_string),
+            ExprKind::Cast(name) if Affinity::of_type_name(name) == Affinity::Text => {
+                children[0].restore_decimal()
             }
             _ => {}
         }
-        let mut operand = self.assemble(expr, &children);
+        let mut operand = Operand { of_type, ..self.assemble(expr, &children) };
         match &expr.kind {
             ExprKind::Column { table, name } => return self.column(table.as_deref(), name, operand.sql),
             ExprKind::Number if is_long_integer(&operand.sql) => {
@@ -159,7 +192,10 @@ impl Binder<'_> {
                 operand.of_type = Type::of(Profile { has_long_integers: true, ..Profile::default() });
             }
             ExprKind::Number | ExprKind::Arithmetic => operand.of_type = Type::of(Profile::number()),
-            ExprKind::Text(_) => operand.of_type = Type::of(Profile::text()),
+            ExprKind::Text(text) => {
+                operand.of_type = Type::of(Profile::text());
+                operand.literal = Some(text.clone());
+            }
             ExprKind::Null => operand.is_null = true,
             ExprKind::Parentheses if children.len() == 1 => {
                 operand = Operand { sql: operand.sql, ..children.remove(0) }
@@ -200,6 +236,11 @@ impl Binder<'_> {
             .unwrap_or_default();
         let arguments = &mut children[..count];
         convert_time_arguments(name, arguments);
+        if is_one_of(name, STRING_FUNCTIONS) {
+            arguments.iter_mut().for_each(Operand::restore_string);
+        } else if is_one_of(name, BLOB_FUNCTIONS) {
+            arguments.iter_mut().for_each(Operand::restore_decimal);
+        }
         let of_type = match (name, count) {
             ("->", 2) => {
                 Type { origin: self.follow(first.origin, &expr.children[1]), ..Type::of(Profile::text()) }
@@ -230,23 +271,28 @@ impl Binder<'_> {
                 first
             }
             ("min" | "max", _) => {
-                if first.time == Some(Scale::Record) {
-                    self.compare(Relation::Order, arguments.iter_mut().collect(), None);
+                let time = unify_times(arguments.iter_mut().collect());
+                let target = time.as_ref().unwrap_or(&first).time;
+                if let Some(target) = target.filter(|it| it.is_ordered()) {
+                    let is_untyped =
+                        |it: &Type| it.time.is_none() || (it.has_untyped_values && it.time == Some(target));
+                    // A fallback such as 'none' must stay as it is.
+                    for argument in
+                        arguments.iter_mut().filter(|it| is_untyped(&it.of_type) && !it.has_collation)
+                    {
+                        if self.invalid_time(argument, target).is_none() {
+                            argument.convert_time(target);
+                        }
+                    }
                 }
                 arguments.iter_mut().for_each(|it| it.sql = it.sort_key());
-                first
+                time.unwrap_or(first)
             }
-            // A fallback such as 'none' is not a time.
-            ("coalesce" | "ifnull", _)
-                if !first.profile.is_boolean
-                    && arguments.iter().all(|it| {
-                        it.of_type.time == first.time
-                            || !(first.time == Some(Scale::Record)
-                                || it.of_type.profile.has_text.load(Relaxed))
-                    }) =>
-            {
-                first
-            }
+            ("coalesce" | "ifnull", _) => unify_times(arguments.iter_mut().collect())
+                .or_else(|| (first.time.is_none() && !first.profile.is_boolean).then_some(first))
+                .unwrap_or_default(),
+            ("iif" | "if", _) => unify_results(arguments),
+            ("lag" | "lead", 3) => unify_times(arguments.iter_mut().step_by(2).collect()).unwrap_or(first),
             _ if is_one_of(name, SELECTING_FUNCTIONS) => first,
             _ if is_one_of(name, TEXT_FUNCTIONS) => Type::of(Profile::text()),
             _ if is_one_of(name, NUMBER_FUNCTIONS) => Type::of(Profile::number()),
@@ -268,7 +314,15 @@ impl Binder<'_> {
 
     pub fn type_at(&self, origin: Option<Origin>) -> Result<Type> {
         let Some(Origin::Value { topic, path }) = &origin else { return Ok(Type::default()) };
-        let profile = self.topics[*topic].sample.profile(path)?;
+        let topic = &self.topics[*topic];
+        let profile = topic.sample.profile(path)?;
+        topic.time_paths.watch(path, &profile);
+        if topic.sample.has_only_tombstones {
+            self.run.warn(format!(
+                "the newest records of {} are all tombstones, so the types of its fields are unknown",
+                topic.sample.topic
+            ));
+        }
         Ok(Type { origin, ..Type::of(profile) })
     }
 }

@@ -6,8 +6,10 @@
 //! | `scope` | the tables of a `select`, and name resolution |
 //! | `expressions` | infers the types of expressions |
 //! | `comparisons` | converts the operands of times, decimals and long integers |
+//! | `alternatives` | gives the branches of `case`, `coalesce` and compounds one type |
 //! | `joins` | joins a number with its text |
 
+mod alternatives;
 mod comparisons;
 mod expressions;
 mod joins;
@@ -85,6 +87,8 @@ struct Type {
     affinity: Affinity,
     profile: Arc<Profile>,
     time: Option<Scale>,
+    /// Whether some values are not on the scale of `time`, such as the default in `coalesce(at, '2030-01-01')`.
+    has_untyped_values: bool,
     origin: Option<Origin>,
 }
 
@@ -93,7 +97,7 @@ struct Type {
 struct Operand {
     sql: String,
     of_type: Type,
-    /// An expression for a decimal's unrounded text.
+    /// An expression for the stored form, such as a decimal's unrounded text.
     exact_sql: Option<String>,
     /// The tables that it reads.
     sources: BTreeSet<SourceId>,
@@ -103,6 +107,8 @@ struct Operand {
     members: Vec<Operand>,
     is_subquery: bool,
     is_null: bool,
+    /// The content of a string literal.
+    literal: Option<String>,
     has_collation: bool,
     /// Whether its text must not be repeated, because it is random or could grow exponentially.
     is_unrepeatable: bool,

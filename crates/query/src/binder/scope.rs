@@ -197,11 +197,13 @@ impl Binder<'_> {
                 let own_name = unique_name(column.name, &mut taken);
                 let of_type = column.operand.of_type;
                 let is_hidden = matches!(provider, Provider::Topic(_)) && index >= OWN_COLUMNS.len();
-                let is_rounded = is_hidden
-                    && matches!(of_type.profile.value_type, Some(ValueType::Decimal | ValueType::Float));
+                let is_converted = is_hidden
+                    && (matches!(of_type.profile.value_type, Some(ValueType::Decimal | ValueType::Float))
+                        || (of_type.time.is_some_and(Scale::is_ordered)
+                            && !self.run.engine.has_typed_results));
                 let operand = Operand {
                     sql: format!("{}.{}", quote(&name), quote(&own_name)),
-                    exact_sql: is_rounded
+                    exact_sql: is_converted
                         .then(|| format!("{}.value->>'{}'", quote(&name), own_name.replace('\'', "''"))),
                     of_type,
                     sources: [id].into(),
@@ -266,7 +268,14 @@ impl Binder<'_> {
         if let Some(path) = arguments.get(1) {
             array = self.follow(array, path);
         }
-        let item = self.type_at(array.and_then(|array| array.join(vec!["0".to_owned()])))?;
+        let item = match &array {
+            Some(Origin::Value { topic, path }) => self.topics[*topic].sample.typical_item(path),
+            _ => Some("0".to_owned()),
+        };
+        if item.is_none() {
+            self.run.warn("json_each reads members of different types, so its decimals are text and its times are plain values");
+        }
+        let item = self.type_at(array.zip(item).and_then(|(array, item)| array.join(vec![item])))?;
         let columns = JSON_EACH_COLUMNS.map(|name| {
             let of_type = if matches!(name, "value" | "atom") { item.clone() } else { Type::default() };
             column_of_type(name, Type { affinity: Affinity::Blob, ..of_type })

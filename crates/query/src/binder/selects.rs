@@ -45,6 +45,7 @@ impl Binder<'_> {
         let mut edits = Vec::new();
         self.bind_common_tables(&select.common_tables, &mut edits)?;
         let mut columns: Vec<NamedOperand> = Vec::new();
+        let mut arms = Vec::new();
         for (index, arm) in select.arms.iter().enumerate() {
             let order = if select.arms.len() == 1 { &select.order[..] } else { &[] };
             let results = self.arm(arm, order, &mut edits)?;
@@ -54,7 +55,13 @@ impl Binder<'_> {
                 column.operand.of_type.merge(&other.operand.of_type);
             }
             if index == 0 {
-                columns = results;
+                columns.clone_from(&results);
+            }
+            arms.push(results);
+            // Results that are only printed keep their stored form.
+            let is_printed = matches!(role, Role::Statement) && select.order.is_empty();
+            if index > 0 && arms.len() == select.arms.len() && !is_printed {
+                self.unify_arms(select, role, std::mem::take(&mut arms), &mut columns, &mut edits);
             }
             // Later arms can be recursive.
             if let Role::CommonTable { index, names } = role {

@@ -73,6 +73,7 @@ impl Parser<'_> {
             "!=" | "<>" => ExprKind::Comparison(Relation::Identity),
             "<" | "<=" | ">" | ">=" => ExprKind::Comparison(Relation::Order),
             "->" | "->>" => ExprKind::Call { name: operator, arguments: 2 },
+            "||" | "like" | "glob" | "regexp" => ExprKind::Textual,
             "+" | "-" | "*" | "/" | "%" => ExprKind::Arithmetic,
             _ => ExprKind::Other,
         };
@@ -149,7 +150,7 @@ impl Parser<'_> {
     }
 
     fn case(&mut self, children: &mut Vec<Expr>) -> Parsed<ExprKind> {
-        let kind = if self.eat("when") { ExprKind::Other } else { ExprKind::CaseOf };
+        let kind = if self.eat("when") { ExprKind::Case } else { ExprKind::CaseOf };
         children.push(self.expr()?);
         while self.eat("when then else") {
             children.push(self.expr()?);

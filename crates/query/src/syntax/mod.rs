@@ -31,6 +31,8 @@ pub struct CommonTable {
 
 #[derive(Default)]
 pub struct Arm {
+    /// Empty for a row of `values`.
+    pub span: Span,
     pub is_distinct: bool,
     pub is_values: bool,
     pub results: Vec<ResultColumn>,
@@ -114,6 +116,10 @@ pub enum ExprKind {
     Table(Option<String>),
     /// `case x when …`, whose children are `x`, the pairs of `when` and `then`, and `else`.
     CaseOf,
+    /// `case when …`, with the same children except `x`.
+    Case,
+    /// `||`, `like` and the other operators on text.
+    Textual,
     /// Includes `->` and `->>`. Children beyond the arguments belong to `filter`, `over` and `order by`.
     Call {
         name: String,

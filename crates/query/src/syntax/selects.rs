@@ -65,6 +65,7 @@ impl Parser<'_> {
     }
 
     fn arm(&mut self) -> Parsed<Arm> {
+        let start = self.start();
         self.require("select")?;
         self.eat("all");
         let mut arm = Arm {
@@ -92,6 +93,7 @@ impl Parser<'_> {
             self.require("(")?;
             self.call_clauses(&mut arm.others)?;
         }
+        arm.span = start..self.end();
         Ok(arm)
     }
 

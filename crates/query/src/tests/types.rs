@@ -14,6 +14,10 @@ const TYPES: [(&str, ValueType); 6] = [
 ];
 
 fn decoded(values: &[&str]) -> Fixture {
+    Fixture::new([("t", decoded_rows(values))])
+}
+
+fn decoded_rows(values: &[&str]) -> Vec<Row> {
     let mut rows = rows(values.iter().map(|value| ("", *value)));
     for (number, (row, value)) in (9..).zip(rows.iter_mut().zip(values)) {
         let mut types = Vec::new();
@@ -28,7 +32,7 @@ fn decoded(values: &[&str]) -> Fixture {
         row.key = Some(format!("{number}").into());
         row.key_type = Some(ValueType::Number);
     }
-    Fixture::new([("t", rows)])
+    rows
 }
 
 fn orders() -> Fixture {
@@ -125,4 +129,111 @@ fn long_integers_are_ordered_as_numbers() {
         "20000000000000000001 -5.5"
     );
     assert_eq!(topic.run("select partition from t order by n"), "2 1 0");
+}
+
+#[test]
+fn a_field_can_change_its_time_unit() {
+    let mut rows = decoded_rows(&[r#"{"at":1796428800000}"#, r#"{"at":1796083200000000}"#]);
+    rows[0].value_types = Some(Box::new([(6, ValueType::Timestamp(TimeUnit::Millis))].into_iter().collect()));
+    let topic = Fixture::new([("t", rows)]);
+    assert_eq!(topic.run("select at, date(at) from t where at > '2026-12-04'"), "1796428800000|2026-12-05");
+    assert_eq!(topic.run("select key from t where at < '2026-12-04'"), "10");
+    assert!(
+        topic.warnings("select 1 from t where value->>'at' > '2026-12-04'").contains("unit at at differs")
+    );
+}
+
+#[test]
+fn alternative_times_share_one_unit() {
+    let topic = decoded(&[r#"{"at":1796083200000000,"day":20788}"#, r#"{"at":null,"day":20791}"#]);
+    for time in [
+        "coalesce(at, day)",
+        "coalesce(at, '2026-12-04')",
+        "iif(at, at, day)",
+        "case when at then at else '2026-12-04' end",
+        "case key when 9 then at when 10 then day end",
+        "max(day, ifnull(at, 0))",
+        "max(day, '2026-12-02')",
+    ] {
+        assert_eq!(
+            topic.run(&format!("select date(x) from (select {time} x from t) where x > '2026-12-03'")),
+            "2026-12-04",
+            "{time}"
+        );
+    }
+    for arms in [
+        "select day x from t union all select at from t",
+        "select null x union select at from t union select * from (select day from t) order by x",
+    ] {
+        assert_eq!(
+            topic.run(&format!("with u as ({arms}) select date(x) from u where x > '2026-12-03'")),
+            "2026-12-04",
+            "{arms}"
+        );
+    }
+    assert!(
+        topic.warnings("select day from t union select at from t order by t.day").contains("different units")
+    );
+    assert_eq!(topic.run("select key from t where coalesce(at, 'none') = 'none'"), "10");
+    assert!(
+        topic.warnings("select 1 from t where at > unixepoch('2026-12-03')").contains("counts microseconds")
+    );
+}
+
+#[test]
+fn trailing_tombstones_do_not_hide_types() {
+    let mut rows = decoded_rows(&[r#"{"amount":"9.50"}"#; 252]);
+    for row in &mut rows[2..] {
+        row.value = None;
+        row.value_types = None;
+    }
+    assert_eq!(
+        Fixture::new([("t", rows)]).run("select sum(amount) from t where value->>'amount' < 20"),
+        "19.0"
+    );
+}
+
+#[test]
+fn text_operations_see_the_strings_of_decoded_json() {
+    let orders = orders();
+    for source in ["t", "(select amount, raw, sent from t)"] {
+        let results =
+            "replace(amount, '.', ''), '$' || amount, cast(amount as text), json_array(raw, amount)";
+        assert_eq!(
+            orders.run(&format!("select {results} from {source} where amount like '%.50' and sent <> ''")),
+            r#"950|$9.50|9.50|["/w==","9.50"]"#
+        );
+    }
+}
+
+#[test]
+fn long_decimals_are_compared_exactly_or_with_a_warning() {
+    let topic = decoded(&[r#"{"amount":"1.000000000000000001"}"#, r#"{"amount":"1.000000000000000002"}"#]);
+    assert_eq!(topic.run("select key from t where amount > 1"), "9 10");
+    assert_eq!(topic.run("select key from t where amount = '1.000000000000000001'"), "9");
+    assert_eq!(topic.run("select key from t where value->>'amount' in (3, 1.000000000000000002)"), "10");
+    assert!(topic.warnings("select 1 from (select amount from t) where amount > 1").contains("rounded"));
+}
+
+#[test]
+fn the_values_of_a_map_keep_their_type() {
+    let topic = decoded(&[r#"{"m":{"amount":"9.50"}}"#, r#"{"m":{"amount":"30.00"}}"#, r#"{"m":{}}"#]);
+    assert_eq!(topic.run("select e.value from t, json_each(t.m) e where e.value > 20"), "30.00");
+    assert!(orders().warnings("select 1 from t, json_each(t.value)").contains("different types"));
+}
+
+#[test]
+fn strings_match_in_a_field_that_also_has_another_type() {
+    let mut rows = decoded_rows(&[r#"{"raw":"test","at":"n/a"}"#, r#"{"raw":"AA==","at":1796083200000000}"#]);
+    rows[0].value_types = Some(Box::default());
+    let topic = Fixture::new([("t", rows)]);
+    assert_eq!(topic.run("select key from t where raw = 'test' and at = 'n/a'"), "9");
+    assert!(orders().error("select 1 from t where at > 'soon'").contains("not a valid time"));
+}
+
+#[test]
+fn a_missing_column_is_traced_to_its_cause() {
+    let topic = decoded(&[r#"{"not_decoded":"schema 1: unknown","base64":""}"#]);
+    assert!(topic.error("select id from t").contains("not decoded (schema 1: unknown)"));
+    assert!(decoded(&[]).error("select id from t").contains("no readable records"));
 }
