@@ -28,9 +28,9 @@ pub struct ReadArgs {
 }
 
 impl ReadArgs {
-    pub fn searcher(&self, context: &Context) -> CliResult<Searcher> {
+    pub fn searcher(&self, context: &Context, default_output: DefaultOutput) -> CliResult<Searcher> {
         let isolation = self.isolation.into();
-        let decoder = self.decoding.decoder(context, DefaultOutput::Decoded)?;
+        let decoder = self.decoding.decoder(context, default_output)?;
         Ok(Searcher {
             client: client::connect(context)?,
             isolation,

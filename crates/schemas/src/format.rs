@@ -112,6 +112,13 @@ impl Format {
         }
     }
 
+    /// The text that decoding gives for another spelling of a number or of hexadecimal digits.
+    pub fn normalize(&self, text: &[u8]) -> Option<Bytes> {
+        // A UUID that is stored as text keeps its spelling.
+        let stored = self.encode(std::str::from_utf8(text).ok()?).filter(|_| !matches!(self, Self::Uuid))?;
+        self.text(&stored.into()).ok()
+    }
+
     /// Decodes without a schema. These conversions take linear time and do not recurse, so they need no child process.
     pub(crate) fn convert(&self, raw: &Bytes) -> Decoded {
         let mut decoded = Decoded::new(self.name(), None, raw);

@@ -196,6 +196,11 @@ impl Searcher {
     /// Sends no request but for the metadata of topics.
     pub async fn search(&self, ranges: Ranges, mut options: SearchOptions) -> Result<Search, SearchError> {
         let decoder = self.decoder.clone().filter(|decoder| !decoder.is_passthrough());
+        for key in &mut options.filter.keys {
+            if let Some(normalized) = decoder.as_ref().and_then(|it| it.formats().key.normalize(key)) {
+                *key = normalized;
+            }
+        }
         let shared = Arc::new(Shared {
             searcher: Self { decoder, ..self.clone() },
             filter: Filter::new(&options.filter)?,

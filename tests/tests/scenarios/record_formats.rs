@@ -107,6 +107,16 @@ fn chosen_formats_apply_to_output_and_conditions() {
     }
     assert_eq!(run("query --output csv \"select price->>'cents' as c from t where key = 43\""), "c\n3\n");
     assert_has(&run("find t --max-hits 1 2>&1"), &["--key-format", "order.proto#Order"]);
+    for (flags, expected) in [
+        ("--key-format hex --key 000000000000002A", "1 hit "),
+        ("--key-format long --key abc", "not valid for --key-format long"),
+        ("--key-format int --key 42", "an int has 4 bytes"),
+        ("--key-format json --key '{\"id\": 7}'", "no spaces"),
+        ("--json 'x=>2'", "write `>=`"),
+        ("--json 'at>-1h'", "absolute time"),
+    ] {
+        assert_has(&shell(&cluster, &format!("$V find t {flags} 2>&1")), &[expected]);
+    }
     for (format, reason) in [
         ("lung", "choose from"),
         ("registry", "--schema-registry"),
@@ -136,6 +146,9 @@ fn the_registry_comes_from_flags_contexts_or_properties_and_its_outage_fails_a_s
     let piped = format!("{CONSUME} --command-config client.properties");
     assert_eq!(run(&piped), "\0\0\0\0\x01\x0e\n");
     assert_eq!(run(&format!("{piped} --value-format auto")), "{\"id\":7}\n");
+    let found = "find t --output json --command-config client.properties";
+    assert_eq!(run(found), run("find t --output json"));
+    assert_has(&run(&format!("{found} --value-format auto")), &[r#"{\"id\":7}"#]);
     let survivor = Registry::start(&[avro("id", json!("int"))]);
     drop(registry);
     assert_eq!(run(&format!("{count} --schema-registry {url},{}", survivor.url)), "n\n1\n");

@@ -7,6 +7,7 @@ use clap::Args;
 use vltava_filter::{FilterError, parse_field, parse_header};
 use vltava_node::config::parse_duration;
 use vltava_proto::v1::{SearchFilter, SearchText};
+use vltava_schemas::Format;
 use vltava_search::Ranges;
 
 use crate::exit::{CliError, CliResult};
@@ -129,6 +130,33 @@ impl FindArgs {
             batch_span_ms: self.batch_span.map(|span| span.as_millis().try_into().unwrap_or(u64::MAX)),
             passes_encoded: false,
         })
+    }
+
+    pub fn check_keys(&self, format: &Format) -> CliResult {
+        let has_syntax =
+            matches!(format, Format::Int | Format::Long | Format::Double | Format::Uuid | Format::Hex);
+        match self.keys.iter().find(|key| has_syntax && format.encode(key).is_none()) {
+            Some(key) => Err(CliError::usage(format!(
+                "--key {} is not valid for --key-format {}",
+                shell_word(key),
+                format.name()
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// A likely mistake in conditions that are valid. `key_format` is `None` if nothing is decoded.
+    pub fn hint_without_hits(&self, key_format: Option<&Format>) -> Option<&'static str> {
+        if self.fields.iter().any(|field| field.contains("=>") || field.contains("=<")) {
+            return Some(
+                "`=>` and `=<` match text that starts with `>` or `<`. To compare, write `>=` or `<=`.",
+            );
+        }
+        if !self.keys.is_empty() && matches!(key_format?, Format::Int | Format::Long) {
+            return Some("Only keys of the format's size can match: an int has 4 bytes, and a long has 8.");
+        }
+        (key_format.is_some() && self.keys.iter().any(|key| key.starts_with('{') && key.contains(": ")))
+            .then_some("--key matches exact text, and decoded JSON has no spaces between its tokens. --contains ignores layout.")
     }
 
     /// The arguments of a search of what is `left`. Times are written out, since `2h` moves.

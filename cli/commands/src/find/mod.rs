@@ -14,6 +14,7 @@ use self::args::time_text;
 use crate::consume::record_format::{Json, RecordView};
 use crate::context::Context;
 use crate::csv;
+use crate::decoding::DefaultOutput;
 use crate::exit::{CliError, CliResult};
 use crate::output::{OutputFlag, counted, write_out};
 use crate::progress_line::ProgressLine;
@@ -45,7 +46,13 @@ pub async fn run(mut args: FindArgs, output: OutputFlag, context: &Context) -> C
         topic_width,
         began: Instant::now(),
     };
-    let (searcher, signals) = (args.read.searcher(context)?, Signals::handle()?);
+    // Piped JSON may be the input of `produce`.
+    let is_replayable = output == OutputFlag::Json && !printer.is_terminal;
+    let default_output = if is_replayable { DefaultOutput::StoredBytes } else { DefaultOutput::Decoded };
+    let searcher = args.read.searcher(context, default_output)?;
+    let key_format = searcher.decoder.as_ref().map(|decoder| &decoder.formats().key);
+    key_format.map_or(Ok(()), |format| args.check_keys(format))?;
+    let signals = Signals::handle()?;
     let begin = async {
         let ranges = match args.resume.clone() {
             Some(ranges) => ranges,
@@ -72,6 +79,11 @@ pub async fn run(mut args: FindArgs, output: OutputFlag, context: &Context) -> C
         printer.began.elapsed()
     );
     eprint!("{}", remarks(search.totals()));
+    if search.hits() == 0
+        && let Some(hint) = args.hint_without_hits(key_format)
+    {
+        eprintln!("{hint}");
+    }
     let left = search.left();
     if !left.0.is_empty() {
         let output = match output {

@@ -17,6 +17,7 @@ use vltava_query::{Engine, QueryError, Summary, statement_end};
 use self::printer::Printer;
 use self::topics::ClusterTopics;
 use crate::context::Context;
+use crate::decoding::DefaultOutput;
 use crate::exit::{CliError, CliResult};
 use crate::output::{OutputFlag, counted};
 use crate::searching::{ReadArgs, remarks, searched};
@@ -70,7 +71,8 @@ struct Runner {
 }
 
 pub async fn run(args: QueryArgs, output: OutputFlag, context: &Context) -> CliResult {
-    let topics = Arc::new(ClusterTopics::new(args.read.searcher(context)?, context.clone()));
+    let topics =
+        Arc::new(ClusterTopics::new(args.read.searcher(context, DefaultOutput::Decoded)?, context.clone()));
     let (kept_bytes_max, is_interrupted) =
         (args.join_memory.try_into().unwrap_or(usize::MAX), topics.is_interrupted.clone());
     let engine = Engine {
