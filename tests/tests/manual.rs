@@ -6,10 +6,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders with the product's source code.
-const SOURCES: [&str; 7] = ["broker", "cli", "client", "console", "controller", "crates", "raft-store"];
+const SOURCES: [&str; 8] =
+    ["broker", "cli", "client", "console", "controller", "crates", "raft-store", "server"];
 
-/// `vltava_audit` is a log target, not a metric.
-const AUDIT_LOG: &str = "audit";
+/// These have the prefix `vltava_`, but are no metrics.
+const LOG_TARGETS: [&str; 4] = ["audit", "broker_grpc", "broker_kafka", "server"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().expect("the workspace's folder")
@@ -103,10 +104,15 @@ fn folders_and_files_of_the_code_are_where_the_manual_says() {
 
 /// The product's source code without tests, with each string literal joined into one line.
 fn code() -> String {
+    code_of(|_| true)
+}
+
+fn code_of(is_included: fn(&Path) -> bool) -> String {
     let root = root();
     let mut code = String::new();
     let sources = SOURCES.iter().flat_map(|source| files_below(&root.join(source), "rs"));
-    for source in sources.filter(|source| !source.to_string_lossy().contains("/tests")) {
+    for source in sources.filter(|source| is_included(source) && !source.to_string_lossy().contains("/tests"))
+    {
         let text = fs::read_to_string(source).expect("a source");
         let product = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
         // A backslash at the end of a line continues a string literal.
@@ -124,10 +130,11 @@ fn every_metric_is_explained() {
     let names = |text: &str, quote: char| -> BTreeSet<String> {
         let beginning = format!("{quote}vltava_");
         let begun = text.split(&beginning).skip(1).filter_map(|rest| rest.split([quote, '{']).next());
-        begun.filter(is_name).filter(|name| *name != AUDIT_LOG).map(str::to_owned).collect()
+        begun.filter(is_name).filter(|name| !LOG_TARGETS.contains(name)).map(str::to_owned).collect()
     };
     let explained = names(&page, '`');
-    let counted = names(&code(), '"');
+    // The internal SQL functions have the same prefix.
+    let counted = names(&code_of(|source| !source.starts_with(root().join("crates/query"))), '"');
     let differ: Vec<_> = explained.symmetric_difference(&counted).collect();
     assert!(differ.is_empty(), "either in the code or on the page: {differ:#?}");
 }
