@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use vltava_model::value_types::ValueType;
+
 use super::selects::Role;
 use super::{Affinity, Binder, Edit, NamedOperand, Operand, Type};
 use crate::syntax::{Arm, ExprKind, Select, SourceKind};
@@ -35,13 +37,24 @@ pub(super) fn unify_times(mut branches: Vec<&mut Operand>) -> Option<Type> {
 
 /// The type of `case` or `iif`, from the pairs of a condition and a result, and an optional last result.
 pub(super) fn unify_results(operands: &mut [Operand]) -> Type {
-    let results: Vec<_> =
-        operands.chunks_mut(2).filter_map(<[Operand]>::last_mut).filter(|it| !it.is_null).collect();
-    let shared = results.first().map(|it| it.of_type.profile.clone()).filter(|first| {
-        first.value_type.is_some()
-            && results.iter().all(|it| it.of_type.profile.value_type == first.value_type)
-    });
-    unify_times(results).or_else(|| shared.map(Type::of)).unwrap_or_default()
+    unify(operands.chunks_mut(2).filter_map(<[Operand]>::last_mut).collect()).unwrap_or_default()
+}
+
+/// `None` unless the branches share a type of a schema. A string literal counts as a default of that type.
+pub(super) fn unify(mut branches: Vec<&mut Operand>) -> Option<Type> {
+    if branches.iter().any(|it| it.of_type.time.is_some()) {
+        return unify_times(branches);
+    }
+    let mut typed = branches.iter().filter(|it| !it.is_null && it.literal.is_none());
+    let profile = typed.next()?.of_type.profile.clone();
+    let value_type = profile.value_type?;
+    if !typed.all(|it| it.has_type(value_type)) {
+        return None;
+    }
+    if value_type == ValueType::Decimal {
+        branches.iter_mut().filter(|it| it.literal.is_some()).for_each(|it| it.apply("vltava_decimal", ""));
+    }
+    Some(Type::of(profile))
 }
 
 fn list(items: impl Iterator<Item = String>) -> String {

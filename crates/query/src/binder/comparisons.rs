@@ -65,10 +65,13 @@ fn compare_long_decimals(operands: &mut [&mut Operand]) -> bool {
 impl Binder<'_> {
     /// The text of a string literal that does not spell a time.
     pub fn invalid_time<'o>(&self, operand: &'o Operand, target: Scale) -> Option<&'o str> {
-        operand
-            .literal
-            .as_deref()
-            .filter(|text| text.parse::<f64>().is_err() && self.run.times.parse_nanos(text, target).is_err())
+        operand.literal.as_deref().filter(|text| match text.parse::<f64>() {
+            // A year is meant as a prefix of the text, and not as milliseconds.
+            Ok(_) => {
+                text.len() == 4 && matches!(target, Scale::Record | Scale::Decoded(ValueType::TimestampText))
+            }
+            Err(_) => self.run.times.parse_nanos(text, target).is_err(),
+        })
     }
 
     /// The first operand is compared with each of the others. Without a `span`, there is no warning.

@@ -4,7 +4,7 @@ use rusqlite::types::ValueRef;
 use vltava_filter::json::PATH_NAMES_MAX;
 use vltava_model::value_types::ValueType;
 
-use super::alternatives::{unify_results, unify_times};
+use super::alternatives::{unify, unify_results, unify_times};
 use super::selects::{Body, Role};
 use super::{Affinity, Binder, Edit, Operand, Origin, Result, Type};
 use crate::conversions::{TYPE_FUNCTIONS, is_long_integer};
@@ -18,8 +18,9 @@ const TEXT_FUNCTIONS: &str =
     "date datetime format hex lower ltrim printf replace rtrim strftime substr substring time trim upper";
 const NUMBER_FUNCTIONS: &str = "abs avg count julianday length round sum total unixepoch";
 /// These see decimals and bytes as the strings of decoded JSON.
-const STRING_FUNCTIONS: &str = "concat concat_ws glob group_concat json_array json_group_array json_group_object json_insert \
-                                json_object json_quote json_replace json_set like lower ltrim regexp replace rtrim string_agg trim upper";
+const STRING_FUNCTIONS: &str = "concat concat_ws format glob group_concat json_array json_group_array json_group_object json_insert \
+                                json_object json_quote json_replace json_set like lower ltrim printf regexp replace rtrim \
+                                string_agg trim upper";
 /// These see the text of a decimal, but have a meaning of their own for a blob.
 const BLOB_FUNCTIONS: &str = "hex instr length octet_length quote substr substring";
 /// These return one of the values of their first argument.
@@ -288,7 +289,7 @@ impl Binder<'_> {
                 arguments.iter_mut().for_each(|it| it.sql = it.sort_key());
                 time.unwrap_or(first)
             }
-            ("coalesce" | "ifnull", _) => unify_times(arguments.iter_mut().collect())
+            ("coalesce" | "ifnull", _) => unify(arguments.iter_mut().collect())
                 .or_else(|| (first.time.is_none() && !first.profile.is_boolean).then_some(first))
                 .unwrap_or_default(),
             ("iif" | "if", _) => unify_results(arguments),

@@ -237,3 +237,14 @@ fn a_missing_column_is_traced_to_its_cause() {
     assert!(topic.error("select id from t").contains("not decoded (schema 1: unknown)"));
     assert!(decoded(&[]).error("select id from t").contains("no readable records"));
 }
+
+#[test]
+fn defaults_and_year_prefixes_keep_their_meaning() {
+    let orders = orders();
+    assert_eq!(
+        orders.run("select printf('%s', amount), iif(paid, amount, '-'), iif(paid, raw, '-') from t"),
+        "9.50|9.50|/w== 1500.00|-|-"
+    );
+    assert_eq!(orders.run("select key from t where coalesce(iif(paid, amount), '0') = '0'"), "10");
+    assert_eq!(orders.run("select key from t where iif(paid, timestamp) < '2027' and sent < '2027'"), "9");
+}
