@@ -217,3 +217,22 @@ fn a_job_that_outlasts_a_fixed_lock_fails_with_the_cause() {
         "{said}"
     );
 }
+
+#[test]
+fn a_worker_is_suspended_only_without_key_ordered_jobs() {
+    let cluster = single("");
+    configure(&cluster, WORKERS, &["share.key.order=true"]);
+    cluster.cli_with(&["produce", JOBS, "--key", "k"], b"long\n").ok();
+    let pool = Pool::start(&cluster, &[], SCRIPT);
+    let suspend = || kill_process(Pid::from_child(&pool.child), Signal::TSTP).unwrap();
+    lines(&cluster, "begun", 1);
+    suspend();
+    assert!(lines(&cluster, "said", 2).concat().contains("not suspended"));
+    release(&cluster);
+    wait_position(&cluster, WORKERS, (1, 0));
+    suspend();
+    eventually(&cluster, "the worker to be suspended", || {
+        let status = fs::read_to_string(format!("/proc/{}/status", pool.child.id())).unwrap();
+        status.contains("(stopped)").then_some(()).ok_or(status)
+    });
+}

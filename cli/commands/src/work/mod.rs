@@ -6,7 +6,7 @@
 //! | `program` | runs the program for one job |
 //! | `running_job` | a running job and the timers of its lock |
 //! | `process`, `reaper` | end a program's processes with its job, and with the worker |
-//! | `terminal` | hangups and closed output |
+//! | `terminal` | hangups, suspension and closed output |
 //! | `environment` | what the program is told of a record |
 
 mod environment;

@@ -49,7 +49,8 @@ pub async fn run(client: Client, join: JoinQueue, program: Program, signals: &Si
     let mut pool = Pool { parallel: join.grant, ..Pool::default() };
     let mut joining: Option<Joining<'_>> = Some(Box::pin(open(&client, &join)));
     let mut killed_by = None;
-    let mut hangups = terminal::hangups()?;
+    let mut hangups = terminal::listen(libc::SIGHUP)?;
+    let mut suspensions = terminal::listen(libc::SIGTSTP)?;
     while pool.end.is_none() || !pool.running.is_empty() {
         let tick_at = pool.running.iter().filter_map(RunningJob::next_tick).min();
         tokio::select! {
@@ -62,6 +63,7 @@ pub async fn run(client: Client, join: JoinQueue, program: Program, signals: &Si
             }
             _ = signals.first(), if pool.end.is_none() => pool.drain(),
             Some(()) = async { hangups.as_mut()?.recv().await }, if pool.end.is_none() => pool.drain(),
+            Some(()) = async { suspensions.as_mut()?.recv().await } => pool.suspend(),
             () = tokio::time::sleep_until(tick_at.unwrap_or_else(Instant::now)), if tick_at.is_some() => pool.tick(),
             Some(ended) = pool.tasks.join_next_with_id() => match ended {
                 Ok((task, outcome)) => pool.finish(task, Some(outcome)),
@@ -140,6 +142,17 @@ impl Pool {
                 "waiting for the jobs that run ({}); Ctrl-C again kills them",
                 self.running.len()
             ));
+        }
+    }
+
+    /// A suspended worker can neither renew a lock nor kill the program that has lost it.
+    fn suspend(&self) {
+        if self.running.iter().any(|running| running.job.is_ordered) {
+            report(
+                "not suspended, because a key-ordered job would outlive its lock: Ctrl-C stops the worker",
+            );
+        } else {
+            terminal::suspend();
         }
     }
 

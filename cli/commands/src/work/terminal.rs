@@ -19,14 +19,23 @@ pub fn is_output_closed() -> bool {
     ready > 0 && output.revents & (libc::POLLERR | libc::POLLHUP) != 0
 }
 
-/// `None` if SIGHUP is ignored, as under `nohup`.
-pub fn hangups() -> CliResult<Option<Signal>> {
+/// Does what SIGTSTP would do without a handler.
+pub fn suspend() {
+    if let Err(error) =
+        rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::STOP)
+    {
+        report(&format!("the worker can't be suspended: {error}"));
+    }
+}
+
+/// `None` if the signal is ignored, as SIGHUP is under `nohup`.
+pub fn listen(number: libc::c_int) -> CliResult<Option<Signal>> {
     // SAFETY: All zeros are a valid `sigaction`, and without a new action the call only fills it in.
     let is_ignored = unsafe {
         let mut current: libc::sigaction = std::mem::zeroed();
-        libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut current) == 0
+        libc::sigaction(number, std::ptr::null(), &raw mut current) == 0
             && current.sa_sigaction == libc::SIG_IGN
     };
-    let hangups = (!is_ignored).then(|| signal(SignalKind::hangup())).transpose();
-    hangups.map_err(|error| CliError::failed(format!("signals cannot be handled: {error}")))
+    let signals = (!is_ignored).then(|| signal(SignalKind::from_raw(number))).transpose();
+    signals.map_err(|error| CliError::failed(format!("signals cannot be handled: {error}")))
 }
