@@ -23,7 +23,9 @@ pub const READY_PATH: &str = "/health/ready";
 pub fn http_get(port: u16, path: &str) -> Result<String, String> {
     let get = || -> io::Result<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-        stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+        // The console may take ten seconds for a page of records.
+        let seconds = if path.starts_with("/api/") { 15 } else { 5 };
+        stream.set_read_timeout(Some(Duration::from_secs(seconds)))?;
         write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
         let mut response = String::new();
         stream.read_to_string(&mut response)?;

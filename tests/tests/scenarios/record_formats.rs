@@ -187,7 +187,11 @@ fn records_beyond_the_limits_are_marked_within_bounded_memory_and_time() {
         );
         assert_has(&shell(&cluster, &script), &[&expected[..], &["finished"]].concat());
     }
-    assert_has(&cluster.page(1, "/api/records?topic=t").unwrap(), &expected);
+    // One page each, because a page ends early when decoding is slow.
+    for (offset, text) in expected.into_iter().enumerate() {
+        let path = format!("/api/records?topic=t&partition=0&start=offset&offset={offset}&limit=1");
+        assert_has(&cluster.page(1, &path).unwrap(), &[text]);
+    }
     cluster.assert_healthy();
 }
 

@@ -65,8 +65,6 @@ fn a_pipelining_producer_gets_backpressure_without_blocking_other_calls() {
     let busy = [cluster.leader(TOPIC, 0), cluster.controller()];
     let follower = cluster.ids().into_iter().find(|id| !busy.contains(id)).expect("there are three");
     let api = Api::new(cluster.node(busy[0]).grpc);
-    // Appends wait for it.
-    cluster.pause(follower);
     let sent = Arc::new(AtomicU64::new(0));
     let mut reading = None;
     api.run(async {
@@ -80,6 +78,13 @@ fn a_pipelining_producer_gets_backpressure_without_blocking_other_calls() {
             }
             answers.message().await.expect("it ends in order")
         }));
+        // A paused follower blocks appends only until its connections miss their keepalive, which may be too short to fill
+        // the stream's window. So the producer first gets ahead of the broker.
+        while sent.load(Ordering::Relaxed) < RECORDS / 2 {
+            assert!(reading.as_ref().is_some_and(|task| !task.is_finished()), "the stream has ended");
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+        cluster.pause(follower);
         let (mut before, mut calls) = (0, 0);
         while calls < CALLS {
             let asked = log.metadata(MetadataRequest::default());
@@ -233,6 +238,11 @@ fn one_client_writes_and_reads_thousands_of_partitions() {
     const PARTITIONS: u32 = 5_000;
     let mut cluster = single();
     create(&cluster, TOPIC, PARTITIONS, 1, &[]);
+    // The command does not wait for a busy broker to open so many logs.
+    crate::scheduled_delivery::eventually(&cluster, "the topic", || {
+        let topics = cluster.cli(&["topics", "list"]).out;
+        if topics.contains(TOPIC) { Ok(()) } else { Err(topics) }
+    });
     let servers = cluster.servers();
     Api::new(cluster.node(1).grpc).run(async {
         let client = Client::connect(&servers).expect("the server is there");
