@@ -2,6 +2,7 @@
 
 The registry is a stand-in that keeps what the serializers register.
 """
+
 import importlib
 import json
 import os
@@ -30,13 +31,19 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, te
 from programs import PATIENCE, PORT, equal, suite, vltava
 
 URL = f"http://127.0.0.1:{PORT}"
-AVRO = json.dumps({"type": "record", "name": "Order", "fields": [
-    {"name": "id", "type": "long"},
-    {"name": "note", "type": ["null", "string"]},
-    {"name": "price", "type": {"type": "bytes", "logicalType": "decimal", "precision": 6, "scale": 2}},
-    {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
-    {"name": "items", "type": {"type": "array", "items": "string"}},
-]})
+AVRO = json.dumps(
+    {
+        "type": "record",
+        "name": "Order",
+        "fields": [
+            {"name": "id", "type": "long"},
+            {"name": "note", "type": ["null", "string"]},
+            {"name": "price", "type": {"type": "bytes", "logicalType": "decimal", "precision": 6, "scale": 2}},
+            {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
+            {"name": "items", "type": {"type": "array", "items": "string"}},
+        ],
+    }
+)
 PROTO = """syntax = "proto3";
     message Label {}
     message Shop { message Order { int64 id = 1; string note = 2; repeated string items = 3; } }"""
@@ -64,7 +71,9 @@ class Registry(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         paths = {f"/schemas/{kind}s/{it[kind]}": it for it in SCHEMAS for kind in ["id", "guid"]}
         schema = paths.get(self.path.partition("?")[0])
-        self.answer(schema | {"schema": schema["serialized"]} if schema and "format=serialized" in self.path else schema)
+        self.answer(
+            schema | {"schema": schema["serialized"]} if schema and "format=serialized" in self.path else schema
+        )
 
     def answer(self, schema: dict[str, Any] | None) -> None:
         body = json.dumps(schema or {"error_code": 40403, "message": "not found"}).encode()
@@ -126,7 +135,11 @@ def compare(topic: str, serialize: Any, deserialize: Any, values: list[Any], as_
     equal("records that are not acknowledged", producer.flush(PATIENCE), 0)
     shown = vltava("consume", topic, "--from-beginning", "--to-end", "--schema-registry", URL).splitlines()
     expected = [as_json(deserialize(record, context)) for record in records]
-    equal(f"differences in {topic} with VLTAVA_SEED={SEED}", samples.differences([json.loads(line) for line in shown], expected), [])
+    equal(
+        f"differences in {topic} with VLTAVA_SEED={SEED}",
+        samples.differences([json.loads(line) for line in shown], expected),
+        [],
+    )
 
 
 def compile_sample() -> Any:
@@ -141,12 +154,30 @@ def compile_sample() -> Any:
 def random_records() -> None:
     random = Random(SEED)
     values = [samples.avro_value(random) for _ in range(200)]
-    compare("random_avro", AvroSerializer(CLIENT, json.dumps(samples.AVRO)), AvroDeserializer(CLIENT), values, samples.avro_json)
+    compare(
+        "random_avro",
+        AvroSerializer(CLIENT, json.dumps(samples.AVRO)),
+        AvroDeserializer(CLIENT),
+        values,
+        samples.avro_json,
+    )
     schema = json.dumps({"title": "All", "type": "object"})
-    compare("random_json", JSONSerializer(schema, CLIENT), JSONDeserializer(schema), samples.avro_json(values), lambda value: value)
+    compare(
+        "random_json",
+        JSONSerializer(schema, CLIENT),
+        JSONDeserializer(schema),
+        samples.avro_json(values),
+        lambda value: value,
+    )
     message = compile_sample()
     messages = [samples.fill(random, message()) for _ in range(200)]
-    compare("random_protobuf", ProtobufSerializer(message, CLIENT), ProtobufDeserializer(message), messages, samples.protobuf_json)
+    compare(
+        "random_protobuf",
+        ProtobufSerializer(message, CLIENT),
+        ProtobufDeserializer(message),
+        messages,
+        samples.protobuf_json,
+    )
 
 
 threading.Thread(target=ThreadingHTTPServer(("127.0.0.1", PORT), Registry).serve_forever, daemon=True).start()
