@@ -1,7 +1,7 @@
 """matrix.py BOOTSTRAP DIR: every client reads every shape of log, with large and with small fetches.
 
 A reader is called with BOOTSTRAP FETCH_BYTES TOPIC:END:LAST..., where END is the log end and LAST the offset of the
-last record, or -1. It reads from the beginning until its position is END, or for at most 30 seconds. It prints
+last record, or -1. It reads from the beginning until its position is END, or until its time limit. It prints
 `record TOPIC OFFSET HEX_VALUE` for each record that an application would get, and `position TOPIC OFFSET` at the end.
 """
 
@@ -57,7 +57,7 @@ def problems(client, bootstrap, logs, fetch_bytes):
     environment = os.environ | {"NODE_PATH": str(TARGET / "node/node_modules")}
     command = [*client.command, bootstrap, str(fetch_bytes), *topics]
     try:
-        ran = subprocess.run(command, capture_output=True, text=True, env=environment, timeout=90)
+        ran = subprocess.run(command, capture_output=True, text=True, env=environment, timeout=150)
     except subprocess.TimeoutExpired:
         yield "the reader hangs"
         return

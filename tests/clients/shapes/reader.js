@@ -2,6 +2,9 @@
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Kafka, logLevel } = require("kafkajs");
 
+// It commits after every record, which is slow on a busy machine, so only a lack of progress ends it early.
+const STALL_MS = 30_000;
+
 async function main(bootstrap, fetchBytes, ...logs) {
   const ends = new Map(logs.map((log) => log.split(":")));
   const topics = [...ends.keys()];
@@ -9,7 +12,9 @@ async function main(bootstrap, fetchBytes, ...logs) {
   const groupId = `kafkajs-${fetchBytes}`;
   const consumer = kafka.consumer({ groupId, maxBytesPerPartition: Number(fetchBytes), maxWaitTimeInMs: 100 });
   const positions = new Map();
+  let deadline;
   consumer.on(consumer.events.COMMIT_OFFSETS, ({ payload }) => {
+    deadline = Date.now() + STALL_MS;
     for (const { topic, partitions } of payload.topics) positions.set(topic, partitions[0].offset);
   });
   await consumer.connect();
@@ -21,7 +26,7 @@ async function main(bootstrap, fetchBytes, ...logs) {
       console.log("record", topic, message.offset, message.value?.toString("hex") ?? "");
     },
   });
-  const deadline = Date.now() + 30_000;
+  deadline = Date.now() + STALL_MS;
   while (topics.some((topic) => positions.get(topic) !== ends.get(topic)) && Date.now() < deadline) await sleep(50);
   await consumer.disconnect();
   for (const [topic, position] of positions) console.log("position", topic, position);
