@@ -197,7 +197,8 @@ impl Replica {
             let common = self
                 .batches_from(start)
                 .filter_map(|batch| Some(batch.end.min(*theirs.get(&(batch.base, batch.epoch))?)));
-            common.last().unwrap_or(start)
+            // Not `start`: an uncommitted batch of a former leader may straddle the other replica's log start.
+            common.last().unwrap_or(Offset::ZERO)
         };
         let up_to = match agreement {
             Agreement::Whole if self.log_end != other.log_end => {
@@ -209,7 +210,11 @@ impl Replica {
         if self.is_compacted() || other.is_compacted() || self.differs_in_transactions(other) {
             // A replica that copies a compacted log lacks records whose successors neither of the two has yet.
             let beyond = newest.committed_from(self.log_end.max(other.log_end))?;
-            return compare_records(&[&self.stored[..], &beyond].concat(), &other.stored, start..up_to);
+            return compare_records(
+                &[&self.stored[..], &beyond].concat(),
+                &other.stored,
+                start..up_to.max(start),
+            );
         }
         let below = |replica: &Self| -> Vec<BatchId> {
             replica.batches_from(start).take_while(|batch| batch.base < up_to).copied().collect()
@@ -250,6 +255,17 @@ mod tests {
             batches,
             stored: Vec::new(),
         }
+    }
+
+    #[test]
+    fn only_an_uncommitted_batch_may_straddle_the_other_replicas_log_start() {
+        let trimmed = Replica { log_start: Offset::new(5), ..replica(1, &[(5, 8, 2, 9)], 8) };
+        let check = |high_watermark| {
+            let former_leader = replica(2, &[(0, 3, 1, 7), (3, 6, 1, 8)], high_watermark);
+            trimmed.check_agrees(&former_leader, &trimmed, Agreement::Committed)
+        };
+        assert_eq!(check(3), Ok(()));
+        assert!(check(6).is_err());
     }
 
     #[test]
