@@ -150,7 +150,7 @@ impl Log {
             (sealed.iter().map(|pair| pair[0].clone()).collect(), end),
             (self.producers.iter().filter_map(newest).collect(), AbortedBatches::new(&aborted)),
             (self.compaction, self.truncations.clone(), self.truncation_count),
-            (self.config.segment_bytes, settings),
+            (&self.config, settings),
             self.recovery_point,
         )
     }

@@ -22,7 +22,7 @@ use super::{CompactionResult, Replacement};
 use crate::log::aborted::AbortedBatches;
 use crate::log::append_times::last_append_to;
 use crate::log::check::ENTRY_BYTES;
-use crate::log::config::millis;
+use crate::log::config::{LogConfig, millis};
 use crate::log::damage::SegmentError;
 use crate::log::location::FileKind;
 use crate::log::reader::{LogReader, ReadBatches, ReadError};
@@ -39,6 +39,9 @@ const GROUP_SEGMENTS: usize = 64;
 /// How many bytes of segments may become one, unless a single segment has more: so disk space is freed in
 /// time.
 const GROUP_BYTES: u64 = 256 << 20;
+
+/// With time-based retention, the segments that become one may span this fraction of `retention.ms`.
+const RETENTION_DIVISOR: i64 = 4;
 
 /// The largest offset within a segment, relative to its base.
 const RELATIVE_MAX: u64 = i32::MAX as u64;
@@ -116,6 +119,7 @@ pub struct Compactor {
     truncations: TruncationHistory,
     truncation_count: u64,
     segment_bytes: u32,
+    retention: Option<Duration>,
     settings: CompactionSettings,
     delivery: Option<Box<dyn DeliveryRule>>,
     keys: OffsetMap,
@@ -165,7 +169,7 @@ impl Compactor {
         (segments, end): (Vec<Arc<Segment>>, Offset),
         (producers, aborted): (BTreeMap<ProducerId, Offset>, AbortedBatches),
         (progress, truncations, truncation_count): (CompactionProgress, TruncationHistory, u64),
-        (segment_bytes, settings): (u32, CompactionSettings),
+        (config, settings): (&LogConfig, CompactionSettings),
         synced_to: Offset,
     ) -> Self {
         let next = progress.clean_to.max(reader.log_start()).min(end);
@@ -187,7 +191,8 @@ impl Compactor {
             progress,
             truncations,
             truncation_count,
-            segment_bytes,
+            segment_bytes: config.segment_bytes,
+            retention: config.retention_ms,
             settings,
             tombstones_due_ms: NEVER_MS,
             stats: CompactionStats::default(),
@@ -405,7 +410,21 @@ impl Compactor {
             && group.output.bytes() + bytes <= max
             && group.bytes + bytes <= max.max(GROUP_BYTES)
             && extent.end.since(group.sources[0].base()) <= RELATIVE_MAX
+            && !self.postpones_retention(&group.sources[0].extent()?, &extent)
             && copy_size(&extent) <= (self.free_space)())
+    }
+
+    /// A segment expires with its newest record, so one that kept absorbing newer segments would never expire.
+    fn postpones_retention(&self, first: &Extent, next: &Extent) -> bool {
+        // Scheduled records are removed by their delivery, whatever their segment's age.
+        let Some(retention_ms) = self.retention.filter(|_| self.delivery.is_none()).map(millis) else {
+            return false;
+        };
+        let newest_ms = next.last_append_ms.unwrap_or(next.created_ms);
+        // Expired segments that a slow group retains would otherwise pile up.
+        let is_expired =
+            self.settings.now_ms.is_some_and(|now_ms| now_ms.saturating_sub(newest_ms) > retention_ms);
+        !is_expired && newest_ms.saturating_sub(first.created_ms) > retention_ms / RETENTION_DIVISOR
     }
 
     fn write_batch(

@@ -479,6 +479,27 @@ fn a_result_is_not_installed_after_the_log_changed() {
     }
 }
 
+#[test]
+fn merging_segments_does_not_keep_records_beyond_their_retention() {
+    let config = LogConfig {
+        segment_bytes: 1 << 20,
+        segment_ms: Duration::from_secs(1_800),
+        retention_ms: Some(Duration::from_secs(24 * 3_600)),
+        ..config()
+    };
+    let mut log =
+        Log::open(log_context(Arc::new(MemoryStorage::new())), config, RecoveryInput::default()).unwrap();
+    for hour in 0..100 {
+        let now_ms = (hour + 1) as i64 * HOUR_MS;
+        log.append(&batch(hour, 1, &[(&hour.to_string(), Some("v"))]), now_ms).unwrap();
+        compact(&mut log, settings(now_ms));
+        drop(log.retention(RetentionScope::SizeAndTime { now_ms }, log.log_end()).unwrap());
+    }
+    let hours_kept = records(&log).len();
+    assert!((25..=31).contains(&hours_kept), "{hours_kept}");
+    assert!(log.shared.view.load().segments.len() <= 7, "segments are still merged");
+}
+
 /// A pass ends when its log changes. It never mistakes the change for damage, and never loops.
 #[test]
 fn a_log_may_change_at_any_moment_of_a_pass() {
