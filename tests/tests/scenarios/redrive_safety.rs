@@ -111,7 +111,8 @@ fn records_at_the_size_limit_are_copied_and_redriven_repeatedly() {
     cluster.cli(&["topics", "alter", JOBS, "--config", LIMIT]).ok();
     create(&cluster, FAILED, 1, 1, &["errors.deadletterqueue.group.enable=true", LIMIT]);
     let mut random = rng("records at the size limit");
-    let incompressible: Vec<u8> = (0..9_925).map(|_| random.random_range(b'\r' + 1..=u8::MAX)).collect();
+    let incompressible: Vec<u8> =
+        (&mut random).random_iter().filter(|byte| !b"\r\n".contains(byte)).take(9_925).collect();
     // It fits with zstd, but not with LZ4.
     let text: Vec<u8> = (0..11_000).map(|_| random.sample(Alphanumeric)).collect();
     for (value, codec) in [(incompressible, "none"), (text, "zstd")] {

@@ -158,8 +158,18 @@ fn parsed<T: FromStr>(headers: &[RecordHeader], name: &str) -> Option<T> {
 /// Replaces the header of an earlier redrive, with none if the record is for all groups.
 pub fn set_redriven_for(headers: &mut Vec<RecordHeader>, group: Option<&GroupId>, topic: &str) {
     headers.retain(|header| header.key != REDRIVEN_FOR);
-    headers
-        .extend(group.map(|group| RecordHeader::new(REDRIVEN_FOR, Some(format!("{group}@{topic}").into()))));
+    headers.extend(group.map(|group| redriven_for(group, topic)));
+}
+
+/// The record as it was before this group's redrive. Only one header is removed, because a producer can forge more.
+pub fn before_redrive(record: &Record, group: &GroupId, topic: &str) -> Record {
+    let mut original = record.clone();
+    original.headers.pop_if(|header| *header == redriven_for(group, topic));
+    original
+}
+
+fn redriven_for(group: &GroupId, topic: &str) -> RecordHeader {
+    RecordHeader::new(REDRIVEN_FOR, Some(format!("{group}@{topic}").into()))
 }
 
 /// Tells the records that were redriven for other groups than one, in one topic.

@@ -151,7 +151,7 @@ async fn build(
     if topic::is_looping(state, &queue.group, &source_name, &copy) {
         return Ok(None);
     }
-    if !is_copied || !encoder.fits(&copy).await {
+    if !is_copied || !encoder.fits(&headers::before_redrive(&copy, &queue.group, &source_name)).await {
         without_copy.headers.extend(headers::earlier_groups(&copy));
         return Ok(Some(without_copy));
     }
