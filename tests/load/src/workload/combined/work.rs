@@ -64,6 +64,15 @@ impl CombinedTopic {
             }
             pause(random, WORK_TIME_MAX).await;
             held.iter_mut().for_each(|record| record.kind = decide(random));
+            // Left to chance, a retry with a waiting successor can take minutes to occur.
+            if self.setup.has(Feature::KeyOrder)
+                && !self.setup.has_faults
+                && !self.exercised().contains(&Feature::KeyOrder)
+            {
+                for record in held.iter_mut().filter(|it| it.record.delivery_count == 1) {
+                    record.kind = queue::AcknowledgeType::Release;
+                }
+            }
             if random.random_ratio(1, CRASH_ODDS) || !self.acknowledge(&mut member, &held).await {
                 return;
             }
