@@ -186,7 +186,10 @@ fn run_program(
 ) -> io::Result<RunStatus> {
     let log_file = File::create(log)?;
     let mut command = Command::new(&program.executable);
-    command.current_dir(&program.working_dir).args(["--test-threads=1", "--exact"]).args(recipe.tests);
+    command
+        .current_dir(&program.working_dir)
+        .args(["--test-threads=1", "--include-ignored", "--exact"])
+        .args(recipe.tests);
     command.stdin(Stdio::null()).stdout(log_file.try_clone()?).stderr(log_file);
     // Make random cases reproducible, and skip shrinking.
     command.env("PROPTEST_RNG_SEED", "1").env("PROPTEST_MAX_SHRINK_ITERS", "0");

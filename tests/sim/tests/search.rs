@@ -18,6 +18,13 @@ fn seeds_with_tiers_pass() {
     assert_seeds_pass("--seconds 20 --queues 0 --tiers 1");
 }
 
+/// A store is rarely replaced early enough in a shorter run.
+#[test]
+#[ignore = "for `cargo xtask mutants`"]
+fn long_seeds_with_tiers_pass() {
+    assert_seeds_pass("--seconds 40 --queues 0 --tiers 1");
+}
+
 #[test]
 fn seeds_with_combined_features_pass() {
     assert_seeds_pass("--seconds 15 --combined 1");

@@ -115,7 +115,7 @@ impl Harness {
             },
             Self::ClusterWithTiers => Recipe {
                 name: "cluster simulation with tiers",
-                tests: &["seeds_with_tiers_pass"],
+                tests: &["long_seeds_with_tiers_pass"],
                 ..Self::Cluster.recipe()
             },
             Self::ClusterWithCombinations => Recipe {
