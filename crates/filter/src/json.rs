@@ -39,7 +39,7 @@ pub enum Scalar<'a> {
 pub fn lookup<'a>(json: &'a [u8], path: &[String]) -> Lookup<'a> {
     // Checked at once, which is faster than for each string.
     let Ok(json) = std::str::from_utf8(json) else { return Lookup::NotJson };
-    let json = json.trim_start_matches(BYTE_ORDER_MARK);
+    let json = without_byte_order_mark(json);
     let found = lookup_strict(json, path);
     if found != Lookup::NotJson {
         return found;
@@ -53,6 +53,10 @@ pub fn lookup<'a>(json: &'a [u8], path: &[String]) -> Lookup<'a> {
         Lookup::Missing => Lookup::Missing,
         Lookup::NotJson => Lookup::NotJson,
     }
+}
+
+fn without_byte_order_mark(json: &str) -> &str {
+    json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json)
 }
 
 /// Overwrites `NaN` and `Infinity` with digits, so that all offsets stay valid. `None` if there is neither.
@@ -88,7 +92,7 @@ fn lookup_strict<'a>(json: &'a str, path: &[String]) -> Lookup<'a> {
 
 /// The names of an object's members; none for anything else.
 pub fn names(json: &[u8]) -> Vec<String> {
-    let json = str::from_utf8(json).unwrap_or_default().trim_start_matches(BYTE_ORDER_MARK);
+    let json = without_byte_order_mark(str::from_utf8(json).unwrap_or_default());
     let masked = mask_non_finite(json);
     let members: Result<std::collections::BTreeMap<String, IgnoredAny>, _> =
         serde_json::from_str(masked.as_deref().unwrap_or(json));

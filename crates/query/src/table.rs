@@ -215,8 +215,10 @@ unsafe impl VTab for Table {
             } else {
                 0.3
             };
-            conditions.push(Condition { column, operator, is_join });
             let mut usage = info.constraint_usage(place);
+            // The cursor compares buckets exactly, so SQLite need not compute both of them again.
+            usage.set_omit(is_join && matches!(column, Column::JoinKey(_)));
+            conditions.push(Condition { column, operator, is_join });
             usage.set_argv_index(conditions.len() as c_int);
         }
         let size =

@@ -114,7 +114,7 @@ fn quick_comparison() {
         (&["query", "select count(*) from orders where amount > 990"], 2),
         (&["query", "select count(*) from orders o join prices p on p.key = o.amount"], 2),
     ] {
-        eprintln!("{:>8.0?}  {}", time_of(&cluster, arguments, lines), arguments.join(" "));
+        eprintln!("{:>9.2?}  {}", time_of(&cluster, arguments, lines), arguments.join(" "));
     }
     report_produce_latency(&cluster, "orders");
 }
