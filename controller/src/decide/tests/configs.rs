@@ -258,6 +258,25 @@ fn what_earlier_releases_can_not_read_waits_until_the_upgrade_is_final() {
     }
 }
 
+#[test]
+fn configs_of_level_4_are_refused_at_level_3() {
+    for (level, is_refused) in [(3, true), (4, false)] {
+        let mut cluster = Cluster::at(Level::new(level).unwrap());
+        cluster.start(1, 1);
+        cluster.topic("t", &[&[1]], &[]);
+        for alter in [
+            request(ConfigResource::Topic, "t", &[("unsafe.redrive.enable", "true")], &[]),
+            request(ConfigResource::Topic, "t", &[("unsafe.partition.growth.enable", "true")], &[]),
+            request(ConfigResource::Group, "g", &[("share.acquire.policy", "kafka")], &[]),
+            request(ConfigResource::Cluster, "", &[("group.share.acquire.policy", "kafka")], &[]),
+        ] {
+            let refused = alter_configs::decide(&cluster.view(), &alter).err();
+            assert_eq!(refused.is_some(), is_refused, "level {level}, {alter:?}: {refused:?}");
+            assert!(refused.is_none_or(|refusal| refusal.message.contains("vltava upgrade finalize")));
+        }
+    }
+}
+
 /// Kafka's tools throttle replicas through topic configs, also on internal topics.
 #[test]
 fn configs_that_could_lose_data_of_internal_topics_are_refused() {
