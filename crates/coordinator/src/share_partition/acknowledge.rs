@@ -89,17 +89,18 @@ impl SharePartition {
         for acknowledgement in acknowledgements {
             for place in self.window.places(acknowledgement.first, acknowledgement.last) {
                 let record = self.window.records[place];
-                let RecordState::Acquired { until, .. } = record.state else {
+                let RecordState::Acquired { until, duration_ms, .. } = record.state else {
                     unreachable!("it was checked")
                 };
-                let locked_for = self.settings.lock_duration.saturating_sub(until.since(now));
+                let locked_for = Duration::from_millis(duration_ms.into()).saturating_sub(until.since(now));
                 holder.usage.slowest = holder.usage.slowest.max(locked_for);
                 match acknowledgement.type_of(record.offset) {
                     AcknowledgeType::Renew => {
                         holder.usage.renewed += 1;
-                        let until = now.after(self.settings.lock_duration);
+                        let duration_ms = duration_ms.max(self.settings.lock_duration_ms());
+                        let until = now.after(Duration::from_millis(duration_ms.into()));
                         self.window.records[place].state =
-                            RecordState::Acquired { member: holder.number, until };
+                            RecordState::Acquired { member: holder.number, until, duration_ms };
                         continue;
                     }
                     AcknowledgeType::Gap => self.change(place, RecordState::Finished),

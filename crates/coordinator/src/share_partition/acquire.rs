@@ -75,6 +75,7 @@ impl KeyOrder {
 struct Delivery<'a> {
     member: MemberNumber,
     until: Time,
+    duration_ms: u32,
     quota: &'a mut Quota,
     /// How many more it may get.
     room: usize,
@@ -128,7 +129,8 @@ impl Delivery<'_> {
 
     fn add(&mut self, record: &mut WindowRecord) {
         record.deliveries += 1;
-        record.state = RecordState::Acquired { member: self.member, until: self.until };
+        record.state =
+            RecordState::Acquired { member: self.member, until: self.until, duration_ms: self.duration_ms };
         self.room = self.room.saturating_sub(1);
         let WindowRecord { offset, deliveries, .. } = *record;
         let mut run_max = u64::MAX;
@@ -173,6 +175,7 @@ impl SharePartition {
         let mut delivery = Delivery {
             member: number,
             until,
+            duration_ms: self.settings.lock_duration_ms(),
             batch_size: quota.batch_size,
             quota,
             room,

@@ -274,7 +274,7 @@ impl SharePartition {
                 RecordState::Delayed(until) if until <= now => {
                     self.window.records[place].state = RecordState::Available
                 }
-                RecordState::Acquired { member, until } if until <= now => {
+                RecordState::Acquired { member, until, .. } if until <= now => {
                     let holder = self.members.values_mut().find(|holder| holder.number == member);
                     let usage = &mut holder.expect("a member that leaves holds nothing").usage;
                     usage.held -= 1;

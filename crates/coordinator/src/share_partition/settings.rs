@@ -38,6 +38,12 @@ pub enum Backoff {
     },
 }
 
+impl Settings {
+    pub(super) fn lock_duration_ms(&self) -> u32 {
+        self.lock_duration.as_millis().try_into().unwrap_or(u32::MAX)
+    }
+}
+
 impl From<&ShareConfig> for Settings {
     fn from(config: &ShareConfig) -> Self {
         Self {

@@ -43,6 +43,8 @@ pub(super) enum RecordState {
     Acquired {
         member: MemberNumber,
         until: Time,
+        /// The duration that the member was told. It times its renewals by that, even if the config changes.
+        duration_ms: u32,
     },
     /// Waits for its dead letter.
     Archiving(DeadLetterCause),

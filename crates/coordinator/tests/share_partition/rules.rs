@@ -155,6 +155,17 @@ fn a_lock_expires_unless_it_is_renewed() {
 }
 
 #[test]
+fn a_shorter_lock_duration_does_not_apply_to_renewals_of_held_records() {
+    let mut queue = queue(Settings::default(), 1);
+    queue.fetch("a", 1);
+    queue.partition.set_settings(Settings { lock_duration: 2 * SECOND, ..Settings::default() });
+    for kind in [Renew, Renew, Accept] {
+        queue.pass(20 * SECOND);
+        queue.acknowledge("a", [(0, kind)]).unwrap();
+    }
+}
+
+#[test]
 fn a_member_that_joins_again_does_not_hold_what_it_held() {
     let mut queue = queue(Settings::default(), 1);
     queue.fetch("a", 1);
