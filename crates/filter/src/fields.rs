@@ -16,7 +16,7 @@ pub(crate) struct Field {
     pub path: JsonPath,
     /// Whether the only operand is compared just with values of its own kind.
     is_bound: bool,
-    /// The bound in milliseconds since the epoch, if it spells a date or a time.
+    /// The only operand in milliseconds since the epoch, if it spells a date or a time.
     bound_ms: Option<i64>,
     /// The unrounded key of the operand, if that is one number with its digits.
     decimal: Option<String>,
@@ -49,8 +49,9 @@ impl Field {
         };
         operands.sort_by(|one, other| one.compare(other).unwrap_or(Ordering::Equal));
         let is_bound = matches!(condition.operands[..], [Operand { value: Some(Value::Bound(_)) }]);
+        let is_equality = matches!(comparison, Comparison::Equal | Comparison::NotEqual);
         let bound_ms = match &operands[..] {
-            [Scalar::Text(text)] if is_bound => absolute_time(text),
+            [Scalar::Text(text)] if is_bound || (is_equality && is_exact_time(text)) => absolute_time(text),
             _ => None,
         };
         let decimal = match &condition.operands[..] {
@@ -97,6 +98,7 @@ impl Field {
         };
         let is_equal = || {
             has(&value)
+                || time_order.is_some_and(Ordering::is_eq)
                 || (value_type.is_some() && has(&Scalar::of_json(json)))
                 || (matches!(json, "true" | "false" | "null" | "NaN") && has(&Scalar::Text(json.into())))
         };
@@ -109,6 +111,12 @@ impl Field {
             Comparison::AtLeast => against(self.operands.first()).is_some_and(Ordering::is_ge),
         }
     }
+}
+
+/// Whether parsing `text` as a time neither guesses the unit of a number nor drops digits beyond milliseconds.
+fn is_exact_time(text: &str) -> bool {
+    let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
+    number(text).is_none() && fraction.bytes().take_while(u8::is_ascii_digit).count() <= 3
 }
 
 /// Unlike [`Scalar::of_number`], this rounds integers beyond 64 bits.

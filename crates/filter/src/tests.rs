@@ -249,6 +249,10 @@ fn decoded_fields_compare_by_their_types() {
         (r#"a="9.50""#, r#""9.50""#, ValueType::Decimal, true),
         ("a>=2026-12-01", "1796083200000000", ValueType::Timestamp(TimeUnit::Micros), true),
         ("a>2026-12-01", "1796083200000000", ValueType::Timestamp(TimeUnit::Micros), false),
+        ("a=1970-01-02", "1", ValueType::Date, true),
+        ("a!=1970-01-02", "1", ValueType::Date, false),
+        ("a=1970-01-03", "1", ValueType::Date, false),
+        ("a=2026-12-01T00:00:00.0005Z", r#""2026-12-01T00:00:00Z""#, ValueType::TimestampText, false),
         ("a<1970-01-03", "1", ValueType::Date, true),
         ("a<2026-12-01", r#""2026-12-01T01:00:00+02:00""#, ValueType::TimestampText, true),
     ] {
