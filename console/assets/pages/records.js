@@ -37,7 +37,10 @@ function open(context) {
     /** @type {RecordsData} */
     const answer = await askForRecords("api/records", { ...Object.fromEntries(params), name: null, topic, start, ...more }, context);
     page.looked += answer.looked_at;
-    page.last = answer;
+    // Later pages omit a partition that could not be read, so its warning has to stay.
+    const skipped = more.at ? page.last?.unread ?? [] : [];
+    const isNew = (/** @type {{partition: number}} */ { partition }) => !skipped.some((it) => it.partition === partition);
+    page.last = { ...answer, unread: [...skipped, ...answer.unread.filter(isNew)] };
     if (!more.at) Object.assign(page, { end: answer.end, newer: 0 });
     return answer;
   });

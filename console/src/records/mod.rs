@@ -126,7 +126,10 @@ async fn respond(session: &BrowserSession, query: &Query, body: &[u8]) -> Result
         }
         match (described.log_start_offset, described.high_watermark) {
             (Some(start), Some(end)) => _ = ranges.insert(partition, OffsetRange { start, end }),
-            _ => unread.push(UnreadPartition { partition, why: "its leader does not answer".into() }),
+            _ => unread.push(UnreadPartition {
+                partition,
+                why: "its leader or its remote store is unavailable".into(),
+            }),
         }
     }
     let end = ranges.values().map(|range| range.end).sum();
