@@ -2,6 +2,9 @@
 //!
 //! Commands use a cluster through `vltava-client` only.
 
+#[macro_use]
+mod standard_error;
+
 mod acls;
 mod aliases;
 mod args;
