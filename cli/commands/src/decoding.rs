@@ -92,7 +92,7 @@ impl DecodingArgs {
         let urls = properties.urls();
         if urls.is_some() && expects_bytes {
             eprintln!(
-                "vltava: printing the stored bytes; to decode them with schema.registry.url of --command-config, add --value-format auto"
+                "vltava: output and conditions use the stored bytes; to decode them with schema.registry.url of --command-config, add --value-format auto"
             );
             return Ok(None);
         }
