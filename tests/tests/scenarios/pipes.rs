@@ -146,6 +146,14 @@ fn a_partition_without_a_leader_does_not_block_the_others() {
     let ran = cluster.cli(&read);
     assert!(ran.code == Some(5) && ran.out == "in 0\n" && ran.err.contains("t-1"), "{ran:?}");
 
+    // Neither repeated lookups nor a closed standard error defeat `--timeout`.
+    let args = ["consume", "t", "--from-beginning", "--to-end", "--timeout", "4s"];
+    let mut consume = cli::command(&cluster.servers(), &args).spawn().expect("it runs");
+    drop(consume.stderr.take());
+    let status =
+        wait::until("the timeout", RECOVERY, || consume.try_wait().unwrap().ok_or("it runs".to_owned()));
+    assert_eq!(status.unwrap().code(), Some(5));
+
     // The consumer picks up a partition that is added meanwhile, and the one whose leader returns.
     let args = ["consume", "t", "--from-beginning", "--max-messages", "3"];
     let consume = cli::command(&cluster.servers(), &args).spawn().expect("it runs");
@@ -159,4 +167,46 @@ fn a_partition_without_a_leader_does_not_block_the_others() {
     lines.sort_unstable();
     assert_eq!(lines, ["in 0", "in 1", "in 2"]);
     cluster.assert_healthy();
+}
+
+#[test]
+fn consume_keeps_its_offset_in_an_undeleted_topic_but_not_in_a_recreated_one() {
+    let cluster = single();
+    let produce = |lines: &str| cluster.cli_with(&["produce", "t"], lines.as_bytes()).ok();
+    let delete = || cluster.cli(&["topics", "delete", "t", "--yes"]).ok();
+    let start = |flags: &[&str]| {
+        let args = [&["consume", "t", "--from-beginning", "--timeout-ms", "60s"], flags].concat();
+        let mut consume = cli::command(&cluster.servers(), &args).spawn().unwrap();
+        assert_prints(&mut consume, "a\n");
+        consume
+    };
+    create(&cluster, "t", 1, 1, &[]);
+    produce("a\n");
+    let mut consumers = [start(&["--max-messages", "5"]), start(&["--partition", "0", "--to-offset", "3"])];
+    delete();
+    let mut messages = BufReader::new(consumers[0].stderr.take().unwrap()).lines();
+    assert!(messages.any(|line| line.unwrap().contains("was deleted")));
+    cluster.cli(&["topics", "undelete", "t"]).ok();
+    produce("b\n");
+    for consume in &mut consumers {
+        assert_prints(consume, "b\n");
+        // The new topic must reach the old offset before the consumers notice it.
+        kill_process(Pid::from_child(consume), Signal::STOP).unwrap();
+    }
+    delete();
+    create(&cluster, "t", 1, 1, &[]);
+    produce("x\ny\nz\n");
+    let results = consumers.map(|consume| {
+        kill_process(Pid::from_child(&consume), Signal::CONT).unwrap();
+        let output = consume.wait_with_output().unwrap();
+        (output.status.code(), String::from_utf8(output.stdout).unwrap())
+    });
+    assert_eq!(results, [(Some(0), "x\ny\nz\n".to_owned()), (Some(3), String::new())]);
+}
+
+#[track_caller]
+fn assert_prints(child: &mut Child, expected: &str) {
+    let mut printed = vec![0; expected.len()];
+    child.stdout.as_mut().expect("it is piped").read_exact(&mut printed).expect("it prints");
+    assert_eq!(String::from_utf8_lossy(&printed), expected);
 }

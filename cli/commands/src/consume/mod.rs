@@ -1,5 +1,6 @@
 //! `vltava consume`: each record's value becomes a line of standard output.
 
+mod deleted_topics;
 mod group_reader;
 mod offset_lookup;
 mod printer;

@@ -2,12 +2,14 @@
 //! one without a leader does not delay the others.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
-use vltava_client::{Client, ClientError, Consumer, ConsumerOptions, Isolation, StartAt};
+use vltava_client::{Client, ClientError, Consumer, ConsumerOptions, Isolation, StartAt, Wait};
 use vltava_model::Offset;
+use vltava_proto::v1::TopicMetadata;
 
 /// The pause before a failed lookup is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -54,12 +56,18 @@ pub enum LookupEvent {
 
 type Attempt = (PartitionName, LookupRequest, Result<PartitionOffsets, ClientError>);
 
+/// A lookup that is being retried.
+struct DelayedLookup {
+    error: ClientError,
+    /// Spans all attempts, so that `--timeout` applies to their sum.
+    wait: Wait,
+}
+
 pub struct OffsetLookups {
     client: Client,
     isolation: Isolation,
     tasks: JoinSet<Attempt>,
-    /// The last errors of lookups that are being repeated.
-    delayed: BTreeMap<PartitionName, ClientError>,
+    delayed: BTreeMap<PartitionName, DelayedLookup>,
     pending: usize,
 }
 
@@ -95,7 +103,9 @@ impl OffsetLookups {
     pub fn delayed(&self) -> Vec<(&PartitionName, String)> {
         self.delayed
             .iter()
-            .map(|(partition, error)| (partition, format!("{}: {}", error.code(), error.message())))
+            .map(|(partition, DelayedLookup { error, .. })| {
+                (partition, format!("{}: {}", error.code(), error.message()))
+            })
             .collect()
     }
 
@@ -131,7 +141,14 @@ impl OffsetLookups {
             }
             Err(error) if error.is_retriable() => {
                 self.spawn(partition.clone(), request, RETRY_PAUSE);
-                let is_first = self.delayed.insert(partition.clone(), error.clone()).is_none();
+                let earlier = self.delayed.remove(&partition);
+                let is_first = earlier.is_none();
+                let wait = earlier.map_or_else(
+                    || self.client.wait_for(format!("the offsets of {partition}")),
+                    |it| it.wait,
+                );
+                wait.because(&error);
+                self.delayed.insert(partition.clone(), DelayedLookup { error: error.clone(), wait });
                 is_first.then_some(LookupEvent::Delayed(partition, error))
             }
             Err(error) => {
@@ -177,9 +194,9 @@ async fn offset(
     Ok(offset.unwrap_or_default())
 }
 
-/// Sends all partitions of the topics repeatedly, so that the receiver learns of new ones.
-pub fn discover_partitions(client: &Client, topics: &[String]) -> mpsc::Receiver<PartitionName> {
-    let (sender, receiver) = mpsc::channel(64);
+/// Sends the metadata of the topics repeatedly, so that the receiver learns of new partitions.
+pub fn discover_partitions(client: &Client, topics: &[String]) -> mpsc::Receiver<Arc<TopicMetadata>> {
+    let (sender, receiver) = mpsc::channel(1);
     let (client, topics) = (client.clone(), topics.to_vec());
     tokio::spawn(async move {
         while !sender.is_closed() {
@@ -187,11 +204,8 @@ pub fn discover_partitions(client: &Client, topics: &[String]) -> mpsc::Receiver
             for topic in &topics {
                 // Errors are reported by the consumer that reads the topic's partitions.
                 let Ok(known) = client.refresh_topic(topic).await else { continue };
-                for partition in &known.partitions {
-                    let partition = PartitionName { topic: topic.clone(), partition: partition.partition };
-                    if sender.send(partition).await.is_err() {
-                        return;
-                    }
+                if sender.send(known).await.is_err() {
+                    return;
                 }
             }
         }

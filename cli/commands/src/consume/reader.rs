@@ -1,14 +1,17 @@
 //! Reads partitions from a start to an end, and prints their records.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::mpsc;
 use vltava_client::{
     Client, ClientError, ConsumedRecord, Consumer, ConsumerOptions, Isolation, OffsetReset, StartAt,
 };
-use vltava_model::Offset;
+use vltava_model::{ErrorCode, Offset};
+use vltava_proto::v1::TopicMetadata;
 
+use super::deleted_topics::DeletedTopics;
 use super::offset_lookup::{LookupEvent, LookupRequest, OffsetLookups, PartitionName, discover_partitions};
 use super::printer::Printer;
 use super::record_format::RecordFormat;
@@ -61,6 +64,7 @@ pub struct RecordReader {
     client: Client,
     consumer: Consumer,
     lookups: OffsetLookups,
+    deleted: DeletedTopics,
     /// All partitions so far, also those that are read to their end.
     known: BTreeSet<PartitionName>,
     open: BTreeMap<PartitionName, OpenPartition>,
@@ -75,7 +79,7 @@ pub struct RecordReader {
 enum Event {
     Records(Result<Vec<ConsumedRecord>, ClientError>),
     Lookup(LookupEvent),
-    Discovered(Option<PartitionName>),
+    Discovered(Option<Arc<TopicMetadata>>),
 }
 
 impl RecordReader {
@@ -88,6 +92,7 @@ impl RecordReader {
         Self {
             consumer: Consumer::new(client.clone(), consumer_options).with_isolation(plan.isolation),
             lookups: OffsetLookups::new(client.clone(), plan.isolation),
+            deleted: DeletedTopics::new(client.clone()),
             options: plan,
             client,
             known: BTreeSet::new(),
@@ -114,6 +119,7 @@ impl RecordReader {
         let mut last = Instant::now();
         while self.printer.printed() < self.options.limit {
             self.check_end_time();
+            self.resume_returned_topics().await?;
             let mut polled = self.consumer.poll(Duration::ZERO).await;
             if polled.as_ref().is_ok_and(Vec::is_empty) {
                 if self.close_ended() {
@@ -127,7 +133,7 @@ impl RecordReader {
                 let event = tokio::select! {
                     polled = self.consumer.poll(left) => Event::Records(polled),
                     event = self.lookups.next_event() => Event::Lookup(event),
-                    partition = discovered.recv(), if !discovered.is_closed() => Event::Discovered(partition),
+                    topic = discovered.recv(), if !discovered.is_closed() => Event::Discovered(topic),
                 };
                 match event {
                     Event::Records(found) => polled = found,
@@ -142,7 +148,15 @@ impl RecordReader {
                             next = self.lookups.ready_event();
                         }
                     }
-                    Event::Discovered(Some(partition)) => self.add(partition, StartAt::Earliest),
+                    Event::Discovered(Some(topic)) => {
+                        self.deleted.remember(&topic);
+                        for partition in topic.partitions.iter().map(|it| it.partition) {
+                            self.add(
+                                PartitionName { topic: topic.name.clone(), partition },
+                                StartAt::Earliest,
+                            );
+                        }
+                    }
                     Event::Discovered(None) => {}
                 }
             }
@@ -172,6 +186,7 @@ impl RecordReader {
         self.check_end_time();
         for topic in self.options.topics.clone() {
             let known = self.client.topic(&topic).await?;
+            self.deleted.remember(&known);
             let all: Vec<u32> = known.partitions.iter().map(|partition| partition.partition).collect();
             if let Some(missing) = self.options.partitions.iter().find(|wanted| !all.contains(wanted)) {
                 let message =
@@ -266,11 +281,38 @@ impl RecordReader {
             |key: &&PartitionName| self.consumer.position(&key.topic, key.partition).is_none();
         let keys: Vec<PartitionName> = self.open.keys().filter(is_unassigned).cloned().collect();
         for key in keys {
+            if self.deleted.contains(&key) {
+                continue;
+            }
             eprintln!("waiting for {key}: {}: {}", error.code(), error.message());
-            if let Some(open_partition) = self.open.get(&key) {
+            if matches!(error.code(), ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition) {
+                self.deleted.insert(key, error);
+            } else if let Some(open_partition) = self.open.get(&key) {
                 self.consumer.seek(&key.topic, key.partition, open_partition.next);
             }
         }
+    }
+
+    /// Continues in an undeleted topic. In a recreated one, the old offsets mean nothing.
+    async fn resume_returned_topics(&mut self) -> CliResult {
+        for returned in self.deleted.take_returned().await {
+            let key = returned.name;
+            let Some(partition) = self.open.remove(&key) else { continue };
+            if !returned.is_recreated {
+                self.open(key, partition);
+            } else if partition.end.is_some() {
+                let message =
+                    format!("topic {} was deleted and recreated before {key} was read to its end", key.topic);
+                return Err(CliError::new(Failure::NotFound, message));
+            } else {
+                self.known.remove(&key);
+                if returned.exists {
+                    eprintln!("{key} was recreated: reading it from its beginning");
+                    self.add(key, StartAt::Earliest);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Unassigns partitions that are read to their end. Returns whether all are, and no others will follow.
