@@ -3,7 +3,9 @@
 use serde_json::json;
 
 use crate::backups::{assert_fails, backup, directory, numbered, positions, produce, records, report};
+use crate::dead_letters::{self, TOPIC_NAME, create_dead_letter_topic, reject, wait_count};
 use crate::scheduled_delivery::{LATER, ORDERS, eventually, now_ms, single, wait_waiting};
+use crate::share_groups::{self, WORKERS, configure, wait_position};
 use crate::support::create;
 
 #[test]
@@ -103,4 +105,24 @@ fn records_after_one_with_a_wrong_timestamp_are_reported() {
     backup(&cluster, "create", &url, &[]).ok();
     let said = backup(&cluster, "restore", &url, &flags).ok();
     assert!(said.contains("copy-0 lacks at least 99 records"), "{said}");
+}
+
+#[test]
+fn a_dead_letter_is_open_again_if_its_redrive_is_cut_off() {
+    let (_dir, url) = directory();
+    let old = share_groups::single("");
+    create_dead_letter_topic(&old);
+    configure(&old, WORKERS, &[TOPIC_NAME]);
+    dead_letters::produce(&old, "a:bad\n");
+    reject(&old, WORKERS, 1);
+    wait_position(&old, WORKERS, (1, 0));
+    backup(&old, "create", &url, &[]).ok();
+    let until = now_ms().to_string();
+    wait_count(&old, 1);
+    assert_eq!(dead_letters::run(&old, "redrive", &[])["done"], 1);
+    backup(&old, "create", &url, &[]).ok();
+
+    let new = single("");
+    assert_eq!(report(&new, "restore", &url, &["--until", &until])["unverified_groups"], json!([]));
+    wait_count(&new, 1);
 }

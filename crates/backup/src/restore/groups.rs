@@ -66,6 +66,7 @@ pub(super) fn positions(
     consistent: &[CatalogGroup],
     targets: &[Target<'_>],
 ) -> RestoredGroups {
+    let known_groups: BTreeSet<_> = consistent.iter().map(|group| &group.group_id).collect();
     let consistent = by_key(consistent);
     let mut unverified = BTreeSet::new();
     let by_old_id: BTreeMap<_, _> =
@@ -81,6 +82,12 @@ pub(super) fn positions(
                 continue;
             };
             let safe = consistent.get(&PositionKey::of(group, old)).copied();
+            // The group had handled none of these dead letters at that time. They must be open again, because
+            // their redriven records may be cut off.
+            let is_only_dead_letters = group.is_share_group && old.records.is_none();
+            if safe.is_none() && is_only_dead_letters && known_groups.contains(&group.group_id) {
+                continue;
+            }
             // Input that was consumed and then deleted cannot be processed again.
             if safe.is_none_or(|safe| first_unfinished(safe) < first_unfinished(old).min(start.get())) {
                 unverified.insert(group.group_id.clone());
