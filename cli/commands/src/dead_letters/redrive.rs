@@ -148,8 +148,10 @@ async fn run(args: &CommonArgs, action: Action<'_>, context: &Context) -> CliRes
             let may_pass = error.failure() == Failure::Unavailable;
             errors.add(if may_pass { error.context("run the command again for the rest") } else { error });
         } else if report.failed > 0 {
-            errors
-                .add(CliError::failed(format!("{} could not be handled, and stay", counted(report.failed))));
+            errors.add(CliError::failed(format!(
+                "{} could not be handled and will stay open",
+                counted(report.failed)
+            )));
         }
     }
     output::print(context.format, &report, |report| match report.dry_run {
