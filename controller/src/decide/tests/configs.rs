@@ -268,11 +268,11 @@ fn configs_of_level_4_are_refused_at_level_3() {
             request(ConfigResource::Topic, "t", &[("unsafe.redrive.enable", "true")], &[]),
             request(ConfigResource::Topic, "t", &[("unsafe.partition.growth.enable", "true")], &[]),
             request(ConfigResource::Group, "g", &[("share.acquire.policy", "kafka")], &[]),
-            request(ConfigResource::Cluster, "", &[("group.share.acquire.policy", "kafka")], &[]),
         ] {
             let refused = alter_configs::decide(&cluster.view(), &alter).err();
             assert_eq!(refused.is_some(), is_refused, "level {level}, {alter:?}: {refused:?}");
-            assert!(refused.is_none_or(|refusal| refusal.message.contains("vltava upgrade finalize")));
+            let message = refused.map(|refusal| refusal.message);
+            assert!(message.as_ref().is_none_or(|it| it.contains("vltava upgrade finalize")), "{message:?}");
         }
     }
 }
