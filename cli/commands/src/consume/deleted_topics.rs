@@ -49,15 +49,18 @@ impl DeletedTopics {
         self.waiting.insert(name, wait);
     }
 
-    pub async fn take_returned(&mut self) -> Vec<ReturnedPartition> {
+    pub async fn take_returned(&mut self) -> Result<Vec<ReturnedPartition>, ClientError> {
         let mut returned = Vec::new();
         if self.waiting.is_empty() || Instant::now() < self.next_check {
-            return returned;
+            return Ok(returned);
         }
         let names: BTreeSet<String> = self.waiting.keys().map(|name| name.topic.clone()).collect();
         for topic in names {
-            // The topic is still missing, or the cluster is unreachable. The wait stays visible in both cases.
-            let Ok(topic) = self.client.refresh_topic(&topic).await else { continue };
+            let topic = match self.client.refresh_topic(&topic).await {
+                // The topic is still missing, or the cluster is unreachable. The wait stays visible in both cases.
+                Err(error) if error.is_retriable() => continue,
+                result => result?,
+            };
             for (name, _) in self.waiting.extract_if(.., |name, _| name.topic == topic.name) {
                 let earlier_id = self.topic_ids.remove(&name);
                 returned.push(ReturnedPartition {
@@ -69,6 +72,6 @@ impl DeletedTopics {
             self.remember(&topic);
         }
         self.next_check = Instant::now() + CHECK_INTERVAL;
-        returned
+        Ok(returned)
     }
 }

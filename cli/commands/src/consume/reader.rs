@@ -295,7 +295,7 @@ impl RecordReader {
 
     /// Continues in an undeleted topic. In a recreated one, the old offsets mean nothing.
     async fn resume_returned_topics(&mut self) -> CliResult {
-        for returned in self.deleted.take_returned().await {
+        for returned in self.deleted.take_returned().await? {
             let key = returned.name;
             let Some(partition) = self.open.remove(&key) else { continue };
             if !returned.is_recreated {
