@@ -33,8 +33,8 @@ pub async fn create_partitions(
 ) -> Result<CreatePartitionsResponse, Refusal> {
     let state = &services.state;
     authorise(caller, Operation::Alter, &Resource::Topic(&request.topic))?;
-    // Another broker may just have created the topic or changed its configs. Without a controller this fails, and so
-    // does the request.
+    // Another broker may just have created the topic or changed its configs. If this times out, the check uses
+    // the metadata that this broker has.
     state.read_index.catch_up().await;
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     let mut backoff = RETRY_BACKOFF;
