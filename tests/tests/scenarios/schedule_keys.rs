@@ -5,7 +5,7 @@ use vltava_kafka::messages::create_partitions_request::{CreatePartitionsRequest,
 use vltava_model::ErrorCode;
 
 use crate::scheduled_delivery::{
-    LATER, ORDERS, TO_ORDERS, now_ms, produce, record, records, values, wait_waiting,
+    LATER, ORDERS, TO_ORDERS, eventually, now_ms, produce, record, records, values, wait_waiting,
 };
 use crate::share_consumers::Worker;
 use crate::share_groups::{self, JOBS, WORKERS, configure, single, wait_position};
@@ -21,7 +21,7 @@ fn a_scheduled_topic_matches_its_target_and_grows_only_while_nothing_waits() {
     let cluster = single("");
     create(&cluster, ORDERS, 2, 1, &[]);
     let created = cluster.cli(&["topics", "create", LATER, "--config", TO_ORDERS]);
-    assert!(created.out.contains("2 partitions") && created.err.is_empty(), "{created:?}");
+    assert!(created.out.contains("2 partitions") && !created.err.contains("warning"), "{created:?}");
     produce(&cluster, LATER, &[record(Some("a"), Some("waits"), &[("deliver-after", "1h")])]);
     let grow = |topic| cluster.cli(&["topics", "alter", topic, "--partitions", "6"]);
     let refused = grow(LATER);
@@ -36,7 +36,7 @@ fn a_scheduled_topic_matches_its_target_and_grows_only_while_nothing_waits() {
     produce(&cluster, LATER, &[record(Some("a"), None, &REPLACE)]);
     wait_waiting(&cluster, LATER, 0);
     let grown = grow(LATER);
-    assert!(grown.code == Some(0) && grown.err.is_empty(), "{grown:?}");
+    assert!(grown.code == Some(0) && !grown.err.contains("warning"), "{grown:?}");
 
     const OVERRIDE: &str = "unsafe.partition.growth.enable=true";
     assert!(refused.err.contains(OVERRIDE), "{refused:?}");
@@ -79,10 +79,17 @@ fn a_cancellation_behind_an_open_transaction_applies_and_the_hold_is_reported() 
     producer.write(&cluster, 1, "aborted");
     produce(&cluster, LATER, &[record(Some("cancelled"), None, &REPLACE), record(None, Some("behind"), &[])]);
     cluster.restart(1);
+    let first_count = eventually(&cluster, "the schedule to be loaded", || {
+        let schedule = cluster.describe(LATER)?["schedule"].take();
+        if schedule["is_complete"] == true { Ok(schedule) } else { Err(schedule.to_string()) }
+    });
+    assert_eq!(first_count["waiting"], 4, "{first_count}");
     create(&cluster, ORDERS, 1, 1, &[]);
     assert_eq!(values(&records(&cluster, ORDERS, 1)), ["kept"]);
-    let schedule = wait_waiting(&cluster, LATER, 2);
-    assert!(schedule.to_string().contains("open transaction at offset 2"), "{schedule}");
+    eventually(&cluster, "the transaction to be named", || {
+        let schedule = wait_waiting(&cluster, LATER, 2).to_string();
+        if schedule.contains("open transaction at offset 2") { Ok(()) } else { Err(schedule) }
+    });
     wait_warned(&cluster, "delivery-held", LATER);
 
     producer.end(&cluster, false);

@@ -272,7 +272,10 @@ impl Deliverer<'_> {
         let mut published = state.metadata_published();
         let mut backoff = RETRY_BACKOFF;
         let mut retry_at = None;
+        // The first summary is reported as complete, so it has to count the records behind an open transaction.
+        let high_watermark = shared.high_watermark();
         self.index(shared.last_stable()).await?;
+        self.scan_unstable(high_watermark).await?;
         self.maintain().await?;
         leadership.update_status(|status| status.is_loaded = true);
         loop {
