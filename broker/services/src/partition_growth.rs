@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
 use vltava_broker_core::configs;
+use vltava_broker_core::controller_client::controller_channel::CONTROLLER_TIMEOUT;
 use vltava_broker_core::requests::{Caller, Operation, Resource, admin, authorise, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::GroupId;
@@ -26,6 +27,7 @@ const OVERRIDE: &str =
 
 /// # Errors
 /// POLICY_VIOLATION while scheduled or key-ordered records are unfinished, and LEADER_NOT_AVAILABLE if that is unknown.
+/// BROKER_NOT_AVAILABLE without an active controller.
 pub async fn create_partitions(
     services: &Services,
     caller: &Caller,
@@ -33,9 +35,8 @@ pub async fn create_partitions(
 ) -> Result<CreatePartitionsResponse, Refusal> {
     let state = &services.state;
     authorise(caller, Operation::Alter, &Resource::Topic(&request.topic))?;
-    // Another broker may just have created the topic or changed its configs. If this times out, the check uses
-    // the metadata that this broker has.
-    state.read_index.catch_up().await;
+    // Another broker may just have created the topic or changed its configs.
+    await_current_metadata(state).await?;
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     let mut backoff = RETRY_BACKOFF;
     while let Err(refusal) = check(services, caller, &request).await {
@@ -52,6 +53,20 @@ pub async fn create_partitions(
         tokio::time::sleep(backoff.next_delay()).await;
     }
     admin::create_partitions(state, caller, request).await
+}
+
+async fn await_current_metadata(state: &BrokerState) -> Result<(), Refusal> {
+    let deadline = tokio::time::Instant::now() + CONTROLLER_TIMEOUT;
+    let mut backoff = RETRY_BACKOFF;
+    while !state.read_index.catch_up().await {
+        if tokio::time::Instant::now() >= deadline {
+            let message = "this broker can't confirm its metadata with an active controller: see `vltava quorum \
+                           describe`, then try again";
+            return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
+        }
+        tokio::time::sleep(backoff.next_delay()).await;
+    }
+    Ok(())
 }
 
 async fn check(

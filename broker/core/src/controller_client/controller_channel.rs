@@ -21,7 +21,7 @@ use vltava_proto::v1::controller_client::ControllerClient;
 use crate::channel::MAX_MESSAGE_BYTES;
 
 /// How long a request waits for an active controller to appear.
-const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
+pub const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout of one forwarded request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
