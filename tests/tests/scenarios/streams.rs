@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio_stream::Stream;
@@ -57,7 +58,9 @@ fn small(count: u64, sent: Arc<AtomicU64>) -> impl Stream<Item = ProduceRequest>
 fn a_pipelining_producer_gets_backpressure_without_blocking_other_calls() {
     const RECORDS: u64 = 200_000;
     // Consecutive calls on the same connection during which the producer must make no progress.
-    const CALLS: u32 = 200;
+    const CALLS: u32 = 5;
+    // The pause must also last this long, which is well within the keepalive timeout even if calls are slow.
+    const STALL: Duration = Duration::from_millis(300);
     // Long timeouts keep the paused follower in the ISR.
     let mut cluster = three(PATIENT);
     create(&cluster, TOPIC, 1, 3, &[]);
@@ -82,16 +85,22 @@ fn a_pipelining_producer_gets_backpressure_without_blocking_other_calls() {
         // the stream's window. So the producer first gets ahead of the broker.
         while sent.load(Ordering::Relaxed) < RECORDS / 2 {
             assert!(reading.as_ref().is_some_and(|task| !task.is_finished()), "the stream has ended");
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         cluster.pause(follower);
-        let (mut before, mut calls) = (0, 0);
-        while calls < CALLS {
+        let mut before = 0;
+        let mut calls = 0;
+        let mut progressed_at = Instant::now();
+        while calls < CALLS || progressed_at.elapsed() < STALL {
             let asked = log.metadata(MetadataRequest::default());
             let asked = tokio::time::timeout(RECOVERY, asked).await;
             asked.expect("an answer in time").expect("the connection is alive");
             let now = sent.load(Ordering::Relaxed);
-            calls = if now == before { calls + 1 } else { 0 };
+            calls += 1;
+            if now != before {
+                calls = 0;
+                progressed_at = Instant::now();
+            }
             before = now;
         }
         assert!(before < RECORDS, "nothing slowed it down");
