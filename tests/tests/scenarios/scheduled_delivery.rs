@@ -160,6 +160,7 @@ fn iso_8601_is_accepted_and_an_implausible_number_gets_a_warning() {
     let headers =
         [("deliver-after", "PT5H"), ("deliver-at", "2999-01-01T01:00+0100"), ("deliver-after", "0.1s")];
     produce(&cluster, LATER, &headers.map(|header| record(None, Some(header.1), &[header])));
+    records(&cluster, ORDERS, 1);
     assert_eq!(wait_waiting(&cluster, LATER, 2)["last_due_ms"], 32_472_144_000_000_i64);
 
     let produced = cluster.cli_with(&["produce", LATER, "--header", "deliver-at=60000"], b"at once\n");

@@ -74,10 +74,12 @@ fn programs_end_with_their_worker_and_have_their_whole_input() {
     let cluster = single("");
     produce(&cluster, &"x".repeat(500_000));
     // A process in a session of its own escapes, and reads the value after the worker's death.
-    let script = "exec 3<&0; sleep 100 & echo $! >> pids; echo $$ >> pids
+    let script = "exec 3<&0; sleep 100 & echo $! >> pids; echo $$ >> pids; echo forwarded >&2
         setsid timeout 100 sh -c 'echo >> escaped; until [ -e go ]; do sleep 0.05; done; wc -c > size' <&3 & wait";
     let pool = Pool::start(&cluster, &[], script);
     lines(&cluster, "escaped", 1);
+    // The worker registers a program with its reaper after starting it, and before forwarding its standard error.
+    pool.wait_for_output(&cluster, "forwarded");
     drop(pool);
     release(&cluster);
     assert_eq!(lines(&cluster, "size", 1), ["500000"]);
@@ -106,7 +108,8 @@ fn a_job_that_kills_its_worker_is_dead_lettered_without_its_neighbours() {
 
 #[test]
 fn a_rolling_restart_neither_repeats_a_running_job_nor_counts_an_attempt() {
-    let mut cluster = three(CONFIG);
+    // A preferred leader election could coincide with the job's end, and a job that ends without a lock runs again.
+    let mut cluster = three(&format!("{CONFIG}auto.leader.rebalance.enable = false\n"));
     create(&cluster, JOBS, 1, 3, &[]);
     produce(&cluster, "long\n");
     let pool = Pool::start(&cluster, &["--parallel", "4"], &format!("{SCRIPT}; exit 65"));
@@ -158,10 +161,10 @@ fn a_record_that_causes_exit_code_127_stops_only_as_many_workers_as_it_has_attem
 fn a_worker_stops_without_failing_jobs_when_its_output_is_closed() {
     let cluster = single("");
     produce(&cluster, "long\nnext\n");
-    let mut command = cli::command(
-        &cluster.servers(),
-        &["work", JOBS, "--group", WORKERS, "--", "sh", "-c", &format!("{SCRIPT}; echo result")],
-    );
+    // It prints until that fails: a process that another test is spawning holds the pipe open until its exec.
+    let script = format!("{SCRIPT}; while echo result; do sleep 0.05; done; exit 1");
+    let mut command =
+        cli::command(&cluster.servers(), &["work", JOBS, "--group", WORKERS, "--", "sh", "-c", &script]);
     let mut worker =
         command.current_dir(cluster.scratch()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     lines(&cluster, "begun", 1);
@@ -227,7 +230,7 @@ fn a_worker_is_suspended_only_without_key_ordered_jobs() {
     let suspend = || kill_process(Pid::from_child(&pool.child), Signal::TSTP).unwrap();
     lines(&cluster, "begun", 1);
     suspend();
-    assert!(lines(&cluster, "said", 2).concat().contains("not suspended"));
+    pool.wait_for_output(&cluster, "not suspended");
     release(&cluster);
     wait_position(&cluster, WORKERS, (1, 0));
     suspend();

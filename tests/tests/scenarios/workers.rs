@@ -38,6 +38,15 @@ impl Pool {
         kill_process(Pid::from_child(&self.child), Signal::INT).expect("it runs");
     }
 
+    /// Waits until its output contains `text`. Counting lines would not do, because a slow join adds progress messages.
+    #[track_caller]
+    pub fn wait_for_output(&self, cluster: &Cluster, text: &str) {
+        eventually(cluster, &format!("the worker to print {text:?}"), || {
+            let output = fs::read_to_string(&self.said).map_err(|error| error.to_string())?;
+            if output.contains(text) { Ok(()) } else { Err(output) }
+        });
+    }
+
     /// Its exit code, and the end of what it has written.
     pub fn end(mut self, cluster: &Cluster) -> (Option<i32>, String) {
         let status = eventually(cluster, "the worker to end", || {
@@ -146,7 +155,7 @@ fn a_typo_or_an_interrupt_costs_no_attempt() {
         let pool = Pool::start(&cluster, &[], script);
         lines(&cluster, "begun", count);
         pool.interrupt();
-        assert!(lines(&cluster, "said", 2)[1].contains("waiting for the jobs that run"));
+        pool.wait_for_output(&cluster, "waiting for the jobs that run");
         pool
     };
     let pool = interrupted(1);
