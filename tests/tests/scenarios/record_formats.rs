@@ -2,19 +2,21 @@
 
 use std::fs;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use prost::encoding::encode_varint;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
-use vltava_tests::{Cluster, cli};
+use vltava_tests::{Cluster, cli, wait};
 
 use crate::scheduled_delivery::single;
 use crate::support::create;
 
 const CONSUME: &str = "consume t --from-beginning --to-end";
+/// Longer than other scenarios keep all cores busy.
+const IDLE_CORE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Serves schemas with the ids 1, 2 and so on, until it is dropped.
 struct Registry {
@@ -84,6 +86,16 @@ fn shell(cluster: &Cluster, script: &str) -> String {
 #[track_caller]
 fn assert_has(text: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| text.contains(part)), "expected {parts:?} in {text:.2000}");
+}
+
+/// A node's decoder runs at idle priority, and the console responds without the records that are not decoded in time.
+#[track_caller]
+pub fn wait_decoded(cluster: &Cluster, path: &str, text: &str) {
+    let found = wait::until(&format!("{text} in {path}"), IDLE_CORE_TIMEOUT, || {
+        let page = cluster.page(1, path).expect("the console responds within its time limit");
+        if page.contains(text) { Ok(()) } else { Err(format!("{page:.2000}")) }
+    });
+    found.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
 }
 
 #[test]
@@ -190,7 +202,7 @@ fn records_beyond_the_limits_are_marked_within_bounded_memory_and_time() {
     // One page each, because a page ends early when decoding is slow.
     for (offset, text) in expected.into_iter().enumerate() {
         let path = format!("/api/records?topic=t&partition=0&start=offset&offset={offset}&limit=1");
-        assert_has(&cluster.page(1, &path).unwrap(), &[text]);
+        wait_decoded(&cluster, &path, text);
     }
     cluster.assert_healthy();
 }

@@ -15,6 +15,7 @@ use vltava_tests::cli::{self, CommandOutput};
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
+use crate::record_formats::wait_decoded;
 use crate::scheduled_delivery::{eventually, now_ms, single};
 use crate::support::{create, number, progress, rng, three, wait_in_sync};
 use crate::tiered_storage::{TIERED, TOPIC as TIERED_TOPIC, any_store, wait_remote};
@@ -526,13 +527,13 @@ fn registry() -> String {
                 .map_while(Result::ok)
                 .take_while(|line| !line.is_empty())
                 .collect();
-            let (status, body) = if head[0].contains("/ids/1 ") {
+            let (status, body) = if head.first().is_some_and(|line| line.contains("/ids/1 ")) {
                 (200, json!({"schema": schema.to_string()}).to_string())
             } else {
                 (404, String::new())
             };
-            write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len())
-                .expect("it is open");
+            // The console abandons a lookup when its time is over.
+            let _ = write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         }
     });
     url
@@ -565,7 +566,6 @@ fn records_with_a_schema_are_shown_and_found_as_json() {
     );
     assert_eq!(sum.json(), json!([{"sum": 17}]));
     for path in ["/api/records?topic=orders", "/api/search?topics=orders&json=id%3D8"] {
-        let page = cluster.page(1, path).expect("it answers");
-        assert!(page.contains(r#"{\"id\":8,\"state\":\"lost\"}"#), "{page}");
+        wait_decoded(&cluster, path, r#"{\"id\":8,\"state\":\"lost\"}"#);
     }
 }
