@@ -21,7 +21,8 @@ pub(super) fn changes_metadata(args: &[&str]) -> bool {
 }
 
 impl Cluster {
-    pub(super) fn wait_for_propagation(&self) {
+    /// Waits until every ready broker has the newest metadata that any of them has now.
+    pub fn wait_for_propagation(&self) {
         let brokers =
             self.nodes.iter().filter(|node| node.role != Role::Controller && self.responds(node.id));
         if brokers.clone().count() < 2 {

@@ -14,6 +14,8 @@ const THROTTLE: &str = "leader.replication.throttled.rate";
 /// Runs a command that must succeed although its server dies at this call of `method`.
 #[track_caller]
 fn run_losing_server(cluster: &Cluster, command: &str, method: &str, call: usize) -> String {
+    // With stale metadata, the command could find nothing to do and never make the call.
+    cluster.wait_for_propagation();
     let server = DyingServer::start(cluster.node(1).grpc, method, call);
     let ran = cli::run(&server.address, &command.split(' ').collect::<Vec<_>>(), b"");
     assert_eq!(ran.code, Some(0), "`{command}` at call {call} of {method}: {ran:?}");
@@ -63,7 +65,11 @@ fn a_move_completes_whichever_response_is_lost() {
             call,
         );
         wait_replicas(&cluster, &json!([target]));
-        assert!(!run(&cluster, "configs describe --cluster").ok().contains(THROTTLE), "{method} {call}");
+        // The command may have removed it through another broker than the one that responds here.
+        eventually(&cluster, &format!("no throttle after call {call} of {method}"), || {
+            let configs = run(&cluster, "configs describe --cluster").ok();
+            if configs.contains(THROTTLE) { Err(configs) } else { Ok(()) }
+        });
     }
     cluster.assert_healthy();
 }
