@@ -37,6 +37,10 @@ pub struct HealthArgs {
     #[arg(long)]
     wait: bool,
 
+    /// Require at least this many brokers. A new cluster can be healthy before all of them have joined
+    #[arg(long, value_name = "COUNT", conflicts_with = "before_stop")]
+    brokers: Option<usize>,
+
     /// Check whether it is safe to stop this node; with --wait, wait until it is
     #[arg(long, value_name = "ID")]
     before_stop: Option<u32>,
@@ -55,7 +59,10 @@ pub async fn run(args: HealthArgs, context: &Context) -> CliResult {
 
 async fn health(args: &HealthArgs, context: &Context) -> CliResult {
     let health = evaluate_cluster(args, context, "waiting for the cluster to be healthy", |snapshot| {
-        let health = Health::of(snapshot);
+        let mut health = Health::of(snapshot);
+        if let Some(expected) = args.brokers {
+            health.expect_brokers(expected);
+        }
         // Waiting gives the user no more permissions.
         let reason = health.problems.first().filter(|_| !health.is_hidden()).map(|it| it.what.clone());
         Ok((health, reason))

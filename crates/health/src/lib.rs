@@ -199,6 +199,18 @@ impl Health {
         }
     }
 
+    /// Adds a problem if fewer brokers are registered. The cluster itself can't miss a broker that has never joined.
+    pub fn expect_brokers(&mut self, expected: usize) {
+        let Some(brokers) = self.brokers.filter(|brokers| brokers.all < expected) else { return };
+        self.problems.push(Problem::new(
+            "missing-brokers",
+            format!("only {} of {expected} expected brokers have registered", brokers.all),
+            "start the others, and check their logs if they do not appear in `vltava brokers list`",
+        ));
+        self.healthy = false;
+        self.state = State::of(&self.problems);
+    }
+
     /// Whether the only problem is that the caller lacks permissions.
     pub fn is_hidden(&self) -> bool {
         !self.healthy && self.problems.iter().all(|problem| problem.kind == FORBIDDEN)

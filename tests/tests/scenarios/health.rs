@@ -54,6 +54,9 @@ fn a_voter_that_lost_its_disk_is_no_voter_until_its_remedy_was_run() {
         health["state"] == "healthy" && warnings(health).is_empty()
     });
     assert_eq!(well["nodes_that_may_fail"], 1, "{well}");
+    cluster.cli(&["cluster", "health", "--wait", "--brokers", "3"]).ok();
+    let missing = cluster.cli(&["cluster", "health", "--brokers", "4"]);
+    assert!(missing.code == Some(1) && missing.out.contains("only 3 of 4 expected brokers"), "{missing:?}");
     let active = cluster.controller();
     let wiped = cluster.ids().into_iter().find(|id| *id != active).expect("there are others");
     assert_eq!(before_stop(&cluster, wiped, &[]).0, Some(0));
