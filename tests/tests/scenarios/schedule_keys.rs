@@ -12,7 +12,7 @@ use crate::share_groups::{self, JOBS, WORKERS, configure, single, wait_position}
 use crate::support::create;
 use crate::transactional_producer::{Producer, Protocol, ask};
 use crate::warnings::{wait_cleared, wait_warned};
-use crate::workers::{Pool, lines};
+use crate::workers::Pool;
 
 const REPLACE: [(&str, &str); 1] = [("deliver-replace", "")];
 
@@ -108,9 +108,8 @@ fn commands_warn_when_they_bypass_a_schedule() {
     assert!(!send().contains("warning"));
     wait_waiting(&cluster, JOBS, 1);
 
-    let _pool = Pool::start(&cluster, &[], "true");
-    let said = lines(&cluster, "said", 2).concat();
-    assert!(said.contains("run before they are due"), "{said}");
+    let pool = Pool::start(&cluster, &[], "true");
+    pool.wait_for_output(&cluster, "run before they are due");
 
     for command in [["topics", "alter", JOBS, "--dry-run"], ["configs", "alter", "--topic", JOBS]] {
         let unset = cluster.cli(&[&command[..], &["--delete-config", "deliver.to"]].concat());

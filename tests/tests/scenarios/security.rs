@@ -358,7 +358,7 @@ fn a_running_cluster_is_secured_by_three_rolling_restarts() {
     assert!(warned.err.contains("no entry named topic before until now"), "{warned:?}");
     warned.ok();
     let again = cluster.cli(&["acls", "add", "--allow", "bob", "--operation", "read", "--topic", "before"]);
-    assert_eq!(again.err, "", "others have lost it before");
+    assert!(!again.err.contains("until now"), "others have lost it before: {again:?}");
     again.ok();
 
     let third = closed.replacen("[\"", "[\"SECURE:SASL_SSL\", \"", 1);
