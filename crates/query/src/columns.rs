@@ -11,11 +11,12 @@ use vltava_filter::JsonPath;
 use vltava_filter::json::{self, Scalar};
 use vltava_model::value_types::ValueType;
 
+use crate::number_paths::NumberPaths;
 use crate::sample::{Profile, Sample};
 use crate::source::Row;
 use crate::statement::{QueryError, Run};
 use crate::time_paths::TimePaths;
-use crate::{conversions, join_keys, math, text, times};
+use crate::{conversions, decimals, join_keys, math, text, times};
 
 pub const OWN_COLUMNS: [&str; 6] = ["partition", "offset", "timestamp", "key", "value", "headers"];
 /// SQLite allows 2,000 columns, and each field takes two.
@@ -35,6 +36,8 @@ pub enum Column {
     },
     /// A key or value whose format is a number.
     Numeric(Box<Column>),
+    /// A key or value whose schema is a decimal.
+    Decimal(Box<Column>),
     JoinKey(Box<Column>),
 }
 
@@ -58,13 +61,15 @@ pub struct Topic {
     /// Excludes the join keys, which follow in the same order.
     pub columns: Vec<Column>,
     pub time_paths: TimePaths,
+    pub number_paths: NumberPaths,
 }
 
 impl Topic {
     pub fn new(sample: Sample, sql: &str) -> Result<Self, QueryError> {
         let typed =
             |column, type_of: fn(&Row) -> Option<ValueType>| match sample.rows.iter().find_map(type_of) {
-                Some(ValueType::Number | ValueType::Decimal) => Column::Numeric(Box::new(column)),
+                Some(ValueType::Decimal) => Column::Decimal(Box::new(column)),
+                Some(ValueType::Number) => Column::Numeric(Box::new(column)),
                 _ => column,
             };
         let key = typed(Column::Key, |row| row.key_type);
@@ -82,7 +87,7 @@ impl Topic {
                 profile: sample.profile(&JsonPath { names: vec![name.clone()] })?,
             });
         }
-        Ok(Self { sample, columns, time_paths: TimePaths::default() })
+        Ok(Self { sample, columns, time_paths: TimePaths::default(), number_paths: NumberPaths::default() })
     }
 
     pub fn declaration(&self) -> String {
@@ -91,6 +96,7 @@ impl Topic {
                 Column::Partition | Column::Offset | Column::Numeric(_) => "integer",
                 // Any other type would convert values in comparisons.
                 Column::Field { .. } | Column::JoinKey(_) => "blob hidden",
+                Column::Decimal(_) => &format!("blob collate {}", decimals::COLLATION),
                 Column::Timestamp | Column::Key | Column::Value | Column::Headers => "text",
             };
             format!("{} {declared_type}", text::quote(column.name()))
@@ -133,14 +139,18 @@ fn field<'a>(row: &'a Row, name: &String, profile: &Profile, run: &Run) -> Optio
             "the time type of {name} differs between records, and comparisons assume that of the newest"
         ));
     }
-    if let (
-        Scalar::Text(text),
-        Some(value_type @ (ValueType::Decimal | ValueType::Float | ValueType::Bytes)),
-    ) = (&scalar, value_type)
+    let is_exact = value_type == Some(ValueType::Decimal) && value_type == profile.value_type;
+    if !is_exact
+        && let (
+            Scalar::Text(text),
+            Some(value_type @ (ValueType::Decimal | ValueType::Float | ValueType::Bytes)),
+        ) = (&scalar, value_type)
     {
         return Some(Cell::Owned(conversions::typed(text, value_type, run)));
     }
-    profile.observe(&scalar);
+    if !is_exact {
+        profile.observe(&scalar);
+    }
     Some(match scalar {
         Scalar::Text(Cow::Borrowed(text)) => Cell::Borrowed(text.into()),
         other => Cell::Owned(conversions::value_of(other)),
@@ -148,6 +158,13 @@ fn field<'a>(row: &'a Row, name: &String, profile: &Profile, run: &Run) -> Optio
 }
 
 impl Column {
+    pub fn is_decimal(&self) -> bool {
+        match self {
+            Self::Field { profile, .. } => profile.value_type == Some(ValueType::Decimal),
+            other => matches!(other, Self::Decimal(_)),
+        }
+    }
+
     pub fn name(&self) -> &str {
         match self {
             Self::Partition => "partition",
@@ -157,7 +174,7 @@ impl Column {
             Self::Value => "value",
             Self::Headers => "headers",
             Self::Field { name, .. } => name,
-            Self::Numeric(column) | Self::JoinKey(column) => column.name(),
+            Self::Numeric(column) | Self::Decimal(column) | Self::JoinKey(column) => column.name(),
         }
     }
 
@@ -175,9 +192,11 @@ impl Column {
                     .map(|it| (it.key.clone(), it.value.as_deref().map(header_json).unwrap_or_default()));
                 Cell::Owned(serde_json::Value::Object(headers.collect()).to_string().into())
             }
-            Self::Field { name, profile } => {
-                field(row, name, profile, run).unwrap_or(Cell::Owned(Value::Null))
-            }
+            Self::Field { name, profile } => match field(row, name, profile, run) {
+                Some(Cell::Owned(value)) if self.is_decimal() => Cell::Owned(decimals::from_number(value)),
+                cell => cell.unwrap_or(Cell::Owned(Value::Null)),
+            },
+            Self::Decimal(column) => column.of(row, run),
             Self::Numeric(column) => {
                 Cell::Owned(conversions::owned(math::numeric(column.of(row, run).get())))
             }

@@ -5,13 +5,12 @@ use std::ops::Range;
 use bytes::Bytes;
 use rusqlite::types::{Value, ValueRef};
 use vltava_filter::{OPERANDS_MAX, TEXT_BYTES_MAX};
-use vltava_model::value_types::ValueType;
 use vltava_proto::v1::{Comparison, FieldCondition, Operand, SearchFilter, SearchText, operand};
 
 use crate::columns::Column;
 use crate::source::{Row, Selection};
 use crate::statement::Run;
-use crate::{join_keys, math, times};
+use crate::{decimals, join_keys, math, times};
 
 /// Half of what a broker takes; SQLite has no trouble with the rest.
 pub const CONDITIONS_MAX: usize = 32;
@@ -66,7 +65,10 @@ pub struct NumericRange {
     max: f64,
 }
 
-fn real(value: ValueRef<'_>) -> Option<f64> {
+fn real(column: &Column, value: ValueRef<'_>) -> Option<f64> {
+    if column.is_decimal() {
+        return decimals::real(value.as_str().ok()?);
+    }
     value.as_i64().map(|it| it as f64).or(value.as_f64()).ok()
 }
 
@@ -74,14 +76,14 @@ impl NumericRange {
     pub fn of(condition: &Condition, values: &[Value]) -> Option<Self> {
         let Column::Field { profile, .. } = &condition.column else { return None };
         let is_converted =
-            profile.value_type.is_some_and(|it| it == ValueType::Decimal || times::Scale::of(it).is_some());
+            condition.column.is_decimal() || profile.value_type.and_then(times::Scale::of).is_some();
         if !is_converted || matches!(condition.operator, Operator::Like | Operator::Glob) {
             return None;
         }
         let numbers: Vec<f64> = values
             .iter()
             .filter(|it| **it != Value::Null)
-            .map(|it| real(it.into()))
+            .map(|it| real(&condition.column, it.into()))
             .collect::<Option<_>>()?;
         let mut range = Self {
             column: condition.column.clone(),
@@ -99,7 +101,7 @@ impl NumericRange {
 
     pub fn may_match(&self, row: &Row, run: &Run) -> bool {
         let cell = self.column.of(row, run);
-        match real(cell.get()) {
+        match real(&self.column, cell.get()) {
             Some(number) => (self.min..=self.max).contains(&number),
             None => cell.get() != ValueRef::Null,
         }
@@ -191,6 +193,8 @@ fn narrow(
             require(text_of_pattern(operator, pattern)?.to_owned().into(), operator == Operator::Like);
         }
         (_, Operator::Like | Operator::Glob, _) => {}
+// A broker would take the operands for strings.
+(column, ..) if column.is_decimal() => {}
         (Column::Timestamp, ..) => {
             let ms = values.iter().map(|value| times::parse_text(ValueRef::from(value).as_str().ok()?));
             narrow_times(filter, comparison(condition), &ms.collect::<Option<Vec<_>>>()?);
@@ -213,8 +217,9 @@ fn narrow(
         }
         (Column::Value, Operator::Compare(Comparison::Equal), [value]) => require(bytes(value)?, false),
         (Column::JoinKey(column), Operator::Compare(Comparison::Equal), [Value::Blob(bucket)])
-            // A number has too many spellings to search for.
-            if matches!(**column, Column::Key) && String::from_utf8_lossy(bucket).parse::<f64>().is_err() =>
+            // A number, an array or an object has too many spellings to search for.
+            if matches!(**column, Column::Key) && String::from_utf8_lossy(bucket).parse::<f64>().is_err()
+                && !matches!(bucket[..], [b'[' | b'{', ..]) =>
         {
             require(bucket.clone().into(), true);
         }

@@ -9,18 +9,16 @@ use rusqlite::Connection;
 use rusqlite::functions::Context;
 use rusqlite::types::{Value, ValueRef};
 use vltava_filter::decimal_key;
-use vltava_filter::json::Scalar;
+use vltava_filter::json::{self, Lookup, Scalar};
 use vltava_model::value_types::ValueType;
 
+use crate::decimals;
 use crate::math::PURE;
 use crate::statement::Run;
 
 /// The types that JSON holds as strings, with the functions that convert them.
-pub const TYPE_FUNCTIONS: [(ValueType, &str); 3] = [
-    (ValueType::Decimal, "vltava_decimal"),
-    (ValueType::Float, "vltava_float"),
-    (ValueType::Bytes, "vltava_bytes"),
-];
+pub const TYPE_FUNCTIONS: [(ValueType, &str); 2] =
+    [(ValueType::Float, "vltava_float"), (ValueType::Bytes, "vltava_bytes")];
 
 pub fn owned(value: ValueRef<'_>) -> Value {
     match value {
@@ -45,27 +43,19 @@ pub fn value_of(scalar: Scalar<'_>) -> Value {
 
 /// Text that is not of the type stays text, since it can be another branch of a union.
 pub fn typed(text: &str, value_type: ValueType, run: &Run) -> Value {
-    if value_type == ValueType::Bytes {
-        return BASE64_STANDARD.decode(text).map_or_else(|_| text.to_owned().into(), Value::Blob);
+    match value_type {
+        ValueType::Bytes => BASE64_STANDARD.decode(text).map_or_else(|_| text.to_owned().into(), Value::Blob),
+        ValueType::Decimal => decimals::to_number(text, run),
+        ValueType::Float if is_non_finite(text) => {
+            value_of(Scalar::Text(text.into()).with_type(Some(value_type)))
+        }
+        _ => text.to_owned().into(),
     }
-    let value = value_of(Scalar::Text(text.into()).with_type(Some(value_type)));
-    if matches!(value, Value::Real(_)) && is_long_decimal(text) {
-        run.warn("decimals with more than 15 significant digits are rounded, except when selected directly from a topic");
-    }
-    value
 }
 
-/// Whether a real could lose some of its digits.
-pub fn is_long_decimal(text: &str) -> bool {
-    text.trim_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit).count() > f64::DIGITS as usize
-}
-
-/// Writes at least `scale` fractional digits.
-pub fn decimal_text(number: f64, scale: usize) -> String {
-    let shortest = number.to_string();
-    let (whole, fraction) = shortest.split_once('.').unwrap_or((&shortest, ""));
-    let zeros = "0".repeat(scale.saturating_sub(fraction.len()));
-    format!("{whole}.{fraction}{zeros}").trim_end_matches('.').to_owned()
+/// Whether the text names NaN or an infinity.
+pub fn is_non_finite(text: &str) -> bool {
+    text.ends_with(char::is_alphabetic) && text.parse::<f64>().is_ok()
 }
 
 /// Such integers are held as text, because SQLite would round them.
@@ -111,16 +101,16 @@ pub fn register(connection: &Connection, run: &Arc<Run>) -> rusqlite::Result<()>
             other => owned(other),
         })
     })?;
-    connection.create_scalar_function("vltava_decimal_text", 2, PURE, |call: &mut Context<'_>| {
-        Ok(match call.get_raw(0) {
-            ValueRef::Real(number) => Value::Text(decimal_text(number, call.get::<u16>(1)?.into())),
-            ValueRef::Integer(number) => Value::Text(number.to_string()),
-            other => owned(other),
-        })
-    })?;
-    connection.create_scalar_function("vltava_decimal_key", 1, PURE, |call: &mut Context<'_>| {
+    connection.create_scalar_function("vltava_minify", 1, PURE, |call: &mut Context<'_>| {
         let value = call.get_raw(0);
-        Ok(value.as_str().ok().and_then(decimal_key).map_or_else(|| magnitude(value), Value::Text))
+        let is_container = |text: &&str| {
+            text.starts_with(['[', '{']) && json::lookup(text.as_bytes(), &[]) != Lookup::NotJson
+        };
+        Ok(value
+            .as_str()
+            .ok()
+            .filter(is_container)
+            .map_or_else(|| owned(value), |text| json::minify(text).into()))
     })?;
     connection.create_scalar_function("vltava_header", 1, PURE, |call: &mut Context<'_>| {
         Ok(binary_header(call.get_raw(0)).unwrap_or_else(|| owned(call.get_raw(0))))

@@ -22,10 +22,20 @@ pub fn bytes(value: ValueRef<'_>) -> Option<Vec<u8>> {
     }
 }
 
+/// The integer that a text such as `12.00` spells, which a real could round.
+fn whole_decimal(value: ValueRef<'_>) -> Option<i64> {
+    value.as_str().ok()?.trim_end_matches('0').strip_suffix('.')?.parse().ok()
+}
+
 /// Values that are equal under any affinity or collation share a bucket. An index on buckets therefore only narrows the
 /// candidates, and the comparison itself decides.
 pub fn bucket(value: ValueRef<'_>) -> Option<Vec<u8>> {
     match math::numeric(value) {
+        // A path yields arrays and objects without their spaces.
+        ValueRef::Text(text @ [b'[' | b'{', ..]) => {
+            Some(text.iter().filter(|it| !it.is_ascii_whitespace()).map(u8::to_ascii_lowercase).collect())
+        }
+        real @ ValueRef::Real(_) => bytes(whole_decimal(value).map_or(real, ValueRef::Integer)),
         ValueRef::Text(text) => Some(text.trim_ascii_end().to_ascii_lowercase()),
         other => bytes(other),
     }

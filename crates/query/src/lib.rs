@@ -14,8 +14,8 @@
 //! | `conditions` | turns conditions into a search |
 //! | `kept` | the inner side of a join |
 //! | `functions` | `->>`, `->` and `json_extract` that do not fail, and their counts |
-//! | `times`, `conversions`, `join_keys` | the functions that rewritten statements call |
-//! | `time_paths` | notices a change of the time unit at a JSON path |
+//! | `times`, `conversions`, `decimals`, `join_keys` | the functions that rewritten statements call |
+//! | `time_paths`, `number_paths` | notice a change of the time unit or the numeric type at a JSON path |
 //! | `math`, `percentiles` | functions that the bundled SQLite lacks |
 
 mod advice;
@@ -23,10 +23,12 @@ mod binder;
 mod columns;
 mod conditions;
 mod conversions;
+mod decimals;
 mod functions;
 mod join_keys;
 mod kept;
 mod math;
+mod number_paths;
 mod percentiles;
 mod permitted;
 mod results;

@@ -9,7 +9,7 @@ use vltava_model::value_types::ValueType;
 
 use crate::sample::Profile;
 use crate::source::BoxError;
-use crate::{conversions, times};
+use crate::times;
 
 /// A cell of a result.
 #[derive(Clone, PartialEq, Debug)]
@@ -28,7 +28,7 @@ pub trait Output {
 #[derive(Clone, Default)]
 pub struct ResultType {
     pub profile: Arc<Profile>,
-    /// The index of an added column that holds the unrounded text.
+    /// The index of an added column that holds the stored form.
     pub exact_column: Option<usize>,
 }
 
@@ -40,14 +40,9 @@ impl ResultType {
             (None, ValueRef::Integer(number @ (0 | 1))) if is_typed && self.profile.is_boolean => {
                 ResultValue::Literal((number == 1).to_string())
             }
-            (Some(ValueType::Decimal | ValueType::Number), ValueRef::Integer(number)) => {
-                decimal(number.to_string())
-            }
+            (Some(ValueType::Number), ValueRef::Integer(number)) => decimal(number.to_string()),
             (Some(ValueType::Number), ValueRef::Real(number)) if number.is_finite() => {
                 decimal(format!("{number:?}"))
-            }
-            (Some(ValueType::Decimal), ValueRef::Real(number)) if number.is_finite() => {
-                decimal(conversions::decimal_text(number, self.profile.scale))
             }
             (Some(ValueType::Decimal), ValueRef::Text(text))
                 if serde_json::from_slice::<f64>(text).is_ok() =>

@@ -12,7 +12,7 @@ use vltava_model::value_types::ValueType;
 use vltava_proto::v1::{Comparison, FieldCondition, Operand, SearchFilter, operand};
 
 use crate::columns::OWN_COLUMNS;
-use crate::conversions::{is_long_decimal, is_long_integer};
+use crate::conversions::is_long_integer;
 use crate::source::{Row, Selection, Topics};
 use crate::statement::QueryError;
 
@@ -41,11 +41,10 @@ pub struct Sample {
 #[derive(Default, Debug)]
 pub struct Profile {
     pub value_type: Option<ValueType>,
-    /// The number of fractional digits of a decimal.
-    pub scale: usize,
+    /// Whether a schema has given the values their types.
+    pub is_decoded: bool,
     pub is_boolean: bool,
     pub has_long_integers: bool,
-    pub has_long_decimals: bool,
     /// For a field, these two also cover the records that the statement has read.
     pub has_text: AtomicBool,
     pub has_numbers: AtomicBool,
@@ -58,6 +57,14 @@ impl Profile {
 
     pub fn number() -> Self {
         Self { has_numbers: true.into(), ..Self::default() }
+    }
+
+    /// Whether the values are plain numbers of a schema, among which decoded JSON can have strings such as `"NaN"`.
+    pub fn is_decoded_number(&self) -> bool {
+        match self.value_type {
+            Some(value_type) => value_type == ValueType::Float,
+            None => self.is_decoded && !self.is_boolean && self.has_numbers.load(Relaxed),
+        }
     }
 
     pub fn observe(&self, value: &Scalar<'_>) {
@@ -81,15 +88,15 @@ impl Profile {
             }
             let profile = profile.get_or_insert_with(|| Self { is_boolean: true, ..Self::default() });
             let value_type = row.type_of(json);
-            let digits = if value_type == Some(ValueType::Decimal) { json.trim_matches('"') } else { json };
-            if profile.value_type.is_none() {
-                profile.value_type = value_type;
-                profile.scale = digits.split_once('.').map_or(0, |(_, fraction)| fraction.len());
-            }
+            profile.value_type = profile.value_type.or(value_type);
+            profile.is_decoded |= row.value_types.is_some();
             profile.is_boolean &= matches!(json, "true" | "false");
-            profile.has_long_integers |= is_long_integer(digits);
-            profile.has_long_decimals |= value_type == Some(ValueType::Decimal) && is_long_decimal(digits);
-            profile.observe(&Scalar::of_json(json).with_type(value_type));
+            profile.has_long_integers |= is_long_integer(json);
+            if value_type == Some(ValueType::Decimal) {
+                profile.has_numbers.store(true, Relaxed);
+            } else {
+                profile.observe(&Scalar::of_json(json).with_type(value_type));
+            }
         }
         profile
     }

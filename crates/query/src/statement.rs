@@ -18,7 +18,9 @@ use crate::results::{Output, ResultType};
 use crate::sample::Sample;
 use crate::source::{BoxError, Topics};
 use crate::times::{self, ParseTime, Times};
-use crate::{advice, binder, conversions, join_keys, math, percentiles, permitted, table, text};
+use crate::{
+    advice, binder, conversions, decimals, join_keys, math, number_paths, percentiles, permitted, table, text,
+};
 
 const WARNINGS_MAX: usize = 10;
 /// Sorts and temporary tables go to files without a name beyond 8 MiB, which other threads sort meanwhile. SQLite as a
@@ -158,6 +160,8 @@ fn connect(run: &Arc<Run>, topics: &[Arc<Topic>]) -> rusqlite::Result<Connection
     percentiles::register(&connection)?;
     join_keys::register(&connection)?;
     conversions::register(&connection, run)?;
+    decimals::register(&connection, run)?;
+    number_paths::register(&connection, topics, run)?;
     times::register(&connection, run)?;
     functions::register(&connection, run)?;
     topics.iter().try_for_each(|topic| table::register(&connection, topic, run))?;

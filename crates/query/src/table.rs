@@ -17,6 +17,7 @@ use vltava_proto::v1::Comparison;
 use crate::columns::{Cell, Column, Topic};
 use crate::conditions::{self, CONDITIONS_MAX, Condition, NumericRange, Operator};
 use crate::conversions::owned;
+use crate::decimals;
 use crate::join_keys::bucket;
 use crate::kept::{self, JoinKey, Kept};
 use crate::source::{Chunks, Row};
@@ -114,6 +115,7 @@ impl Table {
                 run.note_cursor(false);
             }
             topic.time_paths.check(&rows, &run);
+            topic.number_paths.observe(&rows);
             Ok(rows)
         })))
     }
@@ -197,8 +199,9 @@ unsafe impl VTab for Table {
         for (place, (column, mut operator)) in
             offered.into_iter().enumerate().filter_map(|(place, it)| Some((place, it?)))
         {
+            let collation = if column.is_decimal() { decimals::COLLATION } else { "binary" };
             if matches!(operator, Operator::Compare(_))
-                && !info.collation(place)?.eq_ignore_ascii_case("binary")
+                && !info.collation(place)?.eq_ignore_ascii_case(collation)
             {
                 continue;
             }

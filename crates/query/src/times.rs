@@ -228,6 +228,16 @@ pub fn rescale(value: &Scalar<'_>, source: ValueType, target: ValueType) -> Opti
 
 pub fn register(connection: &Connection, run: &Arc<Run>) -> rusqlite::Result<()> {
     let run = run.clone();
+    connection.create_scalar_function("vltava_time_text", 2, math::PURE, |call: &mut Context<'_>| {
+        let text = match (call.get_raw(0), SCALES.get(usize::from(call.get::<u8>(1)?))) {
+            (ValueRef::Integer(units), Some(Scale::Decoded(value_type))) => display(units, *value_type),
+            (ValueRef::Real(units), Some(Scale::Decoded(value_type))) => {
+                display(units.floor() as i64, *value_type)
+            }
+            _ => None,
+        };
+        Ok(text.map_or_else(|| conversions::owned(call.get_raw(0)), Value::Text))
+    })?;
     connection.create_scalar_function("vltava_time", 3, math::PURE, move |call: &mut Context<'_>| {
         let scale = |index| {
             call.get::<u8>(index).map(|code| SCALES.get(usize::from(code)).copied().unwrap_or(Scale::Unknown))

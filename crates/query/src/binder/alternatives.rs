@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use vltava_model::value_types::ValueType;
-
 use super::selects::Role;
 use super::{Affinity, Binder, Edit, NamedOperand, Operand, Type};
 use crate::syntax::{Arm, ExprKind, Select, SourceKind};
@@ -18,6 +16,7 @@ pub(super) fn unify_times(mut branches: Vec<&mut Operand>) -> Option<Type> {
     if !target.is_ordered() && scales.iter().any(|it| *it != target) {
         target = Scale::Record;
     }
+    branches.iter_mut().for_each(|it| it.round_decimal());
     let has_untyped_values =
         branches.iter().any(|it| it.of_type.time.is_none() || it.of_type.has_untyped_values);
     let model = branches.iter().find(|it| it.of_type.time == Some(target));
@@ -37,24 +36,21 @@ pub(super) fn unify_times(mut branches: Vec<&mut Operand>) -> Option<Type> {
 
 /// The type of `case` or `iif`, from the pairs of a condition and a result, and an optional last result.
 pub(super) fn unify_results(operands: &mut [Operand]) -> Type {
-    unify(operands.chunks_mut(2).filter_map(<[Operand]>::last_mut).collect()).unwrap_or_default()
+    unify(operands.chunks_mut(2).filter_map(<[Operand]>::last_mut).collect()).unwrap_or_else(|| {
+        operands.chunks_mut(2).filter_map(<[Operand]>::last_mut).for_each(Operand::round_decimal);
+        Type::default()
+    })
 }
 
 /// `None` unless the branches share a type of a schema. A string literal counts as a default of that type.
-pub(super) fn unify(mut branches: Vec<&mut Operand>) -> Option<Type> {
+pub(super) fn unify(branches: Vec<&mut Operand>) -> Option<Type> {
     if branches.iter().any(|it| it.of_type.time.is_some()) {
         return unify_times(branches);
     }
     let mut typed = branches.iter().filter(|it| !it.is_null && it.literal.is_none());
     let profile = typed.next()?.of_type.profile.clone();
     let value_type = profile.value_type?;
-    if !typed.all(|it| it.has_type(value_type)) {
-        return None;
-    }
-    if value_type == ValueType::Decimal {
-        branches.iter_mut().filter(|it| it.literal.is_some()).for_each(|it| it.apply("vltava_decimal", ""));
-    }
-    Some(Type::of(profile))
+    typed.all(|it| it.has_type(value_type)).then(|| Type::of(profile))
 }
 
 fn list(items: impl Iterator<Item = String>) -> String {
@@ -112,20 +108,23 @@ impl Binder<'_> {
         edits.extend(wrappers);
     }
 
-    /// A subquery cannot hold a recursive reference, and hides the arm's tables from `order by`.
-    fn can_wrap_arm(&self, select: &Select, arm: &Arm, role: Role<'_>, columns: &[NamedOperand]) -> bool {
-        let is_recursive = arm.sources.iter().any(|source| match (&source.kind, role) {
+    pub fn is_recursive(&self, arm: &Arm, role: Role<'_>) -> bool {
+        arm.sources.iter().any(|source| match (&source.kind, role) {
             (SourceKind::Table(name), Role::CommonTable { index, .. }) => {
                 name.eq_ignore_ascii_case(&self.common_tables[index].name)
             }
             _ => false,
-        });
+        })
+    }
+
+    /// A subquery cannot hold a recursive reference, and hides the arm's tables from `order by`.
+    fn can_wrap_arm(&self, select: &Select, arm: &Arm, role: Role<'_>, columns: &[NamedOperand]) -> bool {
         let orders_by_results = select.order.iter().all(|term| match &term.kind {
             ExprKind::Column { table: None, name } => {
                 columns.iter().any(|it| it.name.eq_ignore_ascii_case(name))
             }
             kind => matches!(kind, ExprKind::Number),
         });
-        !arm.is_values && !is_recursive && orders_by_results
+        !arm.is_values && !self.is_recursive(arm, role) && orders_by_results
     }
 }

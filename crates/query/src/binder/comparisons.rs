@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use vltava_filter::decimal_key;
 use vltava_model::value_types::ValueType;
 
-use super::{Affinity, Binder, Operand, Type};
-use crate::conversions::is_long_decimal;
+use super::{Affinity, Binder, Operand, Origin, Type, decimals};
+use crate::conversions::is_non_finite;
 use crate::sample::Profile;
 use crate::syntax::{Relation, Span};
 use crate::times::Scale;
@@ -45,21 +44,18 @@ impl Operand {
     }
 }
 
-/// Compares decimals by their digits if a real cannot hold them. Returns whether it has rewritten the operands.
-fn compare_long_decimals(operands: &mut [&mut Operand]) -> bool {
-    let digits = |it: &Operand| it.literal.clone().unwrap_or_else(|| it.sql.clone());
-    if !(operands.iter().any(|it| it.has_type(ValueType::Decimal))
-        && operands.iter().any(|it| it.of_type.profile.has_long_decimals || is_long_decimal(&digits(it))))
+/// A field column keeps the spaces in an array or an object, but a path drops them.
+pub(super) fn ignore_json_layout(operands: &mut [&mut Operand]) {
+    let is_json = |it: &Type| {
+        matches!(it.origin, Some(Origin::Value { .. }))
+            && it.profile.value_type.is_none()
+            && matches!(it.affinity, Affinity::Blob | Affinity::None)
+    };
+    if operands.iter().all(|it| is_json(&it.of_type))
+        && operands.iter().any(|it| it.of_type.affinity != operands[0].of_type.affinity)
     {
-        return false;
+        operands.iter_mut().for_each(|it| it.apply("vltava_minify", ""));
     }
-    let keys = operands.iter().map(|it| match &it.exact_sql {
-        Some(exact) if it.has_type(ValueType::Decimal) => Some(format!("vltava_decimal_key({exact})")),
-        _ => decimal_key(&digits(it)).map(|key| format!("'{key}'")),
-    });
-    let Some(keys) = keys.collect::<Option<Vec<_>>>() else { return false };
-    operands.iter_mut().zip(keys).for_each(|(operand, key)| operand.sql = key);
-    true
 }
 
 impl Binder<'_> {
@@ -119,9 +115,24 @@ impl Binder<'_> {
             }
             return;
         }
-        // A join has no span, and needs its columns unchanged for the index.
-        if span.is_some() && compare_long_decimals(operands) {
+        if operands.iter().any(|it| it.is_decimal()) {
+            let is_other_notation =
+                |text: &str| crate::decimals::plain_notation(text).is_some_and(|it| it != text);
+            if relation != Relation::Order
+                && operands.iter().any(|it| it.literal.as_deref().is_some_and(is_other_notation))
+            {
+                operands.iter_mut().for_each(|it| it.restore_stored_number());
+            }
+            self.check_decimals(relation, operands, span);
+            let is_filter = !self.is_within_value && self.scope().joining_group.is_some();
+            return decimals::compare(relation, operands, is_filter);
+        }
+        if relation != Relation::Order && self.match_non_finite(operands) {
             return;
+        }
+        // A join has no span, and needs its columns unchanged for the index.
+        if span.is_some() {
+            ignore_json_layout(operands);
         }
         // Comparing as text also matches the records in which the field is a string.
         if relation != Relation::Order
@@ -131,9 +142,13 @@ impl Binder<'_> {
             operands.iter_mut().for_each(|it| it.restore_string());
             return;
         }
-        // Decimals and bytes can also be written as the strings that decoded JSON shows.
+        // Infinities and bytes can also be written as the strings that decoded JSON shows.
         if let Some(function) = operands.iter().find_map(|it| it.of_type.conversion()) {
-            for operand in operands.iter_mut().filter(|it| it.sql.starts_with('\'')) {
+            let is_bytes = operands.iter().any(|it| it.has_type(ValueType::Bytes));
+            let is_converted = |it: &Operand| {
+                it.sql.starts_with('\'') && (is_bytes || it.literal.as_deref().is_some_and(is_non_finite))
+            };
+            for operand in operands.iter_mut().filter(|it| is_converted(it)) {
                 operand.apply(function, "");
                 operand.of_type = Type::of(Profile {
                     has_long_integers: operand.of_type.profile.has_long_integers,
@@ -152,6 +167,34 @@ impl Binder<'_> {
             self.check_types(relation, &left.of_type, &right.of_type, span);
             self.check_types(relation, &right.of_type, &left.of_type, span);
         }
+    }
+
+    /// SQLite has no NaN, so `x = 'NaN'` reads the stored string. Returns whether it has rewritten the operands.
+    fn match_non_finite(&self, operands: &mut [&mut Operand]) -> bool {
+        if !operands.iter().any(|it| it.literal.as_deref().is_some_and(is_non_finite)) {
+            return false;
+        }
+        let is_stored = operands.iter().any(|it| it.stored_number_sql.is_some());
+        if !is_stored
+            && operands.iter().any(|it| it.literal.as_deref() == Some("NaN"))
+            && operands.iter().any(|it| it.of_type.profile.is_decoded_number())
+        {
+            self.run.warn("NaN is null in expressions and in the results of subqueries: compare the field with 'NaN' directly on its topic");
+        }
+        operands.iter_mut().for_each(|it| it.restore_stored_number());
+        is_stored
+    }
+
+    /// Text that does not spell a decimal is greater than all decimals.
+    fn check_decimals(&mut self, relation: Relation, operands: &[&mut Operand], span: Option<&Span>) {
+        let Some(span) = span.filter(|_| relation == Relation::Order) else { return };
+        let texts =
+            operands.iter().filter(|it| it.literal.as_deref().and_then(crate::decimals::real).is_none());
+        self.binding.checks.extend(texts.map(|it| TypeCheck {
+            comparison: span.clone(),
+            text: it.of_type.profile.clone(),
+            number: Profile::number().into(),
+        }));
     }
 
     /// Considers the case that one side holds text and the other a number.

@@ -6,9 +6,11 @@ use vltava_model::value_types::ValueType;
 
 use super::alternatives::{unify, unify_results, unify_times};
 use super::selects::{Body, Role};
-use super::{Affinity, Binder, Edit, Operand, Origin, Result, Type};
+use super::{Affinity, Binder, Edit, Operand, Origin, Result, Type, decimals};
 use crate::conversions::{TYPE_FUNCTIONS, is_long_integer};
+use crate::decimals::COLLATION;
 use crate::functions::SqlPath;
+use crate::number_paths::NumberPathId;
 use crate::sample::Profile;
 use crate::syntax::{Expr, ExprKind, Relation};
 use crate::text::is_one_of;
@@ -23,6 +25,8 @@ const STRING_FUNCTIONS: &str = "concat concat_ws format glob group_concat json_a
                                 string_agg trim upper";
 /// These see the text of a decimal, but have a meaning of their own for a blob.
 const BLOB_FUNCTIONS: &str = "hex instr length octet_length quote substr substring";
+/// These need no number in place of a decimal.
+const EXACT_FUNCTIONS: &str = "-> ->> coalesce count if ifnull iif json json_extract max min nullif";
 /// These return one of the values of their first argument.
 const SELECTING_FUNCTIONS: &str = "first_value lag last_value lead nth_value";
 
@@ -53,9 +57,15 @@ impl Type {
 
 impl Operand {
     pub fn with_declared_type(mut self) -> Self {
+        if self.is_decimal() {
+            self.apply("vltava_decimal", "");
+        }
+        if let Some(NumberPathId { topic, index }) = self.of_type.number_path.take() {
+            self.exact_sql = Some(self.sql.clone());
+            self.stored_number_sql = Some(self.sql.clone());
+            self.apply("vltava_path_number", &format!(", {topic}, {index}"));
+        }
         if let Some(function) = self.of_type.conversion() {
-            self.exact_sql =
-                (self.of_type.profile.value_type != Some(ValueType::Bytes)).then(|| self.sql.clone());
             self.apply(function, "");
         }
         self
@@ -65,19 +75,16 @@ impl Operand {
         self.of_type.profile.value_type == Some(value_type)
     }
 
-    /// Turns a decimal back into its text, with all digits.
-    fn restore_decimal(&mut self) {
-        if self.has_type(ValueType::Decimal) {
-            match self.exact_sql.take() {
-                Some(exact) => self.sql = format!("({exact})"),
-                None => self.apply("vltava_decimal_text", &format!(", {}", self.of_type.profile.scale)),
-            }
+    /// Turns converted numbers, such as NaN, back into the strings of decoded JSON.
+    pub fn restore_stored_number(&mut self) {
+        if let Some(stored) = self.stored_number_sql.take() {
+            self.sql = format!("({stored})");
+            self.column = None;
         }
     }
 
-    /// Turns a decimal or bytes back into the string of decoded JSON.
+    /// Turns bytes back into the string of decoded JSON.
     pub fn restore_string(&mut self) {
-        self.restore_decimal();
         if self.has_type(ValueType::Bytes) {
             self.apply("vltava_base64", "");
         }
@@ -93,6 +100,7 @@ impl Operand {
     /// Adds a collation if its text does not sort like its values.
     pub fn sort_key(&self) -> String {
         match self.of_type.profile.value_type {
+            Some(ValueType::Decimal) => format!("({}) collate {COLLATION}", self.sql),
             _ if self.has_collation => self.sql.clone(),
             Some(ValueType::TimestampText | ValueType::DateObject) => {
                 format!("({}) collate vltava_times", self.sql)
@@ -108,6 +116,7 @@ impl Operand {
             sql,
             sources: parts.iter().flat_map(|it| &it.sources).copied().collect(),
             has_collation: parts.iter().any(|it| it.has_collation),
+            has_decimal_collation: parts.iter().any(|it| it.has_decimal_collation),
             is_unrepeatable: parts.iter().any(|it| it.is_unrepeatable),
             ..Self::default()
         }
@@ -116,9 +125,14 @@ impl Operand {
 
 impl Binder<'_> {
     pub fn expr(&mut self, expr: &Expr) -> Result<Operand> {
+        let is_within_value = std::mem::take(&mut self.is_within_value);
         if let ExprKind::Subquery(select) = &expr.kind {
-            return self.select(select, Role::Subquery).map(Self::subquery);
+            let body = self.select(select, Role::Subquery)?;
+            self.is_within_value = is_within_value;
+            return Ok(Self::subquery(body));
         }
+        let is_value = !matches!(expr.kind, ExprKind::Other | ExprKind::Parentheses);
+        self.is_within_value = is_within_value || is_value;
         let mut children = Vec::new();
         for child in &expr.children {
             self.is_reading_json = matches!(child.kind, ExprKind::Column { .. })
@@ -126,7 +140,22 @@ impl Binder<'_> {
             children.push(self.expr(child)?);
             self.is_reading_json = false;
         }
-        self.node(expr, children)
+        self.is_within_value = is_within_value;
+        if is_value && decimals::hides_collation(&children) {
+            self.run.warn("`collate` may have no effect after an aggregate or an alias of a decimal: apply it to the whole left operand");
+        }
+        let mut operand = self.node(expr, children)?;
+        if matches!(
+            expr.kind,
+            ExprKind::Call { .. }
+                | ExprKind::Case
+                | ExprKind::CaseOf
+                | ExprKind::Cast(_)
+                | ExprKind::Concatenation
+        ) {
+            operand.end_decimal_collation();
+        }
+        Ok(operand)
     }
 
     fn subquery(body: Body) -> Operand {
@@ -179,10 +208,20 @@ impl Binder<'_> {
                 of_type = unify_results(&mut children[1..]);
             }
             ExprKind::Case => of_type = unify_results(&mut children),
-            ExprKind::Textual => children.iter_mut().for_each(Operand::restore_string),
-            ExprKind::Cast(name) if Affinity::of_type_name(name) == Affinity::Text => {
-                children[0].restore_decimal()
+            ExprKind::Concatenation => children.iter_mut().for_each(Operand::restore_string),
+            ExprKind::Pattern => {
+                children.iter_mut().for_each(Operand::restore_string);
+                if let [subject, pattern, ..] = &mut children[..] {
+                    self.match_pattern(subject, pattern);
+                }
             }
+            ExprKind::Cast(name) if Affinity::of_type_name(name) == Affinity::Numeric => {
+                children[0].round_decimal()
+            }
+            // A cast would keep the collation of a bare column.
+            ExprKind::Cast(_) if children[0].is_decimal() => children[0].apply("vltava_decimal", ""),
+            ExprKind::Arithmetic => children.iter_mut().for_each(Operand::round_decimal),
+            ExprKind::GroupKey | ExprKind::SortKey => children[0].collate_decimal(),
             _ => {}
         }
         let mut operand = Operand { of_type, ..self.assemble(expr, &children) };
@@ -202,14 +241,14 @@ impl Binder<'_> {
                 operand = Operand { sql: operand.sql, ..children.remove(0) }
             }
             ExprKind::Parentheses => operand.members = children,
-            ExprKind::SortKey => operand.sql = children[0].sort_key(),
+            ExprKind::SortKey if !children[0].is_decimal() => operand.sql = children[0].sort_key(),
             ExprKind::Plus => {
                 operand.of_type = Type { affinity: Affinity::None, ..children.remove(0).of_type }
             }
             ExprKind::Collate => {
                 self.binding.coercions.has_collations = true;
                 operand.has_collation = true;
-                operand.column = children[0].column;
+                operand.column = children[0].column.filter(|_| !children[0].is_decimal());
                 operand.of_type = Type { time: None, ..children.remove(0).of_type };
             }
             ExprKind::Cast(name) => operand.of_type.affinity = Affinity::of_type_name(name),
@@ -239,8 +278,14 @@ impl Binder<'_> {
         convert_time_arguments(name, arguments);
         if is_one_of(name, STRING_FUNCTIONS) {
             arguments.iter_mut().for_each(Operand::restore_string);
-        } else if is_one_of(name, BLOB_FUNCTIONS) {
-            arguments.iter_mut().for_each(Operand::restore_decimal);
+        } else if ![BLOB_FUNCTIONS, EXACT_FUNCTIONS, SELECTING_FUNCTIONS].iter().any(|it| is_one_of(name, it))
+        {
+            arguments.iter_mut().for_each(Operand::round_decimal);
+        }
+        match (name, &mut *arguments) {
+            ("like" | "glob" | "regexp", [pattern, subject, ..]) => self.match_pattern(subject, pattern),
+            ("count", [counted]) => counted.collate_decimal(),
+            _ => {}
         }
         let of_type = match (name, count) {
             ("->", 2) => {
@@ -254,6 +299,11 @@ impl Binder<'_> {
                 }
                 operand.of_type = self.type_at(self.follow(first.origin, &expr.children[1]))?;
                 return Ok(operand.with_declared_type());
+            }
+            ("min" | "max" | "nullif", _) if arguments.iter().any(Operand::is_decimal) => {
+                decimals::follow_first(&mut *arguments);
+                arguments[0].collate_decimal();
+                first
             }
             ("nullif", 2) => {
                 let original = arguments[0].sql.clone();
@@ -289,11 +339,18 @@ impl Binder<'_> {
                 arguments.iter_mut().for_each(|it| it.sql = it.sort_key());
                 time.unwrap_or(first)
             }
-            ("coalesce" | "ifnull", _) => unify(arguments.iter_mut().collect())
-                .or_else(|| (first.time.is_none() && !first.profile.is_boolean).then_some(first))
-                .unwrap_or_default(),
+            ("coalesce" | "ifnull", _) => unify(arguments.iter_mut().collect()).unwrap_or_else(|| {
+                decimals::follow_first(&mut *arguments);
+                let first = Type { affinity: Affinity::None, ..arguments[0].of_type.clone() };
+                if first.time.is_none() && !first.profile.is_boolean { first } else { Type::default() }
+            }),
             ("iif" | "if", _) => unify_results(arguments),
-            ("lag" | "lead", 3) => unify_times(arguments.iter_mut().step_by(2).collect()).unwrap_or(first),
+            ("lag" | "lead", 3) => {
+                unify_times(arguments.iter_mut().step_by(2).collect()).unwrap_or_else(|| {
+                    decimals::follow_first(arguments.iter_mut().step_by(2));
+                    Type { affinity: Affinity::None, ..arguments[0].of_type.clone() }
+                })
+            }
             _ if is_one_of(name, SELECTING_FUNCTIONS) => first,
             _ if is_one_of(name, TEXT_FUNCTIONS) => Type::of(Profile::text()),
             _ if is_one_of(name, NUMBER_FUNCTIONS) => Type::of(Profile::number()),
@@ -314,8 +371,8 @@ impl Binder<'_> {
     }
 
     pub fn type_at(&self, origin: Option<Origin>) -> Result<Type> {
-        let Some(Origin::Value { topic, path }) = &origin else { return Ok(Type::default()) };
-        let topic = &self.topics[*topic];
+        let Some(Origin::Value { topic: position, path }) = &origin else { return Ok(Type::default()) };
+        let topic = &self.topics[*position];
         let profile = topic.sample.profile(path)?;
         topic.time_paths.watch(path, &profile);
         if topic.sample.has_only_tombstones {
@@ -324,7 +381,12 @@ impl Binder<'_> {
                 topic.sample.topic
             ));
         }
-        Ok(Type { origin, ..Type::of(profile) })
+        // `google.type.Decimal` has its text in the member `value`.
+        let is_decimal = profile.value_type == Some(ValueType::Decimal)
+            && path.names.last().is_some_and(|it| it == "value");
+        let number_path = (is_decimal || profile.is_decoded_number())
+            .then(|| NumberPathId { topic: *position, index: topic.number_paths.watch(path, is_decimal) });
+        Ok(Type { origin, number_path, ..Type::of(profile) })
     }
 }
 

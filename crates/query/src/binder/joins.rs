@@ -5,18 +5,21 @@
 
 use std::ops::Range;
 
+use super::comparisons::ignore_json_layout;
 use super::scope::{Provider, Source, SourceColumn};
-use super::{Affinity, Binder, Edit, Operand};
+use super::{Affinity, Binder, Edit, Operand, decimals};
 use crate::join_keys;
 use crate::syntax::{Join, JoinKind, Relation};
 use crate::text::{self, quote};
 
 /// Whether SQLite's own `=` already has the meaning of a join.
 fn is_native(left: &Operand, right: &Operand) -> bool {
-    matches!(
-        (left.of_type.affinity, right.of_type.affinity),
-        (Affinity::Text, Affinity::Text) | (Affinity::Numeric, _) | (_, Affinity::Numeric)
-    )
+    !left.is_decimal()
+        && !right.is_decimal()
+        && matches!(
+            (left.of_type.affinity, right.of_type.affinity),
+            (Affinity::Text, Affinity::Text) | (Affinity::Numeric, _) | (_, Affinity::Numeric)
+        )
 }
 
 fn find<'a>(sources: &'a mut [Source], side: &Range<usize>, name: &str) -> Option<&'a mut SourceColumn> {
@@ -66,6 +69,8 @@ fn merge(sources: &mut [Source], join: &Join, name: &str) -> Option<[Operand; 2]
         JoinKind::InnerOrLeft => pair[0].clone(),
         JoinKind::Right => pair[1].clone(),
         JoinKind::Full => {
+            let mut pair = pair.clone();
+            decimals::follow_first(&mut pair);
             let mut either = Operand::combining(format!("coalesce({}, {})", pair[0].sql, pair[1].sql), &pair);
             either.of_type = pair[0].of_type.clone();
             either
@@ -92,18 +97,27 @@ impl Binder<'_> {
                 .collect();
             return format!("({})", parts.join(" and "));
         }
-        self.compare(Relation::Equal, vec![&mut left, &mut right], None);
-        let equality = format!("(({}) = ({}))", left.sql, right.sql);
-        if is_native(&left, &right) || !self.is_join(&left, &right) {
-            return equality;
+        let sides = [&left, &right];
+        if sides.iter().any(|it| it.is_decimal())
+            && sides.iter().all(|it| it.of_type.time.is_none())
+            && self.is_join(&left, &right)
+        {
+            let buckets = self.equal_buckets(&left, &right);
+            decimals::compare(Relation::Equal, &mut [&mut left, &mut right], false);
+            return format!("({buckets} and ({}) = ({}))", left.sql, right.sql);
         }
-        format!(
-            "({} = {} and (vltava_same({}, {}) or {equality}))",
-            self.bucket(&left),
-            self.bucket(&right),
-            left.sql,
-            right.sql
-        )
+        self.compare(Relation::Equal, vec![&mut left, &mut right], None);
+        if is_native(&left, &right) || !self.is_join(&left, &right) {
+            return format!("(({}) = ({}))", left.sql, right.sql);
+        }
+        let buckets = self.equal_buckets(&left, &right);
+        let same = format!("vltava_same({}, {})", left.sql, right.sql);
+        ignore_json_layout(&mut [&mut left, &mut right]);
+        format!("({buckets} and ({same} or (({}) = ({}))))", left.sql, right.sql)
+    }
+
+    fn equal_buckets(&mut self, left: &Operand, right: &Operand) -> String {
+        format!("{} = {}", self.bucket(left), self.bucket(right))
     }
 
     fn bucket(&mut self, operand: &Operand) -> String {

@@ -7,12 +7,16 @@
 //! | `expressions` | infers the types of expressions |
 //! | `comparisons` | converts the operands of times, decimals and long integers |
 //! | `alternatives` | gives the branches of `case`, `coalesce` and compounds one type |
+//! | `decimals` | keeps decimals exact, and decides where they become numbers |
+//! | `patterns` | chooses the text that `like` sees |
 //! | `joins` | joins a number with its text |
 
 mod alternatives;
 mod comparisons;
+mod decimals;
 mod expressions;
 mod joins;
+mod patterns;
 mod scope;
 mod selects;
 
@@ -25,6 +29,7 @@ use self::comparisons::TypeCheck;
 use self::scope::{Scope, SourceId};
 use crate::columns::Topic;
 use crate::conditions::Coercions;
+use crate::number_paths::NumberPathId;
 use crate::results::ResultType;
 use crate::sample::Profile;
 use crate::statement::{QueryError, Run};
@@ -53,6 +58,8 @@ struct Binder<'a> {
     common_tables: Vec<CommonTable>,
     /// Set while binding the `value` of `value->>'name'`, which cannot be mistaken for a field.
     is_reading_json: bool,
+    /// Set within any expression other than `and`, `or`, `not` and the like.
+    is_within_value: bool,
     binding: Binding,
 }
 
@@ -90,6 +97,8 @@ struct Type {
     /// Whether some values are not on the scale of `time`, such as the default in `coalesce(at, '2030-01-01')`.
     has_untyped_values: bool,
     origin: Option<Origin>,
+    /// Set until the strings at this path have been converted.
+    number_path: Option<NumberPathId>,
 }
 
 /// A rewritten expression.
@@ -97,12 +106,16 @@ struct Type {
 struct Operand {
     sql: String,
     of_type: Type,
-    /// An expression for the stored form, such as a decimal's unrounded text.
+    /// An expression for the stored form that a result shows, such as a time in its own unit.
     exact_sql: Option<String>,
+    /// For a decoded number, an expression that leaves strings such as `"NaN"` and `"2.5e8"` as they are.
+    stored_number_sql: Option<String>,
     /// The tables that it reads.
     sources: BTreeSet<SourceId>,
     /// Set if it is just a column of its only source.
     column: Option<usize>,
+    /// Whether that column is a field of a topic.
+    is_field: bool,
     /// The columns of a row value or a subquery.
     members: Vec<Operand>,
     is_subquery: bool,
@@ -110,6 +123,8 @@ struct Operand {
     /// The content of a string literal.
     literal: Option<String>,
     has_collation: bool,
+    /// Whether the binder has added an explicit collation for decimals within it.
+    has_decimal_collation: bool,
     /// Whether its text must not be repeated, because it is random or could grow exponentially.
     is_unrepeatable: bool,
 }
@@ -150,6 +165,7 @@ fn bind_statement(sql: &str, topics: &[Arc<Topic>], run: &Run) -> Result<Binding
         scopes: Vec::new(),
         common_tables: Vec::new(),
         is_reading_json: false,
+        is_within_value: false,
         binding: Binding::default(),
     };
     let is_explained =

@@ -159,6 +159,10 @@ fn type_of(topic: usize, column: &Column) -> Type {
             affinity: Affinity::Numeric,
             ..Type::of(Profile { value_type: Some(ValueType::Number), ..Profile::number() })
         },
+        Column::Decimal(_) => Type {
+            affinity: Affinity::Blob,
+            ..Type::of(Profile { value_type: Some(ValueType::Decimal), ..Profile::number() })
+        },
         Column::Timestamp => Type { time: Some(Scale::Record), ..text },
         Column::Key | Column::JoinKey(_) => text,
         Column::Value => Type { origin: origin(Vec::new()), ..text },
@@ -198,18 +202,24 @@ impl Binder<'_> {
                 let of_type = column.operand.of_type;
                 let is_hidden = matches!(provider, Provider::Topic(_)) && index >= OWN_COLUMNS.len();
                 let is_converted = is_hidden
-                    && (matches!(of_type.profile.value_type, Some(ValueType::Decimal | ValueType::Float))
+                    && (of_type.profile.value_type == Some(ValueType::Float)
                         || (of_type.time.is_some_and(Scale::is_ordered)
                             && !self.run.engine.has_typed_results));
-                let operand = Operand {
+                let stored = || format!("{}.value->>'{}'", quote(&name), own_name.replace('\'', "''"));
+                let mut operand = Operand {
                     sql: format!("{}.{}", quote(&name), quote(&own_name)),
-                    exact_sql: is_converted
-                        .then(|| format!("{}.value->>'{}'", quote(&name), own_name.replace('\'', "''"))),
+                    exact_sql: is_converted.then(stored),
+                    stored_number_sql: (is_hidden && of_type.profile.is_decoded_number()).then(stored),
                     of_type,
                     sources: [id].into(),
                     column: Some(index),
+                    is_field: is_hidden,
                     ..Operand::default()
                 };
+                if operand.is_decimal() && matches!(provider, Provider::Function | Provider::Other) {
+                    // These columns lack the collation, and can hold numbers.
+                    operand.apply("vltava_decimal", "");
+                }
                 SourceColumn { name: own_name, operand, is_hidden, merged: None, is_merged_away: false }
             });
             let columns = columns.collect();
@@ -309,7 +319,14 @@ impl Binder<'_> {
             if let Some(alias) =
                 scope.aliases.iter().find(|it| table.is_none() && it.name.eq_ignore_ascii_case(name))
             {
-                return Ok(Operand { sql, members: Vec::new(), is_subquery: false, ..alias.operand.clone() });
+                let mut operand =
+                    Operand { sql, members: Vec::new(), is_subquery: false, ..alias.operand.clone() };
+                if operand.is_decimal() {
+                    // The result column may yet be collated, or rounded for a compound.
+                    operand.column = None;
+                    operand.has_decimal_collation = true;
+                }
+                return Ok(operand);
             }
         }
         // `rowid` has integer affinity. The other unresolved names are constants, such as `true`.

@@ -1,5 +1,8 @@
 //! Binds common tables, compounds and result columns.
 
+use std::ops::Range;
+
+use super::decimals::{self, RowUse};
 use super::scope::Scope;
 use super::{Affinity, Binder, CommonTable, Edit, NamedOperand, Result, Type};
 use crate::results::ResultType;
@@ -16,6 +19,38 @@ pub(super) enum Role<'a> {
 pub(super) struct Body {
     pub sql: String,
     pub columns: Vec<NamedOperand>,
+}
+
+/// The result columns of an arm.
+struct Results {
+    columns: Vec<NamedOperand>,
+    /// The columns that each expression or `*` stands for.
+    items: Vec<Range<usize>>,
+}
+
+impl Results {
+    /// Replaces the edits of the items whose columns differ in `changed`.
+    fn rewrite(&self, arm: &Arm, changed: &[NamedOperand], edits: &mut Vec<Edit>) {
+        for (result, item) in arm.results.iter().zip(&self.items) {
+            if item.clone().all(|index| self.columns[index].operand.sql == changed[index].operand.sql) {
+                continue;
+            }
+            let (ResultColumn::Star { span, .. } | ResultColumn::Expr { expr: Expr { span, .. }, .. }) =
+                result;
+            let sql = match result {
+                ResultColumn::Expr { alias: Some(_), .. } => changed[item.start].operand.sql.clone(),
+                _ => named_list(&changed[item.clone()]),
+            };
+            edits.retain(|edit| edit.span != *span);
+            edits.push(Edit { span: span.clone(), sql });
+        }
+    }
+}
+
+fn named_list(columns: &[NamedOperand]) -> String {
+    let list: Vec<_> =
+        columns.iter().map(|it| format!("{} as {}", it.operand.sql, text::quote(&it.name))).collect();
+    list.join(", ")
 }
 
 impl Type {
@@ -39,6 +74,33 @@ fn without_decoration(expr: &Expr) -> &Expr {
     }
 }
 
+/// SQLite cannot match a term such as `t.amount` with a result that has been rounded, so the term becomes a position.
+fn decimal_order(select: &Select, arms: &[Results], term: &Expr) -> Option<Edit> {
+    let term = without_decoration(term);
+    let ExprKind::Column { table, name } = &term.kind else { return None };
+    if table.is_none() && arms.iter().flat_map(|it| &it.columns).any(|it| it.name.eq_ignore_ascii_case(name))
+    {
+        return None;
+    }
+    let is_meant = |result: &ResultColumn| match result {
+        ResultColumn::Expr {
+            expr: Expr { kind: ExprKind::Column { table: own_table, name: own }, .. },
+            ..
+        } => {
+            own.eq_ignore_ascii_case(name)
+                && table.iter().zip(own_table).all(|(one, other)| one.eq_ignore_ascii_case(other))
+        }
+        _ => false,
+    };
+    select.arms.iter().zip(arms).find_map(|(arm, results)| {
+        let index = results.items[arm.results.iter().position(is_meant)?].start;
+        results.columns[index]
+            .operand
+            .is_decimal()
+            .then(|| Edit { span: term.span.clone(), sql: (index + 1).to_string() })
+    })
+}
+
 impl Binder<'_> {
     pub fn select(&mut self, select: &Select, role: Role<'_>) -> Result<Body> {
         let outer_tables = self.common_tables.len();
@@ -50,18 +112,16 @@ impl Binder<'_> {
             let order = if select.arms.len() == 1 { &select.order[..] } else { &[] };
             let results = self.arm(arm, order, &mut edits)?;
             for (column, other) in
-                columns.iter_mut().zip(&results).filter(|(_, other)| !other.operand.is_null)
+                columns.iter_mut().zip(&results.columns).filter(|(_, other)| !other.operand.is_null)
             {
                 column.operand.of_type.merge(&other.operand.of_type);
             }
             if index == 0 {
-                columns.clone_from(&results);
+                columns.clone_from(&results.columns);
             }
             arms.push(results);
-            // Results that are only printed keep their stored form.
-            let is_printed = matches!(role, Role::Statement) && select.order.is_empty();
-            if index > 0 && arms.len() == select.arms.len() && !is_printed {
-                self.unify_arms(select, role, std::mem::take(&mut arms), &mut columns, &mut edits);
+            if arms.len() == select.arms.len() {
+                self.unify_columns(select, role, &arms, &mut columns, &mut edits);
             }
             // Later arms can be recursive.
             if let Role::CommonTable { index, names } = role {
@@ -71,7 +131,9 @@ impl Binder<'_> {
             }
         }
         if select.arms.len() > 1 {
-            edits.extend(select.order.iter().filter_map(|term| self.compound_order(select, term)));
+            edits.extend(select.order.iter().filter_map(|term| {
+                self.compound_order(select, term).or_else(|| decimal_order(select, &arms, term))
+            }));
         }
         self.scopes.push(Scope::default());
         self.rewrite_all(&select.limit, &mut edits)?;
@@ -81,6 +143,37 @@ impl Binder<'_> {
         }
         self.common_tables.truncate(outer_tables);
         Ok(Body { sql: self.splice(&select.span, edits), columns })
+    }
+
+    fn unify_columns(
+        &self,
+        select: &Select,
+        role: Role<'_>,
+        arms: &[Results],
+        columns: &mut [NamedOperand],
+        edits: &mut Vec<Edit>,
+    ) {
+        // Results that are only printed keep their stored form.
+        let is_printed = matches!(role, Role::Statement) && select.order.is_empty();
+        let row_use = if is_printed && !select.compares_rows {
+            RowUse::Printed
+        } else if select.arms.iter().any(|arm| self.is_recursive(arm, role)) {
+            RowUse::Recursive
+        } else {
+            RowUse::Compared
+        };
+        let mut unified: Vec<_> = arms.iter().map(|it| it.columns.clone()).collect();
+        for (index, column) in columns.iter_mut().enumerate() {
+            if let Some(of_type) = decimals::unify_column(&mut unified, index, row_use) {
+                column.operand.of_type = of_type;
+            }
+        }
+        for ((arm, results), changed) in select.arms.iter().zip(arms).zip(&unified) {
+            results.rewrite(arm, changed, edits);
+        }
+        if arms.len() > 1 && !is_printed {
+            self.unify_arms(select, role, unified, columns, edits);
+        }
     }
 
     fn bind_common_tables(&mut self, tables: &[syntax::CommonTable], edits: &mut Vec<Edit>) -> Result<()> {
@@ -119,21 +212,19 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn arm(&mut self, arm: &Arm, order: &[Expr], edits: &mut Vec<Edit>) -> Result<Vec<NamedOperand>> {
+    fn arm(&mut self, arm: &Arm, order: &[Expr], edits: &mut Vec<Edit>) -> Result<Results> {
         self.enter(&arm.sources)?;
         self.bind_using(&arm.joins, edits);
         let mut columns = Vec::new();
         let mut stars = Vec::new();
         let mut aliases = Vec::new();
+        let mut items = Vec::new();
         for result in &arm.results {
+            let start = columns.len();
             match result {
                 ResultColumn::Star { span, table } => {
                     let expansion = self.scope().expand(table.as_deref());
-                    let list: Vec<_> = expansion
-                        .iter()
-                        .map(|it| format!("{} as {}", it.operand.sql, text::quote(&it.name)))
-                        .collect();
-                    stars.push(Edit { span: span.clone(), sql: list.join(", ") });
+                    stars.push(Edit { span: span.clone(), sql: named_list(&expansion) });
                     columns.extend(expansion);
                 }
                 ResultColumn::Expr { expr, alias } => {
@@ -142,6 +233,7 @@ impl Binder<'_> {
                     columns.push(column);
                 }
             }
+            items.push(start..columns.len());
         }
         self.scope().aliases = aliases;
         for join in &arm.joins {
@@ -160,7 +252,7 @@ impl Binder<'_> {
             edits.extend(stars);
         }
         edits.extend(scope.sources.iter().zip(&arm.sources).map(|(source, syntax)| source.edit(syntax)));
-        Ok(columns)
+        Ok(Results { columns, items })
     }
 
     fn result_column(
@@ -215,7 +307,7 @@ impl Binder<'_> {
                 ResultColumn::Expr { expr, .. } => Some(expr),
                 ResultColumn::Star { .. } => None,
             });
-            exprs.position(|expr| tokens(expr) == tokens(term))
+            exprs.position(|expr| tokens(without_decoration(expr)) == tokens(term))
         })?;
         Some(Edit { span: term.span.clone(), sql: (index + 1).to_string() })
     }

@@ -73,7 +73,8 @@ impl Parser<'_> {
             "!=" | "<>" => ExprKind::Comparison(Relation::Identity),
             "<" | "<=" | ">" | ">=" => ExprKind::Comparison(Relation::Order),
             "->" | "->>" => ExprKind::Call { name: operator, arguments: 2 },
-            "||" | "like" | "glob" | "regexp" => ExprKind::Textual,
+            "||" => ExprKind::Concatenation,
+            "like" | "glob" | "regexp" => ExprKind::Pattern,
             "+" | "-" | "*" | "/" | "%" => ExprKind::Arithmetic,
             _ => ExprKind::Other,
         };
@@ -121,7 +122,11 @@ impl Parser<'_> {
                 } else {
                     OPERATORS.len()
                 })?);
-                if word == "+" { ExprKind::Plus } else { ExprKind::Other }
+                match word.as_str() {
+                    "+" => ExprKind::Plus,
+                    "-" => ExprKind::Arithmetic,
+                    _ => ExprKind::Other,
+                }
             }
             "case" => self.case(children)?,
             "cast" if self.eat("(") => {
@@ -176,6 +181,17 @@ impl Parser<'_> {
         Ok(ExprKind::Call { name, arguments })
     }
 
+    pub fn group_key(&mut self) -> Parsed<Expr> {
+        let term = self.expr()?;
+        Ok(Expr { span: term.span.clone(), kind: ExprKind::GroupKey, children: vec![term] })
+    }
+
+    /// Whether a frame such as `range 5 preceding` follows, which computes with the sort key.
+    fn has_range_offset(&self) -> bool {
+        let bounds: &[usize] = if self.is(1, "between") { &[2, 5] } else { &[1] };
+        self.is(0, "range") && bounds.iter().any(|at| !self.is(*at, "unbounded current"))
+    }
+
     /// Collects the expressions of `where`, `partition by` and `order by` up to the closing parenthesis. The rest, such as a
     /// window frame, is constant.
     pub fn call_clauses(&mut self, children: &mut Vec<Expr>) -> Parsed<()> {
@@ -184,13 +200,15 @@ impl Parser<'_> {
             match self.take()?.to_ascii_lowercase().as_str() {
                 "(" => open += 1,
                 ")" => open -= 1,
-                "where" | "by" => children.extend(self.list(Self::expr)?),
+                "by" => children.extend(self.list(Self::group_key)?),
+                "where" => children.extend(self.list(Self::expr)?),
                 "order" => {
                     self.require("by")?;
                     let terms = self.list(Self::order_term)?.into_iter();
+                    let is_computed = self.has_range_offset();
                     children.extend(terms.map(|term| Expr {
                         span: term.span.clone(),
-                        kind: ExprKind::SortKey,
+                        kind: if is_computed { ExprKind::Arithmetic } else { ExprKind::SortKey },
                         children: vec![term],
                     }));
                 }

@@ -17,6 +17,8 @@ pub struct Select {
     pub common_tables: Vec<CommonTable>,
     /// The arms of a compound. Each row of `values` is an arm.
     pub arms: Vec<Arm>,
+    /// Whether it has a compound operator other than `union all`.
+    pub compares_rows: bool,
     pub order: Vec<Expr>,
     pub limit: Vec<Expr>,
 }
@@ -118,8 +120,9 @@ pub enum ExprKind {
     CaseOf,
     /// `case when …`, with the same children except `x`.
     Case,
-    /// `||`, `like` and the other operators on text.
-    Textual,
+    Concatenation,
+    /// `like`, `glob` and `regexp`.
+    Pattern,
     /// Includes `->` and `->>`. Children beyond the arguments belong to `filter`, `over` and `order by`.
     Call {
         name: String,
@@ -127,6 +130,8 @@ pub enum ExprKind {
     },
     /// A term of `order by` in a window or an aggregate.
     SortKey,
+    /// A term of `group by` or `partition by`.
+    GroupKey,
     Cast(String),
     Collate,
     Plus,

@@ -21,7 +21,7 @@ impl Parser<'_> {
             if !self.eat("union intersect except") {
                 break;
             }
-            self.eat("all");
+            select.compares_rows |= !self.eat("all");
         }
         if self.eat("order") {
             self.require("by")?;
@@ -82,7 +82,7 @@ impl Parser<'_> {
         }
         if self.eat("group") {
             self.require("by")?;
-            arm.others = self.list(Self::expr)?;
+            arm.others = self.list(Self::group_key)?;
         }
         if self.eat("having") {
             arm.others.push(self.expr()?);

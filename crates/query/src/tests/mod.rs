@@ -1,6 +1,7 @@
 //! Statements over topics in memory.
 
 mod binding;
+mod decimals;
 mod differential;
 mod types;
 

@@ -4,7 +4,8 @@ use vltava_model::value_types::{TimeUnit, ValueType};
 
 use super::*;
 
-const TYPES: [(&str, ValueType); 6] = [
+const TYPES: [(&str, ValueType); 7] = [
+    ("ratio", ValueType::Float),
     ("amount", ValueType::Decimal),
     ("at", ValueType::Timestamp(TimeUnit::Micros)),
     ("day", ValueType::Date),
@@ -13,11 +14,11 @@ const TYPES: [(&str, ValueType); 6] = [
     ("raw", ValueType::Bytes),
 ];
 
-fn decoded(values: &[&str]) -> Fixture {
+pub(super) fn decoded(values: &[&str]) -> Fixture {
     Fixture::new([("t", decoded_rows(values))])
 }
 
-fn decoded_rows(values: &[&str]) -> Vec<Row> {
+pub(super) fn decoded_rows(values: &[&str]) -> Vec<Row> {
     let mut rows = rows(values.iter().map(|value| ("", *value)));
     for (number, (row, value)) in (9..).zip(rows.iter_mut().zip(values)) {
         let mut types = Vec::new();
@@ -207,12 +208,12 @@ fn text_operations_see_the_strings_of_decoded_json() {
 }
 
 #[test]
-fn long_decimals_are_compared_exactly_or_with_a_warning() {
+fn long_decimals_are_compared_exactly() {
     let topic = decoded(&[r#"{"amount":"1.000000000000000001"}"#, r#"{"amount":"1.000000000000000002"}"#]);
     assert_eq!(topic.run("select key from t where amount > 1"), "9 10");
     assert_eq!(topic.run("select key from t where amount = '1.000000000000000001'"), "9");
     assert_eq!(topic.run("select key from t where value->>'amount' in (3, 1.000000000000000002)"), "10");
-    assert!(topic.warnings("select 1 from (select amount from t) where amount > 1").contains("rounded"));
+    assert_eq!(topic.run("select count(*) from (select amount from t) where amount > 1"), "2");
 }
 
 #[test]
@@ -247,4 +248,62 @@ fn defaults_and_year_prefixes_keep_their_meaning() {
     );
     assert_eq!(orders.run("select key from t where coalesce(iif(paid, amount), '0') = '0'"), "10");
     assert_eq!(orders.run("select key from t where iif(paid, timestamp) < '2027' and sent < '2027'"), "9");
+}
+
+#[test]
+fn nan_and_infinity_match_their_text() {
+    for finite in [1, 250] {
+        let mut values = vec![r#"{"ratio":"NaN"}"#, r#"{"ratio":"inf"}"#, r#"{"ratio":"007"}"#];
+        values.extend(vec![r#"{"ratio":1.5}"#; finite]);
+        let mut rows = decoded_rows(&values);
+        rows[2..].iter_mut().for_each(|row| row.value_types = Some(Box::default()));
+        let topic = Fixture::new([("t", rows)]);
+        for field in ["ratio", "value->>'ratio'"] {
+            for (condition, keys) in [
+                ("= 'NaN'", "9"),
+                ("like 'nan'", "9"),
+                ("is null", "9"),
+                ("= 'inf'", "10"),
+                ("= '007'", "11"),
+                ("not in ('NaN', 1.5)", "10 11"),
+            ] {
+                let sql = format!("select key from t where {field} {condition}");
+                assert_eq!(topic.run(&sql), keys, "{sql}");
+            }
+        }
+        assert!(
+            topic.warnings("select 1 from (select ratio from t) where ratio = 'NaN'").contains("NaN is null")
+        );
+    }
+}
+
+#[test]
+fn patterns_match_the_displayed_text_of_a_time() {
+    let orders = orders();
+    for condition in [
+        "day like '2026-12-02%'",
+        "day not like '%-01'",
+        "value->>'at' glob '2026-12-01 *1'",
+        "like('00:%', opens)",
+        "at regexp '^[0-9]+1$'",
+        "at like '1796%1'",
+    ] {
+        assert_eq!(orders.run(&format!("select key from t where {condition}")), "10", "{condition}");
+    }
+    assert!(orders.warnings("select 1 from t where at like '2026%'").contains("stored number"));
+}
+
+#[test]
+fn an_array_or_object_equals_its_own_path() {
+    let values = [r#"{"a":[1, 2]}"#, r#"{"a":{"b": "c d"}}"#, r#"{"a":{"b": "cd"}}"#, r#"{"a":"[3, 4]"}"#];
+    let topic = Fixture::new([("t", rows(values.map(|value| ("[1, 2]", value))))]);
+    for source in [
+        "t where a = value->>'a'",
+        "t where a in (select json_extract(value, '$.a') from t)",
+        "t x join t y on x.a = y.value->>'a'",
+        "(select '[1, 2]' k) join t on k = key",
+    ] {
+        assert_eq!(topic.run(&format!("select count(*) from {source}")), "4", "{source}");
+    }
+    assert_eq!(topic.run("select a from t where a = '[1, 2]'"), "[1, 2]");
 }
