@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
+use tonic::transport::Endpoint;
 use vltava_client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, StartAt};
 use vltava_model::ErrorCode;
 use vltava_model::batch::MAX_BATCH_BYTES;
@@ -56,44 +57,28 @@ fn small(count: u64, sent: Arc<AtomicU64>) -> impl Stream<Item = ProduceRequest>
 
 #[test]
 fn a_pipelining_producer_gets_backpressure_without_blocking_other_calls() {
-    const RECORDS: u64 = 200_000;
-    // Consecutive calls on the same connection during which the producer must make no progress.
-    const CALLS: u32 = 5;
-    // The pause must also last this long, which is well within the keepalive timeout even if calls are slow.
-    const STALL: Duration = Duration::from_millis(300);
-    // Long timeouts keep the paused follower in the ISR.
-    let mut cluster = three(PATIENT);
-    create(&cluster, TOPIC, 1, 3, &[]);
-    wait_in_sync(&cluster, TOPIC, 1, 3);
-    let busy = [cluster.leader(TOPIC, 0), cluster.controller()];
-    let follower = cluster.ids().into_iter().find(|id| !busy.contains(id)).expect("there are three");
-    let api = Api::new(cluster.node(busy[0]).grpc);
+    // The windows, buffers and requests in flight hold about 64,000.
+    const RECORDS: u64 = 100_000;
+    // The producer must make no progress during this many calls on the same connection, and for this long.
+    const CALLS: u32 = 200;
+    const STALL: Duration = Duration::from_secs(1);
+    let mut cluster = single();
+    create(&cluster, TOPIC, 1, 1, &[]);
+    let port = cluster.node(1).grpc;
     let sent = Arc::new(AtomicU64::new(0));
-    let mut reading = None;
-    api.run(async {
-        let mut log = LogClient::new(api.channel());
-        let mut answers = log.produce(small(RECORDS, sent.clone())).await.expect("it opens").into_inner();
-        reading = Some(tokio::spawn(async move {
-            for offset in 0..RECORDS {
-                let answer = answers.message().await.expect("it is alive").expect("there is an answer");
-                assert_eq!((answer.correlation_id, answer.error), (offset, None));
-                assert_eq!(answer.base_offset, Some(offset));
-            }
-            answers.message().await.expect("it ends in order")
-        }));
-        // A paused follower blocks appends only until its connections miss their keepalive, which may be too short to fill
-        // the stream's window. So the producer first gets ahead of the broker.
-        while sent.load(Ordering::Relaxed) < RECORDS / 2 {
-            assert!(reading.as_ref().is_some_and(|task| !task.is_finished()), "the stream has ended");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        cluster.pause(follower);
+    Api::new(port).run(async {
+        // Unread responses keep requests in flight for as long as the test needs. A paused follower would do so
+        // only until its keepalive expires.
+        let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).unwrap();
+        let endpoint =
+            endpoint.initial_stream_window_size(64 << 10).initial_connection_window_size(512 << 20);
+        let mut log = LogClient::new(endpoint.connect_lazy());
+        let mut responses = log.produce(small(RECORDS, sent.clone())).await.expect("it opens").into_inner();
         let mut before = 0;
         let mut calls = 0;
         let mut progressed_at = Instant::now();
         while calls < CALLS || progressed_at.elapsed() < STALL {
-            let asked = log.metadata(MetadataRequest::default());
-            let asked = tokio::time::timeout(RECOVERY, asked).await;
+            let asked = tokio::time::timeout(RECOVERY, log.metadata(MetadataRequest::default())).await;
             asked.expect("an answer in time").expect("the connection is alive");
             let now = sent.load(Ordering::Relaxed);
             calls += 1;
@@ -103,11 +88,18 @@ fn a_pipelining_producer_gets_backpressure_without_blocking_other_calls() {
             }
             before = now;
         }
+        eprintln!("the producer stalled after {before} requests");
         assert!(before < RECORDS, "nothing slowed it down");
+        for offset in 0..RECORDS {
+            let response = responses.message().await.expect("it is alive").expect("there is a response");
+            assert_eq!((response.correlation_id, response.error), (offset, None));
+            assert_eq!(response.base_offset, Some(offset));
+        }
+        assert!(
+            responses.message().await.expect("it ends in order").is_none(),
+            "more responses than requests"
+        );
     });
-    cluster.resume(follower);
-    let end = api.run(reading.expect("it began")).expect("all were answered");
-    assert!(end.is_none(), "more answers than requests");
     cluster.assert_healthy();
 }
 
