@@ -98,7 +98,13 @@ impl Quorum {
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems: Vec<Problem> =
             self.voters.iter().filter_map(|voter| Some(voter.problem(voter.fault.as_ref()?))).collect();
-        if self.leader.is_none() {
+        if self.leader.is_none() && self.voters.is_empty() {
+            problems.push(Problem::refusing(
+                NO_LEADER,
+                "no controller is active, and none reports a quorum",
+                "start the controllers: a new cluster forms only when all of its voters are running",
+            ));
+        } else if self.leader.is_none() {
             let (all, needed) = (self.voters.len(), self.majority());
             let what = format!(
                 "no controller is active: {} of {all} answer, {needed} are needed",
@@ -154,4 +160,15 @@ pub(super) const RENEW_CERTIFICATES: &str = "make new certificates with `vltava 
 /// Whether the TLS error of a connection means that a certificate has expired.
 pub(super) fn is_expiry(why: &str) -> bool {
     why.to_ascii_lowercase().contains("expired")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_that_has_not_formed_asks_for_all_voters() {
+        let problems = Quorum::of(&DescribeQuorumResponse::default()).problems();
+        assert!(matches!(&problems[..], [it] if it.remedy.contains("all of its voters")), "{problems:?}");
+    }
 }
