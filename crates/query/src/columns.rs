@@ -7,13 +7,12 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rusqlite::types::{Value, ValueRef};
-use vltava_filter::JsonPath;
 use vltava_filter::json::{self, Scalar};
 use vltava_model::value_types::ValueType;
 
 use crate::number_paths::NumberPaths;
 use crate::sample::{Profile, Sample};
-use crate::source::Row;
+use crate::source::{Part, RecordPath, Row};
 use crate::statement::{QueryError, Run};
 use crate::time_paths::TimePaths;
 use crate::{conversions, decimals, join_keys, math, text, times};
@@ -34,8 +33,11 @@ pub enum Column {
         name: String,
         profile: Arc<Profile>,
     },
-    /// A key or value whose format is a number.
-    Numeric(Box<Column>),
+    /// A key or value whose format is a number, or a time that is stored as one.
+    Numeric {
+        column: Box<Column>,
+        time: Option<times::Scale>,
+    },
     /// A key or value whose schema is a decimal.
     Decimal(Box<Column>),
     JoinKey(Box<Column>),
@@ -66,14 +68,19 @@ pub struct Topic {
 
 impl Topic {
     pub fn new(sample: Sample, sql: &str) -> Result<Self, QueryError> {
-        let typed =
-            |column, type_of: fn(&Row) -> Option<ValueType>| match sample.rows.iter().find_map(type_of) {
-                Some(ValueType::Decimal) => Column::Decimal(Box::new(column)),
-                Some(ValueType::Number) => Column::Numeric(Box::new(column)),
-                _ => column,
-            };
-        let key = typed(Column::Key, |row| row.key_type);
-        let value = typed(Column::Value, |row| row.value_types.as_ref()?.at(0));
+        let typed = |column, part: Part| {
+            let value_type = sample.rows.iter().find_map(|row| part.types(row)?.at(0));
+            let time = value_type.and_then(times::Scale::of).filter(|it| it.is_ordered());
+            if value_type == Some(ValueType::Decimal) {
+                Column::Decimal(Box::new(column))
+            } else if value_type == Some(ValueType::Number) || time.is_some() {
+                Column::Numeric { column: Box::new(column), time }
+            } else {
+                column
+            }
+        };
+        let key = typed(Column::Key, Part::Key);
+        let value = typed(Column::Value, Part::Value);
         let mut columns =
             vec![Column::Partition, Column::Offset, Column::Timestamp, key, value, Column::Headers];
         let spellings: HashSet<String> = text::names(sql).collect();
@@ -84,7 +91,7 @@ impl Topic {
         for name in fields.filter(|name| undeclared.remove(&name.to_ascii_lowercase())).take(FIELDS_MAX) {
             columns.push(Column::Field {
                 name: name.clone(),
-                profile: sample.profile(&JsonPath { names: vec![name.clone()] })?,
+                profile: sample.profile(&RecordPath::new(Part::Value, vec![name.clone()]))?,
             });
         }
         Ok(Self { sample, columns, time_paths: TimePaths::default(), number_paths: NumberPaths::default() })
@@ -93,7 +100,7 @@ impl Topic {
     pub fn declaration(&self) -> String {
         let columns = self.columns.iter().map(|column| {
             let declared_type = match column {
-                Column::Partition | Column::Offset | Column::Numeric(_) => "integer",
+                Column::Partition | Column::Offset | Column::Numeric { .. } => "integer",
                 // Any other type would convert values in comparisons.
                 Column::Field { .. } | Column::JoinKey(_) => "blob hidden",
                 Column::Decimal(_) => &format!("blob collate {}", decimals::COLLATION),
@@ -123,8 +130,9 @@ fn header_json(value: &[u8]) -> serde_json::Value {
 fn field<'a>(row: &'a Row, name: &String, profile: &Profile, run: &Run) -> Option<Cell<'a>> {
     let value = row.value.as_deref()?;
     let json = run.found(value, json::lookup(value, std::slice::from_ref(name)))?;
+    run.check_digits(json);
     let scalar = Scalar::of_json(json);
-    let value_type = row.type_of(json);
+    let value_type = Part::Value.type_of(row, json);
     if value_type != profile.value_type
         && scalar != Scalar::Null
         && [value_type, profile.value_type].into_iter().flatten().any(|it| times::Scale::of(it).is_some())
@@ -139,7 +147,12 @@ fn field<'a>(row: &'a Row, name: &String, profile: &Profile, run: &Run) -> Optio
             "the time type of {name} differs between records, and comparisons assume that of the newest"
         ));
     }
-    let is_exact = value_type == Some(ValueType::Decimal) && value_type == profile.value_type;
+    let is_decimal = value_type == Some(ValueType::Decimal);
+    if is_decimal && value_type != profile.value_type {
+        let newest = if profile.is_string { "text" } else { "plain numbers" };
+        run.warn(format!("{name} is a decimal only in older records, so its values are read as {newest}"));
+    }
+    let is_exact = is_decimal && (value_type == profile.value_type || profile.is_string);
     if !is_exact
         && let (
             Scalar::Text(text),
@@ -174,7 +187,7 @@ impl Column {
             Self::Value => "value",
             Self::Headers => "headers",
             Self::Field { name, .. } => name,
-            Self::Numeric(column) | Self::Decimal(column) | Self::JoinKey(column) => column.name(),
+            Self::Numeric { column, .. } | Self::Decimal(column) | Self::JoinKey(column) => column.name(),
         }
     }
 
@@ -197,7 +210,7 @@ impl Column {
                 cell => cell.unwrap_or(Cell::Owned(Value::Null)),
             },
             Self::Decimal(column) => column.of(row, run),
-            Self::Numeric(column) => {
+            Self::Numeric { column, .. } => {
                 Cell::Owned(conversions::owned(math::numeric(column.of(row, run).get())))
             }
             Self::JoinKey(column) => Cell::Owned(join_keys::bucket(column.of(row, run).get()).into()),

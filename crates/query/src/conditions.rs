@@ -31,6 +31,16 @@ pub struct Condition {
     pub is_join: bool,
 }
 
+impl Condition {
+    /// The bucket of either side of a join.
+    pub fn bucket(&self, value: ValueRef<'_>, run: &Run) -> Option<Vec<u8>> {
+        let converts_text =
+            matches!(self.column, Column::Partition | Column::Offset | Column::Numeric { .. })
+                || run.coercions.get().is_none_or(|it| it.converts_columns);
+        if converts_text { join_keys::rounded_bucket(value) } else { join_keys::bucket(value) }
+    }
+}
+
 /// What a statement's comparisons can do to a column's values. SQLite does not tell a virtual table, and brokers compare values as
 /// they are.
 #[derive(Clone, Copy, Default)]
@@ -193,8 +203,14 @@ fn narrow(
             require(text_of_pattern(operator, pattern)?.to_owned().into(), operator == Operator::Like);
         }
         (_, Operator::Like | Operator::Glob, _) => {}
-// A broker would take the operands for strings.
-(column, ..) if column.is_decimal() => {}
+        // A broker would take the operands for strings.
+        (column, ..) if column.is_decimal() => {}
+        // A search would order the decimals of older records as numbers, which the column shows as text.
+        (Column::Field { profile, .. }, ..)
+            if profile.is_decoded
+                && profile.is_string
+                && comparison(condition) != Comparison::Equal
+                && values.iter().any(|it| math::real(it.into()).is_some()) => {}
         (Column::Timestamp, ..) => {
             let ms = values.iter().map(|value| times::parse_text(ValueRef::from(value).as_str().ok()?));
             narrow_times(filter, comparison(condition), &ms.collect::<Option<Vec<_>>>()?);

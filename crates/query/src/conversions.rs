@@ -20,6 +20,8 @@ use crate::statement::Run;
 pub const TYPE_FUNCTIONS: [(ValueType, &str); 2] =
     [(ValueType::Float, "vltava_float"), (ValueType::Bytes, "vltava_bytes")];
 
+pub const NAN_WARNING: &str = "NaN is null in expressions and in the results of subqueries: compare the field with 'NaN' directly on its topic";
+
 pub fn owned(value: ValueRef<'_>) -> Value {
     match value {
         ValueRef::Null => Value::Null,
@@ -47,7 +49,13 @@ pub fn typed(text: &str, value_type: ValueType, run: &Run) -> Value {
         ValueType::Bytes => BASE64_STANDARD.decode(text).map_or_else(|_| text.to_owned().into(), Value::Blob),
         ValueType::Decimal => decimals::to_number(text, run),
         ValueType::Float if is_non_finite(text) => {
-            value_of(Scalar::Text(text.into()).with_type(Some(value_type)))
+            let value = value_of(Scalar::Text(text.into()).with_type(Some(value_type)));
+            if value == Value::Null {
+                run.warn(NAN_WARNING);
+            } else {
+                run.infinity.get_or_init(|| text.trim_start_matches('-').to_owned());
+            }
+            value
         }
         _ => text.to_owned().into(),
     }

@@ -4,6 +4,7 @@
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use regex_lite::Regex;
 use rusqlite::Connection;
@@ -14,7 +15,7 @@ use vltava_filter::json::{self, Lookup, Scalar};
 
 use crate::math::PURE;
 use crate::statement::Run;
-use crate::{conversions, join_keys};
+use crate::{conversions, decimals, join_keys};
 
 const COUNTED_MAX: usize = 100_000;
 
@@ -127,6 +128,11 @@ pub fn register(connection: &Connection, run: &Arc<Run>) -> rusqlite::Result<()>
             let value = call.get_raw(0).as_bytes().ok().filter(|_| call.get_raw(1) != ValueRef::Null);
             Ok(value
                 .and_then(|value| run.found(value, path.lookup(value)))
+                .inspect(|json| {
+                    if name != "->" {
+                        run.check_digits(json);
+                    }
+                })
                 .map_or((Value::Null, None), convert))
         };
         let flags = if name == "->>" { PURE } else { PURE | FunctionFlags::SQLITE_RESULT_SUBTYPE };
@@ -136,6 +142,13 @@ pub fn register(connection: &Connection, run: &Arc<Run>) -> rusqlite::Result<()>
 }
 
 impl Run {
+    /// Takes a literal or a field's JSON before it becomes an SQL value.
+    pub fn check_digits(&self, json: &str) {
+        if self.has_decimals.load(Relaxed) {
+            decimals::warn_if_rounded(json, self);
+        }
+    }
+
     /// The field's JSON. Counts why there is none.
     pub fn found<'a>(&self, value: &[u8], found: Lookup<'a>) -> Option<&'a str> {
         if let Lookup::Found(field) = found {

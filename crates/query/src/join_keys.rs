@@ -4,7 +4,11 @@ use rusqlite::Connection;
 use rusqlite::functions::Context;
 use rusqlite::types::ValueRef;
 
+use crate::decimals;
 use crate::math::{self, PURE};
+
+/// The most significant digits that the shortest text of a real can have.
+const REAL_DIGITS_MAX: usize = 17;
 
 /// The hidden column that holds the [`bucket`] of the column at `index`.
 pub fn column_name(index: usize) -> String {
@@ -29,7 +33,8 @@ fn whole_decimal(value: ValueRef<'_>) -> Option<i64> {
 
 /// Values that are equal under any affinity or collation share a bucket. An index on buckets therefore only narrows the
 /// candidates, and the comparison itself decides.
-pub fn bucket(value: ValueRef<'_>) -> Option<Vec<u8>> {
+pub fn rounded_bucket(value: ValueRef<'_>) -> Option<Vec<u8>> {
+    let value = value.as_str().map_or(value, |text| decimals::unmarked(text).into());
     match math::numeric(value) {
         // A path yields arrays and objects without their spaces.
         ValueRef::Text(text @ [b'[' | b'{', ..]) => {
@@ -38,6 +43,24 @@ pub fn bucket(value: ValueRef<'_>) -> Option<Vec<u8>> {
         real @ ValueRef::Real(_) => bytes(whole_decimal(value).map_or(real, ValueRef::Integer)),
         ValueRef::Text(text) => Some(text.trim_ascii_end().to_ascii_lowercase()),
         other => bytes(other),
+    }
+}
+
+/// Like [`rounded_bucket`], for comparisons that do not convert text to numbers. It keeps long numbers apart, since
+/// sequential IDs would all round to the same real.
+pub fn bucket(value: ValueRef<'_>) -> Option<Vec<u8>> {
+    let long = value
+        .as_str()
+        .ok()
+        .filter(|text| text.len() > REAL_DIGITS_MAX)
+        .map(|text| decimals::unmarked(text).trim_ascii_end())
+        .filter(|text| {
+            decimals::real(text).is_some() && decimals::significant_digits(text) > REAL_DIGITS_MAX
+        });
+    match long {
+        Some(text) if text.contains('.') => Some(text.trim_end_matches('0').trim_end_matches('.').into()),
+        Some(text) => Some(text.into()),
+        None => rounded_bucket(value),
     }
 }
 

@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::conditions::Condition;
-use crate::join_keys::bucket;
 use crate::source::{BoxError, Chunks, Row};
 use crate::statement::Run;
 
@@ -23,7 +22,7 @@ pub struct Kept {
 
 /// `None` if the row joins nothing.
 pub fn key_of(row: &Row, conditions: &[Condition], run: &Run) -> Option<JoinKey> {
-    conditions.iter().filter(|it| it.is_join).map(|it| bucket(it.column.of(row, run).get())).collect()
+    conditions.iter().filter(|it| it.is_join).map(|it| it.bucket(it.column.of(row, run).get(), run)).collect()
 }
 
 impl Kept {

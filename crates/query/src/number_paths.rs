@@ -7,19 +7,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rusqlite::Connection;
 use rusqlite::functions::Context;
 use rusqlite::types::Value;
-use vltava_filter::JsonPath;
-use vltava_filter::json::Lookup;
 use vltava_model::value_types::ValueType;
 
 use crate::columns::Topic;
 use crate::conversions::{owned, typed};
 use crate::decimals;
 use crate::math::PURE;
-use crate::source::Row;
+use crate::source::{RecordPath, Row};
 use crate::statement::Run;
 
 struct NumberPath {
-    path: JsonPath,
+    path: RecordPath,
     /// Whether the statement expects decimals, of which only those in another notation need converting.
     is_decimal: bool,
     seen: Vec<ValueType>,
@@ -39,8 +37,9 @@ impl NumberPath {
     fn new_type_in(&self, row: &Row) -> Option<ValueType> {
         let is_new =
             |it: &ValueType| matches!(it, ValueType::Decimal | ValueType::Float) && !self.seen.contains(it);
-        let value = row.value.as_deref()?;
-        let name = self.path.names.last()?;
+        let part = self.path.part;
+        let value = part.bytes(row)?;
+        let name = self.path.within.names.last()?;
         // Looking at the name before each typed value spares most records the parsing.
         let may_be_at = |offset: usize| {
             value
@@ -49,9 +48,9 @@ impl NumberPath {
                 .is_none_or(|it| it.ends_with(name.as_bytes()))
                 || name.contains(|it: char| it.is_control() || matches!(it, '"' | '\\'))
         };
-        row.value_types.as_ref()?.iter().find(|(offset, it)| is_new(it) && may_be_at(*offset))?;
-        let Lookup::Found(json) = self.path.lookup(value) else { return None };
-        row.type_of(json)
+        part.types(row)?.iter().find(|(offset, it)| is_new(it) && may_be_at(*offset))?;
+        let json = self.path.json(row)?;
+        part.type_of(row, json)
             .filter(is_new)
             .filter(|_| !self.is_decimal || decimals::real(json.trim_matches('"')).is_none())
     }
@@ -63,7 +62,7 @@ impl NumberPaths {
     }
 
     /// Returns the index of the path.
-    pub fn watch(&self, path: &JsonPath, is_decimal: bool) -> usize {
+    pub fn watch(&self, path: &RecordPath, is_decimal: bool) -> usize {
         let mut paths = self.paths();
         paths.iter().position(|it| it.path == *path).unwrap_or_else(|| {
             paths.push(NumberPath { path: path.clone(), is_decimal, seen: Vec::new() });

@@ -9,7 +9,8 @@ use vltava_model::value_types::ValueType;
 
 use crate::sample::Profile;
 use crate::source::BoxError;
-use crate::times;
+use crate::statement::Run;
+use crate::{decimals, times};
 
 /// A cell of a result.
 #[derive(Clone, PartialEq, Debug)]
@@ -33,9 +34,12 @@ pub struct ResultType {
 }
 
 impl ResultType {
-    /// Unless `is_typed`, a value has the form that it has in decoded JSON, and a boolean is 1 or 0.
-    pub fn present<'a>(&self, value: ValueRef<'a>, is_typed: bool) -> ResultValue<'a> {
+    /// Unless results are typed, a value has the form that it has in decoded JSON, and a boolean is 1 or 0.
+    pub fn present<'a>(&self, value: ValueRef<'a>, run: &Run) -> ResultValue<'a> {
+        let is_typed = run.engine.has_typed_results;
         let decimal = if is_typed { ResultValue::Literal } else { ResultValue::Text };
+        let is_decimal = self.profile.value_type == Some(ValueType::Decimal);
+        let value = if is_decimal { decimals::original(value) } else { value };
         match (self.profile.value_type, value) {
             (None, ValueRef::Integer(number @ (0 | 1))) if is_typed && self.profile.is_boolean => {
                 ResultValue::Literal((number == 1).to_string())
@@ -54,6 +58,12 @@ impl ResultType {
             }
             (Some(value_type), ValueRef::Integer(units)) if is_typed => {
                 times::display(units, value_type).map_or(ResultValue::Sql(value), ResultValue::Text)
+            }
+            (_, ValueRef::Real(number)) if number.is_infinite() => {
+                let sign = if number < 0.0 { "-" } else { "" };
+                run.infinity
+                    .get()
+                    .map_or(ResultValue::Sql(value), |it| ResultValue::Text(format!("{sign}{it}")))
             }
             _ => ResultValue::Sql(value),
         }

@@ -6,21 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use vltava_filter::JsonPath;
 use vltava_filter::json::{self, Lookup, Scalar};
 use vltava_model::value_types::ValueType;
 use vltava_proto::v1::{Comparison, FieldCondition, Operand, SearchFilter, operand};
 
 use crate::columns::OWN_COLUMNS;
 use crate::conversions::is_long_integer;
-use crate::source::{Row, Selection, Topics};
+use crate::source::{Part, RecordPath, Row, Selection, Topics};
 use crate::statement::QueryError;
 
 pub const SAMPLE_RECORDS: u64 = 200;
 /// Decoding can expand a tiny record to megabytes.
 const DECODED_BYTES_MAX: usize = 32 << 20;
 /// A topic may have no values at all, and every statement pays for the search.
-const TOMBSTONES_MAX: u64 = 100_000;
+const SKIPPED_RECORDS_MAX: u64 = 100_000;
 /// Each member of a map that is examined costs one pass over the map.
 const MEMBERS_MAX: usize = 100;
 const NAMES_MAX: usize = 100_000;
@@ -44,6 +43,8 @@ pub struct Profile {
     /// Whether a schema has given the values their types.
     pub is_decoded: bool,
     pub is_boolean: bool,
+    /// Whether all sampled values are JSON strings.
+    pub is_string: bool,
     pub has_long_integers: bool,
     /// For a field, these two also cover the records that the statement has read.
     pub has_text: AtomicBool,
@@ -77,20 +78,22 @@ impl Profile {
     }
 
     /// `None` if the path is missing or null in all rows.
-    fn of(rows: &[Row], path: &JsonPath) -> Option<Self> {
+    fn of(rows: &[Row], path: &RecordPath) -> Option<Self> {
         let mut profile = None;
         for row in rows {
-            let Some(Lookup::Found(json)) = row.value.as_deref().map(|value| path.lookup(value)) else {
+            let Some(json) = path.json(row) else {
                 continue;
             };
             if json == "null" {
                 continue;
             }
-            let profile = profile.get_or_insert_with(|| Self { is_boolean: true, ..Self::default() });
-            let value_type = row.type_of(json);
+            let profile =
+                profile.get_or_insert_with(|| Self { is_boolean: true, is_string: true, ..Self::default() });
+            let value_type = path.part.type_of(row, json);
             profile.value_type = profile.value_type.or(value_type);
-            profile.is_decoded |= row.value_types.is_some();
+            profile.is_decoded |= path.part.types(row).is_some();
             profile.is_boolean &= matches!(json, "true" | "false");
+            profile.is_string &= json.starts_with('"');
             profile.has_long_integers |= is_long_integer(json);
             if value_type == Some(ValueType::Decimal) {
                 profile.has_numbers.store(true, Relaxed);
@@ -115,9 +118,10 @@ impl Sample {
         };
         sample.rows = sample.newest(SearchFilter::default(), SAMPLE_RECORDS, |_| true)?;
         if sample.offset_count() > SAMPLE_RECORDS && sample.rows.iter().all(|row| row.value.is_none()) {
-            let older = sample.newest(SearchFilter::default(), TOMBSTONES_MAX, |row| row.value.is_some())?;
+            let older =
+                sample.newest(SearchFilter::default(), SKIPPED_RECORDS_MAX, |row| row.value.is_some())?;
             sample.has_only_tombstones =
-                older.is_empty() && !sample.rows.is_empty() && sample.offset_count() > TOMBSTONES_MAX;
+                older.is_empty() && !sample.rows.is_empty() && sample.offset_count() > SKIPPED_RECORDS_MAX;
             sample.rows.extend(older);
         }
         let mut known = HashSet::new();
@@ -138,14 +142,14 @@ impl Sample {
         &self,
         filter: SearchFilter,
         count: u64,
-        is_wanted: fn(&Row) -> bool,
+        is_wanted: impl Fn(&Row) -> bool,
     ) -> Result<Vec<Row>, QueryError> {
         let selection = Selection { offsets: self.offsets.clone(), filter, sample: Some(count) };
         let mut rows = Vec::new();
         let mut decoded_bytes = 0;
         for chunk in self.topics.search(&self.topic, selection).map_err(QueryError::Other)? {
             let mut chunk = chunk.map_err(QueryError::Other)?;
-            chunk.retain(is_wanted);
+            chunk.retain(&is_wanted);
             chunk.truncate(SAMPLE_RECORDS as usize - rows.len());
             let values = chunk.iter().filter(|row| row.value_types.is_some()).map(|row| &row.value);
             decoded_bytes += values
@@ -182,44 +186,64 @@ impl Sample {
     }
 
     /// The name of an item that has the type of all items of the array or map at `path`. `None` if their types differ.
-    pub fn typical_item(&self, path: &JsonPath) -> Option<String> {
-        for row in self.rows.iter().filter(|row| row.value_types.is_some()) {
-            let Some(Lookup::Found(map)) = row.value.as_deref().map(|value| path.lookup(value)) else {
+    pub fn typical_item(&self, path: &RecordPath) -> Result<Option<String>, QueryError> {
+        let empty = ["null", "{}"];
+        let is_unknown = self.rows.iter().filter_map(|row| path.json(row)).all(|json| empty.contains(&json));
+        let older = if is_unknown { self.older_with(path, &empty)? } else { Vec::new() };
+        for row in self.rows.iter().chain(&older).filter(|row| path.part.types(row).is_some()) {
+            let Some(map) = path.json(row) else {
                 continue;
             };
             let mut members =
                 json::names(map.as_bytes()).into_iter().take(MEMBERS_MAX).filter_map(
                     |name| match json::lookup(map.as_bytes(), std::slice::from_ref(&name)) {
-                        Lookup::Found(json) if json != "null" => Some((name, row.type_of(json))),
+                        Lookup::Found(json) if json != "null" => Some((name, path.part.type_of(row, json))),
                         _ => None,
                     },
                 );
             if let Some((name, first)) = members.next() {
-                return members.all(|(_, other)| other == first).then_some(name);
+                return Ok(members.all(|(_, other)| other == first).then_some(name));
             }
         }
-        Some("0".to_owned())
+        Ok(Some("0".to_owned()))
     }
 
-    pub fn profile(&self, path: &JsonPath) -> Result<Arc<Profile>, QueryError> {
+    /// Whether the array or object at `path` contains a value with a type of a schema.
+    pub fn has_types_within(&self, path: &RecordPath) -> bool {
+        let has_types = |row: &Row| {
+            let types = path.part.types(row).filter(|it| !it.is_empty())?;
+            let json = path.json(row)?;
+            let start = json.as_ptr().addr().checked_sub(path.part.bytes(row)?.as_ptr().addr())?;
+            Some(types.iter().any(|(offset, _)| start < offset && offset < start + json.len()))
+        };
+        self.rows.iter().any(|row| has_types(row) == Some(true))
+    }
+
+    pub fn profile(&self, path: &RecordPath) -> Result<Arc<Profile>, QueryError> {
         let mut profile = Profile::of(&self.rows, path);
-        let may_have_more = self.offset_count() > self.rows.len() as u64;
         // The type of an optional field decides how it is compared, so the search goes back until it has a value.
-        if profile.is_none() && may_have_more && self.rows.iter().any(|row| row.value_types.is_some()) {
-            let not_null = FieldCondition {
-                path: path.names.clone(),
-                comparison: Comparison::NotEqual.into(),
-                operands: vec![Operand { value: Some(operand::Value::Text("null".to_owned())) }],
-            };
-            profile = Profile::of(
-                &self.newest(
-                    SearchFilter { fields: vec![not_null], ..SearchFilter::default() },
-                    1,
-                    |_| true,
-                )?,
-                path,
-            );
+        if profile.is_none() {
+            profile = Profile::of(&self.older_with(path, &["null"])?, path);
         }
         Ok(Arc::new(profile.unwrap_or_default()))
+    }
+
+    /// Searches a decoded topic beyond the sample for records whose JSON at `path` is none of `unwanted`.
+    fn older_with(&self, path: &RecordPath, unwanted: &[&str]) -> Result<Vec<Row>, QueryError> {
+        let may_have_more = self.offset_count() > self.rows.len() as u64;
+        if !may_have_more || self.rows.iter().all(|row| path.part.types(row).is_none()) {
+            return Ok(Vec::new());
+        }
+        // A search has no conditions on the fields of a key.
+        if path.part == Part::Key {
+            let is_set = |row: &Row| path.json(row).is_some_and(|json| !unwanted.contains(&json));
+            return self.newest(SearchFilter::default(), SKIPPED_RECORDS_MAX, is_set);
+        }
+        let fields = unwanted.iter().map(|json| FieldCondition {
+            path: path.within.names.clone(),
+            comparison: Comparison::NotEqual.into(),
+            operands: vec![Operand { value: Some(operand::Value::Text((*json).to_owned())) }],
+        });
+        self.newest(SearchFilter { fields: fields.collect(), ..SearchFilter::default() }, 1, |_| true)
     }
 }

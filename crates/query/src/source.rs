@@ -3,6 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use vltava_filter::JsonPath;
+use vltava_filter::json::Lookup;
 use vltava_model::batch::RecordHeader;
 use vltava_model::value_types::{ValueType, ValueTypes};
 use vltava_proto::v1::SearchFilter;
@@ -20,16 +22,55 @@ pub struct Row {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<RecordHeader>,
-    /// The type of the whole key, if it was decoded.
-    pub key_type: Option<ValueType>,
+    /// `None` unless the key was decoded.
+    pub key_types: Option<Box<ValueTypes>>,
     /// `None` unless the value was decoded.
     pub value_types: Option<Box<ValueTypes>>,
 }
 
-impl Row {
-    /// `json` must be a part of the value.
-    pub(crate) fn type_of(&self, json: &str) -> Option<ValueType> {
-        self.value_types.as_ref()?.of(self.value.as_deref()?, json.as_bytes())
+/// A part of a record that can hold JSON.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    Key,
+    Value,
+}
+
+impl Part {
+    pub fn bytes(self, row: &Row) -> Option<&[u8]> {
+        match self {
+            Self::Key => row.key.as_deref(),
+            Self::Value => row.value.as_deref(),
+        }
+    }
+
+    pub fn types(self, row: &Row) -> Option<&ValueTypes> {
+        match self {
+            Self::Key => row.key_types.as_deref(),
+            Self::Value => row.value_types.as_deref(),
+        }
+    }
+
+    /// `json` must be a slice of this part of the row.
+    pub fn type_of(self, row: &Row, json: &str) -> Option<ValueType> {
+        self.types(row)?.of(self.bytes(row)?, json.as_bytes())
+    }
+}
+
+/// A JSON path into the key or the value.
+#[derive(Clone, PartialEq)]
+pub struct RecordPath {
+    pub part: Part,
+    pub within: JsonPath,
+}
+
+impl RecordPath {
+    pub const fn new(part: Part, names: Vec<String>) -> Self {
+        Self { part, within: JsonPath { names } }
+    }
+
+    pub fn json<'a>(&self, row: &'a Row) -> Option<&'a str> {
+        let Lookup::Found(found) = self.within.lookup(self.part.bytes(row)?) else { return None };
+        Some(found)
     }
 }
 

@@ -67,6 +67,10 @@ pub struct Run {
     pub times: Times,
     /// Set before the statement is executed.
     pub coercions: OnceLock<Coercions>,
+    /// How decoded JSON spells infinity, once the statement has read one.
+    pub infinity: OnceLock<String>,
+    /// Whether the statement uses decimals, beside which other numbers are expected to be exact.
+    pub has_decimals: AtomicBool,
     warnings: Mutex<Vec<String>>,
     /// The first one, which SQLite knows only as text, or not at all.
     failure: Mutex<Option<QueryError>>,
@@ -194,8 +198,7 @@ fn execute(
     let mut rows = statement.query([])?;
     while let Some(row) = run.check(rows.next())? {
         let values = results.iter().enumerate().map(|(index, result)| {
-            row.get_ref(result.exact_column.unwrap_or(index))
-                .map(|value| result.present(value, run.engine.has_typed_results))
+            row.get_ref(result.exact_column.unwrap_or(index)).map(|value| result.present(value, run))
         });
         output.row(&values.collect::<Result<Vec<_>, _>>()?).map_err(QueryError::Other)?;
     }
@@ -219,6 +222,8 @@ impl Engine {
             engine: self.clone(),
             times: Times::new(self.parse_time),
             coercions: OnceLock::new(),
+            has_decimals: AtomicBool::new(false),
+            infinity: OnceLock::new(),
             warnings: Mutex::default(),
             failure: Mutex::default(),
             nulls: Mutex::default(),

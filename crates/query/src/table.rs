@@ -266,7 +266,7 @@ impl Cursor<'_> {
                 _ => vec![owned(argument)],
             });
             if condition.is_join {
-                key = key.zip(bucket(argument)).map(|(mut key, part)| {
+                key = key.zip(condition.bucket(argument, &table.run)).map(|(mut key, part)| {
                     key.push(part);
                     key
                 });

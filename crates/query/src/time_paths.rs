@@ -2,18 +2,16 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use vltava_filter::JsonPath;
-use vltava_filter::json::Lookup;
 use vltava_model::value_types::ValueType;
 
 use crate::sample::Profile;
-use crate::source::Row;
+use crate::source::{RecordPath, Row};
 use crate::statement::Run;
 use crate::times::Scale;
 
 #[derive(PartialEq)]
 struct TimePath {
-    path: JsonPath,
+    path: RecordPath,
     assumed: ValueType,
 }
 
@@ -23,15 +21,15 @@ pub struct TimePaths(Mutex<Vec<TimePath>>);
 impl TimePath {
     fn differs_in(&self, row: &Row) -> bool {
         let is_other = |it: ValueType| it != self.assumed && Scale::of(it).is_some();
-        let (Some(value), Some(types)) = (&row.value, &row.value_types) else { return false };
+        let Some(types) = self.path.part.types(row) else { return false };
         // The first test spares most records the parsing.
         types.iter().any(|(_, it)| is_other(it))
-            && matches!(self.path.lookup(value), Lookup::Found(json) if row.type_of(json).is_some_and(is_other))
+            && self.path.json(row).and_then(|json| self.path.part.type_of(row, json)).is_some_and(is_other)
     }
 }
 
 impl TimePaths {
-    pub fn watch(&self, path: &JsonPath, profile: &Profile) {
+    pub fn watch(&self, path: &RecordPath, profile: &Profile) {
         let Some(assumed) = profile.value_type.filter(|it| Scale::of(*it).is_some()) else { return };
         let watched = TimePath { path: path.clone(), assumed };
         let mut paths = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -45,7 +43,7 @@ impl TimePaths {
         for watched in paths.iter().filter(|it| rows.iter().any(|row| it.differs_in(row))) {
             run.warn(format!(
                 "the time unit at {} differs between records, but a path assumes that of the newest: use a field column or `vltava find`",
-                watched.path.names.join(".")
+                watched.path.within.names.join(".")
             ));
         }
     }

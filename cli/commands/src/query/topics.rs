@@ -51,9 +51,11 @@ impl Statement {
 }
 
 fn row(DecodedRecord { record, key, value }: DecodedRecord) -> Row {
-    // Plain JSON has no types that a query would have to look for.
-    let value =
-        value.filter(|it| !matches!(it.format, "string" | "json" | "json-schema") || !it.types.is_empty());
+    // Plain JSON has no types that a query would have to look for. A JSON Schema can have had some in an older version.
+    let [key_types, value_types] = [key, value].map(|part| {
+        part.filter(|it| !matches!(it.format, "string" | "json") || !it.types.is_empty())
+            .map(|it| Box::new(it.types))
+    });
     Row {
         partition: record.partition.get(),
         offset: record.offset.get(),
@@ -61,8 +63,8 @@ fn row(DecodedRecord { record, key, value }: DecodedRecord) -> Row {
         key: record.key,
         value: record.value,
         headers: record.headers,
-        key_type: key.and_then(|it| it.types.at(0)),
-        value_types: value.map(|it| Box::new(it.types)),
+        key_types,
+        value_types,
     }
 }
 

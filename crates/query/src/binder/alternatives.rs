@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::selects::Role;
-use super::{Affinity, Binder, Edit, NamedOperand, Operand, Type};
+use super::{Affinity, Binder, Edit, NamedOperand, Operand, Type, decimals};
 use crate::syntax::{Arm, ExprKind, Select, SourceKind};
 use crate::text::quote;
 use crate::times::Scale;
@@ -36,16 +36,19 @@ pub(super) fn unify_times(mut branches: Vec<&mut Operand>) -> Option<Type> {
 
 /// The type of `case` or `iif`, from the pairs of a condition and a result, and an optional last result.
 pub(super) fn unify_results(operands: &mut [Operand]) -> Type {
-    unify(operands.chunks_mut(2).filter_map(<[Operand]>::last_mut).collect()).unwrap_or_else(|| {
-        operands.chunks_mut(2).filter_map(<[Operand]>::last_mut).for_each(Operand::round_decimal);
-        Type::default()
-    })
+    let is_from_decimal =
+        operands.chunks(2).filter_map(<[Operand]>::last).any(|it| it.of_type.is_from_decimal);
+    unify(operands.chunks_mut(2).filter_map(<[Operand]>::last_mut).collect())
+        .unwrap_or_else(|| Type { is_from_decimal, ..Type::default() })
 }
 
 /// `None` unless the branches share a type of a schema. A string literal counts as a default of that type.
-pub(super) fn unify(branches: Vec<&mut Operand>) -> Option<Type> {
+pub(super) fn unify(mut branches: Vec<&mut Operand>) -> Option<Type> {
     if branches.iter().any(|it| it.of_type.time.is_some()) {
         return unify_times(branches);
+    }
+    if let Some(of_type) = decimals::unify(branches.iter_mut().map(|it| &mut **it)) {
+        return Some(of_type);
     }
     let mut typed = branches.iter().filter(|it| !it.is_null && it.literal.is_none());
     let profile = typed.next()?.of_type.profile.clone();
@@ -55,6 +58,19 @@ pub(super) fn unify(branches: Vec<&mut Operand>) -> Option<Type> {
 
 fn list(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(", ")
+}
+
+/// Selects `results` from the arm, whose columns they call `c0`, `c1` and so on.
+pub(super) fn wrap_arm(arm: &Arm, results: &[NamedOperand]) -> [Edit; 2] {
+    let names = list((0..results.len()).map(|index| format!("c{index}")));
+    let converted = list(results.iter().map(|it| format!("{} as {}", it.operand.sql, quote(&it.name))));
+    [
+        Edit {
+            span: arm.span.start..arm.span.start,
+            sql: format!("select {converted} from (with vltava_arm({names}) as ("),
+        },
+        Edit { span: arm.span.end..arm.span.end, sql: ") select * from vltava_arm)".to_owned() },
+    ]
 }
 
 impl Binder<'_> {
@@ -85,15 +101,7 @@ impl Binder<'_> {
                 self.run.warn("this compound mixes times of different units, and does not convert them: apply datetime() to each");
                 return;
             }
-            let converted =
-                list(results.iter().map(|it| format!("{} as {}", it.operand.sql, quote(&it.name))));
-            wrappers.extend([
-                Edit {
-                    span: arm.span.start..arm.span.start,
-                    sql: format!("select {converted} from (with vltava_arm({names}) as ("),
-                },
-                Edit { span: arm.span.end..arm.span.end, sql: ") select * from vltava_arm)".to_owned() },
-            ]);
+            wrappers.extend(wrap_arm(arm, results));
         }
         for (column, of_type) in columns.iter_mut().zip(types) {
             let Some(mut of_type) = of_type else { continue };

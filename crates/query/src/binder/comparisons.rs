@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use vltava_model::value_types::ValueType;
 
 use super::{Affinity, Binder, Operand, Origin, Type, decimals};
-use crate::conversions::is_non_finite;
+use crate::conversions::{NAN_WARNING, is_non_finite};
 use crate::sample::Profile;
 use crate::syntax::{Relation, Span};
 use crate::times::Scale;
@@ -33,6 +33,7 @@ impl TypeCheck {
 
 impl Operand {
     pub fn convert_time(&mut self, target: Scale) {
+        self.restore_original();
         let source = self.of_type.time.unwrap_or(Scale::Unknown);
         if (source != target || !target.is_ordered() || self.of_type.has_untyped_values) && !self.is_null {
             self.apply("vltava_time", &format!(", {}, {}", source.code(), target.code()));
@@ -47,7 +48,7 @@ impl Operand {
 /// A field column keeps the spaces in an array or an object, but a path drops them.
 pub(super) fn ignore_json_layout(operands: &mut [&mut Operand]) {
     let is_json = |it: &Type| {
-        matches!(it.origin, Some(Origin::Value { .. }))
+        matches!(it.origin, Some(Origin::Json { .. }))
             && it.profile.value_type.is_none()
             && matches!(it.affinity, Affinity::Blob | Affinity::None)
     };
@@ -179,7 +180,7 @@ impl Binder<'_> {
             && operands.iter().any(|it| it.literal.as_deref() == Some("NaN"))
             && operands.iter().any(|it| it.of_type.profile.is_decoded_number())
         {
-            self.run.warn("NaN is null in expressions and in the results of subqueries: compare the field with 'NaN' directly on its topic");
+            self.run.warn(NAN_WARNING);
         }
         operands.iter_mut().for_each(|it| it.restore_stored_number());
         is_stored

@@ -3,14 +3,17 @@
 //! - An expression of the decimal type yields no numbers, which SQLite would sort before all text.
 //! - A decimal column has the decimal collation, except for a field, because SQLite loses the collation of a hidden column.
 //!   Fields and other expressions get it where they need it.
-//! - A decimal becomes a number before it enters an expression of another type, unless that is an operation on text.
+//! - Whatever shares an expression or a column with a decimal becomes a decimal. Before it enters an expression of another
+//!   type, it becomes a number or its original value.
+
+use std::sync::atomic::Ordering::Relaxed;
 
 use vltava_model::value_types::ValueType;
 
-use super::{Affinity, NamedOperand, Operand, Type};
-use crate::decimals::{self, COLLATION};
+use super::{Affinity, Operand, Type};
+use crate::decimals::{self, COLLATION, NUMBER_MARK};
 use crate::sample::Profile;
-use crate::syntax::Relation;
+use crate::syntax::{Expr, Relation};
 
 impl Operand {
     pub fn is_decimal(&self) -> bool {
@@ -39,22 +42,39 @@ impl Operand {
     pub fn round_decimal(&mut self) {
         if self.is_decimal() {
             self.apply("vltava_number", "");
-            self.of_type = Type::of(Profile::number());
+            self.of_type = Type { is_from_decimal: true, ..Type::of(Profile::number()) };
         }
     }
 
-    pub fn make_decimal(&mut self) {
-        if self.is_decimal() || self.is_null || self.literal.is_some() {
+    /// Turns the numbers that have become decimals back into numbers, and NaN and infinities into strings.
+    pub fn restore_original(&mut self) {
+        if self.is_decimal() {
+            self.apply("vltava_original", "");
+        } else if self.has_type(ValueType::Float) {
+            self.restore_stored_number();
+        }
+    }
+
+    pub fn passes_as_decimal(&self) -> bool {
+        self.is_decimal() || self.is_null || self.literal.is_some()
+    }
+
+    pub fn become_decimal(&mut self, of_type: &Type) {
+        self.make_decimal();
+        self.of_type = of_type.clone();
+    }
+
+    fn make_decimal(&mut self) {
+        if self.passes_as_decimal() {
             return;
         }
         // SQLite would round a long literal.
-        let compact: String = self.sql.split_whitespace().collect();
-        let literal = compact.trim_start_matches(['(', '+']).trim_end_matches(')');
-        if let Some(mut digits) = decimals::plain_notation(literal) {
+        let literal = self.sql.replace(|it: char| it.is_whitespace() || matches!(it, '(' | ')'), "");
+        if let Some(mut digits) = decimals::plain_notation(&literal) {
             if literal.contains(['.', 'e', 'E']) && !digits.contains('.') {
                 digits += ".0";
             }
-            self.sql = format!("'{digits}'");
+            self.sql = format!("'{digits}{NUMBER_MARK}'");
         } else {
             self.apply("vltava_decimal", "");
         }
@@ -90,42 +110,58 @@ pub(super) fn hides_collation(operands: &[Operand]) -> bool {
         .is_some_and(|at| operands[..at].iter().any(|it| it.has_decimal_collation))
 }
 
-/// For the arguments of a function such as `coalesce`, whose result has the type of the first one.
-pub(super) fn follow_first<'a>(operands: impl IntoIterator<Item = &'a mut Operand>) {
-    let mut operands = operands.into_iter();
-    if operands.next().is_some_and(|it| it.is_decimal()) {
-        operands.for_each(Operand::make_decimal);
+/// The type of a value that comes from one of `branches`. `None` unless one of them is a decimal.
+pub(super) fn common_type(branches: &[&Operand]) -> Option<Type> {
+    let decimal = branches.iter().find(|it| it.is_decimal())?;
+    let has_text =
+        branches.iter().any(|it| !it.passes_as_decimal() && it.of_type.profile.has_text.load(Relaxed));
+    Some(if has_text {
+        Type::of(Profile { value_type: Some(ValueType::Decimal), ..Profile::text() })
     } else {
-        operands.for_each(Operand::round_decimal);
+        Type { affinity: Affinity::None, ..decimal.of_type.clone() }
+    })
+}
+
+/// If one of `branches` is a decimal, converts the others and returns their common type.
+pub(super) fn unify<'a>(branches: impl IntoIterator<Item = &'a mut Operand>) -> Option<Type> {
+    let branches: Vec<_> = branches.into_iter().collect();
+    let of_type = common_type(&branches.iter().map(|it| &**it).collect::<Vec<_>>())?;
+    for branch in branches {
+        branch.become_decimal(&of_type);
+    }
+    Some(of_type)
+}
+
+/// The type of a number that is computed from `operands`.
+pub(super) fn computed_type(operands: &[Operand]) -> Type {
+    Type {
+        is_from_decimal: operands.iter().any(|it| it.of_type.is_from_decimal),
+        ..Type::of(Profile::number())
     }
 }
 
-/// How the rows of a `select` are used.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum RowUse {
-    Printed,
-    Compared,
-    /// Later arms have been bound with the types of the first one.
-    Recursive,
+/// Converts the operands of a chain of arithmetic operators, which `sql` contains as `expr`.
+pub(super) fn compute(sql: &str, expr: &Expr, operands: &mut [Operand]) {
+    operands.iter_mut().for_each(Operand::round_decimal);
+    let is_division = |pair: &[Expr]| {
+        crate::text::tokens(&sql[pair[0].span.end..pair[1].span.start]).any(|(_, token)| token == "/")
+    };
+    let divided = expr.children.windows(2).rposition(is_division).map_or(0, |at| at + 2);
+    for operand in operands[..divided].iter_mut().filter(|it| it.of_type.is_from_decimal) {
+        operand.apply("cast", " as real");
+    }
 }
 
-/// Gives one result column the same representation in all arms, and returns its type. `None` if it has no decimals.
-pub(super) fn unify_column(arms: &mut [Vec<NamedOperand>], index: usize, row_use: RowUse) -> Option<Type> {
-    let mut results: Vec<_> =
-        arms.iter_mut().filter_map(|it| Some(&mut it.get_mut(index)?.operand)).collect();
-    let decimal = results.iter().find(|it| it.is_decimal())?.of_type.clone();
-    let is_decimal = results.iter().all(|it| it.is_decimal() || it.is_null || it.literal.is_some())
-        && (row_use != RowUse::Recursive || results[0].is_decimal());
-    let is_uniform = results.iter().all(|it| it.of_type.affinity == decimal.affinity);
-    for result in &mut results {
-        if is_decimal {
-            result.of_type = decimal.clone();
-        } else if row_use != RowUse::Printed {
-            result.round_decimal();
-            result.end_decimal_collation();
+/// Converts the arguments that `printf` formats as reals, so that it cannot round them without a warning.
+pub(super) fn round_formatted(arguments: &mut [Operand]) {
+    let [Operand { literal: Some(format), .. }, values @ ..] = arguments else { return };
+    let mut values = values.iter_mut();
+    for directive in format.replace("%%", "").split('%').skip(1) {
+        let Some(at) = directive.find(|it: char| it.is_ascii_alphabetic() && it != 'l') else { return };
+        if let Some(value) = values.nth(directive[..at].matches('*').count())
+            && directive[at..].starts_with(['e', 'E', 'f', 'g', 'G'])
+        {
+            value.round_decimal();
         }
-        result.collate_decimal();
     }
-    let affinity = if is_decimal && is_uniform { decimal.affinity } else { Affinity::Mixed };
-    Some(Type { affinity, ..if is_decimal { decimal } else { Type::default() } })
 }

@@ -1,5 +1,7 @@
 //! Infers the types of expressions, and gives values that are extracted from JSON the types of their schemas.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use rusqlite::types::ValueRef;
 use vltava_filter::json::PATH_NAMES_MAX;
 use vltava_model::value_types::ValueType;
@@ -12,6 +14,7 @@ use crate::decimals::COLLATION;
 use crate::functions::SqlPath;
 use crate::number_paths::NumberPathId;
 use crate::sample::Profile;
+use crate::source::Part;
 use crate::syntax::{Expr, ExprKind, Relation};
 use crate::text::is_one_of;
 use crate::times::Scale;
@@ -24,17 +27,17 @@ const STRING_FUNCTIONS: &str = "concat concat_ws format glob group_concat json_a
                                 json_object json_quote json_replace json_set like lower ltrim printf regexp replace rtrim \
                                 string_agg trim upper";
 /// These see the text of a decimal, but have a meaning of their own for a blob.
-const BLOB_FUNCTIONS: &str = "hex instr length octet_length quote substr substring";
+const BLOB_FUNCTIONS: &str = "-> ->> hex instr json json_extract length octet_length quote substr substring";
 /// These need no number in place of a decimal.
-const EXACT_FUNCTIONS: &str = "-> ->> coalesce count if ifnull iif json json_extract max min nullif";
+const EXACT_FUNCTIONS: &str = "coalesce count if ifnull iif max min nullif";
 /// These return one of the values of their first argument.
 const SELECTING_FUNCTIONS: &str = "first_value lag last_value lead nth_value";
 
 impl Origin {
     pub fn join(self, names: Vec<String>) -> Option<Self> {
-        let Self::Value { topic, mut path } = self else { return None };
-        path.names.extend(names);
-        (path.names.len() <= PATH_NAMES_MAX).then_some(Self::Value { topic, path })
+        let Self::Json { topic, mut path } = self else { return None };
+        path.within.names.extend(names);
+        (path.within.names.len() <= PATH_NAMES_MAX).then_some(Self::Json { topic, path })
     }
 }
 
@@ -83,8 +86,18 @@ impl Operand {
         }
     }
 
-    /// Turns bytes back into the string of decoded JSON.
+    /// If a result shows NaN for this operand, an expression that tells NaN from null.
+    pub fn with_nan(&self) -> Option<String> {
+        let is_shown = self.exact_sql.is_some() && !self.is_decimal() && !self.is_unrepeatable;
+        self.stored_number_sql
+            .as_ref()
+            .filter(|_| is_shown)
+            .map(|stored| format!("ifnull({}, {stored})", self.sql))
+    }
+
+    /// Gives bytes and decimals the form that they have in decoded JSON.
     pub fn restore_string(&mut self) {
+        self.restore_original();
         if self.has_type(ValueType::Bytes) {
             self.apply("vltava_base64", "");
         }
@@ -144,7 +157,11 @@ impl Binder<'_> {
         if is_value && decimals::hides_collation(&children) {
             self.run.warn("`collate` may have no effect after an aggregate or an alias of a decimal: apply it to the whole left operand");
         }
+        let document = self.document(&expr.kind, &children);
         let mut operand = self.node(expr, children)?;
+        operand.of_type.origin = document.origin.or(operand.of_type.origin);
+        operand.of_type.has_untraced_types |= document.has_untraced_types;
+        self.run.has_decimals.fetch_or(operand.is_decimal(), Relaxed);
         if matches!(
             expr.kind,
             ExprKind::Call { .. }
@@ -215,12 +232,16 @@ impl Binder<'_> {
                     self.match_pattern(subject, pattern);
                 }
             }
+            ExprKind::Cast(name) if name.contains("int") && children[0].is_decimal() => {
+                children[0].apply("vltava_whole", "")
+            }
             ExprKind::Cast(name) if Affinity::of_type_name(name) == Affinity::Numeric => {
+                self.cast_literals.extend(children[0].literal.clone());
                 children[0].round_decimal()
             }
-            // A cast would keep the collation of a bare column.
-            ExprKind::Cast(_) if children[0].is_decimal() => children[0].apply("vltava_decimal", ""),
-            ExprKind::Arithmetic => children.iter_mut().for_each(Operand::round_decimal),
+            ExprKind::Cast(_) => children[0].restore_original(),
+            ExprKind::Arithmetic => decimals::compute(self.sql, expr, &mut children),
+            ExprKind::RangeKey => children[0].round_decimal(),
             ExprKind::GroupKey | ExprKind::SortKey => children[0].collate_decimal(),
             _ => {}
         }
@@ -231,7 +252,7 @@ impl Binder<'_> {
                 operand.sql = format!("'{}'", operand.sql);
                 operand.of_type = Type::of(Profile { has_long_integers: true, ..Profile::default() });
             }
-            ExprKind::Number | ExprKind::Arithmetic => operand.of_type = Type::of(Profile::number()),
+            ExprKind::Number | ExprKind::Arithmetic => operand.of_type = decimals::computed_type(&children),
             ExprKind::Text(text) => {
                 operand.of_type = Type::of(Profile::text());
                 operand.literal = Some(text.clone());
@@ -241,7 +262,10 @@ impl Binder<'_> {
                 operand = Operand { sql: operand.sql, ..children.remove(0) }
             }
             ExprKind::Parentheses => operand.members = children,
-            ExprKind::SortKey if !children[0].is_decimal() => operand.sql = children[0].sort_key(),
+            ExprKind::GroupKey => operand.sql = children[0].with_nan().unwrap_or(operand.sql),
+            ExprKind::SortKey | ExprKind::RangeKey if !children[0].is_decimal() => {
+                operand.sql = children[0].sort_key()
+            }
             ExprKind::Plus => {
                 operand.of_type = Type { affinity: Affinity::None, ..children.remove(0).of_type }
             }
@@ -278,18 +302,25 @@ impl Binder<'_> {
         convert_time_arguments(name, arguments);
         if is_one_of(name, STRING_FUNCTIONS) {
             arguments.iter_mut().for_each(Operand::restore_string);
-        } else if ![BLOB_FUNCTIONS, EXACT_FUNCTIONS, SELECTING_FUNCTIONS].iter().any(|it| is_one_of(name, it))
-        {
+        } else if is_one_of(name, BLOB_FUNCTIONS) {
+            arguments.iter_mut().for_each(Operand::restore_original);
+        } else if !is_one_of(name, EXACT_FUNCTIONS) && !is_one_of(name, SELECTING_FUNCTIONS) {
             arguments.iter_mut().for_each(Operand::round_decimal);
         }
         match (name, &mut *arguments) {
             ("like" | "glob" | "regexp", [pattern, subject, ..]) => self.match_pattern(subject, pattern),
+            ("format" | "printf", all) => decimals::round_formatted(all),
+            ("group_concat" | "json_group_array", [listed]) => listed.collate_decimal(),
             ("count", [counted]) => counted.collate_decimal(),
             _ => {}
         }
         let of_type = match (name, count) {
             ("->", 2) => {
-                Type { origin: self.follow(first.origin, &expr.children[1]), ..Type::of(Profile::text()) }
+                let member = Type {
+                    origin: self.follow(first.origin.clone(), &expr.children[1]),
+                    ..Type::of(Profile::text())
+                };
+                Type { has_untraced_types: self.loses_types(&first, &member), ..member }
             }
             ("->>" | "json_extract", 2) => {
                 let mut operand = self.assemble(expr, &children);
@@ -297,13 +328,14 @@ impl Binder<'_> {
                     operand.apply("vltava_header", "");
                     return Ok(Operand { of_type: Type::of(Profile::text()), ..operand });
                 }
-                operand.of_type = self.type_at(self.follow(first.origin, &expr.children[1]))?;
+                operand.of_type = self.type_at(self.follow(first.origin.clone(), &expr.children[1]))?;
+                self.warn_of_lost_types(&first, &operand.of_type);
                 return Ok(operand.with_declared_type());
             }
             ("min" | "max" | "nullif", _) if arguments.iter().any(Operand::is_decimal) => {
-                decimals::follow_first(&mut *arguments);
+                let of_type = decimals::unify(&mut *arguments).unwrap_or(first);
                 arguments[0].collate_decimal();
-                first
+                of_type
             }
             ("nullif", 2) => {
                 let original = arguments[0].sql.clone();
@@ -340,18 +372,18 @@ impl Binder<'_> {
                 time.unwrap_or(first)
             }
             ("coalesce" | "ifnull", _) => unify(arguments.iter_mut().collect()).unwrap_or_else(|| {
-                decimals::follow_first(&mut *arguments);
-                let first = Type { affinity: Affinity::None, ..arguments[0].of_type.clone() };
                 if first.time.is_none() && !first.profile.is_boolean { first } else { Type::default() }
             }),
             ("iif" | "if", _) => unify_results(arguments),
-            ("lag" | "lead", 3) => {
-                unify_times(arguments.iter_mut().step_by(2).collect()).unwrap_or_else(|| {
-                    decimals::follow_first(arguments.iter_mut().step_by(2));
-                    Type { affinity: Affinity::None, ..arguments[0].of_type.clone() }
-                })
-            }
+            ("lag" | "lead", 3) => unify_times(arguments.iter_mut().step_by(2).collect())
+                .or_else(|| decimals::unify(arguments.iter_mut().step_by(2)))
+                .unwrap_or(first),
             _ if is_one_of(name, SELECTING_FUNCTIONS) => first,
+            ("abs" | "ceil" | "ceiling" | "floor" | "sum" | "trunc", 1)
+                if arguments[0].of_type.is_from_decimal =>
+            {
+                decimals::computed_type(arguments)
+            }
             _ if is_one_of(name, TEXT_FUNCTIONS) => Type::of(Profile::text()),
             _ if is_one_of(name, NUMBER_FUNCTIONS) => Type::of(Profile::number()),
             _ => Type::default(),
@@ -371,11 +403,11 @@ impl Binder<'_> {
     }
 
     pub fn type_at(&self, origin: Option<Origin>) -> Result<Type> {
-        let Some(Origin::Value { topic: position, path }) = &origin else { return Ok(Type::default()) };
+        let Some(Origin::Json { topic: position, path }) = &origin else { return Ok(Type::default()) };
         let topic = &self.topics[*position];
         let profile = topic.sample.profile(path)?;
         topic.time_paths.watch(path, &profile);
-        if topic.sample.has_only_tombstones {
+        if path.part == Part::Value && topic.sample.has_only_tombstones {
             self.run.warn(format!(
                 "the newest records of {} are all tombstones, so the types of its fields are unknown",
                 topic.sample.topic
@@ -383,7 +415,7 @@ impl Binder<'_> {
         }
         // `google.type.Decimal` has its text in the member `value`.
         let is_decimal = profile.value_type == Some(ValueType::Decimal)
-            && path.names.last().is_some_and(|it| it == "value");
+            && path.within.names.last().is_some_and(|it| it == "value");
         let number_path = (is_decimal || profile.is_decoded_number())
             .then(|| NumberPathId { topic: *position, index: topic.number_paths.watch(path, is_decimal) });
         Ok(Type { origin, number_path, ..Type::of(profile) })

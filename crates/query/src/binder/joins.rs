@@ -70,7 +70,7 @@ fn merge(sources: &mut [Source], join: &Join, name: &str) -> Option<[Operand; 2]
         JoinKind::Right => pair[1].clone(),
         JoinKind::Full => {
             let mut pair = pair.clone();
-            decimals::follow_first(&mut pair);
+            decimals::unify(&mut pair);
             let mut either = Operand::combining(format!("coalesce({}, {})", pair[0].sql, pair[1].sql), &pair);
             either.of_type = pair[0].of_type.clone();
             either

@@ -7,13 +7,16 @@
 //! | `expressions` | infers the types of expressions |
 //! | `comparisons` | converts the operands of times, decimals and long integers |
 //! | `alternatives` | gives the branches of `case`, `coalesce` and compounds one type |
-//! | `decimals` | keeps decimals exact, and decides where they become numbers |
+//! | `decimals`, `decimal_columns` | keep decimals exact, and decide where they become numbers |
+//! | `documents` | follows types through JSON functions |
 //! | `patterns` | chooses the text that `like` sees |
 //! | `joins` | joins a number with its text |
 
 mod alternatives;
 mod comparisons;
+mod decimal_columns;
 mod decimals;
+mod documents;
 mod expressions;
 mod joins;
 mod patterns;
@@ -22,16 +25,16 @@ mod selects;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-use vltava_filter::JsonPath;
+use std::sync::atomic::Ordering::Relaxed;
 
 use self::comparisons::TypeCheck;
 use self::scope::{Scope, SourceId};
-use crate::columns::Topic;
+use crate::columns::{Column, Topic};
 use crate::conditions::Coercions;
 use crate::number_paths::NumberPathId;
 use crate::results::ResultType;
 use crate::sample::Profile;
+use crate::source::RecordPath;
 use crate::statement::{QueryError, Run};
 use crate::syntax::{self, Span};
 use crate::times::Scale;
@@ -60,6 +63,8 @@ struct Binder<'a> {
     is_reading_json: bool,
     /// Set within any expression other than `and`, `or`, `not` and the like.
     is_within_value: bool,
+    /// The string literals that are cast to numbers.
+    cast_literals: Vec<String>,
     binding: Binding,
 }
 
@@ -84,7 +89,7 @@ enum Affinity {
 /// The part of a record that a value was taken from.
 #[derive(Clone)]
 enum Origin {
-    Value { topic: usize, path: JsonPath },
+    Json { topic: usize, path: RecordPath },
     Headers,
 }
 
@@ -96,7 +101,11 @@ struct Type {
     time: Option<Scale>,
     /// Whether some values are not on the scale of `time`, such as the default in `coalesce(at, '2030-01-01')`.
     has_untyped_values: bool,
+    /// Whether it is a number that was computed from a decimal, and so must not be divided as an integer.
+    is_from_decimal: bool,
     origin: Option<Origin>,
+    /// Whether it is JSON with typed members that `origin` does not describe.
+    has_untraced_types: bool,
     /// Set until the strings at this path have been converted.
     number_path: Option<NumberPathId>,
 }
@@ -166,12 +175,17 @@ fn bind_statement(sql: &str, topics: &[Arc<Topic>], run: &Run) -> Result<Binding
         common_tables: Vec::new(),
         is_reading_json: false,
         is_within_value: false,
+        cast_literals: Vec::new(),
         binding: Binding::default(),
     };
     let is_explained =
         crate::text::names(sql).next().is_some_and(|word| word.eq_ignore_ascii_case("explain"));
     let body = binder
         .select(&select, if is_explained { selects::Role::Subquery } else { selects::Role::Statement })?;
+    run.has_decimals.fetch_or(topics.iter().flat_map(|it| &it.columns).any(Column::is_decimal), Relaxed);
+    // The literals that have become decimals are quoted by now.
+    let tokens = crate::text::tokens(&body.sql).map(|(_, token)| token);
+    tokens.chain(binder.cast_literals.iter().map(String::as_str)).for_each(|it| run.check_digits(it));
     Ok(Binding { sql: format!("{}{}", &sql[..select.span.start], body.sql), ..binder.binding })
 }
 

@@ -14,7 +14,10 @@ impl Binder<'_> {
         subject.restore_stored_number();
         let is_number = |it: &Scale| *it != Scale::Record && it.is_ordered();
         let Some(scale) = subject.of_type.time.filter(is_number) else { return };
-        if pattern.literal.as_deref().is_some_and(spells_time) {
+        if let Some(text) = pattern.literal.as_deref().filter(|it| spells_time(it)) {
+            if text.contains(['T', 'Z']) {
+                self.run.warn("a pattern sees a time with a space and no zone, as in '2026-12-01 10:00:00.000', so T and Z match nothing");
+            }
             subject.apply("vltava_time_text", &format!(", {}", scale.code()));
         } else {
             self.run.warn("a pattern is matched against the stored number of a time: to match its text, use a literal with - or :, such as '2026-%', or apply datetime()");

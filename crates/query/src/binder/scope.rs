@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use vltava_filter::JsonPath;
 use vltava_model::value_types::ValueType;
 
 use super::selects::Role;
@@ -10,6 +9,7 @@ use super::{Affinity, Binder, Edit, NamedOperand, Operand, Origin, Result, Type}
 use crate::columns::{Column, OWN_COLUMNS};
 use crate::join_keys;
 use crate::sample::Profile;
+use crate::source::{Part, RecordPath};
 use crate::statement::QueryError;
 use crate::syntax::{self, Expr, SourceKind};
 use crate::text::quote;
@@ -150,12 +150,13 @@ fn column_of_type(name: &str, of_type: Type) -> NamedOperand {
 
 fn type_of(topic: usize, column: &Column) -> Type {
     let text = Type { affinity: Affinity::Text, ..Type::of(Profile::text()) };
-    let origin = |names| Some(Origin::Value { topic, path: JsonPath { names } });
+    let origin = |part, names| Some(Origin::Json { topic, path: RecordPath::new(part, names) });
     match column {
         Column::Partition | Column::Offset => {
             Type { affinity: Affinity::Numeric, ..Type::of(Profile::number()) }
         }
-        Column::Numeric(_) => Type {
+        Column::Numeric { time, .. } => Type {
+            time: *time,
             affinity: Affinity::Numeric,
             ..Type::of(Profile { value_type: Some(ValueType::Number), ..Profile::number() })
         },
@@ -164,12 +165,15 @@ fn type_of(topic: usize, column: &Column) -> Type {
             ..Type::of(Profile { value_type: Some(ValueType::Decimal), ..Profile::number() })
         },
         Column::Timestamp => Type { time: Some(Scale::Record), ..text },
-        Column::Key | Column::JoinKey(_) => text,
-        Column::Value => Type { origin: origin(Vec::new()), ..text },
+        Column::JoinKey(_) => text,
+        Column::Key => Type { origin: origin(Part::Key, Vec::new()), ..text },
+        Column::Value => Type { origin: origin(Part::Value, Vec::new()), ..text },
         Column::Headers => Type { origin: Some(Origin::Headers), ..text },
-        Column::Field { name, profile } => {
-            Type { affinity: Affinity::Blob, origin: origin(vec![name.clone()]), ..Type::of(profile.clone()) }
-        }
+        Column::Field { name, profile } => Type {
+            affinity: Affinity::Blob,
+            origin: origin(Part::Value, vec![name.clone()]),
+            ..Type::of(profile.clone())
+        },
     }
 }
 
@@ -270,7 +274,8 @@ impl Binder<'_> {
     }
 
     fn table_function(&mut self, name: &str, arguments: &[Expr]) -> Result<Contents> {
-        let operands = arguments.iter().map(|it| self.expr(it)).collect::<Result<Vec<_>>>()?;
+        let mut operands = arguments.iter().map(|it| self.expr(it)).collect::<Result<Vec<_>>>()?;
+        operands.iter_mut().for_each(Operand::restore_original);
         let mut array = operands
             .first()
             .and_then(|it| it.of_type.origin.clone())
@@ -279,13 +284,17 @@ impl Binder<'_> {
             array = self.follow(array, path);
         }
         let item = match &array {
-            Some(Origin::Value { topic, path }) => self.topics[*topic].sample.typical_item(path),
+            Some(Origin::Json { topic, path }) => self.topics[*topic].sample.typical_item(path)?,
             _ => Some("0".to_owned()),
         };
-        if item.is_none() {
+        let is_uniform = item.is_some();
+        if !is_uniform {
             self.run.warn("json_each reads members of different types, so its decimals are text and its times are plain values");
         }
         let item = self.type_at(array.zip(item).and_then(|(array, item)| array.join(vec![item])))?;
+        if let Some(document) = operands.first().filter(|_| is_uniform) {
+            self.warn_of_lost_types(&document.of_type, &item);
+        }
         let columns = JSON_EACH_COLUMNS.map(|name| {
             let of_type = if matches!(name, "value" | "atom") { item.clone() } else { Type::default() };
             column_of_type(name, Type { affinity: Affinity::Blob, ..of_type })

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use super::decimals::{self, RowUse};
+use vltava_model::value_types::ValueType;
+
 use super::scope::Scope;
 use super::{Affinity, Binder, CommonTable, Edit, NamedOperand, Result, Type};
 use crate::results::ResultType;
@@ -57,6 +58,7 @@ impl Type {
     /// Keeps what holds for both arms of a compound.
     fn merge(&mut self, other: &Self) {
         let affinity = if self.affinity == other.affinity { self.affinity } else { Affinity::Mixed };
+        let is_from_decimal = self.is_from_decimal || other.is_from_decimal;
         let kind = |it: &Self| (it.time, it.profile.value_type, it.profile.is_boolean);
         if kind(self) != kind(other) {
             *self = Self::default();
@@ -64,6 +66,7 @@ impl Type {
             self.profile = other.profile.clone();
         }
         self.affinity = affinity;
+        self.is_from_decimal = is_from_decimal;
     }
 }
 
@@ -74,8 +77,11 @@ fn without_decoration(expr: &Expr) -> &Expr {
     }
 }
 
-/// SQLite cannot match a term such as `t.amount` with a result that has been rounded, so the term becomes a position.
+/// SQLite cannot match a term such as `t.amount` with a result that has been converted, so the term becomes a position.
 fn decimal_order(select: &Select, arms: &[Results], term: &Expr) -> Option<Edit> {
+    if !arms.iter().flat_map(|it| &it.columns).any(|it| it.operand.is_decimal()) {
+        return None;
+    }
     let term = without_decoration(term);
     let ExprKind::Column { table, name } = &term.kind else { return None };
     if table.is_none() && arms.iter().flat_map(|it| &it.columns).any(|it| it.name.eq_ignore_ascii_case(name))
@@ -92,13 +98,17 @@ fn decimal_order(select: &Select, arms: &[Results], term: &Expr) -> Option<Edit>
         }
         _ => false,
     };
-    select.arms.iter().zip(arms).find_map(|(arm, results)| {
-        let index = results.items[arm.results.iter().position(is_meant)?].start;
-        results.columns[index]
-            .operand
-            .is_decimal()
-            .then(|| Edit { span: term.span.clone(), sql: (index + 1).to_string() })
-    })
+    let listed = select
+        .arms
+        .iter()
+        .zip(arms)
+        .find_map(|(arm, results)| Some(results.items[arm.results.iter().position(is_meant)?].start));
+    let index = listed.or_else(|| {
+        let qualified = format!("{}.{}", text::quote(table.as_ref()?), text::quote(name));
+        arms.iter()
+            .find_map(|arm| arm.columns.iter().position(|it| it.operand.sql.eq_ignore_ascii_case(&qualified)))
+    })?;
+    Some(Edit { span: term.span.clone(), sql: (index + 1).to_string() })
 }
 
 impl Binder<'_> {
@@ -155,19 +165,8 @@ impl Binder<'_> {
     ) {
         // Results that are only printed keep their stored form.
         let is_printed = matches!(role, Role::Statement) && select.order.is_empty();
-        let row_use = if is_printed && !select.compares_rows {
-            RowUse::Printed
-        } else if select.arms.iter().any(|arm| self.is_recursive(arm, role)) {
-            RowUse::Recursive
-        } else {
-            RowUse::Compared
-        };
         let mut unified: Vec<_> = arms.iter().map(|it| it.columns.clone()).collect();
-        for (index, column) in columns.iter_mut().enumerate() {
-            if let Some(of_type) = decimals::unify_column(&mut unified, index, row_use) {
-                column.operand.of_type = of_type;
-            }
-        }
+        self.unify_decimal_columns(select, role, &mut unified, columns, edits);
         for ((arm, results), changed) in select.arms.iter().zip(arms).zip(&unified) {
             results.rewrite(arm, changed, edits);
         }
@@ -243,6 +242,13 @@ impl Binder<'_> {
         self.scope().joining_group = Some(0);
         self.rewrite_all(&arm.filter, edits)?;
         self.scope().joining_group = None;
+        for expr in &arm.groups {
+            let position = self.text(&expr.span).parse::<usize>().ok();
+            match position.and_then(|it| columns.get(it.checked_sub(1)?)?.operand.with_nan()) {
+                Some(sql) => edits.push(Edit { span: expr.span.clone(), sql }),
+                None => self.rewrite_all([expr], edits)?,
+            }
+        }
         self.rewrite_all(&arm.others, edits)?;
         for term in order {
             edits.push(Edit { span: term.span.clone(), sql: self.order_term(term, &columns)? });
@@ -316,8 +322,9 @@ impl Binder<'_> {
         let mut count = columns.len();
         for NamedOperand { operand, .. } in columns {
             let mut result = ResultType { profile: operand.of_type.profile.clone(), exact_column: None };
-            if let ([arm @ Arm { is_distinct: false, is_values: false, .. }], Some(exact)) =
+            if let ([arm @ Arm { is_values: false, .. }], Some(exact)) =
                 (&select.arms[..], &operand.exact_sql)
+                && (!arm.is_distinct || operand.has_type(ValueType::Float))
             {
                 edits.push(Edit { span: arm.results_end..arm.results_end, sql: format!(", {exact}") });
                 result.exact_column = Some(count);

@@ -17,8 +17,6 @@ pub struct Select {
     pub common_tables: Vec<CommonTable>,
     /// The arms of a compound. Each row of `values` is an arm.
     pub arms: Vec<Arm>,
-    /// Whether it has a compound operator other than `union all`.
-    pub compares_rows: bool,
     pub order: Vec<Expr>,
     pub limit: Vec<Expr>,
 }
@@ -42,7 +40,8 @@ pub struct Arm {
     pub sources: Vec<Source>,
     pub joins: Vec<Join>,
     pub filter: Option<Expr>,
-    /// The expressions of `group by`, `having` and `window`.
+    pub groups: Vec<Expr>,
+    /// The expressions of `having` and `window`.
     pub others: Vec<Expr>,
 }
 
@@ -130,6 +129,8 @@ pub enum ExprKind {
     },
     /// A term of `order by` in a window or an aggregate.
     SortKey,
+    /// A sort key of a named window that can be used with a `range` frame.
+    RangeKey,
     /// A term of `group by` or `partition by`.
     GroupKey,
     Cast(String),

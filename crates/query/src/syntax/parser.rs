@@ -112,6 +112,13 @@ impl<'a> Parser<'a> {
         (self.eat("as") || self.is_name(0)).then(|| self.name()).transpose()
     }
 
+    /// Whether the statement extends the named window and adds a frame to one, as in `over (name range 1 preceding)`.
+    pub fn may_gain_range(&self, window: &str) -> bool {
+        let mut extensions = self.tokens.windows(3).filter(|it| it[0].1 == "(");
+        extensions.clone().any(|it| it[2].1.eq_ignore_ascii_case("range"))
+            && extensions.any(|it| text::unquote(it[1].1).eq_ignore_ascii_case(window))
+    }
+
     pub fn is_subquery(&self) -> bool {
         self.is(0, "(") && self.is(1, "select with values")
     }

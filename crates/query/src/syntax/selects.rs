@@ -1,7 +1,7 @@
 //! Parses the clauses of a `select`.
 
 use super::parser::{Parsed, Parser};
-use super::{Arm, CommonTable, Expr, Join, JoinKind, ResultColumn, Select, Source, SourceKind};
+use super::{Arm, CommonTable, Expr, ExprKind, Join, JoinKind, ResultColumn, Select, Source, SourceKind};
 
 impl Parser<'_> {
     pub fn select(&mut self) -> Parsed<Select> {
@@ -21,7 +21,7 @@ impl Parser<'_> {
             if !self.eat("union intersect except") {
                 break;
             }
-            select.compares_rows |= !self.eat("all");
+            self.eat("all");
         }
         if self.eat("order") {
             self.require("by")?;
@@ -82,16 +82,22 @@ impl Parser<'_> {
         }
         if self.eat("group") {
             self.require("by")?;
-            arm.others = self.list(Self::group_key)?;
+            arm.groups = self.list(Self::group_key)?;
         }
         if self.eat("having") {
             arm.others.push(self.expr()?);
         }
         while self.eat("window ,") {
-            self.name()?;
+            let name = self.name()?;
+            let first = arm.others.len();
             self.require("as")?;
             self.require("(")?;
             self.call_clauses(&mut arm.others)?;
+            if self.may_gain_range(&name) {
+                for key in arm.others[first..].iter_mut().filter(|it| matches!(it.kind, ExprKind::SortKey)) {
+                    key.kind = ExprKind::RangeKey;
+                }
+            }
         }
         arm.span = start..self.end();
         Ok(arm)

@@ -155,6 +155,11 @@ impl Fixture {
         self.0.run(sql, &mut Lines::default()).expect(sql).warnings.join("\n")
     }
 
+    fn assert_exact(&self, sql: &str, expected: &str) {
+        assert_eq!(self.run(sql), expected, "{sql}");
+        assert_eq!(self.warnings(sql), "", "{sql}");
+    }
+
     fn error(&self, sql: &str) -> String {
         self.0.run(sql, &mut Lines::default()).expect_err(sql).to_string()
     }

@@ -1,6 +1,6 @@
 //! Values that have a type in their schema.
 
-use vltava_model::value_types::{TimeUnit, ValueType};
+use vltava_model::value_types::{TimeUnit, ValueType, ValueTypes};
 
 use super::*;
 
@@ -31,9 +31,13 @@ pub(super) fn decoded_rows(values: &[&str]) -> Vec<Row> {
         }
         row.value_types = Some(Box::new(types.into_iter().collect()));
         row.key = Some(format!("{number}").into());
-        row.key_type = Some(ValueType::Number);
+        row.key_types = whole(ValueType::Number);
     }
     rows
+}
+
+pub(super) fn whole(value_type: ValueType) -> Option<Box<ValueTypes>> {
+    Some(Box::new([(0, value_type)].into_iter().collect()))
 }
 
 fn orders() -> Fixture {
@@ -306,4 +310,107 @@ fn an_array_or_object_equals_its_own_path() {
         assert_eq!(topic.run(&format!("select count(*) from {source}")), "4", "{source}");
     }
     assert_eq!(topic.run("select a from t where a = '[1, 2]'"), "[1, 2]");
+}
+
+#[test]
+fn the_fields_of_a_key_keep_their_types() {
+    for nulls in [0, 250] {
+        let mut keys = vec![
+            r#"{"amount":"9","day":20788,"m":{"amount":"9"}}"#,
+            r#"{"amount":"10","day":20790,"m":{"amount":"10"}}"#,
+        ];
+        keys.extend(vec![r#"{"amount":null,"day":null,"m":{"amount":"0"}}"#; nulls]);
+        let mut rows = decoded_rows(&keys);
+        for row in &mut rows {
+            row.key = row.value.replace(r#"{"amount":"x"}"#.into());
+            row.key_types = row.value_types.take();
+        }
+        let topic = Fixture::new([("t", rows)]);
+        for condition in [
+            "key->>'amount' = 10",
+            "key->'m'->>'amount' > 9",
+            "key->>'day' > '2026-12-02'",
+            "date(json_extract(key, '$.day')) = '2026-12-03'",
+            "key->>'amount' = (select max(k->>'amount') from (select key k from t))",
+            "exists (select 1 from json_each(t.key, '$.m') e where e.value > 9)",
+        ] {
+            topic.assert_exact(&format!("select partition from t where {condition}"), "1");
+        }
+    }
+}
+
+#[test]
+fn a_whole_key_can_be_a_time() {
+    let mut rows = rows([("20788", ""), ("20790", "")]);
+    rows.iter_mut().for_each(|row| row.key_types = whole(ValueType::Date));
+    let topic = Fixture::new([("t", rows)]);
+    for condition in ["> '2026-12-02'", "= 20790", "= '20790'"] {
+        topic
+            .assert_exact(&format!("select key, date(key) from t where key {condition}"), "20790|2026-12-03");
+    }
+}
+
+#[test]
+fn nan_and_infinity_are_not_shown_as_null() {
+    let topic = decoded(&[
+        r#"{"ratio":"NaN"}"#,
+        r#"{"ratio":null}"#,
+        r#"{"ratio":"NaN"}"#,
+        r#"{"ratio":"-Infinity"}"#,
+    ]);
+    for field in ["ratio", "value->>'ratio'"] {
+        for key in [field, "1", "x"] {
+            assert_eq!(
+                topic.run(&format!("select {field} x, count(*) from t group by {key}")),
+                "null|1 -Infinity|1 NaN|2"
+            );
+        }
+        for result in [field.to_owned(), format!("cast({field} as text)"), format!("{field} || ''")] {
+            assert_eq!(topic.run(&format!("select distinct {result} from t")), "NaN null -Infinity");
+        }
+        let sql = format!("select max(x) from (select {field} x from t)");
+        assert_eq!(topic.run(&sql), "-Infinity");
+        assert!(topic.warnings(&sql).contains("NaN is null"));
+    }
+}
+
+#[test]
+fn json_functions_keep_types_or_cause_a_warning() {
+    let orders = orders();
+    for json in [
+        "json(value)",
+        "json_patch('{}', value)",
+        "json_patch(items->0, value)",
+        "json_set(value, '$.a', 1)",
+        "iif(paid, value, value)",
+    ] {
+        orders.assert_exact(&format!("select max({json}->>'amount') from t"), "1500.00");
+    }
+    for sql in [
+        "select json_object('a', amount)->>'a' from t",
+        "select x->0->>'at' from (select json_array(json(value)) x from t)",
+        "select value->>('amo' || 'unt') from t",
+        "select atom from t, json_tree(items)",
+        "select atom from t, json_each(json_array(amount))",
+    ] {
+        assert!(orders.warnings(sql).contains("types of the schema"), "{sql}");
+    }
+    orders.assert_exact("select json_object('a', paid)->>'a' from t", "1 0");
+    assert!(orders.warnings("select 1 from t where at like '2026-12-01T%'").contains("a space"));
+}
+
+#[test]
+fn a_name_with_a_dot_keeps_its_type() {
+    let mut rows = rows([("", r#"{"a.b":"9"}"#), ("", r#"{"a.b":"10"}"#)]);
+    for row in &mut rows {
+        row.value_types = Some(Box::new([(7, ValueType::Decimal)].into_iter().collect()));
+    }
+    Fixture::new([("t", rows)]).assert_exact("select max(value->>'a.b') from t", "10");
+}
+
+#[test]
+fn a_map_that_is_empty_throughout_the_sample_keeps_its_type() {
+    let mut values = vec![r#"{"m":{"amount":"9"}}"#, r#"{"m":{"amount":"10"}}"#, r#"{"m":null}"#];
+    values.extend([r#"{"m":{}}"#; 250]);
+    decoded(&values).assert_exact("select max(e.value) from t, json_each(m) e", "10");
 }
