@@ -42,6 +42,7 @@ pub struct ClientOptions {
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<ClientInner>,
+    rack: Option<Arc<str>>,
 }
 
 pub(crate) struct ClientInner {
@@ -62,7 +63,7 @@ pub(crate) struct ClientInner {
 
 impl From<Arc<ClientInner>> for Client {
     fn from(inner: Arc<ClientInner>) -> Self {
-        Self { inner }
+        Self { inner, rack: None }
     }
 }
 
@@ -110,6 +111,19 @@ impl Client {
             waits: Arc::default(),
         };
         Ok(Arc::new(inner).into())
+    }
+
+    /// Sets `client.rack`: the `broker.rack` of the brokers that are closest to this process. Consumers that are
+    /// created from the result read from an in-sync replica in that rack, or from the leader if there is none.
+    /// An empty name means no rack.
+    #[must_use]
+    pub fn with_rack(self, rack: &str) -> Self {
+        Self { rack: (!rack.is_empty()).then(|| rack.into()), ..self }
+    }
+
+    /// `client.rack`, if it is set.
+    pub fn rack(&self) -> Option<&str> {
+        self.rack.as_deref()
     }
 
     fn cache(&self) -> MutexGuard<'_, MetadataCache> {

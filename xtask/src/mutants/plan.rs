@@ -45,6 +45,8 @@ pub(super) enum Harness {
     ScheduleCleaner,
     /// The leaders of one partition, and a store that fails.
     RemoteLog,
+    /// Reads at a follower whose leader is scripted.
+    FollowerReads,
 }
 
 /// How a harness is run.
@@ -198,6 +200,13 @@ impl Harness {
                 ("remote log simulation", "remote-log", "vltava_remote_log"),
                 &["tests::simulation::nothing_saved_is_lost_and_nothing_deleted_comes_back"],
             ),
+            Self::FollowerReads => unit_tests(
+                ("reads at a follower", "core", "vltava_broker_core"),
+                &[
+                    "requests::read_routing::tests::a_follower_serves_only_committed_records",
+                    "requests::read_routing::tests::a_follower_serves_nothing_until_its_log_matches",
+                ],
+            ),
             Self::ScheduleStates => unit_tests(
                 ("states of schedules", "services", "vltava_broker_services"),
                 &["schedules::state_host::tests::only_the_last_load_stores_and_only_forwards"],
@@ -314,6 +323,9 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::TrustsFreeManifestNumber
         | SeededBug::DeletesBeforeManifest
         | SeededBug::DeletesSuccessorsObjects => &[Harness::RemoteLog],
+        SeededBug::FollowerServesUncommitted | SeededBug::FollowerServesBeforeMatch => {
+            &[Harness::FollowerReads]
+        }
         SeededBug::StoresScheduleOfOldLeader => &[Harness::ScheduleStates],
         SeededBug::DropsReplacementsAtOnce => &[Harness::ScheduleCleaner],
         SeededBug::ConfirmsBeforeStoring

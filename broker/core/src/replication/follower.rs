@@ -386,6 +386,7 @@ fn collect(stream: &Stream, slots: &mut Slots) -> FollowerMessage {
                 log_end_offset: report.log_end.get(),
                 synced_end_offset: report.durable_end.get(),
                 log_start_offset: report.log_start.get(),
+                ..Progress::default()
             });
         }
     }

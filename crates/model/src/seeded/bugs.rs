@@ -142,6 +142,8 @@ bugs! {
     ForgetsRefused "scheduled delivery" LosesData "a record that the target refuses counts as delivered"
     StoresScheduleOfOldLeader "scheduled delivery" LosesData "a former leader overwrites the progress of the current one"
     CopiesScheduleHeaders "scheduled delivery" Stalls "the copy keeps the headers that delay it"
+    FollowerServesUncommitted "follower reads" LosesData "a follower serves records up to its log end"
+    FollowerServesBeforeMatch "follower reads" LosesData "a follower serves records before its log matches the leader's"
     DeletesBeforeUpload "tiered storage" LosesData "local retention deletes records that are not in the store"
     TakesLocalStartForLogStart "tiered storage" LosesData "a leader that has not read the manifest says that its log begins on its disk"
     TrustsAnyStore "tiered storage" LosesData "a leader takes an empty or older store for its own"
