@@ -185,6 +185,7 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     gated(&table::RETENTION_UNTIL_CONSUMED_MAX_BYTES, Level::RETENTION_UNTIL_CONSUMED),
     gated(&table::CORDONED_LOG_DIRS, Level::CORDONED_BROKERS),
     gated(&table::DRAINED, Level::DRAINED_BROKERS),
+    gated(&table::DRAINED_LEAVE_ISR, Level::STANDBY_REPLICAS),
     gated(&table::DELETE_PROTECTION, Level::DELETE_PROTECTION),
     gated(&table::DELIVER_TO, Level::SCHEDULED_DELIVERY),
     gated(&table::RESTORE_IN_PROGRESS, Level::BACKUPS),

@@ -322,6 +322,7 @@ fn heartbeat(state: &BrokerState, control: &SessionControl) -> broker_message::M
             .map(|id| id.to_bytes().to_vec().into())
             .collect(),
         wall_clock_ms: Some(wall_ms()),
+        ..Heartbeat::default()
     })
 }
 

@@ -300,6 +300,10 @@ keys! {
     DRAINED = broker("drained", ConfigKind::Boolean, "false", "true",
         "Whether the broker leads a partition only if no other in-sync replica can. `vltava brokers drain` \
          sets this and also moves current leadership away. Kafka has no such config.");
+    DRAINED_LEAVE_ISR = broker("drained.leave.isr", ConfigKind::Boolean, "false", "true",
+        "Whether a drained broker also leaves each ISR that has enough members without it, so that acks=all \
+         does not wait for it. It keeps replicating, and rejoins when it is needed. `vltava brokers drain \
+         --leave-isr` sets this. Kafka has no such config.");
 }
 
 keys! {
