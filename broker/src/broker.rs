@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use vltava_access::ListenerAccess;
 use vltava_broker_core::admission::AdmissionPhase;
 use vltava_broker_core::connections;
+use vltava_broker_core::connectivity::{isolation, suspects};
 use vltava_broker_core::controller_client::producer_ids;
 use vltava_broker_core::directories::{Directories, OpenError, OpenInput};
 use vltava_broker_core::options::{BrokerOptions, FatalReason};
@@ -110,6 +111,8 @@ impl Broker {
         let (allowed, may_shut_down) = watch::channel(false);
         let control = SessionControl { wants_shutdown: shutdown_requests, may_shut_down: allowed };
         spawn(Box::pin(session::run(state.clone(), feed, control)));
+        spawn(Box::pin(isolation::run(state.clone())));
+        spawn(Box::pin(suspects::run(state.clone())));
         spawn(Box::pin(damage::run(state.clone())));
         spawn(Box::pin(deleted_topics::run(state.clone())));
         let services = Services::new(state.clone());
@@ -358,6 +361,14 @@ impl BrokerHandle {
             deleted as f64,
         ));
         samples.push(gauge("vltava_broker_leaders", "Partitions led by this broker.", leading as f64));
+        samples.push(gauge(
+            "vltava_broker_isolated",
+            "1 while this broker sends clients away because it is cut off from the cluster.",
+            f64::from(
+                self.state.admission.is_isolated() || partitions.values().any(|it| it.shared().is_isolated()),
+            ),
+        ));
+        samples.extend(self.state.links.samples(Instant::now()));
         let offset = image.offset().get() as f64;
         samples.push(gauge(
             "vltava_broker_metadata_offset",

@@ -3,7 +3,7 @@
 //! It starts serving once its own metadata show it as unfenced: before that it would report an empty cluster,
 //! and clients would believe it. If the controllers become unreachable, it keeps serving with the last
 //! committed metadata. It stops when it has left the cluster, because its metadata are stale and get no more
-//! updates.
+//! updates, and while it is isolated ([`crate::connectivity::isolation`]).
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -18,6 +18,9 @@ pub enum AdmissionPhase {
     /// The broker has not been unfenced since it started.
     Starting,
     Serving,
+    /// The broker is cut off from a cluster that may have continued without it. It serves only the records of
+    /// partitions that no other broker can lead.
+    Isolated,
     /// The broker was unregistered, and the controller refuses a new registration.
     Left,
 }
@@ -48,23 +51,35 @@ impl Admission {
     pub fn update(&self, image: &Image, node: NodeId, epoch: BrokerEpoch) {
         match image.broker(node) {
             Some(broker) if broker.broker_epoch == epoch && broker.state != BrokerState::Fenced => {
-                self.set_phase(AdmissionPhase::Serving);
+                self.change_phase(&[AdmissionPhase::Starting, AdmissionPhase::Left], AdmissionPhase::Serving);
             }
-            None if self.phase() == AdmissionPhase::Serving => self.set_phase(AdmissionPhase::Left),
-            Some(_) | None => {}
+            Some(_) => {}
+            None => {
+                self.change_phase(&[AdmissionPhase::Serving, AdmissionPhase::Isolated], AdmissionPhase::Left)
+            }
         }
     }
 
     /// Records that the controller refuses to register this broker again.
     pub fn leave(&self) {
-        self.set_phase(AdmissionPhase::Left);
+        self.phase.send_replace(AdmissionPhase::Left);
     }
 
-    fn set_phase(&self, to: AdmissionPhase) {
-        if to == AdmissionPhase::Serving {
+    pub fn set_isolated(&self, is_isolated: bool) {
+        match is_isolated {
+            true => self.change_phase(&[AdmissionPhase::Serving], AdmissionPhase::Isolated),
+            false => self.change_phase(&[AdmissionPhase::Isolated], AdmissionPhase::Serving),
+        }
+    }
+
+    pub fn is_isolated(&self) -> bool {
+        self.phase() == AdmissionPhase::Isolated
+    }
+
+    fn change_phase(&self, from: &[AdmissionPhase], to: AdmissionPhase) {
+        if self.phase.send_if_modified(|phase| from.contains(phase) && std::mem::replace(phase, to) != to) {
             self.outage().reset();
         }
-        self.phase.send_if_modified(|phase| std::mem::replace(phase, to) != to);
     }
 
     /// Records a rejected client. Returns how long clients have been rejected, if a log line is due.
@@ -81,6 +96,13 @@ impl Admission {
 pub async fn wait_until_left(mut phases: watch::Receiver<AdmissionPhase>) {
     if phases.wait_for(|phase| *phase == AdmissionPhase::Left).await.is_err() {
         // The broker was dropped, and closes its listeners itself.
+        std::future::pending().await
+    }
+}
+
+/// Waits until the broker is isolated or has left the cluster.
+pub async fn wait_until_not_serving(mut phases: watch::Receiver<AdmissionPhase>) {
+    if phases.wait_for(|phase| *phase != AdmissionPhase::Serving).await.is_err() {
         std::future::pending().await
     }
 }
@@ -110,7 +132,12 @@ mod tests {
         assert_eq!(after(None), AdmissionPhase::Left);
         assert_eq!(after(Some((7, BrokerState::Fenced))), AdmissionPhase::Left);
         assert_eq!(after(Some((7, BrokerState::Active))), AdmissionPhase::Serving, "it has registered again");
+        admission.set_isolated(true);
+        assert_eq!(after(Some((7, BrokerState::Active))), AdmissionPhase::Isolated, "the image may be stale");
+        admission.set_isolated(false);
+        assert_eq!(admission.phase(), AdmissionPhase::Serving);
         admission.leave();
+        admission.set_isolated(false);
         assert_eq!(admission.phase(), AdmissionPhase::Left);
     }
 }

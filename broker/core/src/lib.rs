@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`state`] | state that all parts share |
 //! | [`admission`] | whether clients are served |
+//! | [`connectivity`], [`links`] | detection of isolation, and of slow or unreachable brokers |
 //! | [`registration`] | identity and addresses, as registered with the controller |
 //! | [`shard`] | the threads that own partitions |
 //! | [`damage_tracker`] | damaged replicas |
@@ -27,9 +28,11 @@ pub mod clock;
 pub mod cluster_time;
 pub mod configs;
 pub mod connections;
+pub mod connectivity;
 pub mod controller_client;
 pub mod damage_tracker;
 pub mod directories;
+pub mod links;
 pub mod metrics;
 pub mod options;
 pub mod peers;

@@ -24,9 +24,11 @@ use vltava_transport::{ConnectionLimits, OpenConnections};
 
 use crate::admission::{Admission, AdmissionPhase};
 use crate::clock::Clock;
+use crate::controller_client::contact::ControllerContact;
 use crate::controller_client::{ControllerChannel, ProducerIds, ReadIndex};
 use crate::damage_tracker::DamageTracker;
 use crate::directories::{Directories, OpenError};
+use crate::links::Links;
 use crate::metrics::BrokerMetrics;
 use crate::metrics::topics::TopicMetrics;
 use crate::options::BrokerOptions;
@@ -51,6 +53,7 @@ pub struct BrokerState {
     /// The broker epoch of the last clean shutdown, if all directories were closed cleanly.
     pub clean_epoch: Option<BrokerEpoch>,
     pub controller: Arc<ControllerChannel>,
+    pub controller_contact: ControllerContact,
     /// The replication streams on which this broker follows.
     pub followers: Followers,
     /// Waits for the newest metadata.
@@ -62,6 +65,7 @@ pub struct BrokerState {
     pub memory: RequestMemory,
     /// Connections for requests to other brokers.
     pub peers: Peers,
+    pub links: Arc<Links>,
     /// Partitions led here that are known to be part of a transaction.
     pub verified_partitions: VerifiedPartitions,
     /// Offsets that retention waits for, as of its last run.
@@ -97,6 +101,7 @@ impl BrokerState {
         let registration = Arc::new(Registration::new(options.node_id, incarnation, known_cluster));
         let image = Arc::new(ArcSwap::from_pointee(Image::empty()));
         let published = watch::Sender::new(MetadataOffset::ZERO);
+        let links = Arc::new(Links::default());
         let controller = Arc::new(ControllerChannel::default());
         let window = options.replica_window_bytes;
         let connection_limits =
@@ -110,13 +115,21 @@ impl BrokerState {
             read_index: ReadIndex::new(controller.clone(), published.subscribe()),
             producer_ids: Arc::new(ProducerIds::new(controller.clone(), registration.clone())),
             controller,
+            controller_contact: ControllerContact::new(options.controllers.clone()),
             connection_limits,
             open_connections: OpenConnections::default(),
             admission: Admission::default(),
             memory: RequestMemory::new(options.queued_max_bytes),
-            followers: Followers::new(registration.clone(), image.clone(), options.dialer.clone(), window),
+            followers: Followers::new(
+                links.clone(),
+                registration.clone(),
+                image.clone(),
+                options.dialer.clone(),
+                window,
+            ),
             registration,
             peers: Peers::new(options.dialer.clone(), image.clone()),
+            links,
             verified_partitions: VerifiedPartitions::default(),
             consumed: ArcSwap::default(),
             metrics: BrokerMetrics::default(),
@@ -189,6 +202,7 @@ impl BrokerState {
             _ if *self.published.borrow() == MetadataOffset::ZERO => {
                 "not caught up with the metadata log yet"
             }
+            AdmissionPhase::Isolated => "cut off from the cluster, with no session with an active controller",
             _ if self.controller.node().is_none() => "no session with an active controller",
             _ if !self.is_active() => "fenced by the controller",
             AdmissionPhase::Starting => "waiting for the metadata that unfence it",

@@ -44,8 +44,25 @@ const ALWAYS_SERVED: &[&str] = &[
     "/vltava.v1.Condition/",
 ];
 
+/// Also served while the broker is isolated. The handlers of `Log` refuse what may have moved elsewhere.
+const SERVED_IN_ISOLATION: &[&str] = &[
+    "/vltava.v1.Log/Append",
+    "/vltava.v1.Log/Consume",
+    "/vltava.v1.Log/Fetch",
+    "/vltava.v1.Log/ListOffsets",
+    "/vltava.v1.Log/Metadata",
+    "/vltava.v1.Log/Produce",
+    // Logins, and the node's console.
+    "/vltava.v1.Access/",
+    "/vltava.v1.Activity/",
+];
+
 fn is_always_served(path: &str) -> bool {
-    ALWAYS_SERVED.iter().any(|known| match known.ends_with(['.', '/']) {
+    is_listed(ALWAYS_SERVED, path)
+}
+
+fn is_listed(list: &[&str], path: &str) -> bool {
+    list.iter().any(|known| match known.ends_with(['.', '/']) {
         true => path.starts_with(known),
         false => path == *known,
     })
@@ -93,7 +110,12 @@ where
 
     fn call(&mut self, request: Request<A>) -> Self::Future {
         let is_client = !is_always_served(request.uri().path());
-        if is_client && let Err(refusal) = self.state.admit_client() {
+        let survives_isolation = is_listed(SERVED_IN_ISOLATION, request.uri().path());
+        let is_exempt = survives_isolation && self.state.admission.is_isolated();
+        if is_client
+            && !is_exempt
+            && let Err(refusal) = self.state.admit_client()
+        {
             return Box::pin(ready(Ok(status::from_refusal(refusal).into_http())));
         }
         let state = self.state.clone();
@@ -101,7 +123,7 @@ where
         Box::pin(async move {
             let response = handling.await?;
             Ok(match is_client {
-                true => response.map(|body| Body::new(ClientBody::new(body, state))),
+                true => response.map(|body| Body::new(ClientBody::new(body, &state, survives_isolation))),
                 false => retriable_without_metadata(&state, response),
             })
         })
@@ -119,8 +141,8 @@ fn retriable_without_metadata(state: &BrokerState, response: Response<Body>) -> 
     }
 }
 
-/// The body of a response to a client. It ends with an error when the broker leaves the cluster, since
-/// streams would otherwise continue on stale metadata.
+/// The body of a response to a client. It ends with an error when the broker leaves the cluster or is
+/// isolated, since streams would otherwise continue on stale metadata.
 struct ClientBody {
     body: Body,
     left: Pin<Box<dyn Future<Output = ()> + Send>>,
@@ -128,8 +150,13 @@ struct ClientBody {
 }
 
 impl ClientBody {
-    fn new(body: Body, state: Arc<BrokerState>) -> Self {
-        Self { body, left: Box::pin(admission::wait_until_left(state.admission.phases())), has_ended: false }
+    fn new(body: Body, state: &BrokerState, survives_isolation: bool) -> Self {
+        let phases = state.admission.phases();
+        let left: Pin<Box<dyn Future<Output = ()> + Send>> = match survives_isolation {
+            true => Box::pin(admission::wait_until_left(phases)),
+            false => Box::pin(admission::wait_until_not_serving(phases)),
+        };
+        Self { body, left, has_ended: false }
     }
 }
 
@@ -166,7 +193,7 @@ impl http_body::Body for ClientBody {
 }
 
 fn trailers() -> HeaderMap {
-    let message = "the broker has left the cluster: ask another broker";
+    let message = "the broker has left the cluster or is cut off from it: ask another broker";
     let refusal = Refusal::new(ErrorCode::BrokerNotAvailable, message);
     let mut headers = std::mem::take(status::from_refusal(refusal).into_http::<()>().headers_mut());
     headers.remove(CONTENT_TYPE);

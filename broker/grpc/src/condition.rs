@@ -1,6 +1,6 @@
 //! The `Condition` service: early warnings for operators, from this broker and collected from the others.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
@@ -117,7 +117,9 @@ async fn describe_remote(
         let mut broker = ConditionClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         broker.describe_brokers(DescribeBrokersRequest { here: true }).await
     };
-    let response = state.peers.request(node, timeout, call).await?;
+    // A broker that leads nothing has no followers that would notice it.
+    let response =
+        state.peers.request(node, timeout, call).await.inspect_err(|_| state.links.suspect(node))?;
     let found = response.brokers.into_iter().find(|found| found.broker_id == node.get());
     found.ok_or_else(|| {
         let message = format!("another broker responds at the address of broker {node}");
@@ -146,7 +148,21 @@ fn describe_local(services: &Services) -> BrokerCondition {
         remote_requests: tiering::status::requests(state),
         catalog_error: tiering::status::catalog_error(state).unwrap_or_default(),
         store_identity_error: tiering::status::identity_error(state).unwrap_or_default(),
-        ..BrokerCondition::default()
+        unreachable_brokers: state.links.unreachable().into_iter().map(NodeId::get).collect(),
+        follower_latencies: state
+            .links
+            .ack_latencies(Instant::now())
+            .into_iter()
+            .map(follower_latency)
+            .collect(),
+        is_leaving_isr: state.image().broker_config(state.node_id).is_leaving_isr,
+    }
+}
+
+fn follower_latency((follower, median): (NodeId, Duration)) -> v1::FollowerLatency {
+    v1::FollowerLatency {
+        broker_id: follower.get(),
+        median_ms: u64::try_from(median.as_millis()).unwrap_or(u64::MAX),
     }
 }
 

@@ -24,6 +24,10 @@ pub fn build_response(
     caller: &Caller,
     request: &MetadataRequest,
 ) -> Result<MetadataResponse, Refusal> {
+    // The list of brokers stays available: it tells a client whom else to ask.
+    if !request.brokers_only && state.admission.is_isolated() {
+        state.admit_client()?;
+    }
     let image = state.image();
     let names = if request.brokers_only { &[][..] } else { &request.topics[..] };
     if image.offset() == MetadataOffset::ZERO || lacks_topic(&image, caller, names) {

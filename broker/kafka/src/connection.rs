@@ -100,6 +100,7 @@ pub async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>,
                 }
                 RequestError::Idle
                 | RequestError::Muted
+                | RequestError::Isolated
                 | RequestError::SessionExpired
                 | RequestError::ReauthenticationFailed(_) => {
                     tracing::debug!(client, "closing a Kafka client's connection: {cause}")
@@ -193,6 +194,11 @@ async fn read_requests(
                             .await;
                     peer.apply_login_step(reply, next)
                 }
+                (RequestRole::Request, _)
+                    if !is_served_in_isolation(key) && state.admission.is_isolated() =>
+                {
+                    return Err(RequestError::Isolated);
+                }
                 (RequestRole::Request, Some(request)) => {
                     if waits_for_other_members(key) {
                         shared_permits.clear();
@@ -249,6 +255,12 @@ async fn next_length(
             Err(_) => {}
         }
     }
+}
+
+/// These requests are refused partition by partition. For the others, such as Metadata, only a closed
+/// connection makes every client turn to another broker.
+fn is_served_in_isolation(key: ApiKey) -> bool {
+    matches!(key, ApiKey::Produce | ApiKey::Fetch | ApiKey::ListOffsets)
 }
 
 /// Whether the response may wait for other members of a group. Such a request must not hold memory that those

@@ -33,6 +33,8 @@ pub enum RequestError {
     TooLong { name: &'static str, length: usize },
     #[error("a request for {0} partitions, while others take the memory that it needs")]
     TooManyPartitions(usize),
+    #[error("this broker is cut off from the cluster")]
+    Isolated,
     #[error("silent for longer than connections.max.idle.ms")]
     Idle,
     #[error("its quotas throttle it for longer than connections.max.idle.ms")]

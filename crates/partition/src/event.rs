@@ -342,6 +342,9 @@ pub enum Event {
         proposal: ProposalId,
         outcome: IsrOutcome,
     },
+    /// The broker is cut off from the cluster. A leader fails its waiting requests, so that their clients
+    /// look for its successor. It keeps its role, because a pending ISR change may still take effect.
+    Isolated,
     /// A client deletes old records.
     DeleteRecords {
         /// Repeated in the response.

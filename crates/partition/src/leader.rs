@@ -82,7 +82,7 @@ impl Leader {
         self.review(ctx);
     }
 
-    fn fail_pending(&mut self, ctx: &mut Context, code: ErrorCode) {
+    pub(crate) fn fail_pending(&mut self, ctx: &mut Context, code: ErrorCode) {
         for queue in [&mut self.uncommitted, &mut self.unsynced] {
             while let Some(pending) = queue.pop_first() {
                 ctx.refuse(pending.token, code);

@@ -109,6 +109,11 @@ impl Partition {
                 });
             }
             Event::IsrResponse { proposal, outcome } => self.on_isr_response(proposal, outcome, now, effects),
+            Event::Isolated => self.with_role(now, effects, |ctx, role| {
+                if let Role::Leader(leader) = role {
+                    leader.fail_pending(ctx, NOT_LEADER);
+                }
+            }),
             Event::LogStartMoved { log_start } => self.log.advance_start(log_start),
             Event::DeleteRecords { token, before } => self.delete_records(token, before, now, effects),
             Event::Durable(up_to) => {

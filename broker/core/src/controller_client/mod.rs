@@ -6,6 +6,7 @@
 //! | [`read_index`] | waits until this broker's metadata include all that was committed before a question |
 //! | [`producer_ids`] | producer ids from blocks that the controller grants |
 
+pub mod contact;
 pub mod controller_channel;
 pub mod producer_ids;
 pub mod read_index;

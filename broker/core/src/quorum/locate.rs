@@ -38,6 +38,10 @@ pub struct ActiveController {
 pub struct Locator {
     configured: BTreeSet<String>,
     known: BTreeSet<String>,
+    /// The voters according to the controller with the newest log.
+    voters: Vec<String>,
+    /// The term and index at which that log ends.
+    voters_position: Option<(u64, u64)>,
     dialer: Dialer,
     outage: Outage,
 }
@@ -45,7 +49,18 @@ pub struct Locator {
 impl Locator {
     pub fn new(configured: &[String], dialer: Dialer) -> Self {
         let configured: BTreeSet<String> = configured.iter().cloned().collect();
-        Self { known: configured.clone(), configured, dialer, outage: Outage::default() }
+        Self {
+            known: configured.clone(),
+            voters: configured.iter().cloned().collect(),
+            voters_position: None,
+            configured,
+            dialer,
+            outage: Outage::default(),
+        }
+    }
+
+    pub fn voters(&self) -> &[String] {
+        &self.voters
     }
 
     /// Queries every known controller; the response with the highest term wins. `None` if none knows a
@@ -105,6 +120,11 @@ impl Locator {
     }
 
     fn remember(&mut self, response: &IdentifyResponse) {
+        let position = response.last_log.as_ref().map(|last| (last.term, last.index));
+        if position >= self.voters_position && !response.voters.is_empty() {
+            self.voters_position = position;
+            self.voters = response.voters.iter().take(KNOWN_MAX).map(|voter| voter.address.clone()).collect();
+        }
         for voter in &response.voters {
             if self.known.len() < KNOWN_MAX && !voter.address.is_empty() {
                 self.known.insert(voter.address.clone());

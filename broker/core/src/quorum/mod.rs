@@ -8,5 +8,6 @@ pub mod deleted_topics;
 pub mod isr;
 pub mod locate;
 pub mod reconcile;
+mod round_trips;
 pub mod session;
 pub mod survey;

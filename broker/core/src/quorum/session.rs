@@ -13,7 +13,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 use vltava_metadata::METADATA_VERSION;
-use vltava_model::{Backoff, BrokerEpoch, ClusterId, ErrorCode, Level, LevelRange, MetadataOffset};
+use vltava_model::{Backoff, BrokerEpoch, ClusterId, ErrorCode, Level, LevelRange, MetadataOffset, NodeId};
 use vltava_proto::status;
 use vltava_proto::v1::controller_client::ControllerClient;
 use vltava_proto::v1::{
@@ -24,6 +24,7 @@ use vltava_storage::hang_detection::{DiskStatus, HangDetector};
 
 use super::locate::{ActiveController, Locator};
 use super::reconcile::FeedEvent;
+use super::round_trips::RoundTrips;
 use crate::channel::{self, MAX_MESSAGE_BYTES};
 use crate::clock::wall_ms;
 use crate::configs;
@@ -60,11 +61,9 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
     let mut hang_detector = HangDetector::new(stall_max(&state));
     loop {
         wait_while_disk_hangs(&state, &mut hang_detector).await;
-        if let Some(located) = locator
-            .locate(state.known_cluster_id())
-            .await
-            .filter(|found| found.term >= max_term.load(Ordering::Relaxed))
-        {
+        let located = locator.locate(state.known_cluster_id()).await;
+        state.controller_contact.set_voters(locator.voters().to_vec());
+        if let Some(located) = located.filter(|found| found.term >= max_term.load(Ordering::Relaxed)) {
             let started = Instant::now();
             let ended = session(&state, &located, &feed, &mut control, &max_term, &mut hang_detector).await;
             state.controller.set(None);
@@ -200,6 +199,8 @@ async fn session(
 
     let mut timing = SessionTiming::of(registered.heartbeat_interval_ms, registered.session_timeout_ms);
     let mut beat = heartbeat_timer(Instant::now(), timing);
+    let began = Instant::now();
+    let mut round_trips = RoundTrips::default();
     let mut last_message = Instant::now();
     let mut published = state.metadata_published();
     let mut failures = state.directories.failures();
@@ -211,11 +212,15 @@ async fn session(
                 if let controller_message::Message::Heartbeat(reply) = &message
                     && reply.heartbeat_interval_ms > 0
                 {
+                    if let Some(sent_ms) = reply.heartbeat_sent_ms {
+                        round_trips.record(sent_ms, elapsed_ms(began));
+                    }
                     let now = SessionTiming::of(reply.heartbeat_interval_ms, reply.session_timeout_ms);
                     if std::mem::replace(&mut timing, now) != now {
                         beat = heartbeat_timer(last_message + timing.heartbeat, timing);
                     }
                 }
+                state.controller_contact.record_message(timing.timeout);
                 handle_message(state, feed, control, message)?;
             }
             _ = beat.tick() => {
@@ -225,22 +230,22 @@ async fn session(
                 if last_message.elapsed() > timing.timeout {
                     return Err(Status::unavailable("the controller has been silent for a whole session"));
                 }
-                send(&out, heartbeat(state, control))?;
+                send(&out, heartbeat(state, control, began, &round_trips))?;
             }
             // Changes that the controller waits for are sent at once.
             changed = published.changed(), if !state.is_active() => {
                 if changed.is_ok() && *published.borrow_and_update() >= target_high {
-                    send(&out, heartbeat(state, control))?;
+                    send(&out, heartbeat(state, control, began, &round_trips))?;
                 }
             }
             changed = control.wants_shutdown.changed() => {
                 if changed.is_ok() {
-                    send(&out, heartbeat(state, control))?;
+                    send(&out, heartbeat(state, control, began, &round_trips))?;
                 }
             }
             changed = failures.changed() => {
                 if changed.is_ok() {
-                    send(&out, heartbeat(state, control))?;
+                    send(&out, heartbeat(state, control, began, &round_trips))?;
                 }
             }
         }
@@ -312,7 +317,16 @@ fn registration(state: &BrokerState) -> RegisterBroker {
     }
 }
 
-fn heartbeat(state: &BrokerState, control: &SessionControl) -> broker_message::Message {
+fn elapsed_ms(since: Instant) -> u64 {
+    u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
+}
+
+fn heartbeat(
+    state: &BrokerState,
+    control: &SessionControl,
+    session_began: Instant,
+    round_trips: &RoundTrips,
+) -> broker_message::Message {
     broker_message::Message::Heartbeat(Heartbeat {
         metadata_offset: state.image().offset().get(),
         wants_shutdown: *control.wants_shutdown.borrow(),
@@ -322,7 +336,9 @@ fn heartbeat(state: &BrokerState, control: &SessionControl) -> broker_message::M
             .map(|id| id.to_bytes().to_vec().into())
             .collect(),
         wall_clock_ms: Some(wall_ms()),
-        ..Heartbeat::default()
+        sent_ms: Some(elapsed_ms(session_began)),
+        round_trip_ms: round_trips.shortest_ms(),
+        unreachable_brokers: state.links.unreachable().into_iter().map(NodeId::get).collect(),
     })
 }
 

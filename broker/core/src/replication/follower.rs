@@ -28,6 +28,7 @@ use vltava_transport::{Dialer, WithResponses};
 
 use crate::channel::broker_address;
 use crate::channel::{self, MAX_MESSAGE_BYTES};
+use crate::links::Links;
 use crate::registration::Registration;
 use crate::replication_window::{ReleasedBytes, WindowPermit};
 use crate::shard::command::{Command, LeaderResponse, LeaderStart};
@@ -90,6 +91,7 @@ struct FollowerContext {
     /// Numbers the connections to all leaders, so that a leader can recognise a late message of an earlier
     /// one as stale.
     connections: AtomicU64,
+    links: Arc<Links>,
     registration: Arc<Registration>,
     /// Has the leaders' addresses.
     image: Arc<ArcSwap<Image>>,
@@ -128,6 +130,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Followers {
     /// The streams' tasks will run on the caller's runtime.
     pub fn new(
+        links: Arc<Links>,
         registration: Arc<Registration>,
         image: Arc<ArcSwap<Image>>,
         dialer: Dialer,
@@ -135,7 +138,8 @@ impl Followers {
     ) -> Self {
         let streams = Mutex::default();
         let connections = AtomicU64::new(0);
-        let context = Arc::new(FollowerContext { streams, connections, registration, image, dialer, window });
+        let context =
+            Arc::new(FollowerContext { streams, connections, links, registration, image, dialer, window });
         Self { context, runtime: tokio::runtime::Handle::current() }
     }
 
@@ -263,6 +267,7 @@ async fn run(stream: Arc<Stream>, context: Arc<FollowerContext>) {
             Ok(StreamEnd::Closed) => return,
             Err(status) => {
                 tracing::debug!(leader = %stream.leader, %status, "replication stream lost");
+                context.links.suspect(stream.leader);
                 tokio::time::sleep(backoff.next_delay()).await;
             }
         }

@@ -111,6 +111,9 @@ pub fn partition(
     partition: PartitionIndex,
 ) -> Result<PartitionHandle, Refusal> {
     let handle = any_partition(state, caller, operation, requested, partition)?;
+    if handle.shared().is_isolated() {
+        return Err(explain(state, handle.partition(), ErrorCode::NotLeaderOrFollower));
+    }
     if handle.shared().is_restoring() && matches!(operation, Operation::Read | Operation::Write) {
         let message = format!(
             "topic '{}' is being restored: wait for `vltava backup restore` to end, or run it again",
@@ -165,6 +168,16 @@ pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) 
     let name =
         image.topic(partition.topic).map_or_else(|| partition.topic.to_string(), |t| t.name.to_string());
     let what = format!("{name}-{}", partition.partition);
+    if code == ErrorCode::NotLeaderOrFollower
+        && state.partition(partition).is_some_and(|it| it.shared().is_isolated())
+    {
+        // The leader in the image would send the client back into the isolated part of the cluster.
+        let node = state.node_id;
+        return Refusal::new(
+            code,
+            format!("node {node} is cut off from the cluster: ask another broker who leads {what}"),
+        );
+    }
     let message = match code {
         ErrorCode::NotLeaderOrFollower => match leader {
             // Shards act on a change before its image is published.

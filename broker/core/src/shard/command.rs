@@ -226,6 +226,10 @@ pub enum Command {
         partitions: Vec<TopicPartition>,
         done: oneshot::Sender<()>,
     },
+    /// Fails the appends that wait for followers. Sent after [`PartitionShared::set_isolated`].
+    Isolated {
+        partition: TopicPartition,
+    },
     /// Deletes records below an offset, or below the high watermark.
     DeleteRecords {
         partition: TopicPartition,

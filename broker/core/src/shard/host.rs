@@ -1,5 +1,6 @@
 //! One partition on its shard: its state machine, its log, and the requests waiting for it.
 
+mod ack_timer;
 mod effects;
 mod flush;
 mod maintenance;
@@ -8,7 +9,7 @@ mod tiering;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -21,6 +22,7 @@ use vltava_partition::{
     ReplicaRole, RequestToken, Time,
 };
 
+use self::ack_timer::AckTimer;
 use self::flush::{EpochSaveState, FlushState};
 use super::command::{Assign, LeaderResponse, LeaderStart, ProduceAck, ProduceFailure, Subscribe};
 use super::convert::{are_contiguous, assignment, local_log, log_config, settings};
@@ -47,6 +49,7 @@ struct Subscriber {
     subscription: RequestToken,
     slot: u32,
     wake: Arc<WakeSet>,
+    ack_timer: AckTimer,
 }
 
 /// Whether the effects of a step have succeeded so far.
@@ -301,6 +304,9 @@ impl Host {
         }
         let has_log_start_moved = offsets.log_start != self.shared.local_log_start();
         let grew = offsets.log_end != self.shared.log_end();
+        if grew {
+            self.start_ack_timers(offsets.log_end, turn.now);
+        }
         if offsets.high_watermark != self.shared.high_watermark() {
             self.log.commit(offsets.high_watermark);
         }
@@ -333,8 +339,28 @@ impl Host {
     }
 
     pub fn follower_progress(&mut self, turn: &mut Turn<'_>, progress: FollowerProgress, log_start: Offset) {
+        self.stop_ack_timer(turn, &progress);
         self.follower_starts.insert(progress.follower.node, log_start);
         self.step(turn, Event::FollowerProgress(progress), Payload::default());
+    }
+
+    /// A follower that is catching up is not timed, because its latency is that of its backlog.
+    fn start_ack_timers(&mut self, log_end: Offset, now: Time) {
+        for Subscriber { follower, ack_timer, .. } in &mut self.subscribers {
+            if ack_timer.is_due(now) && self.machine.may_be_in_sync(*follower) {
+                ack_timer.start(log_end, now);
+            }
+        }
+    }
+
+    fn stop_ack_timer(&mut self, turn: &Turn<'_>, progress: &FollowerProgress) {
+        let follower = progress.follower.node;
+        let replicated = if self.assign.config.is_synced() { progress.durable_end } else { progress.log_end };
+        if let Some(subscriber) = self.subscribers.iter_mut().find(|it| it.follower == follower)
+            && let Some(latency) = subscriber.ack_timer.stop(replicated, turn.now)
+        {
+            turn.state.links.record_ack(follower, latency, Instant::now());
+        }
     }
 
     /// Completes deletions that every in-sync replica has applied, or that have timed out.

@@ -67,6 +67,7 @@ pub struct PartitionShared {
     /// Whether its topic is deleted and kept.
     is_deleted: AtomicBool,
     is_restoring: AtomicBool,
+    is_isolated: AtomicBool,
     role: ArcSwap<ReplicaRole>,
     log_start: AtomicU64,
     high_watermark: AtomicU64,
@@ -88,6 +89,7 @@ impl PartitionShared {
             traffic: Traffic::of(topic),
             is_deleted: AtomicBool::new(false),
             is_restoring: AtomicBool::new(false),
+            is_isolated: AtomicBool::new(false),
             role: ArcSwap::from_pointee(ReplicaRole::Offline),
             log_start: AtomicU64::new(0),
             high_watermark: AtomicU64::new(0),
@@ -129,6 +131,18 @@ impl PartitionShared {
 
     pub fn set_restoring(&self, is_restoring: bool) {
         self.is_restoring.store(is_restoring, Ordering::Release);
+    }
+
+    /// Whether this broker is cut off, and the partition may have a leader that it does not know of. The
+    /// replica keeps its role, but serves no clients.
+    pub fn is_isolated(&self) -> bool {
+        self.is_isolated.load(Ordering::Acquire)
+    }
+
+    /// Wakes readers, so that they notice.
+    pub fn set_isolated(&self, is_isolated: bool) {
+        self.is_isolated.store(is_isolated, Ordering::Release);
+        self.moved.notify_waiters();
     }
 
     /// `topic-partition`, for log lines.

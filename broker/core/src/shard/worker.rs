@@ -307,6 +307,9 @@ impl Worker {
                 self.remove(&partitions);
                 let _ = done.send(());
             }
+            Command::Isolated { partition } => {
+                self.with_host(partition, |host, turn| host.step(turn, Event::Isolated, Payload::default()));
+            }
             Command::DeleteRecords { partition, before, reply } => {
                 if self.hosts.contains_key(&partition) {
                     self.with_host(partition, |host, turn| host.delete_records(turn, before, reply));

@@ -230,3 +230,13 @@ fn a_follower_that_cannot_append_notifies_each_leader_until_it_can() {
     assert!(matches!(effects[..], [Effect::Subscribe { leader, .. }] if leader == node(3)), "{effects:?}");
     assert_eq!(harness.step(Event::AppendStatusChanged(AppendStatus::Writable)), []);
 }
+
+#[test]
+fn an_isolated_leader_fails_waiting_requests_and_can_continue_in_its_epoch() {
+    let mut harness = leader(2, &[1, 2], &[2]);
+    let (token, _) = harness.produce(1, Acks::All);
+    harness.sync();
+    assert_eq!(response(&harness.step(Event::Isolated), token), Some(Err(ErrorCode::NotLeaderOrFollower)));
+    assert_eq!(response(&harness.progress(2, 5, 11), token), None);
+    assert_eq!(harness.high_watermark(), 11);
+}

@@ -308,6 +308,7 @@ impl Host {
                     subscription: token,
                     slot: request.slot,
                     wake: request.wake.clone(),
+                    ack_timer: Default::default(),
                 });
                 SubscribeOutcome::Accepted { from, high_watermark, log_start, reader: self.reader.clone() }
             }

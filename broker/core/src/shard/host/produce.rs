@@ -18,6 +18,11 @@ use crate::shard::turn::{Shortage, Turn};
 impl Host {
     /// Takes requests from the front: as many as can be appended together, and at least one.
     pub fn produce(&mut self, turn: &mut Turn<'_>, requests: &mut VecDeque<Produce>) {
+        if self.shared.is_isolated() {
+            return requests
+                .drain(..)
+                .for_each(|request| refuse(request.reply, ErrorCode::NotLeaderOrFollower));
+        }
         if self.is_leader() && !turn.state.directories.has_room(self.directory) {
             for request in requests.drain(..) {
                 turn.state.metrics.refused_full_disk.add(1);
