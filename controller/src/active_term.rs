@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use vltava_metadata::{BrokerState, Image};
-use vltava_model::NodeId;
+use vltava_model::{BrokerEpoch, NodeId};
 use vltava_proto::v1::BrokerClock;
 
 use crate::clocks::BrokerClocks;
@@ -115,6 +115,13 @@ impl ActiveTerm {
     pub(crate) fn mark_unreachable(&self, node: NodeId) {
         self.liveness().mark_unreachable(node, self.now());
         self.deadline_changed.notify_one();
+    }
+
+    pub(crate) fn record_step_down(&self, node: NodeId, broker_epoch: BrokerEpoch) {
+        let backoff = self.liveness().reachability.record_step_down(node, broker_epoch, self.now());
+        if let Some(backoff) = backoff {
+            tracing::warn!(broker = %node, ?backoff, "a leader has stepped down: its preferred elections are postponed");
+        }
     }
 
     /// Waits until [`Self::next_deadline`] may have moved closer. Only one task may wait.

@@ -41,6 +41,7 @@ pub mod options;
 pub mod placement;
 pub mod queue;
 mod raft;
+pub mod reachability;
 pub mod reassignment;
 mod services;
 mod session;

@@ -5,17 +5,23 @@
 //! timeout. A newly active controller gives every broker a full session timeout, since it has heard from
 //! none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use vltava_model::{IncarnationId, LevelRange, NodeId};
+
+use crate::reachability::Reachability;
+
+/// A broker that reconnects opens one connection to find the active controller and one for the session. Each
+/// takes a round trip for TCP, one for TLS and one for the request.
+const RECONNECT_ROUND_TRIPS: u32 = 6;
 
 /// How long a broker may be silent before it is fenced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SessionTimeouts {
     /// After a heartbeat (`broker.session.timeout.ms`).
     pub session: Duration,
-    /// After a session closed.
+    /// After a session closed, in addition to the round trips that a new session takes.
     pub closed: Duration,
 }
 
@@ -48,6 +54,8 @@ struct BrokerSession {
     announced_timeout: Duration,
     /// The feature levels that the process reported in this session.
     levels: Option<LevelRange>,
+    /// As the process has measured it; zero if it has not.
+    round_trip: Duration,
 }
 
 /// The sessions of all brokers.
@@ -56,6 +64,7 @@ pub struct Liveness {
     timeouts: SessionTimeouts,
     brokers: BTreeMap<NodeId, BrokerSession>,
     sessions: u64,
+    pub reachability: Reachability,
 }
 
 impl Liveness {
@@ -72,12 +81,14 @@ impl Liveness {
             last_contact: now,
             deadline,
             announced_timeout: timeouts.session,
+            round_trip: Duration::ZERO,
             levels: None,
         };
         Self {
             timeouts,
             brokers: brokers.into_iter().map(|(node, process)| (node, expected(process))).collect(),
             sessions: 0,
+            reachability: Reachability::default(),
         }
     }
 
@@ -88,6 +99,8 @@ impl Liveness {
         let announced_timeout = self.timeouts.session;
         let state = SessionState::Open(session);
         let deadline = now + announced_timeout;
+        let earlier = self.brokers.get(&node).filter(|entry| entry.incarnation == incarnation);
+        let round_trip = earlier.map_or(Duration::ZERO, |entry| entry.round_trip);
         self.brokers.insert(
             node,
             BrokerSession {
@@ -96,6 +109,7 @@ impl Liveness {
                 last_contact: now,
                 deadline,
                 announced_timeout,
+                round_trip,
                 levels: None,
             },
         );
@@ -139,6 +153,13 @@ impl Liveness {
         }
     }
 
+    /// Records the round-trip time from a heartbeat.
+    pub fn set_round_trip(&mut self, node: NodeId, round_trip: Duration) {
+        if let Some(entry) = self.brokers.get_mut(&node) {
+            entry.round_trip = round_trip;
+        }
+    }
+
     /// Closes a session. Does nothing if a later one is open.
     pub fn disconnected(&mut self, node: NodeId, session: SessionId, now: Duration) {
         let grace = now + self.timeouts.closed;
@@ -146,7 +167,7 @@ impl Liveness {
             && entry.state == SessionState::Open(session)
         {
             entry.state = SessionState::Closed;
-            entry.deadline = grace.min(entry.deadline);
+            entry.deadline = (grace + entry.round_trip * RECONNECT_ROUND_TRIPS).min(entry.deadline);
         }
     }
 
@@ -198,6 +219,7 @@ impl Liveness {
     /// refused, which ends it.
     pub fn forget(&mut self, node: NodeId) {
         self.brokers.remove(&node);
+        self.reachability.report(node, BTreeSet::new());
     }
 }
 
@@ -295,6 +317,22 @@ mod tests {
         table.set_session_timeout(ms(9_000));
         assert!(table.heartbeat(NODE, session, ms(1_200)));
         assert_eq!(expired(&table, 10_199), []);
+    }
+
+    #[test]
+    fn the_grace_period_grows_with_the_round_trip_time_up_to_the_session_timeout() {
+        let mut table = Liveness::default();
+        let session = table.connected(NODE, PROCESS, ms(0));
+        table.set_round_trip(NODE, ms(100));
+        table.disconnected(NODE, session, ms(0));
+        assert_eq!(table.next_deadline(), Some(ms(750)));
+        let session = table.connected(NODE, PROCESS, ms(500));
+        table.disconnected(NODE, session, ms(500));
+        assert_eq!(table.next_deadline(), Some(ms(1_250)), "the measurement outlasts its session");
+        let session = table.connected(NODE, PROCESS, ms(1_000));
+        table.set_round_trip(NODE, ms(u32::MAX.into()));
+        table.disconnected(NODE, session, ms(1_000));
+        assert_eq!(table.next_deadline(), Some(ms(4_000)));
     }
 
     #[test]

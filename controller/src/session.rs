@@ -219,7 +219,20 @@ impl Sessions {
                 return Err(SessionEnd::Error(status::detail(ErrorCode::StaleBrokerEpoch, text)));
             }
             session.active_term.record_wall_clock(node, heartbeat.wall_clock_ms);
+            self.record_links(session, &heartbeat);
             newest.send_replace(Some((heartbeat, timing)));
+        }
+    }
+
+    fn record_links(&self, session: &Session, heartbeat: &Heartbeat) {
+        let node = session.sender.node;
+        let image = self.published.image();
+        let reported = heartbeat.unreachable_brokers.iter().copied().map(NodeId::new);
+        let unreachable = reported.filter(|other| image.broker(*other).is_some()).collect();
+        let mut liveness = session.active_term.liveness();
+        liveness.reachability.report(node, unreachable);
+        if heartbeat.round_trip_ms > 0 {
+            liveness.set_round_trip(node, Duration::from_millis(heartbeat.round_trip_ms.into()));
         }
     }
 
@@ -237,6 +250,7 @@ impl Sessions {
             let reply = HeartbeatReply {
                 heartbeat_interval_ms: millis(timing.heartbeat_interval),
                 session_timeout_ms: millis(timing.session_timeout),
+                heartbeat_sent_ms: heartbeat.sent_ms,
                 ..self.handle_heartbeat(session, heartbeat).await?
             };
             self.send(session, controller_message::Message::Heartbeat(reply)).await?;

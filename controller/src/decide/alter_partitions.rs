@@ -64,6 +64,14 @@ pub fn decide(
     Ok(Decision { records, response: AlterPartitionsResponse { partitions, stamp: None } })
 }
 
+/// Whether the leader has given up a partition with this request.
+pub fn has_stepped_down(request: &AlterPartitionsRequest, response: &AlterPartitionsResponse) -> bool {
+    request.partitions.iter().zip(&response.partitions).any(|(proposal, result)| {
+        result.partition.is_some()
+            && proposal.new_isr.iter().all(|member| member.broker_id != request.broker_id)
+    })
+}
+
 struct AlterOutcome {
     of: TopicPartition,
     /// The state after the request.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
-use vltava_model::{ClusterId, DirectoryId, ErrorCode};
+use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, ErrorCode, NodeId};
 use vltava_proto::status::status;
 use vltava_proto::v1::controller_server::Controller;
 use vltava_proto::v1::{
@@ -55,11 +55,16 @@ impl Controller for ControllerService {
         request: Request<AlterPartitionsRequest>,
     ) -> Result<Response<AlterPartitionsResponse>, Status> {
         admit(&request, Operation::ClusterAction)?;
-        let request = request.into_inner();
+        let request = Arc::new(request.into_inner());
+        let queued = request.clone();
         let active_term = self.sessions.queue.active().map_err(|error| status_of(&error))?;
         let decided =
-            self.sessions.queue.decide(move |view| decide::alter_partitions::decide(view, &request)).await;
+            self.sessions.queue.decide(move |view| decide::alter_partitions::decide(view, &queued)).await;
         let mut response = decided.map_err(|error| status_of(&error))?.response;
+        if decide::alter_partitions::has_stepped_down(&request, &response) {
+            active_term
+                .record_step_down(NodeId::new(request.broker_id), BrokerEpoch::new(request.broker_epoch));
+        }
         response.stamp = Some(self.sessions.local.stamp(active_term.term));
         Ok(Response::new(response))
     }
@@ -159,7 +164,7 @@ impl Controller for ControllerService {
             directory_id: local.directory().to_bytes().to_vec().into(),
             cluster_id: local.cluster_bytes(),
             initialised: is_initialised,
-            leader_id: leader_state.leader(local.node()).map(vltava_model::NodeId::get),
+            leader_id: leader_state.leader(local.node()).map(NodeId::get),
             leader_address,
             voters: self.members.identities(),
             term: leader_state.term,
