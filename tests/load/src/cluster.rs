@@ -35,6 +35,8 @@ pub enum CoordinatorKey<'a> {
 pub struct Cluster {
     client_id: String,
     security: Security,
+    client_rack: Option<String>,
+    broker_racks: BTreeMap<i32, String>,
     bootstrap: Vec<String>,
     brokers: BTreeMap<i32, String>,
     /// `true` marks a leader as stale after an error: its next use fetches metadata first.
@@ -49,6 +51,8 @@ impl Cluster {
         Self {
             client_id: client_id.to_owned(),
             security: Security::default(),
+            client_rack: None,
+            broker_racks: BTreeMap::new(),
             bootstrap: servers.split(',').map(str::to_owned).collect(),
             brokers: BTreeMap::new(),
             leaders: BTreeMap::new(),
@@ -60,6 +64,20 @@ impl Cluster {
     #[must_use]
     pub fn secured(self, security: Security) -> Self {
         Self { security, ..self }
+    }
+
+    /// Sets `client.rack`, with which a consumer reads from followers.
+    #[must_use]
+    pub fn in_rack(self, rack: Option<&str>) -> Self {
+        Self { client_rack: rack.map(str::to_owned), ..self }
+    }
+
+    pub(crate) fn client_rack(&self) -> Option<&str> {
+        self.client_rack.as_deref()
+    }
+
+    pub(crate) fn broker_rack(&self, node: i32) -> Option<&str> {
+        self.broker_racks.get(&node).map(String::as_str)
     }
 
     async fn connect(&mut self, address: String) -> Result<Arc<Connection>, RequestError> {
@@ -116,6 +134,8 @@ impl Cluster {
             .iter()
             .map(|broker| (broker.node_id, format!("{}:{}", broker.host, broker.port)))
             .collect();
+        let racks = response.brokers.into_iter().filter_map(|broker| Some((broker.node_id, broker.rack?)));
+        self.broker_racks.extend(racks);
         for metadata in response.topics {
             RequestError::check(metadata.error_code)?;
             if TopicId::from_slice(&metadata.topic_id) != Some(topic.id) {

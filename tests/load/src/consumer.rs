@@ -1,4 +1,5 @@
-//! A consumer of assigned partitions. It uses fetch sessions, and fetches from one leader after the other.
+//! A consumer of assigned partitions. It uses fetch sessions, and fetches from one broker after the other:
+//! from the leaders, or from the followers that they redirect it to.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +14,9 @@ use vltava_kafka::messages::list_offsets_request::{
 use vltava_model::batch::{Batch, BatchError, Record};
 use vltava_model::{ErrorCode, Offset, TopicId};
 
-use crate::cluster::{Cluster, REQUEST_TIMEOUT};
+use crate::cluster::{Cluster, Leader, REQUEST_TIMEOUT};
 use crate::committed::{AbortedFilter, Isolation};
+use crate::read_replica::FetchRoute;
 use crate::{RequestError, Run, Topic};
 
 const FETCH: i16 = 17;
@@ -46,6 +48,9 @@ struct Position {
     next: Offset,
     /// The leader epoch of the last record read.
     last_epoch: i32,
+    /// The follower to fetch from. Like franz-go, the consumer keeps it when the leader changes, which exposes
+    /// it to followers that have yet to truncate their logs.
+    read_replica: Option<i32>,
 }
 
 /// The fetch session with one broker.
@@ -64,6 +69,7 @@ pub struct FetchedPartition {
     /// With `read_committed`, the last stable offset.
     pub high_watermark: Option<Offset>,
     pub log_start: Option<Offset>,
+    pub is_from_follower: bool,
 }
 
 impl Consumer {
@@ -88,7 +94,10 @@ impl Consumer {
             Start::Latest => self.list_offset(topic, index, -1).await?,
             Start::At(offset) => offset,
         };
-        self.positions.insert((topic.id, index), Position { topic: topic.clone(), next, last_epoch: -1 });
+        self.positions.insert(
+            (topic.id, index),
+            Position { topic: topic.clone(), next, last_epoch: -1, read_replica: None },
+        );
         Ok(next)
     }
 
@@ -139,9 +148,9 @@ impl Consumer {
         found
     }
 
-    /// Fetches from the next leader in turn. After an error all positions are unchanged.
+    /// Fetches from the next broker in turn. After an error all positions are unchanged.
     pub async fn poll(&mut self, wait: Duration) -> Result<Vec<FetchedPartition>, RequestError> {
-        let mut by_node = BTreeMap::<i32, Vec<(PartitionKey, i32)>>::new();
+        let mut by_node = BTreeMap::<i32, Vec<(PartitionKey, Leader)>>::new();
         let mut error = None;
         // Refresh each topic once, and only if one of its leaders is stale.
         let stale =
@@ -151,9 +160,12 @@ impl Consumer {
         for topic in stale.values() {
             error = self.cluster.refresh(topic).await.err().or(error);
         }
-        for (id, index) in self.positions.keys() {
+        for ((id, index), position) in &self.positions {
             match self.cluster.known_leader(*id, *index) {
-                Some(leader) => by_node.entry(leader.node).or_default().push(((*id, *index), leader.epoch)),
+                Some(leader) => {
+                    let node = position.read_replica.unwrap_or(leader.node);
+                    by_node.entry(node).or_default().push(((*id, *index), leader));
+                }
                 None => _ = error.get_or_insert(RequestError::Refused(ErrorCode::LeaderNotAvailable)),
             }
         }
@@ -176,24 +188,32 @@ impl Consumer {
                 )
             );
             if !is_session_error {
-                wanted.iter().for_each(|((topic, index), _)| self.cluster.invalidate_leader(*topic, *index));
+                wanted.iter().for_each(|(key, _)| self.return_to_leader(*key));
             }
         }
         result
     }
 
+    fn return_to_leader(&mut self, key: PartitionKey) {
+        self.cluster.invalidate_leader(key.0, key.1);
+        if let Some(position) = self.positions.get_mut(&key) {
+            position.read_replica = None;
+        }
+    }
+
     async fn fetch(
         &mut self,
         node: i32,
-        wanted: &[(PartitionKey, i32)],
+        wanted: &[(PartitionKey, Leader)],
         wait: Duration,
     ) -> Result<Vec<FetchedPartition>, RequestError> {
         let connection = self.cluster.node(node).await?;
-        let partition = |((topic, index), current_leader_epoch): &(PartitionKey, i32)| {
+        let leaders: BTreeMap<PartitionKey, Leader> = wanted.iter().copied().collect();
+        let partition = |((topic, index), leader): &(PartitionKey, Leader)| {
             let position = &self.positions[&(*topic, *index)];
             let requested = FetchPartition {
                 partition: *index as i32,
-                current_leader_epoch: *current_leader_epoch,
+                current_leader_epoch: leader.epoch,
                 fetch_offset: position.next.get() as i64,
                 last_fetched_epoch: position.last_epoch,
                 partition_max_bytes: MAX_BYTES,
@@ -225,6 +245,7 @@ impl Consumer {
             session_epoch: session.epoch,
             topics: topics.collect(),
             forgotten_topics_data: forgotten.collect(),
+            rack_id: self.cluster.client_rack().unwrap_or_default().to_owned(),
             ..FetchRequest::default()
         };
         let response = self.cluster.call(&connection, FETCH, &request, wait + REQUEST_TIMEOUT).await?;
@@ -236,14 +257,22 @@ impl Consumer {
         for topic in response.responses {
             let id = TopicId::from_slice(&topic.topic_id).unwrap_or_default();
             for data in topic.partitions {
-                read.extend(self.decode_partition((id, data.partition_index as usize), data));
+                let key = (id, data.partition_index as usize);
+                let leader = leaders.get(&key).map_or(node, |leader| leader.node);
+                read.extend(self.decode_partition(key, node, leader, data));
             }
         }
         Ok(read)
     }
 
     /// Decodes a partition's records, if it is still assigned.
-    fn decode_partition(&mut self, key: PartitionKey, data: PartitionData) -> Option<FetchedPartition> {
+    fn decode_partition(
+        &mut self,
+        key: PartitionKey,
+        broker: i32,
+        leader: i32,
+        data: PartitionData,
+    ) -> Option<FetchedPartition> {
         let position = self.positions.get_mut(&key)?;
         let partition = position.topic.partitions[key.1];
         let end = match self.isolation {
@@ -252,8 +281,14 @@ impl Consumer {
         };
         let high_watermark = optional_offset(end);
         let log_start = optional_offset(data.log_start_offset);
+        let route = FetchRoute { broker, leader, client_rack: self.cluster.client_rack() };
+        let is_from_follower = route.is_to_follower();
+        let redirect = data.preferred_read_replica;
+        let validity = route
+            .check(&data, self.cluster.broker_rack(redirect))
+            .map_err(|violation| RequestError::InvalidResponse(format!("broker {broker}: {violation}")));
         let mut filter = AbortedFilter::new(&data.aborted_transactions.unwrap_or_default());
-        let records = match RequestError::check(data.error_code) {
+        let records = match validity.and(RequestError::check(data.error_code)) {
             Ok(()) if data.diverging_epoch.epoch >= 0 => Err(RequestError::InvalidResponse(format!(
                 "committed records that were read up to {} in epoch {} are gone: the logs diverge at {} in \
                  epoch {}",
@@ -271,14 +306,18 @@ impl Consumer {
             Err(error) => Err(error),
         };
         match &records {
+            Ok(_) if redirect >= 0 => position.read_replica = (redirect != leader).then_some(redirect),
             Ok(_) => {}
+            Err(RequestError::Refused(ErrorCode::FencedLeaderEpoch)) => {
+                self.cluster.invalidate_leader(key.0, key.1)
+            }
             // Retried with the next leader.
             Err(RequestError::Refused(code)) if *code != ErrorCode::OffsetOutOfRange => {
-                self.cluster.invalidate_leader(key.0, key.1);
+                self.return_to_leader(key);
             }
             Err(_) => _ = self.positions.remove(&key),
         }
-        Some(FetchedPartition { partition, records, high_watermark, log_start })
+        Some(FetchedPartition { partition, records, high_watermark, log_start, is_from_follower })
     }
 }
 
@@ -313,7 +352,13 @@ impl Position {
 impl FetchedPartition {
     /// Records what `consumer` received, unless the partition has an error.
     pub(crate) fn record(&self, run: &Run, consumer: ClientRef, reading: Reading, invoked: At) {
-        let Self { partition, records: Ok(ref records), high_watermark, log_start } = *self else { return };
+        let Self { partition, records: Ok(ref records), high_watermark, log_start, is_from_follower } = *self
+        else {
+            return;
+        };
+        if is_from_follower {
+            run.note_follower_reads(records.len());
+        }
         run.record_poll(
             Poll { invoked, high_watermark, log_start, ..run.empty_poll(consumer, partition, reading) },
             records.iter().map(|record| (record.offset, record.key.as_deref(), record.value.as_deref())),

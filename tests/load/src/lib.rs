@@ -15,6 +15,7 @@
 //! | [`security`] | TLS and SASL |
 //! | [`cluster`] | leaders of partitions, coordinators of groups, connections to them |
 //! | [`producer`], [`consumer`] | records to and from partitions |
+//! | `read_replica` | the rules for redirects between a leader and its followers |
 //! | [`transactional`] | records and groups' offsets in transactions |
 //! | [`committed`] | filters out aborted records |
 //! | [`member`] | a member of a group |
@@ -30,6 +31,7 @@ mod memory_history;
 pub mod moves;
 mod page;
 pub mod producer;
+mod read_replica;
 mod run;
 pub mod security;
 pub mod share_consumer;

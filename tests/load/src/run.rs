@@ -49,6 +49,8 @@ pub struct Endpoints {
 pub struct Run {
     state: Arc<RunState>,
     is_stopped: Arc<AtomicBool>,
+    /// `client.rack` of the consumers that are created through this handle.
+    rack: Option<&'static str>,
 }
 
 struct RunState {
@@ -75,6 +77,7 @@ pub enum TopicUse {
 struct Progress {
     acked: u64,
     acked_by_kafka: u64,
+    follower_reads: u64,
     last_ack: At,
     longest_gap: Duration,
     /// When each partition last acknowledged a record; at first, when it was added.
@@ -97,13 +100,19 @@ impl Run {
     pub fn new(harness: Arc<dyn Harness>, endpoints: Endpoints, seed: u64) -> Self {
         let state =
             RunState { harness, endpoints, seed, topics: Mutex::default(), progress: Mutex::default() };
-        Self { state: Arc::new(state), is_stopped: Arc::default() }
+        Self { state: Arc::new(state), is_stopped: Arc::default(), rack: None }
     }
 
     /// The same run with a stop flag of its own, for workloads that end earlier than the others.
     #[must_use]
     pub fn with_own_stop(&self) -> Self {
-        Self { state: self.state.clone(), is_stopped: Arc::default() }
+        Self { is_stopped: Arc::default(), ..self.clone() }
+    }
+
+    /// The same run for workloads whose consumers set `client.rack`.
+    #[must_use]
+    pub fn in_rack(&self, rack: Option<&'static str>) -> Self {
+        Self { rack, ..self.clone() }
     }
 
     pub fn stop(&self) {
@@ -162,12 +171,16 @@ impl Run {
     pub fn grpc_client_with(&self, security: vltava_client::Security) -> Client {
         let servers = self.state.endpoints.grpc.split(',').map(str::to_owned).collect();
         let options = ClientOptions { servers, request_timeout: Duration::from_secs(30) };
-        Client::secured(options, security).expect("the harness gives valid addresses")
+        let client = Client::secured(options, security).expect("the harness gives valid addresses");
+        match self.rack {
+            Some(rack) => client.with_rack(rack),
+            None => client,
+        }
     }
 
     pub(crate) fn kafka_cluster(&self, client_id: &str) -> Cluster {
         let Endpoints { kafka, kafka_security, .. } = &self.state.endpoints;
-        Cluster::new(client_id, kafka).secured(kafka_security.clone())
+        Cluster::new(client_id, kafka).secured(kafka_security.clone()).in_rack(self.rack)
     }
 }
 
@@ -239,6 +252,15 @@ impl Run {
     /// How many of them were sent by the Kafka protocol.
     pub fn acked_by_kafka(&self) -> u64 {
         lock(&self.state.progress).acked_by_kafka
+    }
+
+    /// The number of records that followers have served by the Kafka protocol.
+    pub fn follower_reads(&self) -> u64 {
+        lock(&self.state.progress).follower_reads
+    }
+
+    pub(crate) fn note_follower_reads(&self, records: usize) {
+        lock(&self.state.progress).follower_reads += records as u64;
     }
 
     /// The number of commits of a group or transactional id.
