@@ -4,10 +4,10 @@ use crate::run::Plan;
 use crate::search::Search;
 
 pub const HELP: &str = "\
-vltava-sim --seed S [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1] [--trace]
+vltava-sim --seed S [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1] [--zones 0|1] [--trace]
                                               runs one seed
-vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1] [--limit S]
-                                              runs many, each in a process of its own
+vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1]
+           [--zones 0|1] [--limit S]          runs many, each in a process of its own
 
   --seed S      the seed; everything follows from it
   --seconds N   how long faults are injected, in simulated seconds; by default drawn from the seed
@@ -16,6 +16,8 @@ vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers
   --combined 0|1
                 whether topics that combine features replace all other workloads; by default drawn
                 from the seed, or 0 with --queues
+  --zones 0|1   whether machines are in three zones, with link delays, zone faults and follower reads;
+                by default drawn from the seed, or 0 with --queues, --tiers or --combined
   --trace       print every event
   --seeds N     how many seeds
   --from S      the first of them (1)
@@ -30,8 +32,15 @@ pub enum Command {
 
 /// An empty error means `--help`.
 pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> {
-    let mut plan =
-        Plan { seed: 0, duration: None, has_queues: None, has_tiers: None, is_combined: None, trace: false };
+    let mut plan = Plan {
+        seed: 0,
+        duration: None,
+        has_queues: None,
+        has_tiers: None,
+        is_combined: None,
+        has_zones: None,
+        trace: false,
+    };
     let mut search = Search { seeds: 0, from: 1, jobs: 1, limit: 300, run_args: Vec::new() };
     let mut seed = None;
     while let Some(arg) = args.next() {
@@ -60,6 +69,10 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
             }
             "--combined" => {
                 plan.is_combined = Some(number != 0);
+                search.run_args.extend([arg, value]);
+            }
+            "--zones" => {
+                plan.has_zones = Some(number != 0);
                 search.run_args.extend([arg, value]);
             }
             "--seeds" => search.seeds = number,

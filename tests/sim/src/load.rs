@@ -28,6 +28,7 @@ use crate::invariants::ClientWatermarks;
 use crate::programs;
 use crate::random::{self, Random};
 use crate::tiers;
+use crate::zones;
 
 const GROUPS: [Group; 2] = [
     Group { id: "billing", topic: "lasting-0", protocol: Protocol::Classic },
@@ -146,7 +147,7 @@ impl Load {
         };
         let run = Run::new(harness.clone(), endpoints, seed);
         let combined = if options.is_combined {
-            crate::combined::draw_topics(&run, options.has_tiers)
+            crate::combined::draw_topics(&run.in_rack(zones::worker_rack(1)), options.has_tiers)
         } else {
             Vec::new()
         };
@@ -191,7 +192,7 @@ impl Load {
                 }
                 return;
             }
-            let run = || load.run.clone();
+            let run = || load.run.in_rack(zones::worker_rack(number));
             let bursts = load.options.bursts;
             for which in 0..2 {
                 load.spawn(grpc::produce_bursts(run(), format!("producer {number}.{which}"), bursts));
@@ -329,5 +330,5 @@ impl Load {
 fn draw_configs(random: &mut Random) -> Vec<(&'static str, String)> {
     let segment_bytes = [16 << 10, 64 << 10, 1 << 30][random.random_range(0..3)];
     let configs = vec![("min.insync.replicas", "2".to_owned()), ("segment.bytes", segment_bytes.to_string())];
-    [configs, tiers::draw_configs(random)].concat()
+    [configs, tiers::draw_configs(random), zones::draw_configs(random)].concat()
 }

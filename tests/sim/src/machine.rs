@@ -72,6 +72,7 @@ pub struct ProcessHandles {
 pub struct Machine {
     pub id: HostId,
     pub role: Role,
+    pub rack: Option<&'static str>,
     pub disk: SimDisk,
     handles: Arc<Mutex<ProcessHandles>>,
     state: MachineState,
@@ -94,11 +95,12 @@ enum MachineState {
 
 impl Machine {
     /// A machine that is off.
-    pub fn new(id: HostId, name: &str, role: Role, disk: SimDisk) -> Self {
+    pub fn new(id: HostId, name: &str, role: Role, rack: Option<&'static str>, disk: SimDisk) -> Self {
         host::set_name(id, name);
         Self {
             id,
             role,
+            rack,
             disk,
             handles: Arc::default(),
             state: MachineState::Down(None, Disconnect::Reset),

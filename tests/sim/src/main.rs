@@ -23,6 +23,7 @@ mod store_swaps;
 mod tiers;
 mod trace;
 mod world;
+mod zones;
 
 use std::process::ExitCode;
 

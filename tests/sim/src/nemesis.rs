@@ -10,13 +10,14 @@ use vltava_history::event::{At, FaultBegins, FaultRef};
 use vltava_model::NodeId;
 
 use crate::clock::{self, Millis};
-use crate::faults::{self, DamageTracker, Fault, FaultContext, FaultKind, KINDS, Operator};
+use crate::faults::{self, DamageTracker, Fault, FaultContext, FaultKind, KINDS, Operator, ZONE_KINDS};
 use crate::host::HostId;
 use crate::load::Load;
 use crate::machine::Role;
 use crate::programs;
 use crate::random::{self, Random};
 use crate::world::World;
+use crate::zones::Zones;
 
 #[derive(Clone, Copy, Debug)]
 pub struct NemesisOptions {
@@ -26,6 +27,8 @@ pub struct NemesisOptions {
     /// The enabled kinds, as bits by their index in [`KINDS`].
     pub kinds: u32,
     pub bias: Bias,
+    /// Whether half of the faults come from [`ZONE_KINDS`].
+    pub has_zone_faults: bool,
 }
 
 /// Which brokers most faults hit. The number selects a partition, modulo their count.
@@ -59,6 +62,7 @@ impl NemesisOptions {
             duration_max: random.random_range(2_000..=20_000),
             kinds: kinds & allowed,
             bias: biases[random.random_range(0..biases.len())],
+            has_zone_faults: false,
         }
     }
 
@@ -78,6 +82,12 @@ impl NemesisOptions {
         };
         let excluded = excluded.iter().fold(0, |bits, name| bits | bit(name));
         Self { kinds: self.kinds & !excluded, ..self }
+    }
+
+    pub fn with_zones(self, zones: Zones) -> Self {
+        // A partition that loses its only replica in a required rack would never accept records again.
+        let excluded = if zones.has_min_racks() { bit(faults::BROKER_LEAVES) } else { 0 };
+        Self { kinds: self.kinds & !excluded, has_zone_faults: true, ..self }
     }
 
     pub fn only_clocks(self) -> Self {
@@ -141,7 +151,11 @@ impl Nemesis {
         }
         self.next_fault_at = now + self.random.random_range(1..=self.options.interval_max);
         let enabled = |(bit, kind)| (self.options.kinds >> bit & 1 == 1).then_some(kind);
-        let kinds: Vec<&FaultKind> = KINDS.iter().enumerate().filter_map(enabled).collect();
+        let kinds: Vec<&FaultKind> = if self.options.has_zone_faults && self.random.random_bool(0.5) {
+            ZONE_KINDS.iter().collect()
+        } else {
+            KINDS.iter().enumerate().filter_map(enabled).collect()
+        };
         if kinds.is_empty() {
             return;
         }
@@ -229,7 +243,7 @@ impl Nemesis {
     }
 
     fn inject(&mut self, kind: &FaultKind, world: &mut World, load: &Load) {
-        let duration = self.draw_duration();
+        let duration = kind.duration_min + self.draw_duration();
         let preferred = self.preferred_hosts(world);
         let mut fault = (kind.make)();
         let mut context = FaultContext { preferred, ..self.context(world, duration) };

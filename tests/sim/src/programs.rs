@@ -224,6 +224,7 @@ fn yield_to_others(pause: Duration) {
 fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, stop: Arc<Notify>) -> Program {
     let host = machine.id;
     let storage = Arc::new(machine.disk.clone());
+    let rack = machine.rack.map(str::to_owned);
     Box::pin(async move {
         let [listener, kafka_listener] =
             [BROKER_PORT, KAFKA_PORT].map(|port| Listener::Other(Box::new(SimListener::bind(port))));
@@ -237,7 +238,7 @@ fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, sto
         let options = BrokerOptions {
             node_id: NodeId::new(node),
             cluster_id: None,
-            rack: None,
+            rack,
             // So few that files are closed and reopened all the time.
             files: FilePool::new(storage, OPEN_FILES, yield_to_others),
             connections_max: 10_000,

@@ -28,6 +28,9 @@ const ONLY_CLOCKS_ODDS: u32 = 32;
 /// One in this many seeds combines features instead of running the other workloads.
 const COMBINED_ODDS: u32 = 4;
 
+/// One in this many of the remaining seeds runs in availability zones.
+const ZONES_ODDS: u32 = 4;
+
 /// How often the logs of all replicas are compared.
 const COMPARE_INTERVAL: Millis = 20_000;
 
@@ -51,6 +54,8 @@ pub struct Plan {
     pub has_tiers: Option<bool>,
     /// Whether topics that combine features replace all other workloads; by default drawn from the seed.
     pub is_combined: Option<bool>,
+    /// Whether machines are spread over availability zones; by default drawn from the seed.
+    pub has_zones: Option<bool>,
     /// Whether every event is printed.
     pub trace: bool,
 }
@@ -81,7 +86,6 @@ pub fn run(plan: Plan) -> Outcome {
     let moves = Moves::draw(plan.seed).filter(|_| !has_only_clock_faults);
     let fault_options =
         moves.map_or(fault_options, |moves| fault_options.tolerable_with(moves.options.replicas_min));
-    let brokers = moves.map_or(programs::BROKERS, |moves| moves.brokers);
     // Tombstones are kept for replicas that are offline, but not for disks that are rolled back.
     let delete_retention =
         if fault_options.rolls_back() { LONG_DELETE_RETENTION } else { SHORT_DELETE_RETENTION };
@@ -96,6 +100,18 @@ pub fn run(plan: Plan) -> Outcome {
     let has_tiers = plan
         .has_tiers
         .unwrap_or_else(|| is_combined || random::stream(plan.seed, "tiers").random_ratio(1, 3));
+    // Recorded seeds select their workload, and must keep their network and their faults.
+    let is_workload_drawn = plan.has_queues.or(plan.has_tiers).or(plan.is_combined).is_none();
+    let has_zones = plan.has_zones.unwrap_or_else(|| {
+        is_workload_drawn && !is_combined && random::stream(plan.seed, "zones").random_ratio(1, ZONES_ODDS)
+    });
+    let zones = has_zones.then(|| crate::zones::enable(plan.seed, moves.is_some()));
+    let brokers =
+        zones.map(|zones| zones.brokers).or(moves.map(|moves| moves.brokers)).unwrap_or(programs::BROKERS);
+    let fault_options = match zones {
+        Some(zones) if !has_only_clock_faults => fault_options.with_zones(zones),
+        _ => fault_options,
+    };
     let options = LoadOptions {
         topics,
         partitions,
@@ -136,6 +152,9 @@ pub fn run(plan: Plan) -> Outcome {
     }
     if let Some(store) = crate::tiers::summary() {
         verdict = format!("{verdict}; {store}");
+    }
+    if let Some(zones) = zones {
+        verdict = format!("{verdict}; {zones:?}; {} records read from followers", load.run.follower_reads());
     }
     let unexplained = world.exits.iter().filter(|exit| exit.causes.is_empty());
     outcome.problems.extend(unexplained.map(|exit| {

@@ -15,6 +15,7 @@ use crate::programs;
 use crate::random::{self, Random};
 use crate::scheduler;
 use crate::trace;
+use crate::zones;
 
 pub struct World {
     /// Indexed by host id minus one.
@@ -53,17 +54,23 @@ impl World {
         let sync_latency =
             SyncLatency { slow_permille: random.random_range(0..300), slow_max: random.random_range(1..20) };
         let mut machines = Vec::new();
-        let mut add = |name: String, role| {
+        let mut add = |name: String, role, rack| {
             let id = HostId(machines.len() as u64 + 1);
-            machines.push(Machine::new(id, &name, role, SimDisk::new(seed, id, sync_latency)));
+            machines.push(Machine::new(id, &name, role, rack, SimDisk::new(seed, id, sync_latency)));
         };
-        (1..=programs::CONTROLLERS)
-            .for_each(|node| add(programs::controller_name(node), Role::Controller(node)));
-        programs::broker_nodes(brokers).for_each(|node| add(programs::broker_name(node), Role::Broker(node)));
-        add("w1".into(), Role::Client);
-        add("w2".into(), Role::Client);
-        add("a1".into(), Role::Client);
-        add(programs::OPERATOR.into(), Role::Client);
+        for node in 1..=programs::CONTROLLERS {
+            let role = Role::Controller(node);
+            add(programs::controller_name(node), role, zones::node_rack(role));
+        }
+        for node in programs::broker_nodes(brokers) {
+            let role = Role::Broker(node);
+            add(programs::broker_name(node), role, zones::node_rack(role));
+        }
+        add("w1".into(), Role::Client, zones::worker_rack(1));
+        add("w2".into(), Role::Client, zones::worker_rack(2));
+        add("a1".into(), Role::Client, None);
+        add(programs::OPERATOR.into(), Role::Client, None);
+        zones::delay_links(&machines);
         let order = (0..machines.len()).collect();
         Self { machines, random, order, step, sync_latency, exits: Vec::new(), invariants }
     }

@@ -33,6 +33,15 @@ fn the_same_seed_combines_the_same_features_in_the_same_trace() {
 }
 
 #[test]
+fn the_same_seed_reads_the_same_records_from_followers() {
+    let args = ["--seed", "3", "--seconds", "3", "--queues", "0", "--tiers", "0", "--zones", "1"];
+    let output = run(&args);
+    let reads = output.split("; ").find_map(|part| part.strip_suffix(" records read from followers"));
+    assert!(reads.is_some_and(|count| count != "0"), "{output}");
+    assert_eq!(output, run(&args));
+}
+
+#[test]
 fn another_seed_gives_another_trace() {
     let last = |seed: &str| {
         run(&["--seed", seed, "--seconds", "1", "--queues", "0"]).lines().last().map(str::to_owned)

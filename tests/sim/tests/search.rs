@@ -30,6 +30,11 @@ fn seeds_with_combined_features_pass() {
     assert_seeds_pass("--seconds 15 --combined 1");
 }
 
+#[test]
+fn seeds_with_zones_pass() {
+    assert_seeds_pass("--seconds 20 --queues 0 --tiers 0 --zones 1");
+}
+
 fn assert_seeds_pass(options: &str) {
     let [first, last] = ["VLTAVA_SIM_FIRST_SEED", "VLTAVA_SIM_SEEDS"]
         .map(|name| std::env::var(name).map_or(1_u64, |seed| seed.parse().expect("it is a number")));

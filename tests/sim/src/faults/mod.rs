@@ -14,6 +14,7 @@ mod operator;
 mod pause;
 mod quorum;
 mod termination;
+mod zones;
 
 use rand::RngExt;
 use vltava_storage::CrashMode;
@@ -53,10 +54,17 @@ pub struct FaultKind {
     /// As recorded in the history.
     pub name: &'static str,
     pub make: fn() -> Box<dyn Fault>,
+    /// Added to the duration that is drawn.
+    pub duration_min: Millis,
 }
 
 const fn kind(name: &'static str, make: fn() -> Box<dyn Fault>) -> FaultKind {
-    FaultKind { name, make }
+    FaultKind { name, make, duration_min: 0 }
+}
+
+/// A fault that ends around the session timeout or after it, since brokers ignore most shorter ones.
+const fn long_kind(name: &'static str, make: fn() -> Box<dyn Fault>) -> FaultKind {
+    FaultKind { name, make, duration_min: 2_500 }
 }
 
 /// The fault that must have no effect on the cluster.
@@ -103,6 +111,15 @@ pub const KINDS: &[FaultKind] = &[
     kind("vote taken", || Box::new(quorum::RemoveVoter::default())),
     kind(READ_ERRORS, || Box::new(disk::Unreadable::default())),
     kind(BROKER_LEAVES, || Box::new(broker_loss::LoseBroker)),
+];
+
+/// The additional faults of runs with zones. In [`KINDS`] they would change what every recorded seed draws.
+pub const ZONE_KINDS: &[FaultKind] = &[
+    long_kind("zone loss", || Box::new(zones::ZoneLoss)),
+    long_kind("isolated zone", || Box::new(zones::NodeCut::new(zones::CutScope::Zone))),
+    long_kind("cut between zones", || Box::new(zones::NodeCut::new(zones::CutScope::ZonePair))),
+    long_kind("isolated broker", || Box::new(zones::NodeCut::new(zones::CutScope::Broker))),
+    long_kind("cut between brokers", || Box::new(zones::NodeCut::new(zones::CutScope::Replication))),
 ];
 
 pub struct FaultContext<'a> {

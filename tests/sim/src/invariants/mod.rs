@@ -5,6 +5,7 @@
 //! observations. The checks never change or delay daemons, and know nothing of the run's faults.
 
 mod clocks;
+mod follower_reads;
 mod images;
 mod logs;
 mod moves;
@@ -24,9 +25,10 @@ use vltava_metadata::{Delta, Image};
 use vltava_model::{BrokerEpoch, NodeId, Offset, TopicPartition};
 
 use crate::host::HostId;
-use crate::machine::{ExitCause, Machine};
+use crate::machine::{ExitCause, Machine, Role};
 use crate::scheduler;
 pub use clocks::SteadyState;
+use follower_reads::FollowerReads;
 use images::Images;
 pub use logs::Agreement as LogAgreement;
 use partitions::Partitions;
@@ -87,6 +89,8 @@ pub struct Invariants {
     registrations: Registrations,
     topics: Topics,
     replicas: Replicas,
+    /// Only in runs with zones.
+    follower_reads: Option<FollowerReads>,
     /// By host id: what was observed last.
     last: Vec<Option<Fingerprint>>,
 }
@@ -128,6 +132,7 @@ impl Invariants {
             partitions: Partitions::default(),
             registrations: Registrations::default(),
             topics: Topics::default(),
+            follower_reads: crate::zones::is_enabled().then(|| FollowerReads::new(client_watermarks.clone())),
             replicas: Replicas::new(client_watermarks),
             last: Vec::new(),
         }
@@ -157,7 +162,11 @@ impl Invariants {
         if let Some(broker) = &handles.broker {
             self.check_broker(process, broker, machine)?;
         }
-        Ok(())
+        match (&mut self.follower_reads, machine.role) {
+            (Some(reads), Role::Broker(_)) => reads.check_broker(machine.id, handles.broker.as_deref()),
+            (Some(reads), Role::Client) => reads.check_clients(),
+            (None, _) | (_, Role::Controller(_)) => Ok(()),
+        }
     }
 
     /// Compares the logs of all replicas on the disks of running brokers.

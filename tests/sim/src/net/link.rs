@@ -33,6 +33,11 @@ impl Link {
         Self { latency, jitter, extra: 0, traffic: Traffic::Flows, held: VecDeque::new() }
     }
 
+    /// Adds a permanent delay, which healing a fault does not remove.
+    pub fn lengthen(&mut self, delay: Millis) {
+        self.latency += delay;
+    }
+
     /// Holds an event if the link stalls, and otherwise returns it.
     pub(super) fn hold(&mut self, event: NetEvent) -> Option<NetEvent> {
         match self.traffic {
