@@ -18,7 +18,8 @@ checks. A failure does not end the search; the commands that repeat the failures
   --from SEED   the first seed (default: random)
   --jobs N      concurrent simulations (default: one for each CPU)";
 
-const CHAOS_MODES: [&str; 4] = ["--bit-flips", "--backups", "--tiers", "--secured"];
+const CHAOS_MODES: [&str; 5] =
+    ["--bit-flips", "--backups", "--tiers", "--secured", "--zones --zone-delay-ms 0"];
 const CHAOS_MINUTES_MIN: f64 = 0.5;
 const CHAOS_MINUTES_MAX: f64 = 5.0;
 /// Enough that the CPUs rarely idle while a batch waits for its slowest seed.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum};
 
 use crate::disk::DiskKind;
+use crate::faults::ZONE_FAULTS;
 use crate::plan::PlanOptions;
 
 /// How nodes are connected.
@@ -32,6 +33,7 @@ Examples:
   cargo xtask chaos --network proxy --disk plain
   cargo xtask chaos --secured                       with TLS, logins and ACLs
   cargo xtask chaos --tiers                         with tiered storage
+  cargo xtask chaos --zones                         in three zones, with follower reads
   cargo xtask chaos --backups                       with backups and restores
   cargo xtask chaos --seed 7 --plan                 only print the plan of faults";
 
@@ -75,10 +77,17 @@ pub struct Args {
     /// Take backups during the faults, restore them into fresh clusters, and check that no work is skipped there
     #[arg(long)]
     pub backups: bool,
+    /// Spread the nodes over three zones, add zone faults, and let consumers read from followers
+    #[arg(long)]
+    pub zones: bool,
+    /// The one-way delay of each zone's uplink; a round trip between two zones takes four times as long
+    #[arg(long, value_name = "MS", default_value_t = 2, requires = "zones")]
+    pub zone_delay_ms: u32,
     /// How many nodes are controllers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=5))]
     pub controllers: u32,
-    /// How many nodes are brokers
+    /// How many nodes are brokers; 6 by default with --zones
+    #[arg(default_value_if("zones", "true", "6"))]
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(3..=9))]
     pub brokers: u32,
     /// Records per second, of all producers together
@@ -123,12 +132,19 @@ fn positive(text: &str) -> Result<f64, String> {
 
 impl Args {
     pub fn plan_options(&self, seed: u64, has_lossy_disks: bool) -> PlanOptions {
+        let mut also = Vec::new();
+        if self.bit_flips {
+            also.push("bit-flip".to_owned());
+        }
+        if self.zones {
+            also.extend(ZONE_FAULTS.map(str::to_owned));
+        }
         PlanOptions {
             seed,
             span: self.span(),
             every: Duration::from_secs_f64(self.every),
             only: self.faults.clone(),
-            also: if self.bit_flips { vec!["bit-flip".to_owned()] } else { Vec::new() },
+            also,
             has_lossy_disks,
         }
     }
@@ -161,6 +177,9 @@ impl Args {
         }
         if self.backups {
             line.push_str(" --backups");
+        }
+        if self.zones {
+            let _ = write!(line, " --zones --zone-delay-ms {}", self.zone_delay_ms);
         }
         if self.tiers {
             line.push_str(" --tiers");

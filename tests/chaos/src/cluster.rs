@@ -14,6 +14,7 @@ use crate::disk::{Disk, DiskKind};
 use crate::net::{Addresses, Net, NetworkBackend};
 use crate::security::{self, Security};
 use crate::store::RemoteStore;
+use crate::zones::rack_of;
 
 pub struct Node {
     pub id: u32,
@@ -35,6 +36,7 @@ pub struct ClusterOptions {
     /// Whether all listeners use TLS and authenticate clients.
     pub is_secured: bool,
     pub has_tiers: bool,
+    pub has_zones: bool,
     /// The program that starts the remote store, unless that is a directory.
     pub s3_server: Option<PathBuf>,
 }
@@ -111,6 +113,9 @@ impl Cluster {
         }
         for node in &cluster.nodes {
             let mut config = cluster.config(node);
+            if options.has_zones {
+                config.insert_str(0, &format!("broker.rack = \"{}\"\n", rack_of(node.id)));
+            }
             if options.is_secured {
                 config.insert_str(0, &security::config_lines(dir, &cluster.host(node.id))?);
             }

@@ -25,6 +25,7 @@ use crate::cluster::Servers;
 use crate::run_log::RunLog;
 use crate::security::Security;
 use crate::store;
+use crate::zones::rack_of;
 
 /// Permanent topics: name, number of gRPC producers, `segment.bytes`.
 const TOPICS: [(&str, u32, Option<u32>); 3] =
@@ -68,6 +69,8 @@ pub struct LoadOptions {
     pub partitions: u32,
     /// Whether the permanent topics and those of transactions use the remote store.
     pub has_tiers: bool,
+    /// Whether consumers set `client.rack`.
+    pub has_zones: bool,
     /// Gets the histories of the share groups.
     pub queues: Queues,
     /// Gets the history of scheduled delivery.
@@ -119,7 +122,8 @@ impl Load {
         let mut tasks = JoinSet::new();
         let tiering = if options.has_tiers { &store::TOPIC_CONFIGS[..] } else { &[] };
         let tiering: Vec<_> = tiering.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        for (name, producers, segment_bytes) in TOPICS {
+        let in_rack = |number: u32| run.in_rack(options.has_zones.then(|| rack_of(number)));
+        for (index, (name, producers, segment_bytes)) in (0..).zip(TOPICS) {
             let mut configs = tiering.clone();
             configs.extend(segment_bytes.map(|bytes| ("segment.bytes", bytes.to_string())));
             let topic = administrator.create_topic(name, options.partitions, &configs).await?;
@@ -127,7 +131,12 @@ impl Load {
                 let producer = format!("{name} producer {number}");
                 tasks.spawn(grpc::produce_at_rate(run.clone(), producer, topic.clone(), rate));
             }
-            tasks.spawn(grpc::tail(run.clone(), format!("{name} tail"), topic.clone(), PollErrors::Expected));
+            tasks.spawn(grpc::tail(
+                in_rack(index),
+                format!("{name} tail"),
+                topic.clone(),
+                PollErrors::Expected,
+            ));
             if name == TRIMMED_TOPIC {
                 tasks.spawn(grpc::trim(run.clone(), topic));
             }
@@ -140,6 +149,7 @@ impl Load {
         tasks.spawn(schedules::watch(run.clone(), options.schedules.clone()));
         tasks.spawn(grpc::recreate_topic(run.clone(), RECREATED_TOPIC, rate));
         for number in 0..3 {
+            let run = in_rack(number);
             tasks.spawn(grpc::sample(run.clone(), format!("sampler {number}"), 60, true));
             tasks.spawn(kafka::produce(run.clone(), format!("Kafka producer {number}"), KAFKA_BURSTS));
             for group in GROUPS {
@@ -157,6 +167,7 @@ impl Load {
         }
         let bursts = BurstOptions { records_max: 10, ..KAFKA_BURSTS };
         for (number, version) in [Version::V1, Version::V2].into_iter().enumerate() {
+            let run = in_rack(number as u32);
             tasks.spawn(kafka::follow(run.clone(), format!("Kafka follower {number}")));
             for number in [number, number + 2] {
                 let name = format!("transactional producer {number}");
@@ -180,6 +191,10 @@ impl Load {
     /// Describes the partitions without an ack, and the clients without a commit, after `since`.
     pub fn stalled_since(&self, since: At) -> Vec<String> {
         self.run.stalled_since(since)
+    }
+
+    pub fn follower_reads(&self) -> u64 {
+        self.run.follower_reads()
     }
 
     /// Stops all clients and waits for every outcome. Returns the topics that exist.

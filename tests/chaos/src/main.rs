@@ -7,6 +7,7 @@
 //! | `sandbox` | Linux namespaces for the run, so that nothing is left behind |
 //! | `run_dir` | the directory of the run's files |
 //! | `net` | the network between nodes, which can be cut and throttled |
+//! | `zones` | the rack of each node and client |
 //! | `disk` | disks that lose unsynced data, fail, fill up and slow down |
 //! | `cluster` | the nodes' processes |
 //! | `security` | TLS, and a user for the load |
@@ -38,6 +39,7 @@ mod security;
 mod store;
 mod summary;
 mod unavailability;
+mod zones;
 
 use std::fmt::Write as _;
 use std::fs;
@@ -185,10 +187,17 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
         overrides: args.overrides.clone(),
         is_secured: args.secured,
         has_tiers: args.tiers,
+        has_zones: args.zones,
         s3_server: args.s3_server.clone(),
     };
-    let backend = network_backend(args, (1..=args.controllers + args.brokers).collect(), &runtime)?;
-    let network = backend.describe();
+    let mut backend = network_backend(args, (1..=args.controllers + args.brokers).collect(), &runtime)?;
+    let mut network = backend.describe();
+    if args.zones {
+        if args.zone_delay_ms > 0 {
+            backend.delay_zones(args.zone_delay_ms, run_dir.path())?;
+        }
+        let _ = write!(network, ", in three zones with uplink delays of {} ms", args.zone_delay_ms);
+    }
     let cluster = Cluster::prepare(run_dir.path(), &cluster_options, backend)?;
     let has_lossy_disks = cluster.nodes().iter().all(|node| node.disk.is_lossy());
     let plan = plan::draw(&args.plan_options(seed, has_lossy_disks));
@@ -296,6 +305,7 @@ impl Run<'_> {
             rate: self.args.rate,
             partitions: self.args.partitions,
             has_tiers: self.args.tiers,
+            has_zones: self.args.zones,
             queues: self.queues.clone(),
             schedules: self.schedules.clone(),
             seed: self.seed,
@@ -313,6 +323,12 @@ impl Run<'_> {
         }
         final_checks::heal(testbed)?;
         let recovered_after = final_checks::wait_recovered(testbed, &load, &self.run_log, timeout)?;
+        if self.args.zones {
+            match load.follower_reads() {
+                0 => self.run_log.violation("consumers with a rack read no record from a follower"),
+                records => println!("read from followers by the Kafka protocol: {records}"),
+            }
+        }
         let backups = backup_load.map(|load| load.finish(&self.run_log));
         let comparison = final_checks::verify(testbed, load, &options, &self.run_log, self.runtime)?;
         if let Some(backups) = backups {

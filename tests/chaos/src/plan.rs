@@ -103,6 +103,7 @@ pub fn draw(options: &PlanOptions) -> Vec<PlannedFault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::faults::ZONE_FAULTS;
 
     fn options(seed: u64) -> PlanOptions {
         PlanOptions {
@@ -143,5 +144,9 @@ mod tests {
         assert!(draw(&only).iter().all(|fault| fault.kind.name == "kill"));
         let also = PlanOptions { also: vec!["bit-flip".to_owned()], ..options(1) };
         assert!(draw(&also).iter().any(|fault| fault.kind.name == "bit-flip"));
+        let zones = PlanOptions { also: ZONE_FAULTS.map(str::to_owned).into(), ..options(1) };
+        for name in ZONE_FAULTS {
+            assert!(draw(&zones).iter().any(|fault| fault.kind.name == name), "{name}");
+        }
     }
 }

@@ -33,7 +33,17 @@ const KILLS: [&str; 5] = ["kill", "kill-leader", "kill-controller", "half-open",
 const SLOW_RECOVERY: Duration = Duration::from_millis(1_500);
 const SLOW_RECOVERIES_MAX: usize = 20;
 /// Kinds of faults that cut the network.
-const CUTS: [&str; 5] = ["partition", "isolate-leader", "one-way", "bridge", "half-open"];
+const CUTS: [&str; 9] = [
+    "partition",
+    "isolate-leader",
+    "one-way",
+    "bridge",
+    "half-open",
+    "zone-loss",
+    "isolate-zone",
+    "cut-zones",
+    "isolate-broker",
+];
 
 fn percentile(sorted: &[Duration], per_cent: usize) -> Duration {
     // Nearest rank.

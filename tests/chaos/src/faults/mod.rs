@@ -12,6 +12,7 @@ mod pause;
 mod power;
 mod replace;
 mod slow_net;
+mod zone_loss;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -85,6 +86,14 @@ const fn disk_kind(
     FaultKind { needs_lossy_disk: true, ..kind(name, weight, duration_ms, make) }
 }
 
+/// On demand, so that the plans of runs without zones do not depend on these kinds.
+const fn zone_kind(name: &'static str, make: fn() -> Box<dyn Fault>) -> FaultKind {
+    FaultKind { is_on_demand: true, ..kind(name, 15, (3_000, 12_000), make) }
+}
+
+/// The kinds that `--zones` adds.
+pub const ZONE_FAULTS: [&str; 4] = ["zone-loss", "isolate-zone", "cut-zones", "isolate-broker"];
+
 pub const KINDS: &[FaultKind] = &[
     kind("kill", 14, (10, 6_000), || Box::new(Kill::new(KillTarget::AnyNode))),
     kind("kill-leader", 14, (10, 6_000), || Box::new(Kill::new(KillTarget::Leader))),
@@ -113,6 +122,10 @@ pub const KINDS: &[FaultKind] = &[
         is_on_demand: true,
         ..disk_kind("bit-flip", 4, (10, 2_000), || Box::new(disk::BitFlip::default()))
     },
+    zone_kind("zone-loss", || Box::new(zone_loss::ZoneLoss::new())),
+    zone_kind("isolate-zone", || Box::new(Partition::new(PartitionKind::Zone))),
+    zone_kind("cut-zones", || Box::new(Partition::new(PartitionKind::ZonePair))),
+    zone_kind("isolate-broker", || Box::new(Partition::new(PartitionKind::Broker))),
 ];
 
 /// Data that a node has lost and the cluster has not yet restored. The guarantees cover one such loss per

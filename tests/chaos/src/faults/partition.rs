@@ -7,6 +7,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use super::{Fallible, Fault, Injection, Testbed};
 use crate::cluster::Role;
 use crate::net::Endpoint;
+use crate::zones::{RACKS, rack_of};
 
 #[derive(Clone, Copy, Debug)]
 pub enum PartitionKind {
@@ -19,6 +20,14 @@ pub enum PartitionKind {
     OneWay,
     /// Two groups, and one node that still reaches both.
     Bridge,
+    /// A zone is cut off from both others, but not from the clients.
+    Zone,
+    /// A zone is cut off from both others and from the clients.
+    SilentZone,
+    /// Two zones are cut off from each other, and both reach the third.
+    ZonePair,
+    /// A broker is cut off from all other nodes or all other brokers, but not from the clients.
+    Broker,
 }
 
 pub struct Partition {
@@ -81,6 +90,28 @@ fn bridge(all: &[Endpoint]) -> (Vec<(Endpoint, Endpoint)>, Injection) {
     (links_between(left, right), Injection::new(node_ids(left), detail))
 }
 
+fn separate(inside: &[Endpoint], outside: &[Endpoint]) -> (Vec<(Endpoint, Endpoint)>, Injection) {
+    (links_between(inside, outside), Injection::new(node_ids(inside), format!("from {}", names(outside))))
+}
+
+/// The nodes of each zone, with the zones in random order.
+fn shuffled_zones(all: &[Endpoint], rng: &mut StdRng) -> [Vec<Endpoint>; 3] {
+    let mut racks = RACKS;
+    racks.shuffle(rng);
+    racks
+        .map(|rack| node_ids(all).into_iter().filter(|id| rack_of(*id) == rack).map(Endpoint::Node).collect())
+}
+
+fn isolate_broker(testbed: &Testbed, rng: &mut StdRng) -> Option<(Vec<(Endpoint, Endpoint)>, Injection)> {
+    let mut nodes = testbed.cluster.ids(Role::Broker);
+    let broker = *nodes.choose(rng)?;
+    if rng.random_bool(0.5) {
+        nodes.extend(testbed.cluster.ids(Role::Controller));
+    }
+    let others: Vec<Endpoint> = nodes.into_iter().filter(|id| *id != broker).map(Endpoint::Node).collect();
+    Some(separate(&[Endpoint::Node(broker)], &others))
+}
+
 impl Partition {
     fn isolate_leader(
         testbed: &Testbed,
@@ -118,6 +149,19 @@ impl Fault for Partition {
             PartitionKind::OneWay => Some(one_way(&all, rng)),
             PartitionKind::Bridge => Some(bridge(&all)),
             PartitionKind::Leader => Self::isolate_leader(testbed, &all, rng),
+            PartitionKind::Broker => isolate_broker(testbed, rng),
+            PartitionKind::Zone => {
+                let [zone, second, third] = shuffled_zones(&all, rng);
+                Some(separate(&zone, &[second, third].concat()))
+            }
+            PartitionKind::SilentZone => {
+                let [zone, second, third] = shuffled_zones(&all, rng);
+                Some(separate(&zone, &[second, third, vec![Endpoint::Clients]].concat()))
+            }
+            PartitionKind::ZonePair => {
+                let [zone, second, _] = shuffled_zones(&all, rng);
+                Some(separate(&zone, &second))
+            }
         };
         let Some((cuts, injection)) = chosen else { return Ok(None) };
         for (from, to) in &cuts {

@@ -2,6 +2,7 @@
 //!
 //! Faults overlap: a link that two of them cut is restored when both have ended.
 
+mod delay_line;
 mod netns;
 mod proxy;
 
@@ -63,6 +64,9 @@ pub trait NetworkBackend: Send {
     fn started(&mut self, _node: u32, _pid: u32) {}
     /// Opens or cuts the link in one direction.
     fn set_link(&mut self, from: Endpoint, to: Endpoint, is_open: bool) -> Fallible<()>;
+    /// Delays the uplink of every zone in both directions. Clients are outside the zones, so their packets cross
+    /// one uplink, and those between zones cross two. Helper processes keep their files in `dir`.
+    fn delay_zones(&mut self, delay_ms: u32, dir: &Path) -> Fallible<()>;
     /// `None` removes the limits.
     fn throttle(&mut self, node: u32, throttle: Option<Throttle>) -> Fallible<()>;
 }
@@ -136,6 +140,9 @@ mod tests {
         }
         fn set_link(&mut self, from: Endpoint, to: Endpoint, is_open: bool) -> Fallible<()> {
             self.0.lock().expect("the lock is not poisoned").push((from, to, is_open));
+            Ok(())
+        }
+        fn delay_zones(&mut self, _: u32, _: &Path) -> Fallible<()> {
             Ok(())
         }
         fn throttle(&mut self, _: u32, _: Option<Throttle>) -> Fallible<()> {

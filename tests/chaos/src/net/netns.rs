@@ -1,4 +1,4 @@
-//! Puts each node in a network namespace of its own, all on one bridge.
+//! Puts each node in a network namespace of its own, on one bridge or on a bridge for each zone.
 //!
 //! A link is cut by giving the sender an unused MAC address for the receiver, so packets are sent and lost
 //! without a firewall. Everything is inside the sandbox and needs no cleanup.
@@ -7,9 +7,11 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use super::delay_line::DelayLine;
 use super::{Addresses, Endpoint, NetworkBackend, Throttle};
 use crate::Fallible;
 use crate::sandbox::run;
+use crate::zones::{RACKS, rack_of};
 
 /// The range for network benchmarks; here it exists only inside the sandbox.
 const PREFIX: &str = "198.18.0";
@@ -18,6 +20,7 @@ const BRIDGE: &str = "chaos0";
 
 pub struct Namespaces {
     nodes: Vec<u32>,
+    delay_lines: Vec<DelayLine>,
 }
 
 fn address(endpoint: Endpoint) -> String {
@@ -98,7 +101,7 @@ impl Namespaces {
                 ),
             )?;
         }
-        Ok(Self { nodes })
+        Ok(Self { nodes, delay_lines: Vec::new() })
     }
 }
 
@@ -126,7 +129,7 @@ fn set_qdisc(namespace: Option<&str>, device: &str, throttle: Option<Throttle>) 
 impl NetworkBackend for Namespaces {
     fn describe(&self) -> String {
         format!(
-            "{} network namespaces on a bridge (cuts in single directions, throttled links that queue; no pure delay or reordering)",
+            "{} network namespaces on a bridge (cuts in single directions, throttled links that queue; no reordering)",
             self.nodes.len()
         )
     }
@@ -153,6 +156,18 @@ impl NetworkBackend for Namespaces {
             Endpoint::Node(node) => ip_batch(Some(&namespace(node)), &neighbour(to, &mac_address, "eth0")),
             Endpoint::Clients => ip_batch(None, &neighbour(to, &mac_address, BRIDGE)),
         }
+    }
+
+    fn delay_zones(&mut self, delay_ms: u32, dir: &Path) -> Fallible<()> {
+        for rack in RACKS {
+            let bridge = format!("zone-{rack}");
+            run("ip", &["link", "add", &bridge, "up", "type", "bridge"])?;
+            for node in self.nodes.iter().filter(|node| rack_of(**node) == rack) {
+                run("ip", &["link", "set", &format!("port{node}"), "master", &bridge])?;
+            }
+            self.delay_lines.push(DelayLine::start(&bridge, BRIDGE, delay_ms, dir)?);
+        }
+        Ok(())
     }
 
     fn throttle(&mut self, node: u32, throttle: Option<Throttle>) -> Fallible<()> {

@@ -17,12 +17,14 @@ use vltava_tests::proxy::{self, Peer, Processes, Rules};
 
 use super::{Addresses, Endpoint, NetworkBackend, Throttle};
 use crate::Fallible;
+use crate::zones::rack_of;
 
 /// The cuts and throttles that are in effect.
 #[derive(Default)]
 struct LinkRules {
     cut: BTreeSet<(Endpoint, Endpoint)>,
     throttles: BTreeMap<Endpoint, Throttle>,
+    uplink_delay: Duration,
 }
 
 fn endpoint(end: Peer) -> Endpoint {
@@ -35,14 +37,20 @@ impl Rules for LinkRules {
     }
 
     fn delay(&self, from: Peer, to: Peer, bytes: usize) -> Duration {
+        let uplinks = match (from.map(rack_of), to.map(rack_of)) {
+            (one, other) if one == other => 0,
+            (Some(_), Some(_)) => 2,
+            _ => 1,
+        };
+        let zone_delay = self.uplink_delay * uplinks;
         let Some(throttle) =
             self.throttles.get(&endpoint(from)).or_else(|| self.throttles.get(&endpoint(to)))
         else {
-            return Duration::ZERO;
+            return zone_delay;
         };
         let transfer_time =
             Duration::from_secs_f64(bytes as f64 / f64::from(throttle.bytes_per_second.max(1)));
-        transfer_time + Duration::from_millis(u64::from(throttle.delay_ms))
+        zone_delay + transfer_time + Duration::from_millis(u64::from(throttle.delay_ms))
     }
 }
 
@@ -114,6 +122,11 @@ impl NetworkBackend for Proxies {
                 rules.cut.insert((from, to));
             }
         });
+        Ok(())
+    }
+
+    fn delay_zones(&mut self, delay_ms: u32, _: &Path) -> Fallible<()> {
+        self.rules.send_modify(|rules| rules.uplink_delay = Duration::from_millis(delay_ms.into()));
         Ok(())
     }
 
