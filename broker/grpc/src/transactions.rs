@@ -15,18 +15,18 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
-use vltava_broker_services::transactions::TransactionCoordinators;
 use vltava_broker_services::transactions::markers::{self, MarkerSpec};
 use vltava_broker_services::transactions::requests::{self, TransactionJoin};
+use vltava_broker_services::transactions::{TransactionCoordinators, admission};
 use vltava_coordinator::OffsetKey;
 use vltava_coordinator::transactions::Producer;
 use vltava_model::{ErrorCode, PartitionIndex, ProducerId};
 use vltava_proto::status;
 use vltava_proto::v1::transaction_peer_server::TransactionPeer;
 use vltava_proto::v1::{
-    EndTransactionRequest, EndTransactionResponse, FinishTransactionRequest, FinishTransactionResponse,
-    InitTransactionsRequest, InitTransactionsResponse, JoinTransactionRequest, JoinTransactionResponse,
-    NamedPartition, SendOffsetsRequest, SendOffsetsResponse,
+    AnnouncePartitionsRequest, AnnouncePartitionsResponse, EndTransactionRequest, EndTransactionResponse,
+    FinishTransactionRequest, FinishTransactionResponse, InitTransactionsRequest, InitTransactionsResponse,
+    JoinTransactionRequest, JoinTransactionResponse, NamedPartition, SendOffsetsRequest, SendOffsetsResponse,
 };
 
 use super::caller_of;
@@ -40,6 +40,12 @@ impl TransactionService {
     pub fn new(transactions: Arc<TransactionCoordinators>) -> Self {
         Self { transactions }
     }
+}
+
+fn parse_producer(id: u64, epoch: u32) -> Result<Producer, Status> {
+    let epoch = markers::epoch(epoch)
+        .ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a producer epoch must be below 32,768"))?;
+    Ok(Producer { id: ProducerId::new(id), epoch })
 }
 
 /// Handles a producer's request that another broker has authorised and forwarded.
@@ -74,16 +80,27 @@ impl TransactionPeer for TransactionService {
         authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
             .map_err(status::from_refusal)?;
         let request = request.into_inner();
-        let epoch = markers::epoch(request.producer_epoch).ok_or_else(|| {
-            status::status(ErrorCode::InvalidRequest, "a producer epoch must be below 32,768")
-        })?;
         let join = TransactionJoin {
-            producer: Producer { id: ProducerId::new(request.producer_id), epoch },
+            producer: parse_producer(request.producer_id, request.producer_epoch)?,
             partitions: request.partitions.into_iter().map(offset_key).collect(),
             adds: !request.verify_only,
         };
         let joined = requests::join_local(&self.transactions, &request.transactional_id.into(), join).await;
         joined.map(|()| Response::new(JoinTransactionResponse {})).map_err(status::from_refusal)
+    }
+
+    async fn announce_partitions(
+        &self,
+        request: Request<AnnouncePartitionsRequest>,
+    ) -> Result<Response<AnnouncePartitionsResponse>, Status> {
+        authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
+            .map_err(status::from_refusal)?;
+        let request = request.into_inner();
+        let producer = parse_producer(request.producer_id, request.producer_epoch)?;
+        let partitions = request.partitions.into_iter().map(offset_key).collect();
+        let id = request.transactional_id.into();
+        let verified = admission::verify_ahead(&self.transactions, &id, producer, partitions).await;
+        verified.map(|()| Response::new(AnnouncePartitionsResponse {})).map_err(status::from_refusal)
     }
 
     async fn forward_init(

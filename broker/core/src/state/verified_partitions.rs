@@ -44,6 +44,11 @@ impl VerifiedPartitions {
         is_valid.then_some(entry.requested_at)
     }
 
+    /// Whether a verification has begun since the producer's last marker.
+    pub fn contains(&self, partition: TopicPartition, producer: ProducerId) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&(partition, producer))
+    }
+
     /// Call before sending the verification request.
     pub fn begin_verification(&self, partition: TopicPartition, producer: Producer, requested_at: LogEnd) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -395,6 +395,7 @@ fn peer_rows() -> Vec<Row> {
         row("SchedulePeer/StoreScheduleState", node(), StoreScheduleStateRequest::default()),
         row("SchedulePeer/AppendCopies", node(), AppendCopiesRequest::default()),
         row("TransactionPeer/EndTransaction", node(), EndTransactionRequest::default()),
+        row("TransactionPeer/AnnouncePartitions", node(), AnnouncePartitionsRequest::default()),
         row("TransactionPeer/JoinTransaction", node(), JoinTransactionRequest::default()),
         row("TransactionPeer/ForwardInit", node(), InitTransactionsRequest::default()),
         row("TransactionPeer/ForwardFinish", node(), FinishTransactionRequest::default()),

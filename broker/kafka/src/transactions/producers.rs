@@ -141,7 +141,7 @@ async fn add(
         }
         let count = partitions.len();
         let add = Add { producer, partitions };
-        transactional::ask(transactions, caller, &id, Request::Add(add)).await.map(|_| vec![true; count])
+        transactional::add_and_announce(transactions, caller, &id, add).await.map(|_| vec![true; count])
     };
     let (refused, are_added) = match done.await {
         Ok(are_added) => (NONE, are_added),

@@ -34,6 +34,10 @@ impl<R> PendingReplies<R> {
         self.next
     }
 
+    pub fn contains(&self, token: Token) -> bool {
+        self.replies.contains_key(&token)
+    }
+
     pub fn next_token(&self) -> Token {
         self.next + 1
     }

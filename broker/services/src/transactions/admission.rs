@@ -66,6 +66,43 @@ pub async fn admit(
     Ok(memberships)
 }
 
+/// Verifies announced partitions with one request, so that [`admit`] finds them confirmed. Skips those that are
+/// not led here, or whose first batch has already arrived.
+///
+/// # Errors
+/// As for [`admit`].
+pub async fn verify_ahead(
+    coordinators: &TransactionCoordinators,
+    id: &TransactionalId,
+    producer: Producer,
+    announced: Vec<OffsetKey>,
+) -> Result<(), Refusal> {
+    let state = &coordinators.state;
+    let verified = &state.verified_partitions;
+    let image = state.image();
+    let mut partitions = Vec::new();
+    let mut log_ends = Vec::new();
+    for key in announced {
+        let Some(topic) = image.topic_named(&key.topic) else { continue };
+        let Some(handle) = state.partition(topic.topic_partition(key.partition)) else { continue };
+        let Ok(end) = log_end(state, &handle, None) else { continue };
+        if !verified.contains(handle.partition(), producer.id) {
+            verified.begin_verification(handle.partition(), producer, end);
+            log_ends.push((handle.partition(), end));
+            partitions.push(key);
+        }
+    }
+    if partitions.is_empty() {
+        return Ok(());
+    }
+    requests::join(coordinators, id, TransactionJoin { producer, partitions, adds: false }).await?;
+    for (partition, end) in log_ends {
+        // If a marker was written meanwhile, this has no effect and the first batch is verified on its own.
+        verified.confirm(partition, producer, end);
+    }
+    Ok(())
+}
+
 fn partition_key(handle: &PartitionHandle) -> OffsetKey {
     OffsetKey { topic: handle.shared().topic_name(), partition: handle.partition().partition }
 }

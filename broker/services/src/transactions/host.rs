@@ -1,20 +1,21 @@
 //! One partition's transactional ids: loads them, runs requests on them, stores the changes, and then
 //! responds and writes markers.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use vltava_coordinator::Token;
 use vltava_coordinator::transactions::{Context, Output, Producer, Settings, Transactions};
 use vltava_model::{ErrorCode, Refusal, Time};
 
 use super::deleted_topics::TransactionTimes;
-use super::job::{Job, Turn};
+use super::job::{Announcement, Job, Turn};
 use super::markers::{self, MarkerOutcomes};
-use super::{TransactionCoordinators, records};
+use super::{TransactionCoordinators, announcements, records};
 use crate::coordinators::host::{Host, TurnResult};
 use crate::coordinators::job::{self, PendingReplies};
 use crate::coordinators::log::{AppendOutcome, StateLog};
@@ -33,6 +34,7 @@ pub struct TransactionHost {
     settings: Arc<Settings>,
     started_at: Instant,
     waiting: PendingReplies<Producer>,
+    announcements: BTreeMap<Token, Announcement>,
     reports: mpsc::Sender<MarkerOutcomes>,
     outcomes: mpsc::Receiver<MarkerOutcomes>,
     /// Received outcomes. They stay here until a turn that applied them is durable.
@@ -49,10 +51,24 @@ impl TransactionHost {
             settings,
             started_at: Instant::now(),
             waiting: PendingReplies::default(),
+            announcements: BTreeMap::new(),
             reports,
             outcomes,
             written: Vec::new(),
         }
+    }
+
+    /// Runs before the turn is durable, so that the announcements travel while it is replicated. The leaders'
+    /// verifications are answered in a later turn.
+    fn announce_additions(&mut self, output: &Output) {
+        for (token, reply) in &output.replies {
+            if let Some(Announcement { id, add }) = self.announcements.remove(token)
+                && reply.is_ok()
+            {
+                announcements::announce(&self.coordinators, &id, add);
+            }
+        }
+        self.announcements.retain(|token, _| self.waiting.contains(*token));
     }
 
     fn now(&self) -> Time {
@@ -138,7 +154,13 @@ impl Host for TransactionHost {
         let context =
             Context { now: self.now(), wall_ms: state.clock.now_ms(), next_producer_id: &mut fresh };
         let waiting = &mut self.waiting;
-        let mut turn = Turn { transactions, context, output: &mut output, waiting };
+        let mut turn = Turn {
+            transactions,
+            context,
+            output: &mut output,
+            waiting,
+            announcements: &mut self.announcements,
+        };
         for MarkerOutcomes { id, number, outcomes } in &self.written {
             turn.transactions.on_marker_outcomes(
                 &mut turn.context,
@@ -153,6 +175,7 @@ impl Host for TransactionHost {
         if is_expiry_due {
             turn.transactions.expire(turn.context.wall_ms, turn.output);
         }
+        self.announce_additions(&output);
         if lacks_ids {
             // Clients that needed one will retry.
             let state = state.clone();

@@ -1,6 +1,9 @@
 //! The types of requests to the transactional ids of a partition.
 
-use vltava_coordinator::transactions::{Context, Output, Producer, Transactions};
+use std::collections::BTreeMap;
+
+use vltava_coordinator::transactions::{Add, Context, Output, Producer, Transactions};
+use vltava_coordinator::{Token, TransactionalId};
 
 use crate::coordinators::job::{self, PendingReplies, StateMachine};
 
@@ -19,4 +22,12 @@ pub struct Turn<'a> {
     pub output: &'a mut Output,
     /// Requests whose response is delayed.
     pub waiting: &'a mut PendingReplies<Producer>,
+    /// What to announce to leaders when the request with this token succeeds.
+    pub announcements: &'a mut BTreeMap<Token, Announcement>,
+}
+
+/// Partitions that a producer adds to its transaction before it writes to them.
+pub struct Announcement {
+    pub id: TransactionalId,
+    pub add: Add,
 }

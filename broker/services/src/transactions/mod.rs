@@ -9,12 +9,14 @@
 //! | [`partitions`] | the open transactions of partitions, and their owners |
 //! | [`hanging`] | ends a transaction that no coordinator knows of |
 //! | [`admission`] | verifies that partitions are part of a transaction before its first batches |
+//! | `announcements` | tells leaders which partitions to verify ahead of their batches |
 //! | [`requests`] | requests to transactional ids that are coordinated here |
 //! | [`group_offsets`] | offsets that a consumer group commits in a transaction |
 //! | [`open`] | open transactions, for monitors and the log |
 //! | [`records`] | stored records, in Kafka's format |
 
 pub mod admission;
+mod announcements;
 mod deleted_topics;
 pub mod group_offsets;
 pub mod hanging;
@@ -30,6 +32,7 @@ pub mod requests;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use tokio::sync::Semaphore;
 use vltava_broker_core::options::BrokerOptions;
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::transactions::{Settings, Transactions};
@@ -82,6 +85,7 @@ pub struct TransactionCoordinators {
     pub hosts: Hosts<Transactions>,
     /// Marker requests to other brokers and to this one.
     in_flight: InFlightRequests,
+    announcement_permits: Arc<Semaphore>,
     /// As of the last scan.
     pub open: ArcSwap<OpenTransactionStats>,
 }
@@ -94,6 +98,7 @@ impl TransactionCoordinators {
             groups,
             hosts: Hosts::default(),
             in_flight: InFlightRequests::default(),
+            announcement_permits: Arc::new(Semaphore::new(announcements::IN_FLIGHT_MAX)),
             open: ArcSwap::default(),
         }
     }

@@ -23,7 +23,7 @@ use vltava_proto::v1::transaction_peer_client::TransactionPeerClient;
 use vltava_proto::v1::{JoinTransactionRequest, NamedPartition};
 use vltava_transport::client_log;
 
-use super::job::Job;
+use super::job::{Announcement, Job};
 use super::{TOPIC, TransactionCoordinators, check_topic};
 use crate::groups::topic::OFFSETS;
 
@@ -147,6 +147,28 @@ pub async fn ask(
     send(coordinators, id, job).await
 }
 
+/// As [`ask`] with [`Request::Add`], for a producer that writes only after the response. The partitions' leaders
+/// verify them meanwhile.
+///
+/// # Errors
+/// As for [`ask`].
+pub async fn add_and_announce(
+    coordinators: &TransactionCoordinators,
+    caller: &Caller,
+    id: &TransactionalId,
+    add: Add,
+) -> Result<Producer, Refusal> {
+    authorise(caller, Operation::Write, &Resource::TransactionalId(id.as_str()))?;
+    check_partitions(&coordinators.state, caller, &add.partitions).await?;
+    let job_id = id.clone();
+    let job = Job::deferred(move |turn, reply| {
+        let token = turn.waiting.add(reply);
+        turn.transactions.handle(&mut turn.context, token, &job_id, Request::Add(add.clone()), turn.output);
+        turn.announcements.insert(token, Announcement { id: job_id, add });
+    });
+    send(coordinators, id, job).await
+}
+
 /// Checks that partitions exist and can take markers, and that the caller may write there.
 async fn check_partitions(
     state: &BrokerState,
@@ -255,7 +277,7 @@ pub async fn join(
     state.peers.request(coordinator, RESPONSE_TIMEOUT, call).await.map(drop)
 }
 
-fn named_partition(key: OffsetKey) -> NamedPartition {
+pub(super) fn named_partition(key: OffsetKey) -> NamedPartition {
     NamedPartition { topic: key.topic.to_string(), partition: key.partition.get() }
 }
 
