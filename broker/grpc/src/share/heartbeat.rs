@@ -22,6 +22,9 @@ pub async fn heartbeat(
     if request.client_id.len() > CLIENT_ID_MAX {
         return Err(invalid(format!("client_id has at most {CLIENT_ID_MAX} bytes")));
     }
+    if request.client_rack.len() > CLIENT_ID_MAX {
+        return Err(invalid(format!("client_rack has at most {CLIENT_ID_MAX} bytes")));
+    }
     let status = match request.member_epoch {
         _ if request.leave => MemberStatus::Leaving,
         0 if request.topics.is_empty() => return Err(invalid("a member that joins must name topics")),
@@ -33,7 +36,7 @@ pub async fn heartbeat(
     let heartbeat = ShareHeartbeat {
         member: share_requests::member_id(&request.member_id)?,
         status,
-        rack: None,
+        rack: Some(request.client_rack).filter(|rack| !rack.is_empty()).map(Into::into),
         client: groups::client(&caller),
         topics: match request.unsubscribe {
             true => Some(Vec::new()),

@@ -46,6 +46,7 @@ pub struct Member {
     group: GroupId,
     id: MemberId,
     instance: Option<InstanceId>,
+    rack: Option<Arc<str>>,
     session: Duration,
     epoch: i32,
     partitions: OwnedPartitions,
@@ -84,9 +85,9 @@ impl Member {
         if join.topics.is_empty() && join.topic_pattern.is_empty() {
             return Err(invalid("a member must subscribe to topics or a topic_pattern"));
         }
-        let names = [&join.member_id, &join.member_name, &join.client_id];
+        let names = [&join.member_id, &join.member_name, &join.client_id, &join.client_rack];
         if names.iter().any(|name| name.len() > NAME_MAX) {
-            return Err(invalid("member_id, member_name and client_id have at most 255 bytes"));
+            return Err(invalid("member_id, member_name, client_id and client_rack have at most 255 bytes"));
         }
         let session = millis(join.session_timeout_ms, SESSION_TIMEOUT_DEFAULT);
         if session > SESSION_TIMEOUT_MAX {
@@ -123,6 +124,7 @@ impl Member {
             group,
             id,
             instance,
+            rack: Some(join.client_rack).filter(|rack| !rack.is_empty()).map(Into::into),
             session,
             epoch: 0,
             partitions: OwnedPartitions::default(),
@@ -195,7 +197,7 @@ impl Member {
             member: self.id.clone(),
             status,
             instance: self.instance.clone(),
-            rack: None,
+            rack: self.rack.clone(),
             client: groups::client(&self.caller),
             rebalance_timeout,
             topics,

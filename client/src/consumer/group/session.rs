@@ -343,7 +343,8 @@ impl Session {
     fn join_request(&self) -> JoinGroup {
         let owned = self.owned.iter().map(named).collect();
         let releasing = self.releasing.iter().map(named).collect();
-        JoinGroup { owned, releasing, ..self.join.clone() }
+        let client_rack = self.client.rack().unwrap_or_default().to_owned();
+        JoinGroup { owned, releasing, client_rack, ..self.join.clone() }
     }
 
     /// The messages that the previous stream may have lost, in their original order.

@@ -38,6 +38,7 @@ impl ShareMembership {
             client_id: client_id.to_owned(),
             leave: false,
             unsubscribe: false,
+            client_rack: client.rack().unwrap_or_default().to_owned(),
         };
         let (assigned, assignment) = watch::channel(Ok(Arc::default()));
         let (stop, stopped) = oneshot::channel();
