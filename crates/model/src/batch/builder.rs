@@ -8,6 +8,7 @@ use super::header::{
     Author, BatchHeader, CRC_AT, CRC_COVERS_FROM, HEADER_BYTES, ProducerStamp, TimestampType,
 };
 use super::record::{self, MAX_RECORD_HEADERS, RecordHeader, record_len_bound};
+use super::varint::Cursor;
 use super::{Batch, BatchError, Compression, EncodedRecord};
 use crate::Offset;
 
@@ -91,6 +92,44 @@ impl BatchBuilder {
         let deltas = self.next_deltas(timestamp_ms, record.len_bound())?;
         record::put_encoded(&mut self.buffer, deltas, &record.0);
         Ok(())
+    }
+
+    /// Adds copies of all records of another batch.
+    ///
+    /// # Errors
+    /// When the batch would exceed `max_bytes` before compression, or as [`Self::append`]. The batch is then
+    /// unchanged.
+    pub fn append_all(&mut self, other: &Self, max_bytes: usize) -> Result<(), BatchError> {
+        let bytes = self.buffer.len();
+        let Self { count, max_timestamp, .. } = *self;
+        self.copy_records(other, max_bytes).inspect_err(|_| {
+            self.buffer.truncate(bytes);
+            self.count = count;
+            self.max_timestamp = max_timestamp;
+        })
+    }
+
+    fn copy_records(&mut self, other: &Self, max_bytes: usize) -> Result<(), BatchError> {
+        let mut end = HEADER_BYTES;
+        for _ in 0..other.count {
+            let mut fields = Cursor::new(&other.buffer, end);
+            let length = fields.count()?;
+            end = fields.at() + length;
+            let _attributes = fields.byte()?;
+            let timestamp_ms = other.base_timestamp + fields.varlong()?;
+            let _offset_delta = fields.varint()?;
+            let deltas = self.next_deltas(timestamp_ms, length)?;
+            record::put_encoded(&mut self.buffer, deltas, &other.buffer[fields.at()..end]);
+            if self.buffer.len() > max_bytes {
+                return Err(BatchError::TooLarge { bytes: self.buffer.len(), limit: max_bytes });
+            }
+        }
+        Ok(())
+    }
+
+    /// Allocates space for `bytes` more before compression.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.buffer.reserve_exact(bytes);
     }
 
     /// Counts one more record, and returns its timestamp delta and its offset delta.
@@ -180,4 +219,35 @@ pub(super) fn seal(mut header: BatchHeader, mut batch: Vec<u8>) -> Batch {
     header.crc = crc32c::crc32c(&batch[CRC_COVERS_FROM..]);
     batch[CRC_AT..][..4].copy_from_slice(&header.crc.to_be_bytes());
     Batch { header, bytes: Bytes::from(batch) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn builder(timestamps: impl IntoIterator<Item = i64>) -> BatchBuilder {
+        let mut builder = BatchBuilder::new(Compression::None);
+        for timestamp in timestamps {
+            let value = timestamp.to_string();
+            let headers = [RecordHeader::new("h", None)];
+            builder.append(timestamp, None, Some(value.as_bytes()), &headers).unwrap();
+        }
+        builder
+    }
+
+    #[test]
+    fn a_merged_batch_equals_one_that_was_built_at_once() {
+        let whole = builder((500..600).chain(-1..900)).build_batch();
+        let mut merged = builder(500..600);
+        merged.append_all(&builder(-1..900), whole.bytes().len()).unwrap();
+        assert_eq!(merged.build_batch().bytes(), whole.bytes());
+    }
+
+    #[test]
+    fn a_failed_merge_leaves_the_batch_unchanged() {
+        let mut merged = builder([-5, 1]);
+        assert!(merged.append_all(&builder(0..100), 500).is_err());
+        assert!(merged.append_all(&builder([7, i64::MAX]), usize::MAX).is_err());
+        assert_eq!(merged.build_batch().bytes(), builder([-5, 1]).build_batch().bytes());
+    }
 }
