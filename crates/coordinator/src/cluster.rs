@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_model::TopicId;
+use vltava_model::{TopicId, TopicPartition};
 
 use crate::ids::GroupId;
 
@@ -15,6 +15,14 @@ pub trait Cluster: fmt::Debug + Send + Sync {
     fn names(&self) -> Box<dyn Iterator<Item = Arc<str>> + '_>;
     /// The topic that now has the name of this deleted one. The name is unknown once that is purged.
     fn successor(&self, _: TopicId) -> Option<Topic> {
+        None
+    }
+    /// The racks of a partition's assigned replicas, fenced or not: a broker's restart must not rebalance groups.
+    fn replica_racks(&self, _: TopicPartition) -> Vec<&str> {
+        Vec::new()
+    }
+    /// The rack of a partition's current leader.
+    fn leader_rack(&self, _: TopicPartition) -> Option<&str> {
         None
     }
     /// Increases with each change of the metadata.

@@ -60,7 +60,7 @@ impl Coordinator {
         self.cluster = cluster;
     }
 
-    /// Handles topics that were created, deleted, given partitions or changed in visibility since the
+    /// Handles topics that were created, deleted, given partitions, moved or changed in visibility since the
     /// previous metadata.
     pub fn topics_changed(&mut self, context: &mut Context<'_>, names: &[Arc<str>], output: &mut Output) {
         let reads =

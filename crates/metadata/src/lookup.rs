@@ -150,6 +150,23 @@ impl Image {
         self.topics.live.resized_since(&before.topics.live)
     }
 
+    /// The names of topics whose replicas may be in other racks than in an earlier image.
+    pub fn topics_relocated_since(&self, before: &Image) -> Vec<Arc<str>> {
+        if self.offset() == before.offset() {
+            return Vec::new();
+        }
+        let has_other_rack = before
+            .brokers()
+            .any(|old| old.rack.as_ref() != self.broker(old.node_id).and_then(|new| new.rack.as_ref()));
+        if has_other_rack {
+            return self.topics().map(|topic| topic.name.clone()).collect();
+        }
+        if self.brokers().all(|broker| broker.rack.is_none()) {
+            return Vec::new();
+        }
+        self.topics.live.reassigned_since(&before.topics.live)
+    }
+
     /// The names of topics whose ACLs differ from an earlier image: other principals may see them now.
     pub fn topics_reauthorised_since(&self, before: &Image) -> Vec<Arc<str>> {
         if Arc::ptr_eq(&self.access, &before.access) {

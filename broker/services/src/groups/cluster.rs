@@ -7,9 +7,9 @@ use vltava_broker_core::options::GroupOptions;
 use vltava_broker_core::options::groups::config;
 use vltava_coordinator::{Cluster, GroupConfigs, GroupId, Topic};
 use vltava_metadata::{ConfigTarget, Image};
-use vltava_model::TopicId;
 use vltava_model::configs::share;
 use vltava_model::configs::table::{ASSIGNMENT_INTERVAL_MS, HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS};
+use vltava_model::{TopicId, TopicPartition};
 
 /// A metadata image as a [`Cluster`].
 #[derive(Debug)]
@@ -41,6 +41,17 @@ impl Cluster for ClusterView {
 
     fn successor(&self, topic: TopicId) -> Option<Topic> {
         self.topic(&self.image.stored_topic(topic).filter(|topic| topic.is_deleted())?.name)
+    }
+
+    fn replica_racks(&self, partition: TopicPartition) -> Vec<&str> {
+        let Some(partition) = self.image.partition(partition) else { return Vec::new() };
+        // A replica that is still being copied serves no reads.
+        let replicas = partition.replicas.iter().filter(|node| !partition.adding.contains(node));
+        replicas.filter_map(|node| self.image.broker(*node)?.rack.as_deref()).collect()
+    }
+
+    fn leader_rack(&self, partition: TopicPartition) -> Option<&str> {
+        self.image.broker(self.image.partition(partition)?.leader?)?.rack.as_deref()
     }
 
     fn version(&self) -> u64 {

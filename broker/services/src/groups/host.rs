@@ -184,6 +184,7 @@ impl Host for GroupHost {
         // A commit may have arrived after the offsets of its topic were moved.
         let mut misplaced = if is_expiry_due { Misplaced::All } else { self.misplaced.clone() };
         misplaced.note(&self.applied_image, &image, &changed_topics);
+        changed_topics.extend(image.topics_relocated_since(&self.applied_image));
         let is_expiry_due =
             is_expiry_due && vltava_broker_core::configs::may_expire_offsets(&image, &self.state.options);
         let metadata = MetadataUpdate { image, changed_topics, misplaced };

@@ -1,8 +1,10 @@
 //! The coordinator's assignors: they distribute partitions among the members of a group.
 //!
-//! Both are as sticky as the balance allows, since a partition is not consumed while it moves. Neither
-//! considers racks, as in Kafka.
+//! Their goals, in this order, are balance, co-partitioning (`range` only), a replica in the member's rack
+//! (KIP-881), and stickiness, since a partition is not consumed while it moves.
 
+mod locality;
+mod racks;
 mod range;
 mod uniform;
 
@@ -12,6 +14,9 @@ use std::fmt;
 use imbl::OrdSet;
 use vltava_model::{PartitionIndex, TopicId, TopicPartition};
 
+pub(crate) use racks::MemberRacks;
+use racks::{RackIndex, RackSet};
+
 pub(crate) type Partitions = OrdSet<TopicPartition>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,7 +24,7 @@ pub enum Assignor {
     /// Each member has the same number of partitions, as far as subscriptions allow.
     Uniform,
     /// Each member gets a contiguous range, and the same range of topics with equal partition counts, for
-    /// joins.
+    /// joins. Where racks make a difference, the partitions need not be contiguous.
     Range,
 }
 
@@ -52,6 +57,7 @@ impl fmt::Display for Assignor {
 pub(crate) struct AssignmentSpec {
     /// Each member's previous assignment.
     pub members: Vec<Partitions>,
+    pub member_racks: Vec<RackIndex>,
     pub topics: Vec<SubscribedTopic>,
     /// Distinct sets of subscribers, as ascending indexes into `members`.
     pub subscriber_sets: Vec<Vec<usize>>,
@@ -64,6 +70,8 @@ pub(crate) struct SubscribedTopic {
     pub partitions: u32,
     /// Index into `subscriber_sets`: thousands of topics often share one set.
     pub subscriber_set: usize,
+    /// For each partition, the members' racks that have a replica. Empty if racks make no difference.
+    pub replica_racks: Vec<RackSet>,
 }
 
 impl AssignmentSpec {
@@ -139,9 +147,11 @@ mod tests {
             id: TopicId::new(at as u128 + 1),
             partitions: *partitions,
             subscriber_set: at,
+            replica_racks: Vec::new(),
         };
         AssignmentSpec {
             members: vec![Partitions::new(); members],
+            member_racks: vec![0; members],
             topics: topics.iter().enumerate().map(topic).collect(),
             subscriber_sets: topics.iter().map(|(_, subscribers)| subscribers.to_vec()).collect(),
         }
@@ -208,6 +218,7 @@ mod tests {
                         id: TopicId::new(id.into()),
                         partitions: random.random_range(0..9),
                         subscriber_set: subscriber_sets.len(),
+                        replica_racks: Vec::new(),
                     });
                     subscriber_sets.push(subscribers);
                 }
@@ -219,7 +230,12 @@ mod tests {
                 };
                 (0..5).map(any).collect()
             });
-            let spec = AssignmentSpec { members: previous.collect(), topics, subscriber_sets };
+            let spec = AssignmentSpec {
+                members: previous.collect(),
+                member_racks: vec![0; members],
+                topics,
+                subscriber_sets,
+            };
             for (name, assignor) in Assignor::NAMES {
                 let assigned = assignor.assign(&spec);
                 assert_eq!(assigned.len(), members);

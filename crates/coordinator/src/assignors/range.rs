@@ -1,5 +1,8 @@
 //! The range assignor: a contiguous range of partitions for each member.
 
+use std::collections::BTreeMap;
+
+use super::locality::{self, Balance, Unit};
 use super::{AssignmentBuilder, AssignmentSpec, Partitions};
 
 /// Cuts each topic into as many ranges as it has subscribers.
@@ -31,5 +34,37 @@ pub(super) fn assign(spec: &AssignmentSpec) -> Vec<Partitions> {
             next = end;
         }
     }
+    if spec.topics.iter().any(|topic| !topic.replica_racks.is_empty()) {
+        assign_by_rack(&mut builder);
+    }
     builder.into_partitions()
+}
+
+/// Replaces the ranges of the topics for which racks make a difference, and of those co-partitioned with them.
+fn assign_by_rack(builder: &mut AssignmentBuilder<'_>) {
+    let spec = builder.spec;
+    let previous = AssignmentBuilder::from_previous(spec).owners;
+    let mut copartitioned: BTreeMap<(usize, u32), Vec<usize>> = BTreeMap::new();
+    for (at, topic) in spec.topics.iter().enumerate() {
+        copartitioned.entry((topic.subscriber_set, topic.partitions)).or_default().push(at);
+    }
+    for ((set, partitions), topics) in copartitioned {
+        let racks: Vec<_> = topics.iter().map(|topic| &spec.topics[*topic].replica_racks).collect();
+        if racks.iter().all(|racks| racks.is_empty()) {
+            continue;
+        }
+        let members = &spec.subscriber_sets[set];
+        let units = (0..partitions as usize).map(|partition| Unit {
+            owner: members[0],
+            previous_owner: topics.iter().find_map(|topic| previous[*topic][partition]),
+            replica_racks: racks.iter().filter_map(|racks| racks.get(partition).copied()).collect(),
+        });
+        let mut units: Vec<Unit> = units.collect();
+        // Starting from ranges would undo the previous assignment's exchanges, and then choose other ones.
+        locality::divide_evenly(&mut units, members);
+        locality::improve(&mut units, members, &spec.member_racks, Balance::Even);
+        for (partition, unit) in units.iter().enumerate() {
+            topics.iter().for_each(|topic| builder.set_owner((*topic, partition), unit.owner));
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::locality::{self, Balance, Unit};
 use super::{AssignmentBuilder, AssignmentSpec, Partitions};
 
 /// Limit on the passes over all topics. Two are nearly always enough.
@@ -19,10 +20,45 @@ pub(super) fn assign(spec: &AssignmentSpec) -> Vec<Partitions> {
             }
         }
     }
+    if spec.topics.iter().any(|topic| !topic.replica_racks.is_empty()) {
+        builder.improve_locality();
+    }
     builder.into_partitions()
 }
 
 impl AssignmentBuilder<'_> {
+    /// Exchanges partitions among the topics that have the same subscribers.
+    fn improve_locality(&mut self) {
+        let spec = self.spec;
+        let previous = Self::from_previous(spec).owners;
+        let mut pools: BTreeMap<usize, Vec<(usize, usize)>> = BTreeMap::new();
+        for (at, topic) in spec.topics.iter().enumerate() {
+            let places = (0..topic.partitions as usize).map(|partition| (at, partition));
+            pools.entry(topic.subscriber_set).or_default().extend(places);
+        }
+        let is_homogeneous = matches!(&spec.subscriber_sets[..], [all] if all.len() == spec.members.len());
+        let balance = if is_homogeneous { Balance::Even } else { Balance::Fixed };
+        for (set, places) in pools {
+            let units = places.iter().map(|&(topic, partition)| {
+                Some(Unit {
+                    owner: self.owners[topic][partition]?,
+                    previous_owner: previous[topic][partition],
+                    replica_racks: spec.topics[topic]
+                        .replica_racks
+                        .get(partition)
+                        .copied()
+                        .into_iter()
+                        .collect(),
+                })
+            });
+            let Some(mut units) = units.collect::<Option<Vec<_>>>() else { continue };
+            locality::improve(&mut units, &spec.subscriber_sets[set], &spec.member_racks, balance);
+            for (place, unit) in places.into_iter().zip(units) {
+                self.set_owner(place, unit.owner);
+            }
+        }
+    }
+
     /// For members with equal subscriptions: each gives away the partitions beyond its share.
     fn assign_homogeneous(&mut self) {
         let total: usize = self.owners.iter().map(Vec::len).sum();

@@ -205,7 +205,8 @@ impl ConsumerGroup {
         if has_new_subscription {
             self.drop_unsubscribed(step, id);
         }
-        if is_new || has_new_subscription || is_refreshed || before.assignor != metadata.assignor {
+        let has_new_preference = before.assignor != metadata.assignor || before.rack != metadata.rack;
+        if is_new || has_new_subscription || is_refreshed || has_new_preference {
             self.bump_group_epoch();
         }
     }

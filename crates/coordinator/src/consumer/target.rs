@@ -7,7 +7,7 @@ use std::sync::Arc;
 use fnv::FnvHasher;
 
 use super::ConsumerGroup;
-use crate::assignors::{AssignmentSpec, Assignor, SubscribedTopic};
+use crate::assignors::{AssignmentSpec, Assignor, MemberRacks, SubscribedTopic};
 use crate::cluster::Topic;
 use crate::group_step::GroupStep;
 use crate::record::{AssignmentRecord, partitions_max};
@@ -37,16 +37,24 @@ impl ConsumerGroup {
     }
 
     /// Must not change: the hash is stored, and compared with what later releases compute for the same
-    /// topics.
+    /// topics. Racks count only where they can affect the assignment.
     fn hash_topics(&self, step: &GroupStep) -> u64 {
+        let racks = self.member_racks();
         let mut hasher = FnvHasher::default();
         for name in self.subscribed_topics() {
             if let Some(topic) = step.cluster.topic(&name) {
                 hasher.write(&topic.id.to_bytes());
                 hasher.write(&topic.partitions.to_be_bytes());
+                for local in racks.of_replicas(step.cluster, topic) {
+                    hasher.write(&local.to_be_bytes());
+                }
             }
         }
         hasher.finish()
+    }
+
+    fn member_racks(&self) -> MemberRacks<'_> {
+        MemberRacks::new(self.members.values().filter_map(|member| member.metadata.rack.as_deref()))
     }
 
     /// Computes a new target if one is needed and the assignment interval has passed.
@@ -117,11 +125,12 @@ impl ConsumerGroup {
                 sets_by_topic.entry(name).or_default().push(set);
             }
         }
+        let racks = self.member_racks();
         let mut topics = Vec::with_capacity(sets_by_topic.len());
         let mut subscriber_sets = Vec::new();
         let mut set_indexes: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
         for (name, sets) in sets_by_topic {
-            let Some(Topic { id, partitions }) = step.cluster.topic(&name) else { continue };
+            let Some(topic @ Topic { id, partitions }) = step.cluster.topic(&name) else { continue };
             let subscriber_set = *set_indexes.entry(sets).or_insert_with_key(|sets| {
                 let mut subscribers: Vec<usize> =
                     sets.iter().flat_map(|set| &by_subscription[*set]).copied().collect();
@@ -129,10 +138,16 @@ impl ConsumerGroup {
                 subscriber_sets.push(subscribers);
                 subscriber_sets.len() - 1
             });
-            topics.push(SubscribedTopic { id, partitions, subscriber_set });
+            let replica_racks = racks.of_replicas(step.cluster, topic);
+            topics.push(SubscribedTopic { id, partitions, subscriber_set, replica_racks });
         }
         AssignmentSpec {
             members: self.members.values().map(|member| member.target.clone()).collect(),
+            member_racks: self
+                .members
+                .values()
+                .map(|member| racks.index(member.metadata.rack.as_deref()))
+                .collect(),
             topics,
             subscriber_sets,
         }

@@ -2,9 +2,10 @@
 //!
 //! Every member gets every partition, so that no record waits for a busy member while another is idle. Where that would
 //! exceed [`PAIRS_MAX`], each partition gets the same smaller number of members. Members then keep the partitions that
-//! they have, up to an equal part, and the rest go to those with the fewest.
+//! they have, up to an equal part, and the rest go to those with the fewest. Partitions that are led in a member's rack
+//! come before all others.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The only name that Kafka's tools know.
 pub(crate) const NAME: &str = "simple";
@@ -20,8 +21,13 @@ fn readers(partitions: usize, members: usize) -> usize {
     (PAIRS_MAX / partitions).max(READERS_MIN).max(members.div_ceil(partitions)).min(members)
 }
 
-/// Takes the partitions that each subscriber has, and returns those that it gets.
-pub(super) fn assign(partitions: u32, before: &[Vec<u32>]) -> Vec<BTreeSet<u32>> {
+/// Takes the partitions that each subscriber has and its rack, and returns the partitions that it gets.
+pub(super) fn assign<'a>(
+    partitions: u32,
+    before: &[Vec<u32>],
+    racks: &[Option<&str>],
+    leader_rack: impl Fn(u32) -> Option<&'a str>,
+) -> Vec<BTreeSet<u32>> {
     let mut assigned = vec![BTreeSet::new(); before.len()];
     if partitions == 0 || before.is_empty() {
         return assigned;
@@ -40,12 +46,23 @@ pub(super) fn assign(partitions: u32, before: &[Vec<u32>]) -> Vec<BTreeSet<u32>>
         }
     };
     let fewest = partitions as usize * readers / before.len();
-    for (member, (own, kept)) in assigned.iter_mut().zip(before).enumerate() {
-        // Members give up different partitions, because a new one can take each only once.
-        let (head, tail) = kept.split_at(kept.len() * member / before.len());
-        for partition in tail.iter().chain(head) {
+    let mut by_rack: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    for (member, rack) in racks.iter().enumerate() {
+        let Some(rack) = *rack else { continue };
+        by_rack.entry(rack).or_default().push(member);
+        let local = rotated(before, member).filter(|partition| leader_rack(*partition) == Some(rack));
+        local.take(fewest).for_each(|partition| take(&mut assigned[member], partition));
+    }
+    for partition in 0..partitions {
+        let Some(members) = leader_rack(partition).and_then(|rack| by_rack.get_mut(rack)) else { continue };
+        members.retain(|member| assigned[*member].len() < fewest);
+        members.sort_by_key(|member| assigned[*member].len());
+        members.iter().take(readers).for_each(|member| take(&mut assigned[*member], partition));
+    }
+    for (member, own) in assigned.iter_mut().enumerate() {
+        for partition in rotated(before, member) {
             if own.len() < fewest {
-                take(own, *partition);
+                take(own, partition);
             }
         }
     }
@@ -61,6 +78,14 @@ pub(super) fn assign(partitions: u32, before: &[Vec<u32>]) -> Vec<BTreeSet<u32>>
     assigned
 }
 
+/// A member's partitions in the order in which it keeps them. Members give up different partitions, because a new one
+/// can take each only once.
+fn rotated(before: &[Vec<u32>], member: usize) -> impl Iterator<Item = u32> {
+    let kept = &before[member];
+    let (head, tail) = kept.split_at(kept.len() * member / before.len());
+    tail.iter().chain(head).copied()
+}
+
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
@@ -74,7 +99,7 @@ mod tests {
 
     #[test]
     fn members_share_all_partitions_up_to_the_bound() {
-        assert_eq!(lists(&assign(3, &[vec![0], vec![1, 2], vec![]])), [[0, 1, 2]; 3]);
+        assert_eq!(lists(&assign(3, &[vec![0], vec![1, 2], vec![]], &[], |_| None)), [[0, 1, 2]; 3]);
         assert_eq!([readers(64, 64), readers(64, 200), readers(10_000, 200)], [64, 64, 2]);
     }
 
@@ -90,7 +115,7 @@ mod tests {
                     1 => _ = members.remove(random.random_range(0..members.len())),
                     _ => members.insert(random.random_range(0..=members.len()), Vec::new()),
                 }
-                members = lists(&assign(partitions, &members));
+                members = lists(&assign(partitions, &members, &[], |_| None));
                 let mut loads = vec![0; partitions as usize];
                 members.iter().flatten().for_each(|partition| loads[*partition as usize] += 1);
                 let expected = readers(loads.len(), members.len());
@@ -103,5 +128,26 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn beyond_the_bound_members_prefer_leaders_in_their_rack() {
+        let rack = |index: u32| Some(["a", "b", "c"][index as usize % 3]);
+        let mut members = Vec::new();
+        let mut racks = Vec::new();
+        for member in 0..30 {
+            members.push(Vec::new());
+            racks.push(rack(member));
+            members = lists(&assign(600, &members, &racks, rack));
+            assert_eq!(members.iter().flatten().count(), 600 * readers(600, members.len()));
+        }
+        let mut all_local = 0;
+        for (own, own_rack) in members.iter().zip(racks) {
+            let local = own.iter().filter(|partition| rack(**partition) == own_rack).count();
+            // Chance gives 40 of 120. The newest member gets only the local partitions that others give up.
+            assert!(local >= 80 && own.len() <= 130, "{local} of {} are local", own.len());
+            all_local += local;
+        }
+        assert!(all_local >= 3_400, "{all_local} of 3,600 are local");
     }
 }

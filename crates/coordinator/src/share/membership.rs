@@ -260,8 +260,12 @@ impl ShareGroup {
                 own.take_while(|it| it.topic == topic.id).map(|it| it.partition.get()).collect()
             };
             let before: Vec<Vec<u32>> = places.iter().map(of_topic).collect();
-            for (place, indexes) in places.into_iter().zip(assignor::assign(topic.partitions, &before)) {
-                let partition = |index| TopicPartition::new(topic.id, PartitionIndex::new(index));
+            let racks: Vec<_> = places.iter().map(|place| members[*place].metadata.rack.as_deref()).collect();
+            let partition = |index| TopicPartition::new(topic.id, PartitionIndex::new(index));
+            let assigned = assignor::assign(topic.partitions, &before, &racks, |index| {
+                step.cluster.leader_rack(partition(index))
+            });
+            for (place, indexes) in places.into_iter().zip(assigned) {
                 all[place].1.extend(indexes.into_iter().map(partition));
             }
         }

@@ -12,6 +12,7 @@ use vltava_model::{PartitionIndex, TopicId, TopicPartition};
 #[derive(Clone, Debug, Default)]
 pub struct Topics {
     pub topics: BTreeMap<Arc<str>, u32>,
+    pub replica_racks: BTreeMap<TopicPartition, Vec<&'static str>>,
     pub version: u64,
     pub configs: GroupConfigs,
 }
@@ -42,6 +43,10 @@ impl Cluster for Topics {
 
     fn names(&self) -> Box<dyn Iterator<Item = Arc<str>> + '_> {
         Box::new(self.topics.keys().cloned())
+    }
+
+    fn replica_racks(&self, partition: TopicPartition) -> Vec<&str> {
+        self.replica_racks.get(&partition).cloned().unwrap_or_default()
     }
 
     fn version(&self) -> u64 {

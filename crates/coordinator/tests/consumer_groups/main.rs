@@ -4,6 +4,7 @@ mod classic;
 #[path = "../common/mod.rs"]
 mod common;
 mod fixture;
+mod racks;
 
 use std::sync::Arc;
 use std::time::Duration;

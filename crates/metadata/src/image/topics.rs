@@ -127,6 +127,20 @@ impl TopicSet {
         names
     }
 
+    /// The names of topics whose partitions have other replicas than in an earlier state, or have finished
+    /// adding some. Visits only the topics that differ.
+    pub(crate) fn reassigned_since(&self, before: &Self) -> Vec<Arc<str>> {
+        let mut names = Vec::new();
+        for change in before.by_id.diff(&self.by_id) {
+            let DiffItem::Update { old: (_, old), new: (_, new) } = change else { continue };
+            let mut pairs = old.partitions.iter().zip(&new.partitions);
+            if pairs.any(|(old, new)| old.replicas != new.replicas || old.adding != new.adding) {
+                names.push(new.name.clone());
+            }
+        }
+        names
+    }
+
     fn insert(&mut self, topic: TopicImage) {
         for (partition, image) in topic.partitions() {
             self.index.update(topic.topic_partition(partition), None, Some(image));
