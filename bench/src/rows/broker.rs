@@ -38,7 +38,13 @@ fn fill(bench: &Bench, cluster: &Cluster, topic: &str, batch_size: usize) -> Fal
     topics::create(&bench.runtime, &servers, unsynced_topic(topic))?;
     let producer = {
         let _entered = bench.runtime.enter();
-        let options = ProducerOptions { acks: Acks::Leader, batch_size, ..ProducerOptions::default() };
+        // The request size keeps the batches from growing.
+        let options = ProducerOptions {
+            acks: Acks::Leader,
+            batch_size,
+            max_request_size: batch_size,
+            ..ProducerOptions::default()
+        };
         Producer::new(Client::connect(&servers)?, options)
     };
     let cpu = || cluster.cpu_seconds();

@@ -19,7 +19,9 @@ struct Goal {
 }
 
 pub fn batch_16k(bench: &Bench, row: &mut Row) -> Fallible<()> {
-    let options = ProducerOptions { batch_size: 16 * 1024, ..ProducerOptions::default() };
+    // The request size keeps the batches from growing.
+    let options =
+        ProducerOptions { batch_size: 16 * 1024, max_request_size: 16 * 1024, ..ProducerOptions::default() };
     flood(bench, row, options, &Goal { mb_per_second: 150.0, cpu_per_gb: 9.0 })
 }
 

@@ -53,6 +53,16 @@ impl BufferedBatch {
         }
     }
 
+    /// Takes over the records of the next batch, or returns it if they don't fit.
+    fn merge(&mut self, mut next: Self, max_bytes: usize) -> Option<Self> {
+        if self.builder.append_all(&next.builder, max_bytes).is_err() {
+            return Some(next);
+        }
+        self.completions.append(&mut next.completions);
+        self._permits.append(&mut next._permits);
+        None
+    }
+
     /// Completes all records, with offsets from `base` on if that is known.
     pub(super) fn succeed(self, partition: PartitionIndex, base: Option<Offset>) {
         for (i, completion) in (0..).zip(self.completions) {
@@ -196,6 +206,31 @@ impl Accumulator {
                 NextBatch::Batch(Box::new(batch))
             }
             None => NextBatch::Wait(None),
+        }
+    }
+
+    /// Merges the full batches that wait behind `batch`, which must be the last one taken, into it.
+    pub(super) fn merge_backlog(&self, batch: &mut BufferedBatch, max_bytes: usize) {
+        let room = max_bytes.saturating_sub(batch.builder.encoded_len_estimate());
+        let mut bytes = 0;
+        let mut backlog = VecDeque::new();
+        let mut batches = self.batches();
+        while let Some(next) =
+            batches.ready.pop_front_if(|next| bytes + next.builder.encoded_len_estimate() <= room)
+        {
+            bytes += next.builder.encoded_len_estimate();
+            backlog.push_back(next);
+        }
+        // The application keeps appending while the records are copied.
+        drop(batches);
+        // Some slack, since the records' offset and timestamp deltas get longer.
+        batch.builder.reserve(bytes + bytes / 16);
+        while let Some(next) = backlog.pop_front() {
+            if let Some(next) = batch.merge(next, max_bytes) {
+                let mut batches = self.batches();
+                backlog.into_iter().rev().chain([next]).for_each(|rest| batches.ready.push_front(rest));
+                return;
+            }
         }
     }
 

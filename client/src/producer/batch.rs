@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use tokio::time::Instant;
 use vltava_model::batch::{self, BatchBuilder, BatchError, Compression, ProducerStamp, record_len_bound};
 
 use super::accumulator::BufferedBatch;
@@ -14,6 +15,10 @@ pub(super) struct PendingBatch {
     pub(super) is_numbered: bool,
     /// The correlation id of the last attempt.
     pub(super) correlation_id: u64,
+    /// When the last attempt began.
+    pub(super) sent_at: Instant,
+    /// Its size before compression.
+    pub(super) uncompressed_bytes: usize,
     /// Whether an attempt may have written it: it was sent, and no response ruled that out.
     pub(super) may_be_written: bool,
     /// The same, before the current attempt.
@@ -23,6 +28,8 @@ pub(super) struct PendingBatch {
 impl PendingBatch {
     pub(super) fn new(ready: Box<BufferedBatch>) -> Self {
         Self {
+            sent_at: ready.created,
+            uncompressed_bytes: ready.builder.encoded_len_estimate(),
             ready,
             encoded: None,
             is_numbered: false,
@@ -60,8 +67,14 @@ impl PendingBatch {
                 None => part,
             };
             let ready = Box::new(self.ready.take_front(count as usize));
+            let uncompressed_bytes = part.encoded_len_estimate();
             let encoded = Some(part.build_batch());
-            parts.push_back(Self { encoded, is_numbered: self.is_numbered, ..Self::new(ready) });
+            parts.push_back(Self {
+                encoded,
+                uncompressed_bytes,
+                is_numbered: self.is_numbered,
+                ..Self::new(ready)
+            });
             done += count;
         }
         parts

@@ -12,6 +12,7 @@
 
 mod accumulator;
 mod batch;
+mod batch_growth;
 mod options;
 mod partitioner;
 mod send_queue;
@@ -155,6 +156,7 @@ pub struct Producer {
 struct ProducerInner {
     client: Client,
     options: Arc<ProducerOptions>,
+    max_batch_size: usize,
     memory: Arc<Semaphore>,
     open: Mutex<Accumulators>,
 }
@@ -231,7 +233,15 @@ impl Drop for ProducerInner {
 impl Producer {
     /// A producer. It must be used within a tokio runtime.
     pub fn new(client: Client, options: ProducerOptions) -> Self {
-        Self::with(client, Arc::new(options), None)
+        let max_batch_size = options.default_max_batch_size();
+        Self::with_max_batch_size(client, options, max_batch_size)
+    }
+
+    /// A producer that merges batches up to `bytes` when they wait for those in flight, whatever its
+    /// `batch_size`. The topic's `max.message.bytes` still applies. With `bytes` at most `batch_size`, it never
+    /// merges.
+    pub fn with_max_batch_size(client: Client, options: ProducerOptions, bytes: usize) -> Self {
+        Self::with(client, Arc::new(options), bytes, None)
     }
 
     /// A producer whose records are all part of one transaction.
@@ -240,17 +250,19 @@ impl Producer {
         options: Arc<ProducerOptions>,
         transaction: Arc<TransactionContext>,
     ) -> Self {
-        Self::with(client, options, Some(transaction))
+        let max_batch_size = options.default_max_batch_size();
+        Self::with(client, options, max_batch_size, Some(transaction))
     }
 
     fn with(
         client: Client,
         options: Arc<ProducerOptions>,
+        max_batch_size: usize,
         transaction: Option<Arc<TransactionContext>>,
     ) -> Self {
         let memory = Arc::new(Semaphore::new(options.buffer_memory.min(Semaphore::MAX_PERMITS)));
         let open = Mutex::new(Accumulators { transaction, ..Accumulators::default() });
-        Self { inner: Arc::new(ProducerInner { client, options, memory, open }) }
+        Self { inner: Arc::new(ProducerInner { client, options, max_batch_size, memory, open }) }
     }
 
     /// Buffers a record, waiting for space if necessary. The [`Delivery`] resolves to its result.
@@ -387,6 +399,7 @@ impl Producer {
                 partition,
                 accumulator.clone(),
                 transaction,
+                self.inner.max_batch_size,
             );
             tokio::spawn(async move {
                 for accumulator in earlier {

@@ -11,6 +11,8 @@ use super::partitioner::{Partitioner, Sticky};
 /// Stands in for an infinite timeout.
 pub(super) const ONE_YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
+const DEFAULT_BATCH_SIZE: usize = 16 * 1024;
+
 /// When a record counts as written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Acks {
@@ -30,7 +32,9 @@ pub struct ProducerOptions {
     pub acks: Acks,
     /// `enable.idempotence`: retries neither duplicate nor reorder records.
     pub idempotence: bool,
-    /// `batch.size`: a batch is sent when it reaches this many bytes.
+    /// `batch.size`: a batch is sent when it reaches this many bytes. With the default, batches that wait for
+    /// those in flight are merged, up to `max_request_size` and the topic's `max.message.bytes`. See also
+    /// [`Producer::with_max_batch_size`](super::Producer::with_max_batch_size).
     pub batch_size: usize,
     /// `linger.ms`: a smaller batch is sent when its first record has waited this long.
     pub linger: Duration,
@@ -55,6 +59,11 @@ pub struct ProducerOptions {
 }
 
 impl ProducerOptions {
+    /// An application that has chosen a batch size gets no larger batches.
+    pub(super) fn default_max_batch_size(&self) -> usize {
+        if self.batch_size == DEFAULT_BATCH_SIZE { self.max_request_size } else { self.batch_size }
+    }
+
     /// The delivery deadline of a record that was buffered at `begun_at`.
     pub(super) fn expiry(&self, created_at: Instant) -> Instant {
         created_at.checked_add(self.delivery_timeout).unwrap_or_else(|| created_at + ONE_YEAR)
@@ -66,7 +75,7 @@ impl Default for ProducerOptions {
         Self {
             acks: Acks::All,
             idempotence: true,
-            batch_size: 16 * 1024,
+            batch_size: DEFAULT_BATCH_SIZE,
             linger: Duration::from_millis(5),
             compression: Compression::None,
             buffer_memory: 32 * 1024 * 1024,

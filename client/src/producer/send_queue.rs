@@ -16,6 +16,7 @@ use vltava_proto::v1::ProduceResponse;
 
 use super::accumulator::{Accumulator, NextBatch};
 use super::batch::{BatchSizeLimit, PendingBatch};
+use super::batch_growth::BatchGrowth;
 use super::options::{ONE_YEAR, ProducerOptions};
 use super::transaction_context::TransactionContext;
 use crate::cluster::Client;
@@ -73,6 +74,7 @@ pub(super) struct SendQueue {
     pub(super) in_flight: VecDeque<PendingBatch>,
     correlation_id: u64,
     limit: BatchSizeLimit,
+    growth: BatchGrowth,
     /// The last error since the last acknowledgement.
     last_error: Option<(Wait, ClientError)>,
     /// A transaction has its own producer id and epoch.
@@ -88,6 +90,7 @@ impl SendQueue {
         accumulator: Arc<Accumulator>,
     ) -> Self {
         Self {
+            growth: BatchGrowth::new(&options, options.batch_size),
             client,
             options,
             topic,
@@ -101,6 +104,11 @@ impl SendQueue {
             last_error: None,
             transaction: None,
         }
+    }
+
+    /// Lets batches grow to this size under a backlog.
+    pub(super) fn with_max_batch_size(self, bytes: usize) -> Self {
+        Self { growth: BatchGrowth::new(&self.options, bytes), ..self }
     }
 
     /// Uses the transaction's producer id, if there is one.
@@ -146,6 +154,11 @@ impl SendQueue {
     /// flight. Returns its correlation id and its bytes.
     pub(super) fn send_front(&mut self) -> Option<(u64, bytes::Bytes)> {
         let mut batch = self.queue.pop_front()?;
+        // A batch that has sequence numbers must stay as it is, or the broker would not recognise its duplicate.
+        if batch.encoded.is_none() && self.queue.is_empty() {
+            self.accumulator.merge_backlog(&mut batch.ready, self.growth.bytes().min(self.limit.bytes()));
+            batch.uncompressed_bytes = batch.ready.builder.encoded_len_estimate();
+        }
         let mut bytes = self.encode(&mut batch);
         if batch.splittable_bytes().is_some_and(|size| size > self.limit.bytes()) {
             let mut parts = batch.split(self.limit.bytes(), self.options.compression);
@@ -156,6 +169,7 @@ impl SendQueue {
         }
         self.correlation_id += 1;
         batch.correlation_id = self.correlation_id;
+        batch.sent_at = Instant::now();
         batch.was_maybe_written = batch.may_be_written;
         batch.may_be_written = true;
         self.in_flight.push_back(batch);
@@ -264,6 +278,7 @@ impl SendQueue {
             None => {
                 self.last_error = None;
                 if let Some(batch) = self.in_flight.pop_front() {
+                    self.growth.record_ack(batch.uncompressed_bytes, batch.sent_at.elapsed());
                     batch.ready.succeed(self.partition, response.base_offset.map(Offset::new));
                     self.accumulator.complete_batch();
                 }
@@ -275,6 +290,7 @@ impl SendQueue {
 
     /// Requeues the batches in flight, in order, and fails the oldest if the error is permanent.
     pub(super) fn requeue(&mut self, failure: &SendFailure) {
+        self.growth.reset();
         while let Some(batch) = self.in_flight.pop_back() {
             self.queue.push_front(batch);
         }

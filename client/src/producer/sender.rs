@@ -65,6 +65,7 @@ pub(super) async fn run(
     partition: PartitionIndex,
     accumulator: Arc<Accumulator>,
     transaction: Option<Arc<TransactionContext>>,
+    max_batch_size: usize,
 ) {
     let mut backoff = Backoff::new(options.retry_backoff, Duration::from_secs(1));
     let batches = SendQueue::new(
@@ -74,7 +75,7 @@ pub(super) async fn run(
         partition,
         accumulator.clone(),
     );
-    let batches = batches.in_transaction(transaction.clone());
+    let batches = batches.in_transaction(transaction.clone()).with_max_batch_size(max_batch_size);
     let mut sender = Sender { client, options, guard, partition, accumulator, batches, transaction };
     while sender.batches.wait_for_work().await {
         sender.batches.expire();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use serde::Serialize;
 use tokio::time::Instant;
-use vltava_client::{Client, ClientError, Consumer, ConsumerOptions, Producer, Record, StartAt};
+use vltava_client::{Client, ClientError, Consumer, ConsumerOptions, Record, StartAt};
 use vltava_node::config::parse_size;
 
 use super::TopicFlags;
@@ -123,7 +123,7 @@ async fn write(
 ) -> Result<(), ClientError> {
     let size = usize::try_from(args.record_size).unwrap_or(usize::MAX).max(STAMP_BYTES);
     let mut payloads = Payloads::new(size - STAMP_BYTES, run.id);
-    let producer = Producer::new(client, args.batching.options(args.acks));
+    let producer = args.batching.producer(client, args.batching.options(args.acks));
     let schedule = Schedule::new(Instant::now(), Some(args.rate));
     for number in 0..run.total {
         let due = schedule.wait_for(number).await;

@@ -101,7 +101,7 @@ fn task(
 ) -> CliResult<ProducerTask> {
     let size = usize::try_from(args.record_size).map_err(CliError::usage)?;
     Ok(ProducerTask {
-        producer: Producer::new(client, args.batching.options(args.acks)),
+        producer: args.batching.producer(client, args.batching.options(args.acks)),
         topic: args.topic.topic.clone(),
         partition: args.partition.map(PartitionIndex::new),
         payloads: Payloads::new(size, number + 1),

@@ -190,7 +190,8 @@ pub async fn run(args: ProduceArgs, context: &Context) -> CliResult {
         let unit = if args.input == InputKind::Whole { "The whole input" } else { "A line" };
         eprintln!("{unit} is a record; Ctrl-D ends.");
     }
-    let producer = Producer::new(client, client::limit_timeouts(context, args.batching.options(args.acks)));
+    let producer =
+        args.batching.producer(client, client::limit_timeouts(context, args.batching.options(args.acks)));
     let kind = match args.input {
         InputKind::Text | InputKind::Json => LineKind::Text,
         InputKind::Bytes => LineKind::Bytes,

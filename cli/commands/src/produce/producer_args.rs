@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use vltava_client::ProducerOptions;
 use vltava_client::producer::Acks as ClientAcks;
+use vltava_client::{Client, Producer, ProducerOptions};
 use vltava_node::config::{parse_duration, parse_size};
+
+const DEFAULT_BATCH_SIZE: usize = 64 * 1024;
 
 #[derive(Args, Clone, Debug)]
 pub struct ProducerArgs {
-    /// Send a batch when it reaches this size
-    #[arg(long, value_name = "BYTES", default_value = "64KiB", value_parser = parse_size)]
-    pub batch_size: u64,
+    /// Send a batch when it reaches this size [default: 64KiB, growing up to --max-request-size under a backlog]
+    #[arg(long, value_name = "BYTES", value_parser = parse_size)]
+    pub batch_size: Option<u64>,
 
     /// Maximum time to wait for a batch to fill, in milliseconds
     #[arg(long, value_name = "MS", default_value = "5", value_parser = parse_duration)]
@@ -74,10 +76,17 @@ impl From<Compression> for vltava_client::Compression {
 }
 
 impl ProducerArgs {
+    /// A producer whose batches grow under a backlog, unless `--batch-size` is given.
+    pub fn producer(&self, client: Client, options: ProducerOptions) -> Producer {
+        let max_batch_size =
+            if self.batch_size.is_some() { options.batch_size } else { options.max_request_size };
+        Producer::with_max_batch_size(client, options, max_batch_size)
+    }
+
     pub fn options(&self, acks: Acks) -> ProducerOptions {
         let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let defaults = ProducerOptions::default();
-        let batch_size = bytes(self.batch_size);
+        let batch_size = self.batch_size.map_or(DEFAULT_BATCH_SIZE, bytes);
         ProducerOptions {
             acks: match acks {
                 Acks::All => ClientAcks::All,

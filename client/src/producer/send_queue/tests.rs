@@ -214,3 +214,45 @@ async fn a_failure_is_certain_only_if_every_attempt_was_rejected() {
     assert_eq!(certainty(&[broken(ErrorCode::UnknownTopicId)]).await, Certainty::Unknown);
     assert_eq!(certainty(&[broken(ErrorCode::InvalidRequest)]).await, Certainty::Unknown);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_grows_batches_in_order_and_a_retry_is_unchanged() {
+    const RECORDS: usize = 20_000;
+    const LIMIT: usize = 100_000;
+    let mut all = send_queue().with_max_batch_size(1 << 20);
+    all.update_limit(Some(LIMIT));
+    let memory = Arc::new(tokio::sync::Semaphore::new(RECORDS));
+    let mut deliveries = Vec::new();
+    for index in 0..RECORDS {
+        let (sender, outcome) = tokio::sync::oneshot::channel();
+        let record = Record::new("t").value(format!("{index:020}")).timestamp_ms(index as i64 * 10);
+        let permit = memory.clone().try_acquire_owned().unwrap();
+        assert!(all.accumulator.append(&record, Completion::Delivery(sender), permit).is_ok());
+        deliveries.push(Delivery { outcome });
+    }
+    all.accumulator.close();
+    let mut written = 0;
+    let mut sizes = Vec::new();
+    while all.wait_for_work().await {
+        let (_, first) = all.send_front().unwrap();
+        all.requeue(&ClientError::new(ErrorCode::NetworkException, "the stream broke").into());
+        let (correlation_id, bytes) = all.send_front().unwrap();
+        assert_eq!(bytes, first);
+        assert_eq!(memory.available_permits(), written as usize);
+        sizes.push(bytes.len());
+        let base_offset = Some(u64::from(written));
+        let batch = batch::Batch::split(bytes, LIMIT).unwrap().remove(0);
+        assert_eq!(batch.header().producer().unwrap().base_sequence, Sequence::ZERO.advance(written));
+        for record in batch.records_within(usize::MAX).unwrap() {
+            assert_eq!(record.unwrap().value.as_deref(), Some(format!("{written:020}").as_bytes()));
+            written += 1;
+        }
+        let response = ProduceResponse { correlation_id, base_offset, ..Default::default() };
+        assert!(all.handle_response(response).is_ok());
+    }
+    assert!(sizes[0] < 17_000 && sizes[2] > 80_000, "{sizes:?}");
+    assert!(all.accumulator.is_drained());
+    for (offset, delivery) in (0..).zip(deliveries) {
+        assert_eq!(delivery.await.unwrap().offset, Some(Offset::new(offset)));
+    }
+}
