@@ -17,6 +17,7 @@ use crate::error::ClientError;
 use crate::leader_timeout;
 use crate::metadata_cache::{CachedTopic, MetadataCache};
 use crate::metadata_watcher::{MetadataWatcher, TopicWatch, WatchedTopics};
+use crate::producer::LocalPartitions;
 use crate::security::{self, Security};
 use crate::streams::{ConnectionPool, StreamSlot};
 use crate::topic_id_guard::TopicIdGuard;
@@ -42,6 +43,8 @@ pub struct ClientOptions {
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<ClientInner>,
+    /// For rack-aware producers. It is kept here because each transaction has a new producer.
+    pub(crate) local_partitions: Arc<LocalPartitions>,
     rack: Option<Arc<str>>,
 }
 
@@ -63,7 +66,7 @@ pub(crate) struct ClientInner {
 
 impl From<Arc<ClientInner>> for Client {
     fn from(inner: Arc<ClientInner>) -> Self {
-        Self { inner, rack: None }
+        Self { inner, local_partitions: Arc::default(), rack: None }
     }
 }
 
@@ -118,7 +121,7 @@ impl Client {
     /// An empty name means no rack.
     #[must_use]
     pub fn with_rack(self, rack: &str) -> Self {
-        Self { rack: (!rack.is_empty()).then(|| rack.into()), ..self }
+        Self { rack: (!rack.is_empty()).then(|| rack.into()), local_partitions: Arc::default(), ..self }
     }
 
     /// `client.rack`, if it is set.
@@ -237,6 +240,10 @@ impl Client {
     /// Whether the cluster has responded with its brokers.
     pub(crate) fn knows_brokers(&self) -> bool {
         !self.cache().brokers.is_empty()
+    }
+
+    pub(crate) fn brokers_in_rack(&self, rack: &str) -> Vec<NodeId> {
+        self.cache().racks.iter().filter(|(_, known)| *known == rack).map(|(node, _)| *node).collect()
     }
 
     /// A broker's `HOST:PORT`, from the metadata cache.

@@ -24,6 +24,7 @@ pub(crate) fn partition_of(topic: &TopicMetadata, partition: u32) -> Option<&Par
 pub(crate) struct MetadataCache {
     pub(crate) channels: BTreeMap<String, ConnectionPool>,
     pub(crate) brokers: BTreeMap<NodeId, String>,
+    pub(crate) racks: BTreeMap<NodeId, String>,
     pub(crate) topics: BTreeMap<String, CachedTopic>,
     pub(crate) metadata_offset: u64,
 }
@@ -61,11 +62,17 @@ impl MetadataCache {
             .brokers
             .iter()
             .filter_map(|broker| Some((NodeId::new(broker.node_id), grpc_address(broker)?)));
+        let racks = response
+            .brokers
+            .iter()
+            .filter_map(|broker| Some((NodeId::new(broker.node_id), broker.rack.clone()?)));
         if is_older {
+            racks.for_each(|(node, rack)| _ = self.racks.entry(node).or_insert(rack));
             listed.for_each(|(node, address)| _ = self.brokers.entry(node).or_insert(address));
         } else if !response.brokers.is_empty() {
             // The response lists all registered brokers: a missing one has left permanently.
             self.brokers = listed.collect();
+            self.racks = racks.collect();
         }
         let mut changed = false;
         for topic in &response.topics {

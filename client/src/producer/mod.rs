@@ -13,6 +13,7 @@
 mod accumulator;
 mod batch;
 mod batch_growth;
+mod local_partitions;
 mod options;
 mod partitioner;
 mod send_queue;
@@ -26,14 +27,16 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use vltava_model::batch::{RecordHeader, record_len_bound};
 use vltava_model::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
+use vltava_proto::v1::TopicMetadata;
 
 use crate::cluster::Client;
 use crate::error::{Certainty, ClientError};
 use crate::metadata_cache::partition_of;
 use crate::topic_id_guard::TopicIdGuard;
 use accumulator::{Accumulator, AppendError, Completion};
+pub(crate) use local_partitions::LocalPartitions;
 pub use options::{Acks, ProducerOptions};
-pub use partitioner::{KeyHash, Partitioner, Random, RoundRobin, Sticky};
+pub use partitioner::{KeyHash, Partitioner, RackAware, Random, RoundRobin, Sticky};
 pub(crate) use transaction_context::TransactionContext;
 pub use vltava_model::key_hash::murmur2;
 
@@ -332,11 +335,7 @@ impl Producer {
         }
         let partition = match record.partition {
             Some(partition) => partition,
-            None => {
-                let topic = self.inner.client.topic(&record.topic).await?;
-                let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX).max(1);
-                self.inner.options.partitioner.partition(&record.topic, record.key.as_deref(), size, count)
-            }
+            None => self.choose_partition(&self.inner.client.topic(&record.topic).await?, record, size),
         };
         if let Some(found) = self.find(record, partition) {
             return Ok(found);
@@ -357,6 +356,20 @@ impl Producer {
             Some(id) => Err(guard.id_mismatch(id)),
             None => Ok(self.open(guard, partition)),
         }
+    }
+
+    fn choose_partition(&self, topic: &Arc<TopicMetadata>, record: &Record, size: usize) -> PartitionIndex {
+        let client = &self.inner.client;
+        let partitioner = &self.inner.options.partitioner;
+        let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX).max(1);
+        let key = record.key.as_deref();
+        if let Some(rack) = client.rack().filter(|_| partitioner.is_rack_aware()) {
+            let local = client.local_partitions.get(client, rack, topic);
+            if !local.is_empty() {
+                return partitioner.partition_in_rack(&record.topic, key, size, count, &local);
+            }
+        }
+        partitioner.partition(&record.topic, key, size, count)
     }
 
     fn find(&self, record: &Record, partition: PartitionIndex) -> Option<Arc<Accumulator>> {

@@ -11,6 +11,56 @@ use vltava_model::key_hash::partition_of_key;
 pub trait Partitioner: Send + Sync {
     /// The partition for a record of `size` bytes, one of `count` (at least 1).
     fn partition(&self, topic: &str, key: Option<&[u8]>, size: usize, count: u32) -> PartitionIndex;
+
+    /// `partitioner.rack.aware`: whether the producer calls [`Self::partition_in_rack`] when its client has a
+    /// [rack](crate::Client::with_rack) that leads some of the topic's partitions.
+    fn is_rack_aware(&self) -> bool {
+        false
+    }
+
+    /// As [`Self::partition`], given the partitions that are led in the client's rack: at least one, in
+    /// ascending order. By default, a record without a key goes to one of those.
+    fn partition_in_rack(
+        &self,
+        topic: &str,
+        key: Option<&[u8]>,
+        size: usize,
+        count: u32,
+        local: &[PartitionIndex],
+    ) -> PartitionIndex {
+        if key.is_some() || local.is_empty() {
+            return self.partition(topic, key, size, count);
+        }
+        let choice = self.partition(topic, None, size, local.len() as u32);
+        local[choice.get() as usize % local.len()]
+    }
+}
+
+/// Makes another partitioner choose among the partitions that are led in the client's
+/// [rack](crate::Client::with_rack), for records without a key (KIP-1123). If there are none, it chooses among all.
+///
+/// This saves cross-zone traffic, but skews the partitions unless producers are spread evenly over the racks.
+pub struct RackAware<P>(pub P);
+
+impl<P: Partitioner> Partitioner for RackAware<P> {
+    fn partition(&self, topic: &str, key: Option<&[u8]>, size: usize, count: u32) -> PartitionIndex {
+        self.0.partition(topic, key, size, count)
+    }
+
+    fn is_rack_aware(&self) -> bool {
+        true
+    }
+
+    fn partition_in_rack(
+        &self,
+        topic: &str,
+        key: Option<&[u8]>,
+        size: usize,
+        count: u32,
+        local: &[PartitionIndex],
+    ) -> PartitionIndex {
+        self.0.partition_in_rack(topic, key, size, count, local)
+    }
 }
 
 /// Kafka's default: records with a key are partitioned by its hash; others stick to one partition for a
@@ -108,5 +158,20 @@ mod tests {
         let robin = RoundRobin::default();
         let seen: Vec<u32> = (0..6).map(|_| robin.partition("t", None, 1, 3).get()).collect();
         assert_eq!(seen, [0, 1, 2, 0, 1, 2]);
+    }
+
+    #[test]
+    fn only_records_without_a_key_stay_in_the_rack() {
+        let partitioner = RackAware(Sticky::new(1));
+        let local = [2, 5].map(PartitionIndex::new);
+        let mut chosen = [(); 2].map(|()| partitioner.partition_in_rack("t", None, 1, 6, &local));
+        chosen.sort_unstable();
+        assert_eq!(chosen, local);
+        for key in 0..20 {
+            assert_eq!(
+                partitioner.partition_in_rack("t", Some(&[key]), 1, 6, &local),
+                partition_of_key(&[key], 6)
+            );
+        }
     }
 }

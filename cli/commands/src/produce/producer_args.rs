@@ -1,9 +1,10 @@
 //! The flags of a producer, for all commands that write records.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use vltava_client::producer::Acks as ClientAcks;
+use vltava_client::producer::{Acks as ClientAcks, RackAware, Sticky};
 use vltava_client::{Client, Producer, ProducerOptions};
 use vltava_node::config::{parse_duration, parse_size};
 
@@ -34,6 +35,10 @@ pub struct ProducerArgs {
     /// Disable idempotence, so that retries can create duplicates
     #[arg(long)]
     pub no_idempotence: bool,
+
+    /// Send records without a key to partitions whose leader has this broker.rack, if there are any
+    #[arg(long, value_name = "RACK")]
+    pub rack: Option<String>,
 }
 
 /// When a record counts as written.
@@ -80,6 +85,10 @@ impl ProducerArgs {
     pub fn producer(&self, client: Client, options: ProducerOptions) -> Producer {
         let max_batch_size =
             if self.batch_size.is_some() { options.batch_size } else { options.max_request_size };
+        let client = match &self.rack {
+            Some(rack) => client.with_rack(rack),
+            None => client,
+        };
         Producer::with_max_batch_size(client, options, max_batch_size)
     }
 
@@ -102,6 +111,10 @@ impl ProducerArgs {
             max_request_size: bytes(self.max_request_size),
             delivery_timeout: self.delivery_timeout_ms,
             request_timeout: defaults.request_timeout.min(self.delivery_timeout_ms),
+            partitioner: match self.rack {
+                Some(_) => Arc::new(RackAware(Sticky::default())),
+                None => defaults.partitioner.clone(),
+            },
             ..defaults
         }
     }
