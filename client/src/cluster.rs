@@ -26,9 +26,11 @@ use crate::waits::{Wait, WaitRegistry, Waiting};
 mod coalescer;
 mod leaders;
 mod lookup;
+mod silent_servers;
 
 use coalescer::RequestCoalescer;
 pub use leaders::Leader;
+use silent_servers::SilentServers;
 
 /// Connection settings of a [`Client`].
 #[derive(Debug, Clone)]
@@ -57,6 +59,7 @@ pub(crate) struct ClientInner {
     /// Rotates the broker that is tried first.
     turn: AtomicUsize,
     coalescer: RequestCoalescer,
+    silent_servers: SilentServers,
     watcher: Mutex<MetadataWatcher>,
     pub(crate) watched_topics: WatchedTopics,
     /// Notified whenever topic metadata are updated.
@@ -108,6 +111,7 @@ impl Client {
             topic_changes: AtomicU64::new(0),
             turn: AtomicUsize::new(0),
             coalescer: RequestCoalescer::default(),
+            silent_servers: SilentServers::default(),
             watcher: Mutex::default(),
             watched_topics: WatchedTopics::default(),
             updates: watch::Sender::new(()),
@@ -229,11 +233,12 @@ impl Client {
     }
 
     /// Addresses for requests that any broker serves: the bootstrap servers, which may be the only valid ones
-    /// after all brokers have moved, then the cached brokers.
+    /// after all brokers have moved, then the cached brokers. Those that were recently unresponsive come last.
     pub fn addresses(&self) -> Vec<String> {
         let cache = self.cache();
         let mut addresses = self.inner.options.servers.clone();
         addresses.extend(cache.brokers.values().filter(|a| !self.inner.options.servers.contains(a)).cloned());
+        self.inner.silent_servers.demote(&mut addresses);
         addresses
     }
 

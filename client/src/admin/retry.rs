@@ -75,6 +75,7 @@ impl Admin {
     ) -> Result<T, ClientError> {
         let wait = self.client.wait_for("asking the cluster");
         let started_at = Instant::now();
+        self.client.probe_servers(self.timeout).await;
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         // A controller or coordinator that has since been replaced may have applied the request.
         let mut may_have_applied = false;
@@ -233,9 +234,18 @@ impl Admin {
         }
         let mut reason = format!("{address} does not respond");
         tokio::select! {
-            result = &mut pending => return Ok(result),
+            result = &mut pending => {
+                // The connection attempt has timed out.
+                if result.as_ref().is_err_and(never_arrived) {
+                    self.client.mark_silent(address);
+                }
+                return Ok(result);
+            }
             why = self.diagnose_delay(address) => {
                 let is_silent = why.is_none();
+                if is_silent {
+                    self.client.mark_silent(address);
+                }
                 if let Some(why) = why {
                     reason = format!("{address} has not responded yet: {why}");
                 }

@@ -59,6 +59,7 @@ impl Coordinator {
     {
         let until = Instant::now() + self.retry_timeout;
         let wait = self.client.wait_for(what);
+        self.client.probe_servers(self.retry_timeout).await;
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
         loop {
             let all = self.client.addresses();
