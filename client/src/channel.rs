@@ -16,7 +16,8 @@ pub(crate) type SecuredChannel = InterceptedService<Channel, Credentials>;
 /// The largest message that this client takes, in bytes.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 
-const STREAM_WINDOW: u32 = 8 * 1024 * 1024;
+/// Consumers' credits bound what a broker sends, so this only has to stay above any useful `read_ahead_bytes`.
+const STREAM_WINDOW: u32 = 64 * 1024 * 1024;
 /// Large, because the HTTP/2 library closes a connection with too many small unread frames relative to this
 /// window, which a slow consumer of single records causes. Consumers' credits bound the read-ahead, not this
 /// window.

@@ -18,9 +18,13 @@ pub const MAX_MESSAGE_BYTES: usize = 72 * 1024 * 1024;
 /// Flow-control window of one stream, in bytes. HTTP/2's 64 KiB costs half of the throughput.
 pub const STREAM_WINDOW: u32 = 8 * 1024 * 1024;
 
-/// Flow-control window of one request stream, in bytes: how much a client may send that has not been read.
-/// See [`CONNECTION_WINDOW`].
-pub const REQUEST_WINDOW: u32 = 2 * 1024 * 1024;
+/// The bounds of [`RequestWindows::stream`]. The upper one holds a producer's five batches of the default
+/// `max.message.bytes`.
+const REQUEST_WINDOW_MIN: u32 = 2 * 1024 * 1024;
+const REQUEST_WINDOW_MAX: u32 = 6 * 1024 * 1024;
+
+/// A request stream's window is this fraction of the memory for requests.
+const REQUEST_WINDOW_DIVISOR: usize = 64;
 
 /// Flow-control window of one connection, in bytes.
 ///
@@ -39,20 +43,41 @@ pub const KEEPALIVE: Duration = Duration::from_secs(5);
 /// closed after their sum, and reconnected as soon as possible.
 const FAST_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
 
-/// A channel to `HOST:PORT` that connects when first used.
-pub fn lazy(dialer: &Dialer, address: &str) -> Result<Channel, tonic::transport::Error> {
-    with_keepalive(dialer, address, (KEEPALIVE, KEEPALIVE))
+/// The flow-control windows of the gRPC listener, in bytes.
+pub struct RequestWindows {
+    /// How much a client may send on one stream that has not been read, and so in one round trip.
+    pub stream: u32,
+    /// A fixed multiple of the stream's window: see [`CONNECTION_WINDOW`].
+    pub connection: u32,
 }
 
-/// Like [`lazy`] with faster failure detection, for a peer whose silence delays others.
-pub fn watched(dialer: &Dialer, address: &str) -> Result<Channel, tonic::transport::Error> {
-    with_keepalive(dialer, address, FAST_KEEPALIVE)
+impl RequestWindows {
+    /// The windows that a broker with this `queued.max.request.bytes` can afford.
+    pub fn within(budget: usize) -> Self {
+        let share = u32::try_from(budget / REQUEST_WINDOW_DIVISOR).unwrap_or(u32::MAX);
+        let stream = share.clamp(REQUEST_WINDOW_MIN, REQUEST_WINDOW_MAX);
+        Self { stream, connection: stream * (CONNECTION_WINDOW / REQUEST_WINDOW_MIN) }
+    }
+}
+
+/// A channel to `HOST:PORT` that connects when first used.
+pub fn lazy(dialer: &Dialer, address: &str) -> Result<Channel, tonic::transport::Error> {
+    with_keepalive(dialer, address, (KEEPALIVE, KEEPALIVE), STREAM_WINDOW)
+}
+
+/// Like [`lazy`] with faster failure detection, for a leader whose silence delays others. The follower's
+/// `credit` limits the bytes in flight, so HTTP/2 must not limit them further.
+pub fn watched(dialer: &Dialer, address: &str, credit: u64) -> Result<Channel, tonic::transport::Error> {
+    // Twice the credit, because HTTP/2 returns its window late and in large steps.
+    let window = u32::try_from(credit.saturating_mul(2)).unwrap_or(u32::MAX);
+    with_keepalive(dialer, address, FAST_KEEPALIVE, window.clamp(STREAM_WINDOW, CONNECTION_WINDOW))
 }
 
 fn with_keepalive(
     dialer: &Dialer,
     address: &str,
     (interval, timeout): (Duration, Duration),
+    stream_window: u32,
 ) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
     let endpoint = endpoint
@@ -62,7 +87,7 @@ fn with_keepalive(
         .http2_keep_alive_interval(interval)
         .keep_alive_timeout(timeout)
         .keep_alive_while_idle(true)
-        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_stream_window_size(stream_window)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_frame_size(FRAME_BYTES);
     Ok(dialer.connect_lazy(&endpoint))
@@ -71,4 +96,17 @@ fn with_keepalive(
 /// `HOST:PORT` of a broker's gRPC listener.
 pub fn broker_address(image: &Image, node: NodeId) -> Option<String> {
     Some(image.broker(node)?.endpoint(GRPC)?.address().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn request_windows_follow_the_budget_within_the_limits_of_http2() {
+        let streams =
+            [0, 128 << 20, 256 << 20, usize::MAX].map(|budget| RequestWindows::within(budget).stream);
+        assert_eq!(streams, [2 << 20, 2 << 20, 4 << 20, 6 << 20]);
+        assert!(i32::try_from(RequestWindows::within(usize::MAX).connection).is_ok());
+    }
 }

@@ -8,9 +8,7 @@ use tonic::transport::Server;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use vltava_access::grpc::AuthenticationLayer;
 use vltava_broker_core::channel::GRPC;
-use vltava_broker_core::channel::{
-    CONNECTION_WINDOW, FRAME_BYTES, KEEPALIVE, MAX_MESSAGE_BYTES, REQUEST_WINDOW,
-};
+use vltava_broker_core::channel::{FRAME_BYTES, KEEPALIVE, MAX_MESSAGE_BYTES, RequestWindows};
 use vltava_broker_core::connections;
 use vltava_broker_services::services::Services;
 use vltava_proto::codec::ADMIN_REQUEST_BYTES;
@@ -70,11 +68,12 @@ pub async fn serve(
     let connection_limits = connections::listener_limits(&state.connection_limits, GRPC);
     let incoming = listener.incoming(connection_limits).listed_in(&state.open_connections, GRPC);
     let authentication = AuthenticationLayer::new(state.options.listener_access.clone());
+    let windows = RequestWindows::within(state.options.queued_max_bytes);
     Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))
-        .initial_stream_window_size(REQUEST_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_stream_window_size(windows.stream)
+        .initial_connection_window_size(windows.connection)
         .max_frame_size(FRAME_BYTES)
         .max_concurrent_streams(STREAMS_MAX)
         .tcp_keepalive(Some(Duration::from_secs(30)))

@@ -299,7 +299,7 @@ async fn connection(
 ) -> Result<StreamEnd, Status> {
     let address = broker_address(&context.image.load(), stream.leader)
         .ok_or_else(|| Status::unavailable("the leader's address is not known yet"))?;
-    let channel = channel::watched(&context.dialer, &address);
+    let channel = channel::watched(&context.dialer, &address, context.window);
     let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
     let mut client = ReplicaClient::new(WithResponses(channel))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)

@@ -57,7 +57,7 @@ pub async fn serve(
     let (joins, joined) = mpsc::channel(JOIN_QUEUE);
     let wake = Arc::new(WakeSet::default());
     let credit = Arc::new(Credit::default());
-    let in_flight = Arc::new(InFlightCopies::default());
+    let in_flight = Arc::new(InFlightCopies::new(first.grant_bytes));
     let copier = Copier::new(state.clone(), follower.node, in_flight.clone());
     let sender = Sender::new(wake.clone(), credit.clone(), copier, out.clone());
     let sending = tokio::spawn(sender.run(joined));

@@ -47,6 +47,9 @@ const NO_FILE: Replacement =
     Nothing("it is set while the cluster runs: `vltava configs alter --broker ID --add-config NAME=VALUE`");
 const BY_NAME: Replacement =
     Nothing("a listener's name in `listeners` says what it is for: GRPC, KAFKA, CONTROLLER or HTTP");
+const SOCKET_BUFFERS: Replacement = Nothing(
+    "the kernel sizes socket buffers; for long round trips, raise `net.ipv4.tcp_wmem` and `net.ipv4.tcp_rmem`",
+);
 const AUTOMATIC: Replacement = Nothing("Vltava manages this automatically");
 const METRICS: Replacement = Nothing("the HTTP listener serves `/metrics` to Prometheus");
 
@@ -174,8 +177,8 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
     ("log.flush.offset.checkpoint.interval.ms", AUTOMATIC),
     ("log.flush.scheduler.interval.ms", AUTOMATIC),
     ("log.flush.start.offset.checkpoint.interval.ms", AUTOMATIC),
-    ("socket.send.buffer.bytes", AUTOMATIC),
-    ("socket.receive.buffer.bytes", AUTOMATIC),
+    ("socket.send.buffer.bytes", SOCKET_BUFFERS),
+    ("socket.receive.buffer.bytes", SOCKET_BUFFERS),
     ("socket.listen.backlog.size", AUTOMATIC),
     ("fetch.purgatory.purge.interval.requests", AUTOMATIC),
     ("producer.purgatory.purge.interval.requests", AUTOMATIC),

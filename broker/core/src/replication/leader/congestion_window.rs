@@ -23,6 +23,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a minimum latency is remembered, at least.
 const LATENCY_WINDOW: Duration = Duration::from_secs(60);
 
+/// The latency up to which the fixed limits keep a disk busy. Beyond it, bytes in flight are mostly on the wire
+/// rather than in a queue, so the limits grow in proportion.
+const SHORT_PATH: Duration = Duration::from_millis(10);
+
 /// The traffic that copies must yield to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Contention {
@@ -41,7 +45,7 @@ impl Contention {
         }
     }
 
-    /// The most bytes in flight: enough to keep an idle disk busy while the next piece is read.
+    /// The most bytes in flight on a short path: enough to keep an idle disk busy while the next piece is read.
     const fn window_max(self) -> u64 {
         8 * self.piece_max()
     }
@@ -73,6 +77,10 @@ pub(super) struct CongestionWindow {
     window: u64,
     bytes_in_flight: u64,
     min_latency: MinLatency,
+    /// The minimum latency as a multiple of [`SHORT_PATH`], at least 1.
+    path_length: f64,
+    /// How far a long path may raise the window.
+    budget: u64,
     paused_until: Option<Instant>,
 }
 
@@ -83,21 +91,33 @@ impl Default for CongestionWindow {
             window: PIECE_MIN,
             bytes_in_flight: 0,
             min_latency: MinLatency::default(),
+            path_length: 1.0,
+            budget: 0,
             paused_until: None,
         }
     }
 }
 
 impl CongestionWindow {
+    /// For a follower that has memory for `credit` bytes in flight. Half of it is left to in-sync replicas.
+    pub(super) fn new(credit: u64) -> Self {
+        Self { budget: credit / 2, ..Self::default() }
+    }
+
+    fn window_max(&self, contention: Contention) -> u64 {
+        let short = contention.window_max();
+        ((short as f64 * self.path_length) as u64).min(self.budget).max(short)
+    }
+
     pub(super) fn set_contention(&mut self, contention: Contention) {
         self.contention = contention;
-        self.window = self.window.min(contention.window_max());
+        self.window = self.window.min(self.window_max(contention));
     }
 
     /// What may be sent now. `is_urgent` disregards other traffic.
     pub(super) fn permission(&self, is_urgent: bool, now: Instant) -> SendPermission {
         let (window, piece_max) = match is_urgent {
-            true => (Contention::Idle.window_max(), Contention::Idle.piece_max()),
+            true => (self.window_max(Contention::Idle), Contention::Idle.piece_max()),
             false => (self.window.max(PIECE_MIN), self.contention.piece_max()),
         };
         // Two pieces at a time, so that one is read while the other is synced. Filling any free room would
@@ -120,8 +140,12 @@ impl CongestionWindow {
         let min_latency = self.min_latency.update(latency, now);
         let target = self.contention.target_latency(min_latency);
         let change = bytes.min(self.window) / 4;
-        self.window = if latency <= target { self.window + change / 2 } else { self.window - change };
-        self.window = self.window.clamp(WINDOW_MIN, self.contention.window_max());
+        self.path_length = min_latency.div_duration_f64(SHORT_PATH).max(1.0);
+        // Growing by an eighth in each round trip would take seconds to fill a long path.
+        let has_room = min_latency > SHORT_PATH && latency <= (min_latency + target) / 2;
+        let increase = if has_room { 2 * change } else { change / 2 };
+        self.window = if latency <= target { self.window + increase } else { self.window - change };
+        self.window = self.window.clamp(WINDOW_MIN, self.window_max(self.contention));
         if self.window < PIECE_MIN {
             let pause = latency.mul_f64(PIECE_MIN as f64 / self.window as f64 - 1.0);
             self.paused_until = Some(now + pause.min(PAUSE_MAX));

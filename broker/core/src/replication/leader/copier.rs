@@ -62,6 +62,12 @@ struct Piece {
 }
 
 impl InFlightCopies {
+    /// For a follower whose first grant is `credit` bytes.
+    pub(super) fn new(credit: u64) -> Self {
+        let pieces = InFlightPieces { congestion: CongestionWindow::new(credit), by_slot: BTreeMap::new() };
+        Self { inner: Mutex::new(pieces), ..Self::default() }
+    }
+
     /// The follower has synced a partition up to `end`.
     pub(super) fn synced(&self, slot: u32, end: Offset) {
         // Usually no copy is running.

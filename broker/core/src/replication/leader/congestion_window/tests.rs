@@ -16,6 +16,7 @@ struct Disk {
     now: Instant,
     /// When its queue is empty.
     free: Instant,
+    round_trip: Duration,
     congestion: CongestionWindow,
     in_flight: VecDeque<(Instant, u64, Instant)>,
 }
@@ -27,7 +28,8 @@ impl Disk {
             start,
             now: start,
             free: start,
-            congestion: CongestionWindow::default(),
+            round_trip: Duration::ZERO,
+            congestion: CongestionWindow::new(10 << 20),
             in_flight: VecDeque::new(),
         }
     }
@@ -55,7 +57,9 @@ impl Disk {
                 copied += bytes;
             }
             while let SendPermission::Send(bytes) = self.congestion.permission(false, self.now) {
-                let done = self.takes(Duration::from_millis(1).mul_f64(bytes as f64 / RATE as f64)) + SYNC;
+                let done = self.takes(Duration::from_millis(1).mul_f64(bytes as f64 / RATE as f64))
+                    + SYNC
+                    + self.round_trip;
                 self.congestion.sent(bytes);
                 self.in_flight.push_back((done, bytes, self.now));
             }
@@ -135,4 +139,30 @@ fn an_urgent_copy_ignores_the_window() {
     }
     assert_eq!(congestion.permission(false, start), SendPermission::WhenSynced);
     assert!(matches!(congestion.permission(true, start), SendPermission::Send(_)));
+}
+
+fn distant_disk(credit: u64) -> Disk {
+    let mut congestion = CongestionWindow::new(credit);
+    congestion.set_contention(Contention::Producers);
+    Disk { round_trip: Duration::from_millis(100), congestion, ..Disk::new() }
+}
+
+#[test]
+fn a_long_path_is_filled_up_to_half_of_the_followers_credit() {
+    for credit in [4 << 20, 10 << 20] {
+        let mut disk = distant_disk(credit);
+        disk.run(2000, idle);
+        let (copied, _) = disk.run(1000, idle);
+        assert!(copied >= 9 * credit / 2, "{copied} bytes in ten round trips");
+        assert!(disk.congestion.bytes_in_flight <= credit / 2);
+    }
+}
+
+#[test]
+fn copies_on_a_long_path_yield_to_a_busy_disk() {
+    let mut disk = distant_disk(10 << 20);
+    disk.run(2000, idle);
+    disk.run(3000, busy);
+    let (copied, _) = disk.run(5000, busy);
+    assert!((1 << 20..40 << 20).contains(&copied), "{copied} bytes in five seconds");
 }
