@@ -7,7 +7,7 @@
 //! - A leader that stays in the ISR stays the leader. A replica that must not lead is removed from the ISR
 //!   first.
 //! - Otherwise the first replica, in the order of the assignment, that is in the ISR and may lead; one on a
-//!   drained broker only where no other can.
+//!   drained broker only where no other can. `leader.preferred.racks` comes before that order.
 //! - Otherwise, with an empty ISR, the first eligible replica (ELR) that may lead; it becomes the ISR.
 //! - Otherwise, with no eligible replica at all, the last leader if it may lead: every replica that could
 //!   have had more records reported that it may have lost some, so waiting gains nothing. The partition
@@ -25,7 +25,8 @@
 //!
 //! The ELR holds replicas that left the ISR, or were never in it, while it was smaller than
 //! `min.insync.replicas`: no record was committed without them, because a leader advances its high watermark
-//! only with an ISR of at least that size. An ISR that is large enough empties it.
+//! only with an ISR of at least that size. An ISR that is large enough empties it. An ISR that spans fewer
+//! racks than `min.insync.racks` counts as too small.
 //!
 //! A reassignment ends with the change that completes its ISR ([`crate::reassignment`]). Whenever a replica
 //! is dropped, the leader epoch is raised: the same broker may get a new, empty replica before the leader
@@ -35,6 +36,7 @@ use std::sync::Arc;
 
 use vltava_metadata::{DamagedReplica, LeaderRecovery, PartitionImage};
 use vltava_model::NodeId;
+use vltava_model::racks::{BrokerRacks, MinInsync, PreferredRacks};
 use vltava_model::seeded::{SeededBug, seeded};
 
 use crate::reassignment;
@@ -62,18 +64,37 @@ pub enum LogDefect {
 
 /// The topic configs that affect elections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ElectionRules {
+pub struct ElectionRules<'a> {
     /// `min.insync.replicas`.
     pub min_insync_replicas: u32,
+    /// `min.insync.racks`.
+    pub min_insync_racks: u32,
+    /// `leader.preferred.racks`.
+    pub preferred_racks: PreferredRacks<'a>,
     /// `unclean.leader.election.enable`.
     pub unclean: UncleanElection,
 }
 
-impl ElectionRules {
-    /// Whether an ISR of that size can commit records of a partition with so many replicas.
-    pub fn is_enough(self, isr: usize, replicas: usize) -> bool {
-        let least = usize::try_from(self.min_insync_replicas).unwrap_or(usize::MAX);
-        isr >= least.min(replicas).max(1)
+impl ElectionRules<'_> {
+    /// Rules that ignore racks and forbid unclean elections.
+    #[cfg(test)]
+    pub const fn clean(min_insync_replicas: u32) -> Self {
+        Self {
+            min_insync_replicas,
+            min_insync_racks: 1,
+            preferred_racks: PreferredRacks::NONE,
+            unclean: UncleanElection::Forbidden,
+        }
+    }
+
+    /// Whether this ISR can commit records of a partition with so many replicas.
+    pub fn is_enough(self, isr: &[NodeId], replicas: usize, racks: &BrokerRacks) -> bool {
+        MinInsync::new(self.min_insync_replicas, self.min_insync_racks, replicas)
+            .is_met_by(isr.iter().copied(), racks)
+    }
+
+    pub fn depends_on_racks(self) -> bool {
+        self.min_insync_racks > 1 || !self.preferred_racks.is_empty()
     }
 }
 
@@ -82,10 +103,11 @@ pub struct PartitionChange<'a> {
     before: &'a PartitionImage,
     /// The partition with its new replica set, if that changes.
     reassigned: Option<PartitionImage>,
-    rules: ElectionRules,
+    rules: ElectionRules<'a>,
     may_lead: &'a dyn Fn(NodeId) -> bool,
     /// Brokers that lead only what no other replica in sync can lead.
     drained: Vec<NodeId>,
+    racks: BrokerRacks,
     isr: Vec<NodeId>,
     defective: Option<(NodeId, LogDefect)>,
     damaged: Vec<DamagedReplica>,
@@ -106,7 +128,7 @@ impl<'a> PartitionChange<'a> {
     /// is not shutting down, and the directory works.
     pub fn of(
         before: &'a PartitionImage,
-        rules: ElectionRules,
+        rules: ElectionRules<'a>,
         may_lead: &'a dyn Fn(NodeId) -> bool,
     ) -> Self {
         Self {
@@ -115,6 +137,7 @@ impl<'a> PartitionChange<'a> {
             rules,
             may_lead,
             drained: Vec::new(),
+            racks: BrokerRacks::NONE,
             isr: before.isr.clone(),
             defective: None,
             damaged: before.damaged.clone(),
@@ -129,6 +152,13 @@ impl<'a> PartitionChange<'a> {
     #[must_use]
     pub fn with_drained(mut self, drained: Vec<NodeId>) -> Self {
         self.drained = drained;
+        self
+    }
+
+    /// Sets the racks of the replicas. Those that this change adds may be missing, as they are not in sync.
+    #[must_use]
+    pub fn with_racks(mut self, racks: BrokerRacks) -> Self {
+        self.racks = racks;
         self
     }
 
@@ -188,10 +218,10 @@ impl<'a> PartitionChange<'a> {
         self
     }
 
-    /// Elects the first replica of the assignment if it is in the ISR, even if another leads.
+    /// Elects this replica if it is in the ISR, even if another leads.
     #[must_use]
-    pub fn preferring_first(mut self) -> Self {
-        self.preferred = self.before.preferred_leader();
+    pub fn preferring(mut self, preferred: Option<NodeId>) -> Self {
+        self.preferred = preferred;
         self
     }
 
@@ -262,12 +292,12 @@ impl<'a> PartitionChange<'a> {
     /// removed.
     fn maybe_complete_reassignment(&self, after: &mut PartitionImage) {
         let Some(leader) = after.leader else { return };
-        if !self.may_complete_reassignment || !reassignment::is_complete(after, self.rules) {
+        if !self.may_complete_reassignment || !reassignment::is_complete(after, self.rules, &self.racks) {
             return;
         }
         let may_lead = |node: &NodeId| after.isr.contains(node) && (self.may_lead)(*node);
         let next = match after.removing.contains(&leader) {
-            true => self.first_undrained(after.target().filter(may_lead)),
+            true => self.best_ranked(after.target().filter(may_lead)),
             false => Some(leader),
         };
         if next.is_some() {
@@ -287,14 +317,14 @@ impl<'a> PartitionChange<'a> {
             return ElectionOutcome::Clean(leader);
         }
         let in_sync = in_order().filter(|node| after.isr.contains(node)).filter(may_lead);
-        if let Some(member) = self.first_undrained(in_sync) {
+        if let Some(member) = self.best_ranked(in_sync) {
             return ElectionOutcome::Clean(member);
         }
         if !after.isr.is_empty() {
             return ElectionOutcome::NoLeader;
         }
         let eligible = in_order().filter(|node| after.elr.contains(node)).filter(may_lead);
-        if let Some(eligible) = self.first_undrained(eligible) {
+        if let Some(eligible) = self.best_ranked(eligible) {
             return ElectionOutcome::Clean(eligible);
         }
         let last_leader = self.last_leader(after).filter(|node| after.has_replica(*node)).filter(may_lead);
@@ -323,17 +353,19 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// The first candidate that is not on a drained broker, or else the first one.
-    fn first_undrained(&self, candidates: impl Iterator<Item = NodeId>) -> Option<NodeId> {
+    /// The first candidate of the best rank.
+    fn best_ranked(&self, candidates: impl Iterator<Item = NodeId>) -> Option<NodeId> {
         // `min_by_key` returns the first of equal elements.
-        candidates.min_by_key(|node| self.drained.contains(node))
+        candidates.min_by_key(|node| {
+            self.rules.preferred_racks.rank(self.racks.of(*node), self.drained.contains(node))
+        })
     }
 
     /// Brings the ELR and the last known ELR in line with the ISR.
     fn update_elr(&self, after: &mut PartitionImage) {
         let PartitionImage { isr, emptied, .. } = &mut *after;
         emptied.retain(|node| !isr.contains(node));
-        if self.rules.is_enough(after.isr.len(), after.effective_replica_count()) {
+        if self.rules.is_enough(&after.isr, after.effective_replica_count(), &self.racks) {
             after.elr.clear();
             after.last_known_elr.clear();
             return;

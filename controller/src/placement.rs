@@ -12,6 +12,7 @@ use std::fmt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use vltava_model::NodeId;
+use vltava_model::racks::{LeaderRank, PreferredRacks};
 
 /// A broker that may be given replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -94,6 +95,7 @@ struct Load {
     topic_replicas: usize,
     topic_leaders: usize,
     rank: usize,
+    leader_rank: LeaderRank,
 }
 
 /// Places the replicas of new partitions, one topic after another.
@@ -112,7 +114,13 @@ impl Placement {
         let rack = |candidate: &Candidate| {
             names.binary_search(&&candidate.rack).expect("every candidate's rack was collected")
         };
-        let load = |candidate| Load { rack: rack(candidate), topic_replicas: 0, topic_leaders: 0, rank: 0 };
+        let load = |candidate: &Candidate| Load {
+            rack: rack(candidate),
+            topic_replicas: 0,
+            topic_leaders: 0,
+            rank: 0,
+            leader_rank: PreferredRacks::NONE.rank(None, candidate.is_drained),
+        };
         let loads = candidates.iter().map(load).collect();
         Self { loads, racks: names.len(), candidates, random }
     }
@@ -131,6 +139,13 @@ impl Placement {
                     self.loads[at].topic_leaders += usize::from(position == 0);
                 }
             }
+        }
+    }
+
+    /// Sets the racks in which the following partitions are led, and so have a replica.
+    pub fn prefer(&mut self, racks: PreferredRacks) {
+        for (load, candidate) in self.loads.iter_mut().zip(&self.candidates) {
+            load.leader_rank = racks.rank(candidate.rack.as_deref(), candidate.is_drained);
         }
     }
 
@@ -203,10 +218,15 @@ impl Placement {
     /// able to hold it.
     fn place_one(&mut self, wanted: usize, existing: &[usize]) -> Vec<NodeId> {
         let is_excluded = |at: usize| self.candidates[at].is_cordoned && !existing.contains(&at);
+        let is_in_used_rack =
+            |at: usize| existing.iter().any(|other| self.loads[*other].rack == self.loads[at].rack);
+        let has_unused_rack = (0..self.loads.len()).any(|at| !is_excluded(at) && !is_in_used_rack(at));
         let leader = self.best(|at| {
             let candidate = &self.candidates[at];
             let load = &self.loads[at];
-            let fitness = (is_excluded(at), candidate.availability, candidate.is_drained);
+            // A new leader must not take the replica that an unused rack needs.
+            let narrows_spread = has_unused_rack && is_in_used_rack(at) && !existing.contains(&at);
+            let fitness = (is_excluded(at), narrows_spread, candidate.availability, load.leader_rank);
             (fitness, load.topic_leaders, load.topic_replicas, candidate.leaders, load.rank)
         });
         let mut chosen = vec![leader];

@@ -12,9 +12,10 @@
 //!
 //! So `replicas` without `removing` is the target, and without `adding` the original assignment. A cancelled
 //! reassignment is one whose target is the original assignment. It does not wait for all of the old replicas,
-//! which may be down, but only for `min.insync.replicas`.
+//! which may be down, but only for `min.insync.replicas` and `min.insync.racks`.
 
 use vltava_metadata::PartitionImage;
+use vltava_model::racks::BrokerRacks;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{DirectoryId, NodeId};
 
@@ -78,13 +79,16 @@ fn may_be_needed(partition: &PartitionImage, node: NodeId) -> bool {
 
 /// Whether the reassignment can complete: all target replicas are in sync or, if it was cancelled, as many as
 /// the partition needs.
-pub fn is_complete(partition: &PartitionImage, rules: ElectionRules) -> bool {
+pub fn is_complete(partition: &PartitionImage, rules: ElectionRules, racks: &BrokerRacks) -> bool {
+    if !partition.is_reassigning() {
+        return false;
+    }
     let PartitionImage { isr, adding, removing, .. } = partition;
-    let in_sync = partition.target().filter(|node| isr.contains(node)).count();
+    let in_sync: Vec<NodeId> = partition.target().filter(|node| isr.contains(node)).collect();
     let all = partition.target().count();
     let is_cancelled = adding.len() == removing.len() && adding.iter().all(|node| removing.contains(node));
-    let is_enough = in_sync == all || (is_cancelled && rules.is_enough(in_sync, all));
-    partition.is_reassigning() && (is_enough || seeded(SeededBug::ArrivesOutOfSync))
+    let is_enough = in_sync.len() == all || (is_cancelled && rules.is_enough(&in_sync, all, racks));
+    is_enough || seeded(SeededBug::ArrivesOutOfSync)
 }
 
 /// Completes the reassignment: keeps the target replicas and forgets all state of the others.

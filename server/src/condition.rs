@@ -1,4 +1,4 @@
-//! What a controller reports of its machine for early warnings: certificates, clock and the metadata disk.
+//! What a controller reports of its machine for early warnings: certificates, clock, rack and metadata disk.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ struct DiskSpace {
 
 /// The disk is measured in the background for as long as the hook exists, since a disk that hangs must not
 /// delay a description of the quorum.
-pub fn hook(certificates: Certificates, metadata_dir: PathBuf) -> ConditionHook {
+pub fn hook(certificates: Certificates, metadata_dir: PathBuf, rack: Option<String>) -> ConditionHook {
     let (sender, space) = watch::channel(DiskSpace::default());
     let path = metadata_dir.display().to_string();
     tokio::spawn(measure(metadata_dir, sender));
@@ -32,6 +32,7 @@ pub fn hook(certificates: Certificates, metadata_dir: PathBuf) -> ConditionHook 
             metadata_dir: path.clone(),
             total_bytes: total,
             free_bytes: free,
+            rack: rack.clone(),
         }
     })
 }

@@ -64,7 +64,11 @@ pub fn controller(
         dialer: security.certificates.dialer(),
         diagnostics: diagnostics.clone(),
         first_user: security.first_user(),
-        condition: Some(condition::hook(security.certificates.clone(), config.storage.metadata_dir.clone())),
+        condition: Some(condition::hook(
+            security.certificates.clone(),
+            config.storage.metadata_dir.clone(),
+            config.rack.clone(),
+        )),
         fatal: Arc::new(move |why| fatal.die(Fatal::Controller, why)),
     })
 }

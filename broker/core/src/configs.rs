@@ -254,7 +254,9 @@ pub fn check_store(options: &BrokerOptions, set: &HashMap<String, String>) -> Re
 /// would look like typos.
 pub fn check_changeable<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<(), Refusal> {
     for name in names {
-        if configs::find(ConfigScope::Broker, name).is_ok() {
+        if configs::find(ConfigScope::Broker, name).is_ok()
+            || configs::find(ConfigScope::Cluster, name).is_ok()
+        {
             continue;
         }
         let property = properties().iter().find(|property| property.name == name.as_str());

@@ -67,6 +67,7 @@ pub async fn topics(
             let target = ConfigTarget::Topic(topic.name.clone());
             let may_describe_configs = may(caller, Operation::DescribeConfigs, &Resource::Topic(&topic.name));
             let configs = image.configs().of(&target).filter(|_| may_describe_configs);
+            let config = state.topic_config(topic.id);
             TopicDescription {
                 name: topic.name.to_string(),
                 topic_id: topic.id.to_bytes().to_vec().into(),
@@ -75,7 +76,9 @@ pub async fn topics(
                 partitions: partitions(&topic, &offsets),
                 error: None,
                 internal: topic.is_internal,
-                min_insync_replicas: Some(state.topic_config(topic.id).min_insync_replicas),
+                min_insync_replicas: Some(config.min_insync_replicas),
+                min_insync_racks: Some(config.min_insync_racks),
+                leader_preferred_racks: config.leader_preferred_racks.clone(),
             }
         }
         Err((name, refusal)) => {

@@ -60,7 +60,7 @@ fn kind(kind: PropertyKind) -> i8 {
     match kind {
         PropertyKind::Shared(key) => match key.kind {
             ConfigKind::Boolean => BOOLEAN,
-            ConfigKind::List(_) | ConfigKind::Groups | ConfigKind::Replicas => LIST,
+            ConfigKind::List(_) | ConfigKind::Groups | ConfigKind::Racks | ConfigKind::Replicas => LIST,
             ConfigKind::Ratio => DOUBLE,
             ConfigKind::Word(_)
             | ConfigKind::RecordFormat

@@ -186,6 +186,7 @@ pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &s
         topic_name: topic.into(),
         image: Arc::new(single_replica()),
         eligible: Vec::new(),
+        racks: Default::default(),
         config: Arc::new(TopicConfig { min_insync_replicas: 1, ..TopicConfig::default() }),
         cluster: ClusterConfig::default(),
         shared: shared.clone(),

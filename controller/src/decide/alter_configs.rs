@@ -1,7 +1,8 @@
 //! Sets and clears configs of one resource, all or nothing, with the resulting partition changes.
 //!
-//! A smaller `min.insync.replicas` lets a leader commit with fewer replicas, so ELRs that grew under the
-//! larger value are cleared before it is recorded. An unclean election that becomes allowed happens at once.
+//! A smaller `min.insync.replicas` or `min.insync.racks` lets a leader commit with fewer replicas, so ELRs
+//! that grew under the larger value are cleared before it is recorded.
+//! An unclean election that becomes allowed happens at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,14 +10,17 @@ use std::sync::Arc;
 use vltava_metadata::{ConfigTarget, PartitionImage, TopicImage, record};
 use vltava_model::configs::{self, ClusterConfig, ConfigScope, TopicConfig, table};
 use vltava_model::{ErrorCode, Level, NodeId};
-use vltava_proto::v1::{AlterConfigsRequest, AlterConfigsResponse, MetadataRecord};
+use vltava_proto::v1::{AlterConfigsRequest, AlterConfigsResponse, ConfigResource, MetadataRecord};
 
 use super::topic_rules::TopicRules;
-use super::{Decision, Refusal, View, dead_letter_rules, delivery_rules, tiering_rules};
+use super::{Decision, Refusal, View, dead_letter_rules, delivery_rules, rack_rules, tiering_rules};
 use crate::elections::UncleanElection;
 
 /// The longest group id, in bytes: the longest string of Kafka's protocol.
 const MAX_GROUP_BYTES: usize = i16::MAX as usize;
+
+/// The most brokers that one request can change. The rest of a longer list is refused as an invalid id.
+const MAX_BROKERS: usize = 1_000;
 
 /// Sets and clears configs.
 ///
@@ -25,7 +29,31 @@ const MAX_GROUP_BYTES: usize = i16::MAX as usize;
 /// and RESOURCE_NOT_FOUND for a target that does not exist; INVALID_CONFIG for unknown names and illegal
 /// values.
 pub fn decide(view: &View, request: &AlterConfigsRequest) -> Result<Decision<AlterConfigsResponse>, Refusal> {
-    let (target, scope) = read_target(view, request)?;
+    let target = request.target.clone().unwrap_or_default();
+    // Several brokers change in one entry, so that no election sees half of a rack drained.
+    let names: Vec<&str> = match target.resource() {
+        ConfigResource::Broker => target.name.splitn(MAX_BROKERS, ',').collect(),
+        _ => vec![target.name.as_str()],
+    };
+    let mut targets = BTreeMap::new();
+    for name in names {
+        let (target, scope) = read_target(view, target.resource, name)?;
+        targets.insert(target, scope);
+    }
+    let mut decision = Decision { records: Vec::new(), response: AlterConfigsResponse::default() };
+    for (target, scope) in targets {
+        decision.records.extend(alter(view, request, target, scope)?);
+    }
+    decision.response.metadata_offset = decision.offset_after(view).get();
+    Ok(decision)
+}
+
+fn alter(
+    view: &View,
+    request: &AlterConfigsRequest,
+    target: ConfigTarget,
+    scope: ConfigScope,
+) -> Result<Vec<MetadataRecord>, Refusal> {
     let mut changes: BTreeMap<&str, Option<&str>> = BTreeMap::new();
     for (name, value) in &request.set {
         check_value(view, scope, name, value)?;
@@ -64,13 +92,14 @@ pub fn decide(view: &View, request: &AlterConfigsRequest) -> Result<Decision<Alt
     {
         check_internal(view, &target, name, &mut changes)?;
     }
+    if let Some(value) = changes.get(table::MIN_INSYNC_RACKS.name()) {
+        rack_rules::check_config(view, &target, *value)?;
+    }
     let mut records = Vec::new();
     if !request.validate_only && !changes.is_empty() {
         records = records_for(view, &target, &changes);
     }
-    let mut decision = Decision { records, response: AlterConfigsResponse::default() };
-    decision.response.metadata_offset = decision.offset_after(view).get();
-    Ok(decision)
+    Ok(records)
 }
 
 /// The configs of internal topics that may be changed.
@@ -101,7 +130,9 @@ fn check_internal(
         if !key.has_effect || INTERNAL_TOPIC_CONFIGS.contains(&key) {
             return true;
         }
-        if value.is_none_or(|value| key.parse(value) != effective_value(key, name)) {
+        // Parsed values do not tell two lists of racks apart.
+        let lists_racks = key.kind == configs::ConfigKind::Racks && *value != Some("");
+        if lists_racks || value.is_none_or(|value| key.parse(value) != effective_value(key, name)) {
             refused.push(*name);
         }
         false
@@ -186,6 +217,8 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     gated(&table::CORDONED_LOG_DIRS, Level::CORDONED_BROKERS),
     gated(&table::DRAINED, Level::DRAINED_BROKERS),
     gated(&table::DRAINED_LEAVE_ISR, Level::STANDBY_REPLICAS),
+    gated(&table::MIN_INSYNC_RACKS, Level::RACK_CONFIGS),
+    gated(&table::LEADER_PREFERRED_RACKS, Level::RACK_CONFIGS),
     gated(&table::DELETE_PROTECTION, Level::DELETE_PROTECTION),
     gated(&table::DELIVER_TO, Level::SCHEDULED_DELIVERY),
     gated(&table::RESTORE_IN_PROGRESS, Level::BACKUPS),
@@ -208,9 +241,8 @@ fn invalid(what: String) -> Refusal {
     Refusal::new(ErrorCode::InvalidConfig, what)
 }
 
-fn read_target(view: &View, request: &AlterConfigsRequest) -> Result<(ConfigTarget, ConfigScope), Refusal> {
-    let named = request.target.clone().unwrap_or_default();
-    let target = ConfigTarget::from_proto(named.resource, &named.name)
+fn read_target(view: &View, resource: i32, name: &str) -> Result<(ConfigTarget, ConfigScope), Refusal> {
+    let target = ConfigTarget::from_proto(resource, name)
         .map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))?;
     match &target {
         ConfigTarget::Topic(name) if view.image.topic_named(name).is_none() => {
@@ -249,7 +281,8 @@ fn records_for(
     changes: &BTreeMap<&str, Option<&str>>,
 ) -> Vec<MetadataRecord> {
     let values = changes.iter().map(|(name, value)| record::config(target, name, *value));
-    let election_keys = [&table::MIN_INSYNC_REPLICAS, &table::UNCLEAN_LEADER_ELECTION_ENABLE];
+    let election_keys =
+        [&table::MIN_INSYNC_REPLICAS, &table::MIN_INSYNC_RACKS, &table::UNCLEAN_LEADER_ELECTION_ENABLE];
     let affects_elections = election_keys.iter().any(|key| changes.keys().any(|name| is_name_of(key, name)));
     let affected: Vec<&Arc<TopicImage>> = match target {
         _ if !affects_elections => Vec::new(),
@@ -262,7 +295,8 @@ fn records_for(
     for topic in affected {
         let before = TopicRules::of(view, topic);
         let Some(after) = rules_after(view, topic, target, changes) else { continue };
-        let shrinks = after.min_insync_replicas < before.min_insync_replicas;
+        let shrinks = after.min_insync_replicas < before.min_insync_replicas
+            || after.min_insync_racks < before.min_insync_racks;
         let allows_unclean =
             after.unclean == UncleanElection::Allowed && before.unclean == UncleanElection::Forbidden;
         if !shrinks && !allows_unclean {
@@ -294,12 +328,12 @@ fn is_name_of(key: &configs::ConfigKey, name: &str) -> bool {
 }
 
 /// A topic's rules after the changes; `None` if this version can't read its configs.
-fn rules_after(
-    view: &View,
-    topic: &TopicImage,
+fn rules_after<'a>(
+    view: &View<'a>,
+    topic: &'a TopicImage,
     target: &ConfigTarget,
     changes: &BTreeMap<&str, Option<&str>>,
-) -> Option<TopicRules> {
+) -> Option<TopicRules<'a>> {
     let own = ConfigTarget::Topic(topic.name.clone());
     let layer = |of: &ConfigTarget, name: &str| match changes.get(name) {
         Some(changed) if of == target => *changed,
@@ -312,5 +346,5 @@ fn rules_after(
     let of_cluster = |name: &str| layer(&ConfigTarget::Cluster, name);
     let of_file = |name: &str| view.settings.in_file(name);
     let config = TopicConfig::resolve(&of_topic, &[&of_cluster, &of_file]).ok()?;
-    Some(TopicRules::from_config(&config))
+    Some(TopicRules::from_config(&config, view.image.preferred_racks(topic)))
 }

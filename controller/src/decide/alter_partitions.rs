@@ -224,10 +224,10 @@ fn check_step_down(
             "a leader that steps down can't change the recovery state",
         ));
     }
-    let min_isr = usize::try_from(rules.min_insync_replicas).unwrap_or(usize::MAX);
-    if isr.len() < min_isr.min(image.effective_replica_count()).max(1) {
+    if !rules.is_enough(isr, image.effective_replica_count(), &view.racks_for(rules, isr)) {
         return Err(ineligible_replica(format!(
-            "the leader can't step down with only {} other in-sync replicas",
+            "the leader can't step down with only {} other in-sync replicas: they do not satisfy \
+             min.insync.replicas and min.insync.racks",
             isr.len()
         )));
     }

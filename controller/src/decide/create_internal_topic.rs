@@ -47,12 +47,14 @@ pub fn decide(
         None => {
             let uncordoned = view.image.brokers().filter(|broker| !view.image.is_cordoned(broker.node_id));
             let brokers = u32::try_from(uncordoned.count()).unwrap_or(u32::MAX);
+            // No user could correct a refusal here, so the topic gets a replica for each required rack.
+            let replicas = request.replication_factor.max(TopicRules::of_new(view, &[]).min_insync_racks);
             create_topics::internal(
                 view,
                 &NewTopic {
                     name: name.clone(),
                     partition_count: request.partition_count.max(1),
-                    replication_factor: request.replication_factor.clamp(1, brokers.max(1)),
+                    replication_factor: replicas.clamp(1, brokers.max(1)),
                     configs: request.configs.clone(),
                     assignments: Vec::new(),
                 },
@@ -75,6 +77,7 @@ fn add_replicas(view: &View, topic: &TopicImage, wanted: u32) -> Vec<MetadataRec
     // brokers.
     placement.begin_topic([]);
     let rules = TopicRules::of(view, topic).elections();
+    placement.prefer(rules.preferred_racks);
     let add = |(index, before): (_, &std::sync::Arc<PartitionImage>)| {
         let current: Vec<NodeId> = before.target().collect();
         let mut target = placement.add(&current, wanted as usize);

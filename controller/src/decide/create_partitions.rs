@@ -6,7 +6,7 @@ use vltava_proto::v1::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::create_topics::{check_assignments, new_partition, placement, refuse_placement};
 use super::topic_rules::TopicRules;
-use super::{Decision, Refusal, View};
+use super::{Decision, Refusal, View, rack_rules};
 
 /// Adds partitions.
 ///
@@ -41,10 +41,12 @@ pub fn decide(
             format!("a request can create at most {limit} partitions: add them in several steps"),
         ));
     }
+    let rules = TopicRules::of(view, topic).elections();
     let factor = topic.replication_factor();
     let assignments = if request.assignments.is_empty() {
         let mut placement = placement(view, &mut view.random());
         placement.begin_topic(topic.partitions().map(|(_, partition)| &partition.replicas[..]));
+        placement.prefer(rules.preferred_racks);
         placement.place(added, factor).map_err(refuse_placement)?
     } else {
         if u32::try_from(request.assignments.len()).ok() != Some(added) {
@@ -56,7 +58,7 @@ pub fn decide(
         }
         check_assignments(view, &request.assignments, Some(factor as usize))?
     };
-    let rules = TopicRules::of(view, topic).elections();
+    rack_rules::check_new_partitions(view, rules, &assignments, !request.assignments.is_empty())?;
     let mut records = Vec::new();
     if !request.validate_only {
         for (index, replicas) in (before..).zip(&assignments) {

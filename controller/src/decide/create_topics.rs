@@ -21,7 +21,9 @@ use names::TopicNames;
 
 use super::alter_configs::check_value;
 use super::topic_rules::TopicRules;
-use super::{Decision, Refusal, View, dead_letter_rules, delivery_rules, offset_after, tiering_rules};
+use super::{
+    Decision, Refusal, View, dead_letter_rules, delivery_rules, offset_after, rack_rules, tiering_rules,
+};
 use crate::placement::{Placement, PlacementError};
 
 /// Creates topics; each succeeds or fails by itself, and the request as a whole never fails.
@@ -124,13 +126,15 @@ impl<'a> TopicCreator<'a> {
         delivery_rules::check(self.view, &new_topic.name, own, &self.targets)?;
         tiering_rules::check(self.view, &new_topic.name, own)?;
         dead_letter_rules::check(self.view, &new_topic.name, own)?;
+        let rules = TopicRules::of_new(self.view, &configs).elections();
+        self.placement.prefer(rules.preferred_racks);
         let assignments = match new_topic.assignments.is_empty() {
             true => self.place(new_topic)?,
             false => self.assigned(new_topic)?,
         };
+        rack_rules::check_new_partitions(self.view, rules, &assignments, !new_topic.assignments.is_empty())?;
         let partition_count = self.reserve_partitions(assignments.len())?;
         let id = requested_id.filter(|id| self.is_free(*id)).unwrap_or_else(|| self.fresh_id());
-        let rules = TopicRules::of_new(self.view, &configs).elections();
         let min_insync_replicas = Some(rules.min_insync_replicas);
         let mut records: Vec<_> = (0..)
             .map(|index| TopicPartition::new(id, PartitionIndex::new(index)))

@@ -91,7 +91,7 @@ fn elect(
     let may_lead = |node: NodeId| view.may_lead(node, image);
     let change = match (kind, image.leader) {
         (ElectionType::Preferred, leader) => {
-            let preferred = image.preferred_leader();
+            let preferred = view.image.preferred_leader(rules.preferred_racks, image);
             if leader.is_some() && leader == preferred {
                 return Err(not_needed("the preferred replica leads"));
             }
@@ -107,7 +107,7 @@ fn elect(
                     "The preferred leader was not available: the preferred replica is not in sync, or may not lead now",
                 ));
             }
-            view.change(image, rules, &may_lead).preferring_first()
+            view.change(image, rules, &may_lead).preferring(preferred)
         }
         (ElectionType::Unclean, Some(leader)) => return Err(not_needed(&format!("broker {leader} leads"))),
         (ElectionType::Unclean, None) => {

@@ -13,7 +13,7 @@ use crate::elections::LogDefect;
 pub(super) struct HostedPartition<'a> {
     pub(super) partition: TopicPartition,
     pub(super) image: &'a PartitionImage,
-    pub(super) rules: TopicRules,
+    pub(super) rules: TopicRules<'a>,
 }
 
 /// What happens to one of the broker's replicas.

@@ -26,6 +26,7 @@ mod access_rules;
 mod delivery_rules;
 mod entries;
 mod isr_removal;
+mod rack_rules;
 mod tiering_rules;
 mod topic_rules;
 mod view;

@@ -16,7 +16,7 @@ use vltava_proto::v1::{
 
 use super::create_topics::{check_brokers, only_directory};
 use super::topic_rules::TopicRules;
-use super::{Decision, Refusal, View};
+use super::{Decision, Refusal, View, rack_rules};
 use crate::elections::ElectionRules;
 use crate::placement::CordonedBrokers;
 use crate::reassignment;
@@ -100,7 +100,7 @@ struct Reassigner<'a> {
     request: &'a ReassignPartitionsRequest,
     cordoned: BTreeSet<NodeId>,
     /// Cached for the last partition's topic: requests name one topic after the other.
-    rules: Option<(TopicId, ElectionRules)>,
+    rules: Option<(TopicId, ElectionRules<'a>)>,
 }
 
 impl<'a> Reassigner<'a> {
@@ -110,7 +110,7 @@ impl<'a> Reassigner<'a> {
         Self { view, request, cordoned, rules: None }
     }
 
-    fn rules_of(&mut self, topic: &TopicImage) -> ElectionRules {
+    fn rules_of(&mut self, topic: &'a TopicImage) -> ElectionRules<'a> {
         match self.rules {
             Some((known, rules)) if known == topic.id => rules,
             _ => {
@@ -190,12 +190,15 @@ impl<'a> Reassigner<'a> {
             }
         };
         let rules = self.rules_of(topic);
+        if wanted.target.is_some() {
+            rack_rules::check_reassignment(view, rules, image, &target)?;
+        }
         let after = with_target(view, image, rules, &target);
         Ok(after.map(|after| record::partition(topic.topic_partition(index), &after)))
     }
 
     /// Checks a partition's target brokers. Those that have a replica already may be down: the reassignment
-    /// then waits for them. All may be in one rack: `vltava_planner` takes care of racks, and an operator who
+    /// then waits for them. Unless `min.insync.racks` forbids it, all may be in one rack: an operator who
     /// names brokers by hand may intend it.
     fn check(&self, image: &PartitionImage, target: &ReplicaAssignment) -> Result<Vec<NodeId>, Refusal> {
         let view = self.view;

@@ -21,8 +21,10 @@ pub fn decide(view: &View) -> Decision<RebalanceProgress> {
         let topic = view.image.topic(of.topic).expect("indexed partitions have a topic");
         let image = topic.partition(of.partition).expect("indexed partitions exist");
         let may_lead = |node: NodeId| view.may_lead(node, image);
-        let preferred =
-            image.preferred_leader().filter(|node| image.isr.contains(node) && !view.is_drained(*node));
+        let preferred = view
+            .image
+            .preferred_leader(view.image.preferred_racks(topic), image)
+            .filter(|node| image.isr.contains(node) && !view.is_drained(*node));
         if !preferred.is_some_and(may_lead) {
             continue;
         }
@@ -30,7 +32,7 @@ pub fn decide(view: &View) -> Decision<RebalanceProgress> {
             return Decision { records, response: RebalanceProgress::More };
         }
         let rules = TopicRules::of(view, topic).elections();
-        let after = view.change(image, rules, &may_lead).preferring_first().build();
+        let after = view.change(image, rules, &may_lead).preferring(preferred).build();
         records.extend(after.map(|after| record::partition(of, &after)));
     }
     Decision { records, response: RebalanceProgress::Done }

@@ -141,7 +141,9 @@ fn resume(
     if seeded(SeededBug::RenewsEpochOfSameProcess) {
         broker_epoch = BrokerEpoch::new(offset_after(view, 0).get());
     }
-    let now = BrokerImage { broker_epoch, state, directories, ..requested };
+    // ELRs depend on the racks of the ISR's members, so a rack changes only while its broker is in no ISR.
+    let rack = if state == BrokerState::Fenced { requested.rack.clone() } else { known.rack.clone() };
+    let now = BrokerImage { broker_epoch, state, directories, rack, ..requested };
     let records = if now == **known { Vec::new() } else { vec![record::broker(&now)] };
     let caught_up_at = offset_after(view, records.len());
     let response = Registration { incarnation: known.incarnation, broker_epoch, cluster, caught_up_at };

@@ -9,6 +9,7 @@ mod deleted_topics;
 mod elections;
 mod isr;
 mod levels;
+mod racks;
 mod reassignments;
 mod scale;
 mod simulation;

@@ -7,6 +7,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use vltava_metadata::{BrokerState, Image, PartitionImage, TopicImage};
 use vltava_model::configs::ClusterConfig;
+use vltava_model::racks::BrokerRacks;
 use vltava_model::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex};
 use vltava_proto::v1::NamedPartition;
 
@@ -103,11 +104,18 @@ impl View<'_> {
     pub(super) fn change<'c>(
         &self,
         before: &'c PartitionImage,
-        rules: ElectionRules,
+        rules: ElectionRules<'c>,
         may_lead: &'c dyn Fn(NodeId) -> bool,
     ) -> PartitionChange<'c> {
         let drained = before.replicas.iter().copied().filter(|node| self.is_drained(*node)).collect();
-        PartitionChange::of(before, rules, may_lead).with_drained(drained)
+        PartitionChange::of(before, rules, may_lead)
+            .with_drained(drained)
+            .with_racks(self.racks_for(rules, &before.replicas))
+    }
+
+    /// The racks of these brokers, if the rules depend on them.
+    pub(super) fn racks_for(&self, rules: ElectionRules, nodes: &[NodeId]) -> BrokerRacks {
+        if rules.depends_on_racks() { self.image.racks_of(nodes) } else { BrokerRacks::NONE }
     }
 
     /// Refuses a request of a broker that is not registered under this epoch (any more).

@@ -23,7 +23,7 @@ fn partition(isr: &[u32], elr: &[u32], leader: Option<u32>) -> PartitionImage {
     }
 }
 
-const SAFE: ElectionRules = ElectionRules { min_insync_replicas: 2, unclean: UncleanElection::Forbidden };
+const SAFE: ElectionRules = ElectionRules::clean(2);
 
 fn alive(ids: &'static [u32]) -> impl Fn(NodeId) -> bool {
     move |node| ids.contains(&node.get())
@@ -63,7 +63,9 @@ fn a_drained_broker_leads_only_what_no_other_in_sync_can_lead() {
     let mut preferred = partition(&[1, 2, 3], &[], Some(1));
     preferred.replicas = nodes(&[2, 1, 3]);
     let may_lead = alive(&[1, 2, 3]);
-    let back = PartitionChange::of(&preferred, SAFE, &may_lead).with_drained(drained()).preferring_first();
+    let back = PartitionChange::of(&preferred, SAFE, &may_lead)
+        .with_drained(drained())
+        .preferring(preferred.preferred_leader());
     assert!(back.build().is_none(), "its leaderships do not return to it");
     // The same applies to the ELR.
     let nobody = partition(&[], &[2, 3], None);
@@ -223,12 +225,17 @@ fn an_unclean_election_loses_as_little_as_it_can() {
 fn the_preferred_replica_leads_when_it_is_in_sync() {
     let may_lead = alive(&[1, 2, 3]);
     let before = partition(&[2, 1], &[], Some(2));
-    let after = PartitionChange::of(&before, SAFE, &may_lead).preferring_first().build().unwrap();
+    let after =
+        PartitionChange::of(&before, SAFE, &may_lead).preferring(before.preferred_leader()).build().unwrap();
     assert_eq!((after.leader, after.isr), (Some(NodeId::new(1)), nodes(&[2, 1])));
     let lags = partition(&[2, 3], &[], Some(2));
-    assert!(PartitionChange::of(&lags, SAFE, &may_lead).preferring_first().build().is_none());
+    assert!(
+        PartitionChange::of(&lags, SAFE, &may_lead).preferring(lags.preferred_leader()).build().is_none()
+    );
     let fenced = alive(&[2, 3]);
-    assert!(PartitionChange::of(&before, SAFE, &fenced).preferring_first().build().is_none());
+    assert!(
+        PartitionChange::of(&before, SAFE, &fenced).preferring(before.preferred_leader()).build().is_none()
+    );
 }
 
 const BROKERS: usize = 5;
@@ -237,7 +244,7 @@ const BROKERS: usize = 5;
 /// twice.
 struct Model {
     image: PartitionImage,
-    rules: ElectionRules,
+    rules: ElectionRules<'static>,
     synced: bool,
     logs: Vec<Vec<u32>>,
     /// Brokers whose process runs.
@@ -260,7 +267,7 @@ impl Model {
                 directories: vec![None; 3],
                 ..PartitionImage::default()
             },
-            rules: ElectionRules { min_insync_replicas, unclean: UncleanElection::Forbidden },
+            rules: ElectionRules::clean(min_insync_replicas),
             synced,
             logs: vec![Vec::new(); BROKERS],
             running: vec![true; BROKERS],
@@ -362,9 +369,12 @@ impl Model {
     }
 
     fn commit(&mut self) {
-        let isr = self.image.isr.len();
+        let isr = &self.image.isr;
         let replicas = self.image.effective_replica_count();
-        let Some(leader) = self.leader().filter(|_| self.rules.is_enough(isr, replicas)) else { return };
+        let Some(leader) = self.leader().filter(|_| self.rules.is_enough(isr, replicas, &BrokerRacks::NONE))
+        else {
+            return;
+        };
         let log = &self.logs[leader];
         let members = self.image.isr.iter().map(|node| &self.logs[node.get() as usize]);
         let shared = |other: &Vec<u32>| log.iter().zip(other).take_while(|(a, b)| a == b).count();

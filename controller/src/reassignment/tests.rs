@@ -2,7 +2,6 @@
 //! superseded request.
 
 use super::*;
-use crate::elections::UncleanElection;
 
 fn nodes(ids: &[u32]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId::new).collect()
@@ -81,9 +80,9 @@ fn a_new_target_drops_replicas_that_are_not_needed() {
 
 #[test]
 fn a_reassignment_completes_when_all_are_in_sync_and_a_cancelled_one_when_enough_are() {
-    let rules = ElectionRules { min_insync_replicas: 2, unclean: UncleanElection::Forbidden };
+    let rules = ElectionRules::clean(2);
     let completes = |partition: &PartitionImage, isr: &[u32]| {
-        is_complete(&PartitionImage { isr: nodes(isr), ..partition.clone() }, rules)
+        is_complete(&PartitionImage { isr: nodes(isr), ..partition.clone() }, rules, &BrokerRacks::NONE)
     };
     let moving = to(&on(&[1, 2, 3]), &[1, 2, 4]);
     assert!(!completes(&moving, &[1, 2, 3]) && !completes(&moving, &[2, 3, 4]));

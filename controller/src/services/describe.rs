@@ -74,6 +74,8 @@ fn topic(image: &Image, topic: &TopicImage) -> TopicDescription {
         error: None,
         internal: topic.is_internal,
         min_insync_replicas: None,
+        min_insync_racks: None,
+        leader_preferred_racks: image.preferred_racks(topic).iter().collect::<Vec<_>>().join(","),
     }
 }
 

@@ -33,6 +33,7 @@ pub mod error;
 pub mod image;
 pub mod local;
 pub mod lookup;
+mod racks;
 pub mod record;
 pub mod snapshot;
 pub mod throttle;

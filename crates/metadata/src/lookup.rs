@@ -221,11 +221,6 @@ impl Image {
         self.topics.live.index().led_count(node)
     }
 
-    /// Partitions that have a leader, but not the preferred one.
-    pub fn imbalanced_partitions(&self) -> impl Iterator<Item = TopicPartition> {
-        self.topics.live.index().displaced()
-    }
-
     pub fn leaderless_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.topics.live.index().leaderless()
     }

@@ -60,6 +60,8 @@ impl Level {
     pub const ACQUIRE_POLICY: Self = Self(4);
     /// `drained.leave.isr`: leaders of earlier releases would keep the broker in their ISRs.
     pub const STANDBY_REPLICAS: Self = Self(4);
+    /// `min.insync.racks` and `leader.preferred.racks`: nodes of earlier releases would ignore them.
+    pub const RACK_CONFIGS: Self = Self(4);
     /// The `unsafe.*` configs: earlier releases could not restore a backup of such a topic.
     pub const UNSAFE_CONFIGS: Self = Self(4);
     /// Fractions and ISO 8601 in `deliver-at` and `deliver-after`: earlier releases would never deliver such records.

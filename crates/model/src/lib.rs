@@ -13,6 +13,7 @@
 //! | [`fields`] | a reader of big-endian integers |
 //! | [`epochs`] | where each leader epoch begins in a log |
 //! | [`configs`] | the configs of topics, brokers and the cluster, and their effective values |
+//! | [`racks`] | the minimum ISR across racks, and the preferred racks of leaders |
 //! | [`seeded`] | known bugs that can be put back in, to see whether the tests find them |
 //! | [`level`] | which records, files and messages a cluster's nodes may write |
 //! | [`text`] | decoding of text files in UTF-8 or UTF-16 |
@@ -39,6 +40,7 @@ pub mod ids;
 pub mod key_hash;
 pub mod level;
 pub mod offset_ranges;
+pub mod racks;
 pub mod refusal;
 mod renamed;
 pub mod seeded;

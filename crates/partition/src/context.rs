@@ -1,6 +1,7 @@
 //! The state that a role may read and change in one step: the log, the settings, the time, and the list of
 //! effects.
 
+use vltava_model::racks::MinInsync;
 use vltava_model::{BrokerEpoch, ErrorCode, NodeId, Offset};
 
 use crate::Time;
@@ -36,12 +37,16 @@ impl Context<'_> {
         self.assignment.eligible.iter().find(|(other, _)| *other == node).map(|(_, epoch)| *epoch)
     }
 
-    /// `min.insync.replicas`, capped at the number of replicas, not counting those that are still being
-    /// added.
-    pub(crate) fn min_insync(&self) -> usize {
-        let configured = usize::try_from(self.settings.min_insync).unwrap_or(usize::MAX);
+    /// The smallest ISR that may commit. Replicas that are still being added do not raise it.
+    pub(crate) fn min_insync(&self) -> MinInsync {
         let state = &self.assignment.state;
-        configured.min(state.replicas.len().saturating_sub(state.adding)).max(1)
+        let replicas = state.replicas.len().saturating_sub(state.adding);
+        MinInsync::new(self.settings.min_insync, self.settings.min_insync_racks, replicas)
+    }
+
+    /// Whether an ISR has enough members and racks to commit.
+    pub(crate) fn is_enough(&self, isr: impl Iterator<Item = NodeId> + Clone) -> bool {
+        self.min_insync().is_met_by(isr, &self.settings.racks)
     }
 
     pub(crate) fn next_proposal(&mut self) -> ProposalId {

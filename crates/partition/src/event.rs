@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use vltava_model::epochs::LeaderEpochs;
+use vltava_model::racks::BrokerRacks;
 use vltava_model::{BrokerEpoch, DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 
 use crate::Time;
@@ -110,6 +111,10 @@ pub enum UncleanElection {
 pub struct PartitionSettings {
     /// `min.insync.replicas`; capped at the number of replicas.
     pub min_insync: u32,
+    /// `min.insync.racks`.
+    pub min_insync_racks: u32,
+    /// The racks of the replicas; needed only if `min_insync_racks` is above 1.
+    pub racks: BrokerRacks,
     /// `replica.lag.time.max.ms`: how long a follower may lag before it leaves the ISR.
     pub lag_time_max: Duration,
     /// `replica.stall.time.max.ms`: how long a lagging follower may make no progress, while records wait for
@@ -131,6 +136,8 @@ impl PartitionSettings {
     pub const fn new(min_insync: u32, lag_time_max: Duration, durability: Durability) -> Self {
         Self {
             min_insync,
+            min_insync_racks: 1,
+            racks: BrokerRacks::NONE,
             lag_time_max,
             stall_time_max: lag_time_max,
             durability,

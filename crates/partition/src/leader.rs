@@ -373,10 +373,10 @@ impl Leader {
         }
     }
 
-    /// Whether nothing may be committed now: the ISR is below `min.insync.replicas` as this broker knows it,
+    /// Whether nothing may be committed now: the ISR has too few members or racks by this broker's config,
     /// or the controller, whose config may be newer, has eligible leader replicas outside the ISR.
     fn is_commit_blocked(&self, ctx: &Context) -> bool {
-        self.isr.has_eligible_outside_isr() || self.isr.committed().len() < ctx.min_insync()
+        self.isr.has_eligible_outside_isr() || !ctx.is_enough(self.isr.committed().iter().copied())
     }
 
     /// Advances the high watermark to the lowest replicated offset of all current and pending ISR members,

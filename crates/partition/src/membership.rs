@@ -89,12 +89,17 @@ impl Leader {
         let successors = match cannot_lead {
             true => Some(remaining.clone()),
             // Too few keep up, but this broker may be the one that is cut off: let one of the others lead.
-            false if remaining.len() < ctx.min_insync() => Some(self.members(ctx, is_available)),
+            false if remaining.len() < ctx.min_insync().replicas => Some(self.members(ctx, is_available)),
+            // This whole rack may be cut off. The followers that keep up would do no better, and would pass the
+            // leadership back and forth, so only the others can take over.
+            false if !ctx.is_enough(remaining.iter().map(|(node, _)| *node)) => {
+                Some(self.members(ctx, |node, remote| is_available(node, remote) && !keeps_up(remote)))
+            }
             false => None,
         };
         let successors: Members =
             successors.into_iter().flatten().filter(|(node, _)| *node != local).collect();
-        if successors.len() >= ctx.min_insync() {
+        if ctx.is_enough(successors.iter().map(|(node, _)| *node)) {
             return Some(successors);
         }
         (remaining.len() < committed.len()).then_some(remaining)

@@ -42,7 +42,9 @@ fn dynamic_configs_reach_every_node_and_take_effect() {
         (&before["queued.max.requests"]["value"], &before["queued.max.requests"]["source"]),
         (&"99".into(), &"file".into())
     );
-    let all = configs::all(ConfigScope::Cluster);
+    let mut all = configs::all(ConfigScope::Cluster);
+    // This cluster has no racks.
+    all.retain(|(name, _)| *name != "min.insync.racks");
     let changes: Vec<String> = all.iter().map(|(name, key)| format!("{name}={}", key.example)).collect();
     let mut args = vec!["configs", "alter", "--cluster"];
     changes.iter().for_each(|change| args.extend(["--add-config", change]));

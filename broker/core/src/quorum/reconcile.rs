@@ -12,6 +12,7 @@ use vltava_metadata::{
     BrokerState as BrokerStatus, Delta, Image, LocalChanges, LocalPartition, PartitionImage, TopicImage,
 };
 use vltava_model::configs::{ClusterConfig, TopicConfig};
+use vltava_model::racks::BrokerRacks;
 use vltava_model::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicPartition};
 use vltava_proto::v1::{MetadataRecord, MetadataSnapshot};
 
@@ -276,7 +277,22 @@ impl Reconciler {
         let directory = self.state.directories.place(partition, recorded);
         let topic_name = topic.name.clone();
         let tier = self.image.tiers().progress(partition);
-        Some(Assign { partition, topic_name, image, eligible, config, cluster, tier, shared, directory })
+        let racks = match config.min_insync_racks > 1 {
+            true => self.image.racks_of(&image.replicas),
+            false => BrokerRacks::NONE,
+        };
+        Some(Assign {
+            partition,
+            topic_name,
+            image,
+            eligible,
+            racks,
+            config,
+            cluster,
+            tier,
+            shared,
+            directory,
+        })
     }
 
     /// A deleted topic has no metrics, and shares none with a new topic of its name.

@@ -9,6 +9,7 @@ use vltava_commitlog::log::{CompactionResult, EpochRule, Log, LogReader};
 use vltava_metadata::PartitionImage;
 use vltava_model::batch::{Batch, EndMarker};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
+use vltava_model::racks::BrokerRacks;
 use vltava_model::tier::TierProgress;
 use vltava_model::{BrokerEpoch, DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 /// When an append is acknowledged.
@@ -155,6 +156,8 @@ pub struct Assign {
     /// The registrations of its replicas that may be in the ISR; a replica that is fenced or stopping has
     /// none.
     pub eligible: Vec<(NodeId, BrokerEpoch)>,
+    /// The racks of its replicas, if `min.insync.racks` is above 1.
+    pub racks: BrokerRacks,
     pub config: Arc<TopicConfig>,
     pub cluster: ClusterConfig,
     /// The recorded manifest, if the cluster has recorded a remote store.

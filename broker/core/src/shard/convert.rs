@@ -55,6 +55,7 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         timestamp_after_max_ms: _,
         // Read by the partition's state machine: `settings`.
         min_insync_replicas: _,
+        min_insync_racks: _,
         unclean_leader_election: _,
         // Read when relaxed logs are synced: `host/flush.rs`.
         flush_messages: _,
@@ -63,6 +64,8 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         delete_retention_ms: _,
         min_cleanable_dirty_ppm: _,
         min_compaction_lag_ms: _,
+        // Read by the controller in elections.
+        leader_preferred_racks: _,
         // Read by the controller when the topic is to be deleted.
         is_delete_protected: _,
         // Read by `queues/dead_letters.rs`.
@@ -132,6 +135,8 @@ pub(super) fn settings(assign: &Assign) -> PartitionSettings {
     let stall_max = Duration::from_millis(replica_stall_time_max_ms);
     PartitionSettings {
         unclean_election,
+        min_insync_racks: assign.config.min_insync_racks,
+        racks: assign.racks.clone(),
         stall_time_max: stall_max.min(lag_max),
         ..PartitionSettings::new(assign.config.min_insync_replicas, lag_max, durability)
     }

@@ -294,7 +294,7 @@ mod tests {
             ],
             error: None,
             internal: false,
-            min_insync_replicas: None,
+            ..TopicDescription::default()
         };
         let replica = |partition, size_bytes| LogDirReplica {
             topic: "t".into(),

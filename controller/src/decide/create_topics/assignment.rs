@@ -92,8 +92,8 @@ fn invalid_brokers(what: &str) -> Refusal {
     invalid(format!("The manual partition assignment includes {what}."))
 }
 
-/// The initial state of a partition on these brokers: the active ones are in sync, and the first of them that
-/// is not drained leads.
+/// The initial state of a partition on these brokers: the active ones are in sync, and the first of them with
+/// the best rank leads.
 ///
 /// If they are fewer than `min.insync.replicas`, they can commit nothing, so the others lack nothing and are
 /// eligible (KIP-966): the partition does not depend on one broker that may be dead already, or may lose its
@@ -103,10 +103,14 @@ pub(in crate::decide) fn new_partition(
     rules: ElectionRules,
     replicas: &[NodeId],
 ) -> PartitionImage {
-    let (isr, others): (Vec<_>, Vec<_>) = replicas.iter().partition(|node| is_active(view, **node));
-    let elr = if rules.is_enough(isr.len(), replicas.len()) { Vec::new() } else { others };
+    let (isr, others): (Vec<NodeId>, Vec<NodeId>) = replicas.iter().partition(|node| is_active(view, **node));
+    let racks = view.racks_for(rules, replicas);
+    let elr = if rules.is_enough(&isr, replicas.len(), &racks) { Vec::new() } else { others };
     let directories = replicas.iter().map(|node| only_directory(view, *node)).collect();
-    let leader = isr.iter().copied().min_by_key(|node| view.is_drained(*node));
+    let leader = isr
+        .iter()
+        .copied()
+        .min_by_key(|node| rules.preferred_racks.rank(racks.of(*node), view.is_drained(*node)));
     PartitionImage { leader, replicas: replicas.to_vec(), isr, elr, directories, ..PartitionImage::default() }
 }
 

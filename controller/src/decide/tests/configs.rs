@@ -11,7 +11,7 @@ use vltava_proto::v1::{
 use super::cluster::*;
 use crate::decide::*;
 
-fn request(
+pub(super) fn request(
     resource: ConfigResource,
     name: &str,
     set: &[(&str, &str)],

@@ -102,6 +102,7 @@ impl PartitionImage {
         self.directories.get(position).copied().flatten()
     }
 
+    /// The first replica. [`crate::Image::preferred_leader`] also considers `leader.preferred.racks`.
     pub fn preferred_leader(&self) -> Option<NodeId> {
         self.replicas.first().copied()
     }

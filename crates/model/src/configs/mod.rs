@@ -19,6 +19,7 @@ pub mod table;
 mod tiering;
 mod topic;
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 pub use broker::BrokerConfig;
@@ -100,6 +101,8 @@ pub enum ConfigKind {
     TopicName,
     /// Any text.
     Text,
+    /// Distinct rack names, separated by commas; empty for none.
+    Racks,
 }
 
 impl ConfigKind {
@@ -134,6 +137,7 @@ impl fmt::Display for ConfigKind {
             Self::OffsetReset => f.write_str("latest, earliest, or an age as in by_duration:P1DT12H"),
             Self::TopicName => f.write_str("the name of a topic that does not begin with __, or nothing"),
             Self::Text => f.write_str("text"),
+            Self::Racks => f.write_str("distinct rack names separated by commas, or nothing"),
         }
     }
 }
@@ -159,7 +163,7 @@ pub enum ConfigValue {
     Replicas,
     /// Of [`ConfigKind::OffsetReset`].
     OffsetReset(share::OffsetReset),
-    /// Of [`ConfigKind::TopicName`] or [`ConfigKind::Text`]: the text is the value.
+    /// Of [`ConfigKind::TopicName`], [`ConfigKind::Racks`] or [`ConfigKind::Text`]: the text is the value.
     Text,
 }
 
@@ -256,6 +260,12 @@ impl ConfigKind {
                 (trimmed.is_empty() || is_name).then_some(ConfigValue::Text)
             }
             ConfigKind::Text => Some(ConfigValue::Text),
+            ConfigKind::Racks => {
+                let mut seen = BTreeSet::new();
+                let are_distinct =
+                    trimmed.split(',').map(str::trim).all(|rack| !rack.is_empty() && seen.insert(rack));
+                (trimmed.is_empty() || are_distinct).then_some(ConfigValue::Text)
+            }
         }
     }
 }
@@ -310,10 +320,14 @@ fn plain_integer(text: &str) -> Option<i64> {
 /// All configs of a scope, from the tables in which they stand.
 fn keys(scope: ConfigScope) -> impl Iterator<Item = &'static ConfigKey> {
     let tables = match scope {
-        ConfigScope::Topic => [table::KEYS, table::TOPIC_KEYS, kafka::TOPIC_KEYS, kafka::FORMER_TOPIC_KEYS],
-        ConfigScope::Broker => [table::KEYS, table::COPY_KEYS, table::BROKER_KEYS, kafka::BROKER_KEYS],
-        ConfigScope::Cluster => [table::KEYS, table::COPY_KEYS, kafka::BROKER_KEYS, &[]],
-        ConfigScope::Group => [table::GROUP_KEYS, share::KEYS, &[], &[]],
+        ConfigScope::Topic => {
+            [table::KEYS, table::RACK_KEYS, table::TOPIC_KEYS, kafka::TOPIC_KEYS, kafka::FORMER_TOPIC_KEYS]
+        }
+        ConfigScope::Broker => {
+            [table::KEYS, table::RACK_KEYS, table::COPY_KEYS, table::BROKER_KEYS, kafka::BROKER_KEYS]
+        }
+        ConfigScope::Cluster => [table::KEYS, table::RACK_KEYS, table::COPY_KEYS, kafka::BROKER_KEYS, &[]],
+        ConfigScope::Group => [table::GROUP_KEYS, share::KEYS, &[], &[], &[]],
     };
     tables.into_iter().flatten().copied()
 }
@@ -348,7 +362,10 @@ pub fn in_files() -> Vec<(&'static str, &'static ConfigKey)> {
 /// [`ConfigError::Unknown`], with a suggestion; [`ConfigError::ClusterOnly`]; [`ConfigError::BrokerOnly`].
 pub fn find(scope: ConfigScope, name: &str) -> Result<&'static ConfigKey, ConfigError> {
     keys(scope).find(|key| key.name_on(scope) == Some(name)).ok_or_else(|| {
-        let of_cluster = table::KEYS.iter().find(|key| key.cluster_name == name && !key.per_broker);
+        let of_cluster = table::KEYS
+            .iter()
+            .chain(table::RACK_KEYS)
+            .find(|key| key.cluster_name == name && !key.per_broker);
         if let (ConfigScope::Broker, Some(key)) = (scope, of_cluster) {
             return ConfigError::ClusterOnly { name: key.cluster_name };
         }

@@ -273,6 +273,19 @@ keys! {
 }
 
 keys! {
+    /// Rack configs of topics and of the cluster. They are not valid in a config file: the controller checks
+    /// each change against the assignments, and all nodes must apply it at the same metadata offset.
+    RACK_KEYS:
+    MIN_INSYNC_RACKS = cluster_wide_default("min.insync.racks", "min.insync.racks", integer(1, 32_767), "1", "2",
+        "The minimum number of racks that the in-sync replicas must span to accept a write with acks=all. \
+         With 2, every such write survives the loss of a whole rack. Kafka has no such config.");
+    LEADER_PREFERRED_RACKS = cluster_wide_default("leader.preferred.racks", "leader.preferred.racks",
+        ConfigKind::Racks, "", "eu-central-1a,eu-central-1b",
+        "The racks in which leaders should be, most preferred first. A replica in another rack leads only \
+         if none in these can. Kafka has no such config.");
+}
+
+keys! {
     /// Throttles for reassignments. They are dynamic, for all brokers or one, and not valid in a config file:
     /// the sending leader also obeys the receiving broker's limit.
     COPY_KEYS:

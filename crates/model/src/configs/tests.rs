@@ -359,7 +359,7 @@ fn another(key: &ConfigKey) -> Option<String> {
         ConfigKind::Integer { min, max } => vec![min, max],
         ConfigKind::Limit { min } => vec![min, min + 1],
         ConfigKind::Boolean => return Some((key.default == "false").to_string()),
-        ConfigKind::Groups => return Some("billing".to_owned()),
+        ConfigKind::Groups | ConfigKind::Racks => return Some("billing".to_owned()),
         ConfigKind::Replicas => return Some("*".to_owned()),
         ConfigKind::Word(words) => {
             return words.iter().find(|word| **word != key.default).map(|word| (*word).to_owned());
@@ -379,7 +379,7 @@ fn another(key: &ConfigKey) -> Option<String> {
 /// Each config changes a typed value, or its description says that it has no effect.
 #[test]
 fn every_config_has_a_reader() {
-    let ours = [table::KEYS, table::COPY_KEYS, table::BROKER_KEYS, table::TOPIC_KEYS];
+    let ours = [table::KEYS, table::RACK_KEYS, table::COPY_KEYS, table::BROKER_KEYS, table::TOPIC_KEYS];
     let kafkas = [kafka::TOPIC_KEYS, kafka::FORMER_TOPIC_KEYS, kafka::BROKER_KEYS];
     for key in ours.into_iter().chain(kafkas).flatten() {
         let value = another(key).expect("a config with one value is none");

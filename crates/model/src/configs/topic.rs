@@ -61,6 +61,10 @@ pub struct TopicConfig {
     pub max_message_bytes: u64,
     /// `min.insync.replicas` as it was set; see [`Self::min_in_sync`].
     pub min_insync_replicas: u32,
+    /// `min.insync.racks`.
+    pub min_insync_racks: u32,
+    /// `leader.preferred.racks`; see [`crate::racks::PreferredRacks`].
+    pub leader_preferred_racks: String,
     /// `flush.messages`; see [`Self::is_synced`].
     pub flush_messages: u64,
     /// `flush.ms`; applies if `flush_messages` is larger than 1.
@@ -158,6 +162,8 @@ impl TopicConfig {
             },
             max_message_bytes: layers.integer(&table::MAX_MESSAGE_BYTES)?,
             min_insync_replicas: layers.count(&table::MIN_INSYNC_REPLICAS)?,
+            min_insync_racks: layers.count(&table::MIN_INSYNC_RACKS)?,
+            leader_preferred_racks: layers.text(&table::LEADER_PREFERRED_RACKS).to_owned(),
             flush_messages: layers.integer(&table::FLUSH_MESSAGES)?,
             flush_ms: layers.integer(&table::FLUSH_MS)?,
             timestamp_type: match layers.value(&table::MESSAGE_TIMESTAMP_TYPE)? {

@@ -45,6 +45,8 @@ const QUOTAS: Replacement =
     Nothing("quotas are not part of the configuration: `vltava quotas` sets them while the cluster runs");
 const NO_FILE: Replacement =
     Nothing("it is set while the cluster runs: `vltava configs alter --broker ID --add-config NAME=VALUE`");
+const CLUSTER_CONFIG: Replacement =
+    Nothing("it is set while the cluster runs: `vltava configs alter --cluster --add-config NAME=VALUE`");
 const BY_NAME: Replacement =
     Nothing("a listener's name in `listeners` says what it is for: GRPC, KAFKA, CONTROLLER or HTTP");
 const SOCKET_BUFFERS: Replacement = Nothing(
@@ -154,6 +156,8 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
     ("controller.quota.window.size.seconds", Property("quota.window.size.seconds")),
     ("replication.quota.window.*", AUTOMATIC),
     ("alter.log.dirs.replication.quota.window.*", AUTOMATIC),
+    ("min.insync.racks", CLUSTER_CONFIG),
+    ("leader.preferred.racks", CLUSTER_CONFIG),
     ("leader.replication.throttled.rate", NO_FILE),
     ("follower.replication.throttled.rate", NO_FILE),
     ("cordoned.log.dirs", NO_FILE),

@@ -18,13 +18,20 @@ struct DynamicSection {
     keys: &'static [&'static ConfigKey],
 }
 
-fn dynamic_sections() -> [DynamicSection; 5] {
+fn dynamic_sections() -> [DynamicSection; 6] {
     [
         DynamicSection {
             title: "Topic-only configs",
             introduction: "These configs are set per topic and have no cluster-wide default.",
             target: "--topic orders",
             keys: table::TOPIC_KEYS,
+        },
+        DynamicSection {
+            title: "Rack configs",
+            introduction: "These configs are set at run time, for one topic (`--topic orders`) or as the default \
+                           for all (`--cluster`). See [Availability zones](../operating/zones.md).",
+            target: "--cluster",
+            keys: table::RACK_KEYS,
         },
         DynamicSection {
             title: "Consumer group configs",

@@ -100,6 +100,7 @@ impl Follower {
             topic_name: "t".into(),
             image: Arc::new(image),
             eligible: Vec::new(),
+            racks: Default::default(),
             config: Arc::new(self.config.clone()),
             cluster: ClusterConfig::default(),
             shared: self.shared.clone(),
