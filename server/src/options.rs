@@ -120,7 +120,8 @@ pub fn broker(
         metadata_dir: _,
         metadata_engine: _,
     } = &config.storage;
-    let BrokerConfig { controlled_shutdown_timeout, replica_fetch_response_max_bytes } = &config.broker;
+    let BrokerConfig { controlled_shutdown_timeout, replica_fetch_response_max_bytes, has_follower_reads } =
+        &config.broker;
     let LimitsConfig {
         io_threads,
         queued_max_requests,
@@ -151,6 +152,7 @@ pub fn broker(
         topic_metrics_max: *topic_metrics_max,
         max_batch_bytes: MAX_BATCH_BYTES.min(*request_max_bytes),
         replica_window_bytes: *replica_fetch_response_max_bytes,
+        has_follower_reads: *has_follower_reads,
         retention_interval: *retention_check_interval,
         scrubber: NonZeroU64::new(*scrubber_bytes_per_second)
             .map(|bytes_per_second| Pace { bytes_per_second, interval: *scrubber_interval }),

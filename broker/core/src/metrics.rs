@@ -6,12 +6,14 @@
 //! | [`topics`] | its export to `/metrics`, by topic |
 //! | [`load`] | the recent rate in bytes per second |
 //! | [`rates`], [`history`] | the last ten minutes by topic, client and group |
+//! | [`racks`] | bytes sent to each rack |
 //! | [`free_space`] | when a disk will be full |
 
 pub mod free_space;
 pub mod history;
 pub mod load;
 pub mod producers;
+pub mod racks;
 pub mod rates;
 pub mod topics;
 pub mod traffic;
@@ -26,6 +28,7 @@ use vltava_model::DirectoryId;
 use vltava_node::metrics::{Distribution, MetricValue, Sample};
 
 use self::free_space::FreeSpace;
+use self::racks::RackTraffic;
 use self::rates::Rates;
 
 /// A monotonic counter.
@@ -51,6 +54,7 @@ pub struct BrokerMetrics {
     pub replicated_bytes: Counter,
     /// Bytes sent to replicas that a reassignment adds.
     pub moved_bytes: Counter,
+    pub racks: RackTraffic,
     /// Produce requests refused because a queue was full.
     pub refused_full_queue: Counter,
     /// Produce requests refused because a disk was full.
@@ -104,6 +108,7 @@ impl BrokerMetrics {
                 "Bytes sent to replicas that a reassignment adds.",
                 &self.moved_bytes,
             ),
+            self.racks.sample(),
             counter(
                 "vltava_broker_refused_full_queue_total",
                 "Produce requests refused because a queue was full.",

@@ -111,6 +111,8 @@ pub struct BrokerOptions {
     pub max_batch_bytes: usize,
     /// How many bytes a leader may have in flight to one following broker.
     pub replica_window_bytes: u64,
+    /// `replica.selector.class`: whether this broker redirects consumers to followers, and serves them as one.
+    pub has_follower_reads: bool,
     /// `log.retention.check.interval.ms`.
     pub retention_interval: Duration,
     /// `None` disables the scrubber, so that only readers find damage.

@@ -10,7 +10,7 @@ use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
 use vltava_model::{ErrorCode, Offset};
 use vltava_proto::status;
-use vltava_proto::v1::ConsumeRequest;
+use vltava_proto::v1::{ConsumeRequest, FetchResponse};
 
 use super::fetch::{self, BudgetedResponse, FetchParams, RecordSource};
 use super::plain::Unpacker;
@@ -35,9 +35,10 @@ pub async fn serve(
     let params = fetch::parse_request(&state, &caller, &start).map_err(status::from_refusal)?;
     let (out, responses) = mpsc::channel(OUT_QUEUE);
     tokio::spawn(async move {
-        if let Err(status) = run((state, caller), inbound, params, first.grant_bytes, &out).await {
+        let ended = run((state, caller), inbound, params, first.grant_bytes, &out).await;
+        if let Some(last) = ended.transpose() {
             // The client may have disconnected.
-            let _ = out.send(Err(status)).await;
+            let _ = out.send(last.map(|redirect| (redirect, None))).await;
         }
     });
     Ok(responses)
@@ -104,13 +105,14 @@ fn check(caller: &Caller, topic: &str) -> Result<(), Status> {
     authorise(caller, Operation::Read, &topic).map_err(status::from_refusal)
 }
 
+/// Returns the redirect that ends the stream, if any.
 async fn run(
     (state, caller): (Arc<BrokerState>, Caller),
     mut inbound: Streaming<ConsumeRequest>,
     mut params: FetchParams,
     granted: u64,
     out: &mpsc::Sender<Result<BudgetedResponse, Status>>,
-) -> Result<(), Status> {
+) -> Result<Option<FetchResponse>, Status> {
     let shared = params.position.handle.shared().clone();
     let mut grant = Grant { bytes: granted.into(), unacknowledged: 0 };
     let max_bytes = params.position.max_bytes;
@@ -120,6 +122,8 @@ async fn run(
     // The client's quota allows no records before this time.
     let mut not_before: Option<Instant> = None;
     let mut logged_out = std::pin::pin!(login::end(&caller));
+    // A drain or a change of the ISR also moves the consumers of an idle partition.
+    let mut metadata = state.metadata_published();
     loop {
         let changed = shared.changed();
         // Read grants even while there is more to send: unread messages could exhaust the connection's
@@ -139,7 +143,15 @@ async fn run(
             let source = match rest.take() {
                 Some(rest) => Some(RecordSource::Rest(rest)),
                 None => {
-                    let slice = read::read(&state, &params.position).await.map_err(status::from_refusal)?;
+                    if let Some(redirect) = params.route(&state).map_err(status::from_refusal)? {
+                        return Ok(Some(redirect));
+                    }
+                    let slice = match read::read(&state, &params.position).await {
+                        Ok(slice) => slice,
+                        Err(refusal) => {
+                            return params.fall_back(&state, refusal).map(Some).map_err(status::from_refusal);
+                        }
+                    };
                     Some(slice).filter(|slice| !slice.bytes.is_empty()).map(RecordSource::Stored)
                 }
             };
@@ -149,6 +161,7 @@ async fn run(
                 // A response that only advances the offset needs no grant.
                 if response.bytes > 0 {
                     grant.spend(response.bytes);
+                    params.count_sent(&state, &response);
                     let wait =
                         quotas::record_bytes(&caller, QuotaKey::ConsumerByteRate, response.bytes as usize);
                     not_before = (!wait.is_zero()).then(|| Instant::now() + wait);
@@ -156,7 +169,7 @@ async fn run(
                 params.position.offset = Offset::new(response.next_offset);
                 let permit = fetch::shrink_permit(permit, &response);
                 if out.send(Ok((response, permit))).await.is_err() {
-                    return Ok(());
+                    return Ok(None);
                 }
                 continue;
             }
@@ -166,7 +179,7 @@ async fn run(
         }
         // A client that has closed its side gets what is available now.
         if is_input_closed && (pause.is_none() || !grant.is_open()) {
-            return Ok(());
+            return Ok(None);
         }
         tokio::select! {
             message = inbound.message(), if !is_input_closed => match message? {
@@ -174,6 +187,7 @@ async fn run(
                 None => is_input_closed = true,
             },
             () = changed, if grant.is_open() && pause.is_none() => {}
+            Ok(()) = metadata.changed(), if params.is_routed => {}
             () = tokio::time::sleep_until(pause.unwrap_or_else(Instant::now)), if pause.is_some() => {}
             status = &mut logged_out => return Err(status),
         }

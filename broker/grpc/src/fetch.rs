@@ -3,13 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message;
 use tokio::time::Instant;
+use vltava_broker_core::channel::GRPC;
 use vltava_broker_core::request_memory::{self, MemoryPermit};
-use vltava_broker_core::requests::read::{self, Isolation, Limits, Position, Slice};
+use vltava_broker_core::requests::read::{self, Isolation, Limits, Position, ReadRole, Slice};
+use vltava_broker_core::requests::read_routing::{self, ClientLocation, Route};
 use vltava_broker_core::requests::{Caller, Operation, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
-use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
+use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Refusal};
 use vltava_proto::v1::{FetchRequest, FetchResponse, IsolationLevel, RecordFormat};
 
 use super::committed::only_committed;
@@ -24,6 +27,44 @@ const MAX_WAIT: Duration = Duration::from_secs(60);
 pub struct FetchParams {
     pub position: Position,
     pub format: RecordFormat,
+    /// Empty if the client has none.
+    rack: String,
+    /// Whether the client follows redirects.
+    pub is_routed: bool,
+}
+
+impl FetchParams {
+    /// Returns a redirect if another broker should serve the next read.
+    pub fn route(&mut self, state: &BrokerState) -> Result<Option<FetchResponse>, Refusal> {
+        if !self.is_routed {
+            return Ok(None);
+        }
+        let client = ClientLocation { rack: &self.rack, listener: GRPC };
+        Ok(match read_routing::route(state, client, &mut self.position)? {
+            Route::Local => None,
+            Route::ToFollower(node) | Route::ToLeader(node) => Some(self.redirect(node)),
+        })
+    }
+
+    /// Replaces a follower's error by a redirect to the leader, where possible.
+    pub fn fall_back(&self, state: &BrokerState, refusal: Refusal) -> Result<FetchResponse, Refusal> {
+        read_routing::fallback(state, &self.position).map(|leader| self.redirect(leader)).ok_or(refusal)
+    }
+
+    fn redirect(&self, node: NodeId) -> FetchResponse {
+        FetchResponse {
+            preferred_read_replica: Some(node.get()),
+            next_offset: self.position.offset.get(),
+            ..FetchResponse::default()
+        }
+    }
+
+    pub fn count_sent(&self, state: &BrokerState, response: &FetchResponse) {
+        // `response.bytes` includes an allowance for the memory of each plain record.
+        let plain_bytes: usize = response.records.iter().map(Message::encoded_len).sum();
+        let bytes = (response.batches.len() + plain_bytes) as u64;
+        state.metrics.racks.sent_to_consumer(&state.image.load(), &self.rack, bytes);
+    }
 }
 
 /// Validates a request and resolves its partition.
@@ -40,7 +81,12 @@ pub fn parse_request(
     let offset = Offset::new(request.offset);
     let epoch = request.leader_epoch.map(LeaderEpoch::new);
     let isolation = isolation(request.isolation_level)?;
-    Ok(FetchParams { position: Position { handle, offset, max_bytes, epoch, isolation }, format })
+    Ok(FetchParams {
+        position: Position { handle, offset, max_bytes, epoch, isolation, role: ReadRole::Leader },
+        format,
+        rack: request.client_rack.clone(),
+        is_routed: !request.client_rack.is_empty() && !request.is_leader_only,
+    })
 }
 
 pub fn record_format(format: i32) -> Result<RecordFormat, Refusal> {
@@ -73,6 +119,9 @@ pub async fn fetch(
 ) -> Result<BudgetedResponse, Refusal> {
     quotas::wait(caller, QuotaKey::ConsumerByteRate).await;
     let mut params = parse_request(state, caller, &request)?;
+    if let Some(redirect) = params.route(state)? {
+        return Ok((redirect, None));
+    }
     let wait = Duration::from_millis(request.max_wait_ms.into()).min(MAX_WAIT);
     let limits = Limits {
         min_bytes: request.min_bytes.max(1) as usize,
@@ -86,10 +135,14 @@ pub async fn fetch(
         granted
     };
     let mut slices = read::read_any(state, std::slice::from_ref(&params.position), limits, grant).await;
-    let slice = slices.pop().expect("one position has one result")?;
+    let slice = match slices.pop().expect("one position has one result") {
+        Ok(slice) => slice,
+        Err(refusal) => return Ok((params.fall_back(state, refusal)?, None)),
+    };
     params.position.max_bytes = granted;
     let (response, _) = respond(&params, RecordSource::Stored(slice)).await?;
     quotas::record_bytes(caller, QuotaKey::ConsumerByteRate, response.bytes as usize);
+    params.count_sent(state, &response);
     let permit = shrink_permit(permit, &response);
     Ok((response, permit))
 }

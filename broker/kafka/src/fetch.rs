@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use vltava_broker_core::requests::read::{self, Isolation, Limits, Position, Slice};
+use vltava_broker_core::requests::read::{self, Isolation, Limits, Position, ReadRole, Slice};
+use vltava_broker_core::requests::read_routing::{self, ClientLocation, Route};
 use vltava_broker_core::requests::{Operation, TopicRef, inspect, target};
 use vltava_kafka::messages::fetch_request::FetchRequest;
 use vltava_kafka::messages::fetch_response::{
@@ -14,13 +15,14 @@ use vltava_kafka::messages::fetch_response::{
 };
 use vltava_model::access::QuotaKey;
 use vltava_model::epochs::EpochEnd;
-use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal, TopicId};
+use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset, Refusal, TopicId};
 
 use super::context::Context;
 use super::fetch_sessions::{FetchParams, PartitionKey, SessionRequest, TopicKey};
 use super::fields;
 use super::fields::offset;
 use super::fields::{epoch, isolation, partition};
+use super::redirect_history::ReaderKey;
 use super::{empty_batches, errors, metadata};
 
 /// The largest response, whatever the client allows. A single batch may exceed it.
@@ -40,6 +42,8 @@ enum PartitionResult {
     Slice(Position, Slice),
     /// The client has read records that this log does not have. The two agree up to this point.
     Diverging(Position, EpochEnd),
+    ToFollower(Position, NodeId),
+    ToLeader(NodeId),
 }
 
 /// Responds when `min_bytes` are available or `max_wait_ms` has passed.
@@ -125,19 +129,20 @@ async fn read(
     isolation: Isolation,
 ) -> Vec<Result<PartitionResult, Refusal>> {
     let mut positions = Vec::with_capacity(partitions.len());
+    let client = ClientLocation { rack: &request.rack_id, listener: &context.caller.listener };
     // Results that are known without reading.
     let mut early_results = Vec::with_capacity(partitions.len());
     for ((topic, partition), params) in partitions {
         let id = TopicId::from_slice(&topic.id).filter(|_| context.version >= BY_ID);
         let topic = TopicRef { id, name: &topic.name };
         let early_result = match position(context, topic, (*partition, params), isolation) {
-            Ok(position) => match diverging(context, &position, epoch(params.last_epoch)).await {
+            Ok(mut position) => match resolve(context, client, &mut position, epoch(params.last_epoch)).await
+            {
                 Ok(None) => {
                     positions.push(position);
                     None
                 }
-                Ok(Some(end)) => Some(Ok(PartitionResult::Diverging(position, end))),
-                Err(refusal) => Some(Err(refusal)),
+                result => result.transpose(),
             },
             Err(refusal) => Some(Err(refusal)),
         };
@@ -166,14 +171,54 @@ async fn read(
     let bytes = slices.iter().flatten().map(|slice| slice.bytes.len()).sum();
     context.hold_memory(permit, bytes);
     context.record_usage(QuotaKey::ConsumerByteRate, bytes as f64);
+    context.state.metrics.racks.sent_to_consumer(&context.state.image.load(), client.rack, bytes as u64);
     let mut slices = positions.into_iter().zip(slices);
     let results = early_results.into_iter().map(|early_result| {
         early_result.unwrap_or_else(|| {
             let (position, slice) = slices.next().expect("each position has a result");
-            Ok(PartitionResult::Slice(position, slice?))
+            match slice {
+                Ok(slice) => Ok(PartitionResult::Slice(position, slice)),
+                Err(refusal) => fall_back(context, &position, refusal),
+            }
         })
     });
     results.collect()
+}
+
+/// Returns the result if it is known without reading: a redirect or a divergence.
+async fn resolve(
+    context: &Context,
+    client: ClientLocation<'_>,
+    position: &mut Position,
+    last_epoch: Option<LeaderEpoch>,
+) -> Result<Option<PartitionResult>, Refusal> {
+    let state = &context.state;
+    let partition = position.handle.partition();
+    let route = read_routing::route(state, client, position)?;
+    if let Route::ToLeader(leader) = route {
+        return Ok(Some(PartitionResult::ToLeader(leader)));
+    }
+    if position.role != ReadRole::Leader {
+        if let Some(last_epoch) = last_epoch
+            && !read_routing::has_last_fetched(state, position, last_epoch).await
+        {
+            let refusal = target::explain(state, partition, ErrorCode::NotLeaderOrFollower);
+            return fall_back(context, position, refusal).map(Some);
+        }
+        return Ok(None);
+    }
+    if let Some(end) = diverging(context, position, last_epoch).await? {
+        return Ok(Some(PartitionResult::Diverging(position.clone(), end)));
+    }
+    let Route::ToFollower(follower) = route else { return Ok(None) };
+    let reader = ReaderKey { connection: context.caller.connection, partition };
+    let is_redirected = context.server.redirects().try_redirect(reader, position.offset, Instant::now());
+    Ok(is_redirected.then(|| PartitionResult::ToFollower(position.clone(), follower)))
+}
+
+/// Replaces a follower's error by a redirect to the leader, where possible.
+fn fall_back(context: &Context, position: &Position, refusal: Refusal) -> Result<PartitionResult, Refusal> {
+    read_routing::fallback(&context.state, position).map(PartitionResult::ToLeader).ok_or(refusal)
 }
 
 /// Where the client's log diverges from this one, if the last record that it has read is not here.
@@ -231,6 +276,7 @@ fn position(
         max_bytes: params.max_bytes.max(0) as usize,
         epoch: epoch(params.leader_epoch),
         isolation,
+        role: ReadRole::Leader,
     })
 }
 
@@ -268,6 +314,13 @@ fn partition_response(partition_index: i32, result: Result<PartitionResult, Refu
         Ok(PartitionResult::Diverging(position, EpochEnd { epoch, end })) => {
             let diverging_epoch = EpochEndOffset { epoch: epoch.get() as i32, end_offset: offset(end) };
             PartitionData { diverging_epoch, ..readable(&position) }
+        }
+        Ok(PartitionResult::ToFollower(position, follower)) => {
+            PartitionData { preferred_read_replica: fields::node_id(follower), ..readable(&position) }
+        }
+        // This replica's offsets may be stale, and clients would compute their lag from them.
+        Ok(PartitionResult::ToLeader(leader)) => {
+            PartitionData { preferred_read_replica: fields::node_id(leader), ..blank }
         }
         Err(refusal) => PartitionData {
             error_code: errors::code(&refusal),

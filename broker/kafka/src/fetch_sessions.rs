@@ -96,6 +96,7 @@ impl SentOffsets {
         let is_failed = response.error_code != NONE;
         let has_changed = is_failed
             || response.records.as_ref().is_some_and(|records| !records.is_empty())
+            || response.preferred_read_replica != -1
             || response.diverging_epoch.end_offset != -1
             || (self.high_watermark, self.log_start) != (response.high_watermark, response.log_start_offset);
         // The first response after an error is always sent.

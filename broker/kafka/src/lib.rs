@@ -47,6 +47,7 @@ pub mod produce;
 pub mod quorum;
 pub mod quotas;
 pub mod reassignments;
+pub mod redirect_history;
 pub mod replicas;
 pub mod request;
 pub mod server;

@@ -6,6 +6,7 @@ use vltava_broker_services::services::Services;
 use vltava_transport::ConnectionLimits;
 
 use super::fetch_sessions::FetchSessions;
+use super::redirect_history::RedirectHistory;
 use super::share::sessions::ShareSessions;
 use super::unauthenticated::UnauthenticatedConnections;
 use super::unsupported_clients::UnsupportedClients;
@@ -23,6 +24,7 @@ pub struct KafkaServer {
     pub unauthenticated: UnauthenticatedConnections,
     pub unsupported_clients: UnsupportedClients,
     sessions: Mutex<FetchSessions>,
+    redirects: Mutex<RedirectHistory>,
     share_sessions: Mutex<ShareSessions>,
 }
 
@@ -37,6 +39,7 @@ impl KafkaServer {
             ),
             unsupported_clients: UnsupportedClients::default(),
             sessions: Mutex::default(),
+            redirects: Mutex::default(),
             share_sessions: Mutex::default(),
             services,
         }
@@ -45,6 +48,11 @@ impl KafkaServer {
     /// The lock must not be held across an await.
     pub fn sessions(&self) -> MutexGuard<'_, FetchSessions> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The lock must not be held across an await.
+    pub fn redirects(&self) -> MutexGuard<'_, RedirectHistory> {
+        self.redirects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The lock must not be held across an await.

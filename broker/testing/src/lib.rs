@@ -72,6 +72,7 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
         connections_idle_max: Duration::from_secs(600),
         max_batch_bytes: 1 << 20,
         replica_window_bytes: 1 << 20,
+        has_follower_reads: true,
         retention_interval: Duration::from_secs(300),
         scrubber: None,
         tiering: None,

@@ -85,6 +85,11 @@ impl Follower {
         }
     }
 
+    pub(crate) fn is_replicating(&self) -> bool {
+        (self.phase == SubscriptionState::Following && self.log_match == LogMatch::Confirmed)
+            || seeded(SeededBug::FollowerServesBeforeMatch)
+    }
+
     fn is_suspended(&self) -> bool {
         matches!(self.phase, SubscriptionState::Suspended { .. })
     }

@@ -38,6 +38,11 @@ impl Partition {
         }
     }
 
+    /// Whether this is a follower with an accepted subscription, so that its log is a prefix of the leader's.
+    pub fn is_replicating(&self) -> bool {
+        matches!(&self.role, Role::Follower(follower) if follower.is_replicating())
+    }
+
     /// The leader epoch of the current assignment.
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         self.assignment.as_ref().map(|known| known.state.leader_epoch)

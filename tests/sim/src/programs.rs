@@ -253,6 +253,7 @@ fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, sto
             connections_idle_max: Duration::from_secs(600),
             max_batch_bytes: 4 << 20,
             replica_window_bytes: 8 << 20,
+            has_follower_reads: true,
             retention_interval: RETENTION_INTERVAL,
             tiering: crate::tiers::broker_options(),
             scrubber: Some(Pace { bytes_per_second: SCRUB_RATE, interval: SCRUB_INTERVAL }),

@@ -203,8 +203,8 @@ impl Harness {
             Self::FollowerReads => unit_tests(
                 ("reads at a follower", "core", "vltava_broker_core"),
                 &[
-                    "requests::read_routing::tests::a_follower_serves_only_committed_records",
-                    "requests::read_routing::tests::a_follower_serves_nothing_until_its_log_matches",
+                    "shard::worker::tests::follower_reads::a_follower_serves_only_committed_records",
+                    "shard::worker::tests::follower_reads::a_follower_serves_nothing_until_its_log_matches",
                 ],
             ),
             Self::ScheduleStates => unit_tests(

@@ -33,6 +33,7 @@ use crate::registration::Registration;
 use crate::replication_window::{ReleasedBytes, WindowPermit};
 use crate::shard::command::{Command, LeaderResponse, LeaderStart};
 use crate::shard::handle::ShardHandle;
+use crate::shard::shared::ReadStatus;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(1000));
 
@@ -77,6 +78,7 @@ pub struct ProgressReport {
     pub log_start: Offset,
     pub log_end: Offset,
     pub durable_end: Offset,
+    pub reads: ReadStatus,
 }
 
 /// All streams on which this broker follows.
@@ -391,7 +393,8 @@ fn collect(stream: &Stream, slots: &mut Slots) -> FollowerMessage {
                 log_end_offset: report.log_end.get(),
                 synced_end_offset: report.durable_end.get(),
                 log_start_offset: report.log_start.get(),
-                ..Progress::default()
+                is_readable: report.reads.is_readable,
+                has_readers: report.reads.has_readers,
             });
         }
     }

@@ -31,6 +31,7 @@ use vltava_proto::v1::{
 
 use crate::shard::command::{Command, LeaderStart, Subscribe, SubscribeOutcome};
 use crate::shard::handle::PartitionHandle;
+use crate::shard::shared::ReadStatus;
 use crate::state::BrokerState;
 use crate::wake_set::WakeSet;
 
@@ -210,6 +211,7 @@ impl StreamReader {
         let Some(accepted) = self.slots.get(&progress.slot) else { return };
         self.in_flight.synced(progress.slot, Offset::new(progress.synced_end_offset));
         let log_start = Offset::new(progress.log_start_offset);
+        let reads = ReadStatus { is_readable: progress.is_readable, has_readers: progress.has_readers };
         let progress = FollowerProgress {
             follower: accepted.follower,
             leader_epoch: accepted.epoch,
@@ -217,7 +219,10 @@ impl StreamReader {
             durable_end: Offset::new(progress.synced_end_offset),
         };
         let partition = accepted.handle.partition();
-        accepted.handle.send_waiting(Command::FollowerProgress { partition, progress, log_start }).await;
+        accepted
+            .handle
+            .send_waiting(Command::FollowerProgress { partition, progress, log_start, reads })
+            .await;
     }
 
     async fn follow(&mut self, follow: Follow) -> Result<(), Status> {

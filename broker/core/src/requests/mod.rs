@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`target`] | the topic and partition that a request names |
 //! | [`append`], [`read`], [`offsets`] | produce, fetch, offset lookup |
+//! | [`read_routing`] | which replica serves a consumer that has a rack |
 //! | [`validation`] | a client's batch against the rules of its topic |
 //! | [`membership`] | whether a partition is part of a producer's transaction |
 //! | [`markers`] | the markers that end transactions |
@@ -29,6 +30,7 @@ pub mod markers;
 pub mod membership;
 pub mod offsets;
 pub mod read;
+pub mod read_routing;
 pub mod remote;
 pub mod search;
 pub mod target;

@@ -10,12 +10,13 @@ use futures_util::future::select_ok;
 use tokio::time::Instant;
 use vltava_commitlog::log::{AbortedTransaction, LogReader, ReadError};
 use vltava_model::batch::BatchHeader;
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal};
 
 use super::remote;
 use super::target::explain;
 use crate::shard::handle::PartitionHandle;
-pub use crate::shard::shared::Isolation;
+pub use crate::shard::shared::{Isolation, ReadRole};
 use crate::state::BrokerState;
 
 /// A read from several partitions lets the worker's other connections run after so many bytes.
@@ -34,11 +35,26 @@ pub struct Position {
     /// The leader epoch that the client expects.
     pub epoch: Option<LeaderEpoch>,
     pub isolation: Isolation,
+    pub role: ReadRole,
 }
 
 impl Position {
     pub fn is_remote(&self) -> bool {
-        remote::is_remote(self.handle.shared(), self.offset)
+        self.role == ReadRole::Leader && remote::is_remote(self.handle.shared(), self.offset)
+    }
+
+    /// Whether the offset is in the log or at its end. A follower does not read from the remote store.
+    pub fn is_in_range(&self) -> bool {
+        let shared = self.handle.shared();
+        let start = match self.role {
+            ReadRole::Leader => shared.log_start(),
+            ReadRole::Follower(_) => shared.local_log_start(),
+        };
+        (start..=shared.log_end()).contains(&self.offset)
+    }
+
+    pub fn check_readable(&self) -> Result<LogReader, ErrorCode> {
+        self.handle.shared().check_readable(self.role, self.epoch)
     }
 }
 
@@ -155,8 +171,8 @@ async fn is_enough(positions: &[Position], measured: &mut [AvailableBytes], limi
     let mut bytes = 0;
     for (position, measured) in positions.iter().zip(measured) {
         let shared = position.handle.shared();
-        let Ok((_, _, reader)) = shared.check_leader(position.epoch) else { return true };
-        if position.offset < shared.log_start() || position.offset > shared.log_end() {
+        let Ok(reader) = position.check_readable() else { return true };
+        if !position.is_in_range() {
             return true;
         }
         if position.is_remote() {
@@ -269,7 +285,7 @@ pub async fn read_unless_downloading(
 /// all other cases, and reports errors.
 pub fn read_local_blocking(position: &Position) -> Option<Slice> {
     let shared = position.handle.shared();
-    let (_, _, reader) = shared.check_leader(position.epoch).ok()?;
+    let reader = position.check_readable().ok()?;
     let from = position.offset;
     let committed = shared.readable_end(position.isolation);
     if position.is_remote() || !(shared.log_start()..committed).contains(&from) {
@@ -282,14 +298,53 @@ pub fn read_local_blocking(position: &Position) -> Option<Slice> {
         Isolation::ReadUncommitted => Vec::new(),
         Isolation::ReadCommitted => reader.aborted(removals, from, read.end)?,
     };
+    position.check_readable().ok()?;
     Some(Slice { bytes: read.bytes, next: read.end, aborted })
 }
 
 /// Like [`read`], for reads that a client does not get as they are: they do not count as its traffic.
 pub async fn read_uncounted(state: &Arc<BrokerState>, position: &Position) -> Result<Slice, Refusal> {
-    let shared = position.handle.shared();
     let explain = |code| explain(state, position.handle.partition(), code);
-    let (_, _, reader) = shared.check_leader(position.epoch).map_err(explain)?;
+    let reader = position.check_readable().map_err(explain)?;
+    let slice = match position.role {
+        ReadRole::Leader => read_as_leader(state, position, &reader).await?,
+        ReadRole::Follower(_) => read_as_follower(position, &reader).await.map_err(explain)?,
+    };
+    if !slice.bytes.is_empty() {
+        // Under another leader, the log may have been truncated and rewritten during the read.
+        position.check_readable().map_err(explain)?;
+    }
+    Ok(slice)
+}
+
+/// Never fails with `OFFSET_OUT_OF_RANGE`: clients would skip records that the leader may have.
+async fn read_as_follower(position: &Position, reader: &LogReader) -> Result<Slice, ErrorCode> {
+    let shared = position.handle.shared();
+    if !position.is_in_range() {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
+    let committed = match seeded(SeededBug::FollowerServesUncommitted) {
+        true => shared.log_end(),
+        false => shared.readable_end(position.isolation),
+    };
+    if position.offset >= committed {
+        return Ok(Slice::empty(position.offset));
+    }
+    read_isolated(reader, position, committed).await.map_err(|error| match error {
+        ReadError::OutOfRange { .. } => ErrorCode::NotLeaderOrFollower,
+        error => {
+            shared.report_read_error(reader, &error);
+            ErrorCode::KafkaStorageError
+        }
+    })
+}
+
+async fn read_as_leader(
+    state: &Arc<BrokerState>,
+    position: &Position,
+    reader: &LogReader,
+) -> Result<Slice, Refusal> {
+    let shared = position.handle.shared();
     let committed = shared.readable_end(position.isolation);
     let start = shared.log_start();
     let end = shared.log_end();
@@ -310,7 +365,7 @@ pub async fn read_uncounted(state: &Arc<BrokerState>, position: &Position) -> Re
     if position.is_remote() {
         return Box::pin(read_remote(state, position, committed)).await;
     }
-    match read_isolated(&reader, position, committed).await {
+    match read_isolated(reader, position, committed).await {
         Ok(slice) => Ok(slice),
         // The records have left the local log meanwhile.
         Err(ReadError::OutOfRange { start, .. }) if shared.tier().is_enabled() && position.offset < start => {
@@ -320,8 +375,8 @@ pub async fn read_uncounted(state: &Arc<BrokerState>, position: &Position) -> Re
             Err(out_of_range(position.offset, shared.log_start(), committed))
         }
         Err(error) => {
-            shared.report_read_error(&reader, &error);
-            Err(explain(ErrorCode::KafkaStorageError))
+            shared.report_read_error(reader, &error);
+            Err(explain(state, position.handle.partition(), ErrorCode::KafkaStorageError))
         }
     }
 }
@@ -422,6 +477,7 @@ mod tests {
             max_bytes: 1,
             epoch: None,
             isolation: Isolation::ReadUncommitted,
+            role: ReadRole::Leader,
         };
         assert!(read(&state, &at(0)).await.unwrap().bytes.is_empty());
         // Another broker may have led since, and have a record there.
@@ -438,7 +494,14 @@ mod tests {
             testing::produce(&handle, &[&[2; 200_000]]).await;
         }
         let isolation = Isolation::ReadUncommitted;
-        let position = Position { handle, offset: Offset::ZERO, max_bytes: 1, epoch: None, isolation };
+        let position = Position {
+            handle,
+            offset: Offset::ZERO,
+            max_bytes: 1,
+            epoch: None,
+            isolation,
+            role: ReadRole::Leader,
+        };
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         let polled = std::pin::pin!(read(&state, &position)).poll(&mut context);
         assert!(matches!(&polled, Poll::Ready(Ok(slice)) if slice.bytes.len() == first));
@@ -459,6 +522,7 @@ mod tests {
             max_bytes: 1 << 20,
             epoch: None,
             isolation: Isolation::ReadUncommitted,
+            role: ReadRole::Leader,
         };
         // From inside the first batch, then the last batch again, then nothing.
         for (offset, bytes) in [(1, first + second), (3, second), (4, 0)] {

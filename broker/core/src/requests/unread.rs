@@ -10,7 +10,7 @@ use vltava_model::batch::{Batch, BatchError, NO_TIMESTAMP};
 use vltava_model::{Offset, Refusal};
 use vltava_threads::{joined, offload};
 
-use super::read::{self, Isolation, Position};
+use super::read::{self, Isolation, Position, ReadRole};
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 
@@ -70,7 +70,14 @@ impl Unread {
         from: Offset,
     ) -> Result<Self, Refusal> {
         let isolation = Isolation::ReadCommitted;
-        let mut position = Position { handle, offset: from, max_bytes: CHUNK_BYTES, epoch: None, isolation };
+        let mut position = Position {
+            handle,
+            offset: from,
+            max_bytes: CHUNK_BYTES,
+            epoch: None,
+            isolation,
+            role: ReadRole::Leader,
+        };
         let mut unread = Self::default();
         for _ in 0..MAX_SCAN_BYTES / CHUNK_BYTES {
             let slice = read::read_uncounted(state, &position).await?;

@@ -18,7 +18,7 @@ use vltava_partition::{
     FollowerProgress, FollowerSuspended, IsrOutcome, ProposalId, ReplicaIdentity, StreamNumber,
 };
 
-use super::shared::PartitionShared;
+use super::shared::{PartitionShared, ReadStatus};
 use crate::damage_tracker::Cause;
 use crate::replication_window::WindowPermit;
 use crate::wake_set::WakeSet;
@@ -175,6 +175,7 @@ pub enum Command {
         partition: TopicPartition,
         progress: FollowerProgress,
         log_start: Offset,
+        reads: ReadStatus,
     },
     /// A follower temporarily cannot follow.
     FollowerSuspended {

@@ -3,6 +3,7 @@
 mod ack_timer;
 mod effects;
 mod flush;
+mod follower_reads;
 mod maintenance;
 mod produce;
 mod tiering;
@@ -24,10 +25,11 @@ use vltava_partition::{
 
 use self::ack_timer::AckTimer;
 use self::flush::{EpochSaveState, FlushState};
+use self::follower_reads::FollowerReads;
 use super::command::{Assign, LeaderResponse, LeaderStart, ProduceAck, ProduceFailure, Subscribe};
 use super::convert::{are_contiguous, assignment, local_log, log_config, settings};
 use super::group::Durable;
-use super::shared::PartitionShared;
+use super::shared::{PartitionShared, ReadReplica, ReadStatus};
 use super::turn::{Ack, Shortage, Turn};
 use crate::replication::follower::ProgressReport;
 use crate::wake_set::WakeSet;
@@ -50,6 +52,8 @@ struct Subscriber {
     slot: u32,
     wake: Arc<WakeSet>,
     ack_timer: AckTimer,
+    /// Set while the follower reports that it is readable.
+    read_replica: Option<ReadReplica>,
 }
 
 /// Whether the effects of a step have succeeded so far.
@@ -101,6 +105,7 @@ pub struct Host {
     pending_requests: BTreeMap<RequestToken, PendingRequest>,
     subscribers: Vec<Subscriber>,
     following: Option<NodeId>,
+    reads: FollowerReads,
     flush: FlushState,
     /// For a relaxed log: when the oldest record was appended that no finished or running sync covers.
     unsynced_since: Option<Time>,
@@ -130,6 +135,7 @@ impl Host {
             shared: assign.shared.clone(),
             machine,
             reader: log.reader(),
+            reads: FollowerReads::new(log.log_end()),
             log,
             directory,
             id: turn.token(),
@@ -236,8 +242,8 @@ impl Host {
         }
     }
 
-    /// Applies the topic's config for the current role. Followers get no tail cache: nobody reads their
-    /// newest batches, and memory that is freed soon is reused without the kernel zeroing new pages.
+    /// Applies the topic's config for the current role. Followers get no tail cache: their readers use
+    /// the page cache, and memory that is freed soon is reused without the kernel zeroing new pages.
     fn configure_log(&mut self) {
         let mut config = log_config(&self.assign.config);
         if !self.is_leader() {
@@ -281,6 +287,7 @@ impl Host {
         let is_done = payload.status == StepStatus::Ok;
         if is_done {
             self.publish(turn);
+            self.publish_readability(turn);
         }
         // Acknowledge only after the new offsets are visible to readers.
         for (token, result) in payload.acks.drain(..) {
@@ -315,17 +322,17 @@ impl Host {
         if has_log_start_moved {
             self.report(turn);
         }
-        if !has_log_start_moved && !grew {
-            // Streams poll for a new watermark themselves: it usually goes out with the next data.
-            return;
-        }
         for subscriber in &self.subscribers {
-            turn.wake_later(&subscriber.wake, subscriber.slot);
+            // Unless consumers wait for a new watermark, streams poll for it: it usually goes out with the next data.
+            let has_readers = subscriber.read_replica.is_some_and(|replica| replica.has_readers);
+            if has_log_start_moved || grew || has_readers {
+                turn.wake_later(&subscriber.wake, subscriber.slot);
+            }
         }
     }
 
     /// Reports this replica's progress to the leader.
-    fn report(&self, turn: &mut Turn<'_>) {
+    fn report(&mut self, turn: &mut Turn<'_>) {
         if let ReplicaRole::Following { leader, epoch } = self.machine.role() {
             let offsets = self.machine.offsets();
             let report = ProgressReport {
@@ -333,13 +340,23 @@ impl Host {
                 log_start: offsets.log_start,
                 log_end: offsets.log_end,
                 durable_end: offsets.durable_end,
+                reads: self.read_status(turn.now),
             };
             turn.report_later(leader, self.partition, report);
         }
     }
 
-    pub fn follower_progress(&mut self, turn: &mut Turn<'_>, progress: FollowerProgress, log_start: Offset) {
+    pub fn follower_progress(
+        &mut self,
+        turn: &mut Turn<'_>,
+        progress: FollowerProgress,
+        log_start: Offset,
+        reads: ReadStatus,
+    ) {
         self.stop_ack_timer(turn, &progress);
+        if progress.leader_epoch == self.epoch() {
+            self.update_read_replica(progress.follower.node, log_start, reads);
+        }
         self.follower_starts.insert(progress.follower.node, log_start);
         self.step(turn, Event::FollowerProgress(progress), Payload::default());
     }
@@ -420,6 +437,7 @@ impl Host {
             self.subscribers.iter().position(|known| known.slot == slot && Arc::ptr_eq(&known.wake, wake));
         if let Some(index) = index {
             let Subscriber { follower, subscription, .. } = self.subscribers.swap_remove(index);
+            self.publish_read_replicas();
             self.step(turn, Event::FollowerGone { follower, subscription }, Payload::default());
         }
     }

@@ -27,6 +27,29 @@ pub enum Isolation {
     ReadCommitted,
 }
 
+/// The role in which this broker serves a read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReadRole {
+    Leader,
+    /// Only within this leader epoch, since a later leader may truncate the log.
+    Follower(LeaderEpoch),
+}
+
+/// What a follower tells its leader about serving consumers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ReadStatus {
+    pub is_readable: bool,
+    pub has_readers: bool,
+}
+
+/// A subscribed follower to which the leader may redirect consumers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReadReplica {
+    pub node: NodeId,
+    pub local_log_start: Offset,
+    pub has_readers: bool,
+}
+
 /// This broker's role for a partition.
 #[derive(Clone)]
 pub enum ReplicaRole {
@@ -40,6 +63,8 @@ pub enum ReplicaRole {
     Following {
         epoch: LeaderEpoch,
         leader: Option<NodeId>,
+        /// Whether consumers may read this replica.
+        is_readable: bool,
         reader: LogReader,
     },
     /// Its directory failed, or it is damaged or of a later release.
@@ -69,6 +94,9 @@ pub struct PartitionShared {
     is_restoring: AtomicBool,
     is_isolated: AtomicBool,
     role: ArcSwap<ReplicaRole>,
+    read_replicas: ArcSwap<Vec<ReadReplica>>,
+    /// Set by reads at a follower, and cleared by the shard.
+    has_follower_read: AtomicBool,
     log_start: AtomicU64,
     high_watermark: AtomicU64,
     first_unstable: AtomicU64,
@@ -91,6 +119,8 @@ impl PartitionShared {
             is_restoring: AtomicBool::new(false),
             is_isolated: AtomicBool::new(false),
             role: ArcSwap::from_pointee(ReplicaRole::Offline),
+            read_replicas: ArcSwap::default(),
+            has_follower_read: AtomicBool::new(false),
             log_start: AtomicU64::new(0),
             high_watermark: AtomicU64::new(0),
             first_unstable: AtomicU64::new(STABLE),
@@ -311,6 +341,50 @@ impl PartitionShared {
     /// Called by the shard after a step.
     pub fn set_durable_end(&self, durable_end: Offset) {
         self.durable_end.store(durable_end.get(), Ordering::Release);
+    }
+
+    /// Ordered by node id; empty unless this broker leads.
+    pub fn read_replicas(&self) -> Arc<Vec<ReadReplica>> {
+        self.read_replicas.load_full()
+    }
+
+    /// Called by the shard. Wakes streams, so that they can move to a follower.
+    pub fn set_read_replicas(&self, replicas: Vec<ReadReplica>) {
+        self.read_replicas.store(Arc::new(replicas));
+        self.moved.notify_waiters();
+    }
+
+    pub fn has_readers_at(&self, follower: NodeId) -> bool {
+        self.read_replicas.load().iter().any(|replica| replica.node == follower && replica.has_readers)
+    }
+
+    pub fn note_follower_read(&self) {
+        self.has_follower_read.store(true, Ordering::Relaxed);
+    }
+
+    /// Called by the shard. Returns whether a consumer has asked this follower for records since the last call.
+    pub fn take_follower_read(&self) -> bool {
+        self.has_follower_read.swap(false, Ordering::Relaxed)
+    }
+
+    /// Checks that this broker still serves reads in `role`. A follower's epoch was compared with `expected`
+    /// when the role was chosen.
+    pub fn check_readable(
+        &self,
+        role: ReadRole,
+        expected: Option<LeaderEpoch>,
+    ) -> Result<LogReader, ErrorCode> {
+        let ReadRole::Follower(chosen_in) = role else {
+            return self.check_leader(expected).map(|(_, _, reader)| reader);
+        };
+        match &**self.role.load() {
+            ReplicaRole::Following { epoch, is_readable: true, reader, .. }
+                if *epoch == chosen_in && !self.is_deleted() =>
+            {
+                Ok(reader.clone())
+            }
+            _ => Err(ErrorCode::NotLeaderOrFollower),
+        }
     }
 
     /// Checks that this broker leads in the epoch that the client expects, and returns the epoch, its start

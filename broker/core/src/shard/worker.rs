@@ -340,8 +340,10 @@ impl Worker {
                 let _ = done.send(());
                 return LoopControl::Exit;
             }
-            Command::FollowerProgress { partition, progress, log_start } => {
-                self.with_host(partition, |host, turn| host.follower_progress(turn, progress, log_start));
+            Command::FollowerProgress { partition, progress, log_start, reads } => {
+                self.with_host(partition, |host, turn| {
+                    host.follower_progress(turn, progress, log_start, reads)
+                });
             }
             Command::FollowerSuspended { partition, suspension } => {
                 let event = Event::FollowerSuspended(suspension);

@@ -1,6 +1,6 @@
 //! Fetches from logs with gaps, at every offset.
 
-use vltava_broker_core::requests::read::Isolation;
+use vltava_broker_core::requests::read::{Isolation, ReadRole};
 use vltava_broker_core::shard::command::AppendOrigin;
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_testing as testing;
@@ -40,8 +40,14 @@ impl Log {
         let mut results = Vec::new();
         for offset in offsets.iter().copied().map(Offset::new) {
             let isolation = Isolation::ReadCommitted;
-            let position =
-                Position { handle: self.handle.clone(), offset, max_bytes, epoch: None, isolation };
+            let position = Position {
+                handle: self.handle.clone(),
+                offset,
+                max_bytes,
+                epoch: None,
+                isolation,
+                role: ReadRole::Leader,
+            };
             results.push(read::read(&self.state, &position).await);
             positions.push(position);
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use vltava_broker_core::requests::offsets::{self, OffsetSpec};
-use vltava_broker_core::requests::read::{self, Isolation, Position};
+use vltava_broker_core::requests::read::{self, Isolation, Position, ReadRole};
 use vltava_broker_core::requests::{Caller, Operation, target};
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::state::BrokerState;
@@ -40,8 +40,14 @@ pub async fn export(
             ..ExportBatchesResponse::default()
         });
     };
-    let position =
-        Position { handle, offset, max_bytes: grant(), epoch: None, isolation: Isolation::ReadCommitted };
+    let position = Position {
+        handle,
+        offset,
+        max_bytes: grant(),
+        epoch: None,
+        isolation: Isolation::ReadCommitted,
+        role: ReadRole::Leader,
+    };
     let slice = read::read(state, &position).await?;
     let aborted = |it: &AbortedTransaction| AbortedRecords {
         producer_id: it.producer.get(),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use vltava_broker_core::requests::append::{self, Append, AppendFailure, PendingAppend};
 use vltava_broker_core::requests::membership::Membership;
-use vltava_broker_core::requests::read::{self, Isolation, Limits, Position};
+use vltava_broker_core::requests::read::{self, Isolation, Limits, Position, ReadRole};
 use vltava_broker_core::requests::{Caller, TopicRef};
 use vltava_broker_core::shard::command::Acks;
 use vltava_broker_core::shard::handle::PartitionHandle;
@@ -62,6 +62,7 @@ impl StateLog {
                 max_bytes: READ_BYTES,
                 epoch: Some(self.epoch),
                 isolation: Isolation::ReadUncommitted,
+                role: ReadRole::Leader,
             };
             let limits =
                 Limits { min_bytes: 1, max_bytes: READ_BYTES, deadline: Instant::now() + READ_TIMEOUT };

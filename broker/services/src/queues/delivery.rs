@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use vltava_broker_core::requests::read::{Position, Slice};
+use vltava_broker_core::requests::read::{Position, ReadRole, Slice};
 use vltava_broker_core::state::BrokerState;
 use vltava_commitlog::log::AbortedBatches;
 use vltava_coordinator::MemberId;
@@ -87,8 +87,14 @@ pub async fn acquire(
         };
         // Half as much again, since the first batch may begin with records that others hold.
         let max_bytes = wanted.saturating_add(wanted / 2).max(READ_BYTES_MIN).min(budget.bytes);
-        let position =
-            Position { handle: queue.handle.clone(), offset, max_bytes, epoch: Some(epoch), isolation };
+        let position = Position {
+            handle: queue.handle.clone(),
+            offset,
+            max_bytes,
+            epoch: Some(epoch),
+            isolation,
+            role: ReadRole::Leader,
+        };
         let Some(read) = downloads.read(state, position).await else { return Ok(None) };
         let slice = match read {
             // The log start or the epoch has changed meanwhile.

@@ -9,7 +9,7 @@ use std::task::Poll;
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use vltava_broker_core::requests::read::{self, Position};
+use vltava_broker_core::requests::read::{self, Position, ReadRole};
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, may, target};
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::state::BrokerState;
@@ -349,6 +349,7 @@ async fn has_min_bytes(queues: &[Arc<Queue>], limits: FetchLimits) -> bool {
                 max_bytes,
                 epoch: None,
                 isolation: queue.isolation(),
+                role: ReadRole::Leader,
             });
         }
     }

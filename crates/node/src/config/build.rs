@@ -345,6 +345,7 @@ impl ConfigBuilder {
         BrokerConfig {
             controlled_shutdown_timeout: self.millis("controlled.shutdown.timeout.ms"),
             replica_fetch_response_max_bytes: self.replica_window_bytes(),
+            has_follower_reads: self.text("replica.selector.class").as_deref() != Some("LeaderSelector"),
         }
     }
 

@@ -205,6 +205,8 @@ pub struct BrokerConfig {
     pub controlled_shutdown_timeout: Duration,
     /// `replica.fetch.response.max.bytes`.
     pub replica_fetch_response_max_bytes: u64,
+    /// `replica.selector.class` is not `LeaderSelector`.
+    pub has_follower_reads: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -220,6 +220,8 @@ const PROPERTIES: &[Property] = &[
 
     property("replica.fetch.response.max.bytes", Replication, bytes(1 << 16, GIB), Value("10485760"), "\"10MiB\"",
         "The maximum number of bytes in flight from one leader to this follower. The default is capped at 1/32 of the node's memory."),
+    property("replica.selector.class", Replication, PropertyKind::Word(&["RackAwareReplicaSelector", "org.apache.kafka.common.replica.RackAwareReplicaSelector", "LeaderSelector"]), Value("RackAwareReplicaSelector"), "\"LeaderSelector\"",
+        "Which replica serves a consumer that sets `client.rack`. By default it is an in-sync replica in that rack. With `LeaderSelector`, this broker neither redirects consumers nor serves them as a follower."),
 
     property("group.min.session.timeout.ms", Groups, millis(1, i32::MAX as i64), Value("6000"), "\"6s\"",
         "The minimum session timeout that a classic consumer can request."),

@@ -18,6 +18,7 @@ use vltava_threads::lock;
 use super::congestion_window::{CongestionWindow, Contention, SendPermission};
 use super::subscription::Subscription;
 use super::throttle::Throttle;
+use crate::metrics::racks::TrafficKind;
 use crate::state::BrokerState;
 
 /// After this time a throttled copy gives its turn to the next replica: producers may outrun it for ever.
@@ -184,8 +185,19 @@ impl Copier {
         is_copy
     }
 
-    pub(super) fn count(&self, bytes: u64) {
-        self.state.metrics.moved_bytes.add(bytes);
+    pub(super) fn follower(&self) -> NodeId {
+        self.follower
+    }
+
+    /// Counts sent batches as a move or as replication.
+    pub(super) fn count(&self, subscription: &mut Subscription, bytes: u64) {
+        let kind = if self.is_copy(subscription) {
+            self.state.metrics.moved_bytes.add(bytes);
+            TrafficKind::Move
+        } else {
+            TrafficKind::Replication
+        };
+        self.state.metrics.racks.sent_to_broker(&self.state.image.load(), self.follower, kind, bytes);
     }
 
     /// Waits until a piece was synced.

@@ -28,7 +28,8 @@ use crate::wake_set::WakeSet;
 /// How many bytes of batches go into one message.
 const MESSAGE_BYTES: usize = 512 * 1024;
 
-/// A new watermark is sent with the next data, or alone if no data came for this time.
+/// A new watermark is sent with the next data, or alone if no data came for this time. A follower with
+/// readers gets it at once.
 const WATERMARK_DELAY: Duration = Duration::from_millis(3);
 
 /// While sent data stays uncommitted, the watermark is polled with this backoff.
@@ -79,8 +80,8 @@ pub(super) struct Sender {
     slots: BTreeMap<u32, Subscription>,
     /// Slots that may have data to send.
     backlog: BTreeSet<u32>,
-    /// Slots whose watermark moved without data, or will. Shards do not wake this task for that, since more
-    /// data usually follows.
+    /// Slots whose watermark moved without data, or will. Shards wake this task for that only if the
+    /// follower has readers, since more data usually follows.
     pending_watermarks: BTreeSet<u32>,
     /// Slots that the shard ended before their `Join` arrived.
     ended: BTreeSet<u32>,
@@ -203,6 +204,9 @@ impl Sender {
             let end = subscription.shared.log_end();
             if subscription.next >= end {
                 self.backlog.remove(&slot);
+                if subscription.is_stale() && subscription.shared.has_readers_at(self.copier.follower()) {
+                    message.watermarks.extend(subscription.take_watermark(slot));
+                }
                 if subscription.awaits_watermark() {
                     self.pending_watermarks.insert(slot);
                 }
@@ -313,9 +317,7 @@ impl Sender {
         let Watermark { high_watermark, log_start_offset, .. } = watermark;
         let spent = pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
         self.credit.spend(spent);
-        if self.copier.is_copy(subscription) {
-            self.copier.count(spent);
-        }
+        self.copier.count(subscription, spent);
         (subscription.next, subscription.log_end) = (end, end);
         subscription.last_sent = Instant::now();
         self.pending_watermarks.insert(slot);

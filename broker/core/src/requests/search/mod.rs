@@ -16,7 +16,7 @@ use vltava_proto::v1::SearchResponse;
 
 use self::scan::Scan;
 use super::offsets::{self, OffsetSpec};
-use super::read::{self, Isolation, Position};
+use super::read::{self, Isolation, Position, ReadRole};
 use super::{remote, target};
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
@@ -109,6 +109,7 @@ async fn resolve(state: &Arc<BrokerState>, search: &Search) -> Result<(Range<Off
             max_bytes: 0,
             epoch: None,
             isolation: *isolation,
+            role: ReadRole::Leader,
         };
         read::confirm_leadership(state, &position).await?;
         end = readable;

@@ -13,7 +13,7 @@ use vltava_proto::v1::{SearchResponse, SearchStop};
 
 use super::Search;
 use super::hits::{Hits, size_of};
-use crate::requests::read::{self, Position, Slice};
+use crate::requests::read::{self, Position, ReadRole, Slice};
 use crate::requests::remote;
 use crate::state::BrokerState;
 
@@ -232,6 +232,7 @@ impl Scan {
                 max_bytes: READ_BYTES,
                 epoch: None,
                 isolation: *isolation,
+                role: ReadRole::Leader,
             };
             let slice = match self.read(runtime, position) {
                 Err(_) if handle.shared().log_start() > pass.next => continue,

@@ -309,6 +309,7 @@ impl Host {
                     slot: request.slot,
                     wake: request.wake.clone(),
                     ack_timer: Default::default(),
+                    read_replica: None,
                 });
                 SubscribeOutcome::Accepted { from, high_watermark, log_start, reader: self.reader.clone() }
             }
@@ -325,6 +326,7 @@ impl Host {
             return;
         };
         let Subscriber { wake, slot, .. } = self.subscribers.swap_remove(index);
+        self.publish_read_replicas();
         // A follower learns of a new leader from metadata. Under the same leader it would wait forever for
         // data.
         if self.is_leader() {
@@ -351,9 +353,11 @@ impl Host {
                 ReplicaRole::Leading { epoch, epoch_start, reader }
             }
             MachineRole::Following { leader, epoch } => {
-                ReplicaRole::Following { epoch, leader: Some(leader), reader }
+                ReplicaRole::Following { epoch, leader: Some(leader), is_readable: false, reader }
             }
-            MachineRole::Idle => ReplicaRole::Following { epoch: self.epoch(), leader: None, reader },
+            MachineRole::Idle => {
+                ReplicaRole::Following { epoch: self.epoch(), leader: None, is_readable: false, reader }
+            }
             MachineRole::Failed => ReplicaRole::Offline,
         };
         self.configure_log();
@@ -365,10 +369,12 @@ impl Host {
         self.shared.set_first_unstable(self.log.first_unstable());
         self.shared.set_offsets(offsets.log_start, offsets.high_watermark, offsets.log_end);
         self.shared.set_role(published);
+        self.reads.is_readable = false;
         // Wake the streams, so that they see that their leader epoch has ended.
         for subscriber in self.subscribers.drain(..) {
             subscriber.wake.mark(subscriber.slot);
         }
+        self.publish_read_replicas();
     }
 }
 

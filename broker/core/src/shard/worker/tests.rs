@@ -1,6 +1,7 @@
 //! The state that a shard leaves on disk at each moment, through power cuts. The tests drive the worker in
 //! place of its thread.
 
+mod follower_reads;
 mod full_disk;
 mod produce;
 mod retention;
@@ -52,7 +53,14 @@ struct Follower {
 impl Follower {
     /// The topic syncs after `flush_messages` records; 1 journals every append.
     fn new(flush_messages: u64) -> Self {
-        let storage = MemoryStorage::new();
+        Self::on(MemoryStorage::new(), state, flush_messages)
+    }
+
+    fn on(
+        storage: MemoryStorage,
+        state: fn(&MemoryStorage) -> Arc<BrokerState>,
+        flush_messages: u64,
+    ) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let entered = runtime.enter();
         let state = state(&storage);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
-use vltava_broker_core::requests::read::{self, Isolation, Position, Slice};
+use vltava_broker_core::requests::read::{self, Isolation, Position, ReadRole, Slice};
 use vltava_broker_core::requests::{Caller, Operation, TopicRef, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_commitlog::log::AbortedBatches;
@@ -94,7 +94,14 @@ async fn read_batches(
         let handle = target::partition(state, &Caller::node(), Operation::Read, topic, partition.partition)?;
         let log_start = handle.shared().log_start();
         let readable_end = handle.shared().readable_end(isolation);
-        let position = Position { handle, offset, max_bytes: READ_BYTES, epoch: None, isolation };
+        let position = Position {
+            handle,
+            offset,
+            max_bytes: READ_BYTES,
+            epoch: None,
+            isolation,
+            role: ReadRole::Leader,
+        };
         return Ok(LeaderSlice {
             slice: read::read_uncounted(state, &position).await?,
             log_start,

@@ -7,7 +7,7 @@ use vltava_storage::{FilePool, MemoryStorage};
 
 use super::*;
 use crate::replication::leader::{JOIN_QUEUE, OUT_QUEUE};
-use crate::shard::shared::{PartitionShared, ReplicaRole};
+use crate::shard::shared::{PartitionShared, ReadReplica, ReplicaRole};
 
 const EPOCH: LeaderEpoch = LeaderEpoch::new(1);
 
@@ -107,6 +107,18 @@ async fn a_watermark_is_sent_without_more_data_and_without_a_wake() {
     drop(joins);
     assert!(next(&mut responses).await.is_none(), "it is sent once");
     sending.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_with_readers_gets_a_watermark_without_a_delay() {
+    let mut stream = start_stream().await;
+    let replica = ReadReplica { node: NodeId::new(2), local_log_start: Offset::ZERO, has_readers: true };
+    stream.shared.set_read_replicas(vec![replica]);
+    let committed_at = Instant::now();
+    stream.shared.set_offsets(Offset::ZERO, stream.log.log_end(), stream.log.log_end());
+    stream.wake.mark(3);
+    assert_eq!(next(&mut stream.responses).await.unwrap().watermarks[0].high_watermark, 1);
+    assert_eq!(Instant::now(), committed_at, "the paused clock advanced to a timer");
 }
 
 /// Otherwise a follower that does not know the new leader yet would consider records committed that only it

@@ -12,7 +12,7 @@ use crate::shard::shared::Isolation;
 const ID: ProducerId = ProducerId::new(3);
 
 /// A transactional record, and the log end when the coordinator was asked about it.
-fn part(epoch: u16, sequence: u32, joined_at: Option<u64>) -> (Batch, AppendOrigin) {
+pub(super) fn part(epoch: u16, sequence: u32, joined_at: Option<u64>) -> (Batch, AppendOrigin) {
     let epoch = ProducerEpoch::new(epoch);
     let base_sequence = Sequence::new(sequence);
     let stamp = ProducerStamp { id: ID, epoch, base_sequence };
@@ -22,7 +22,7 @@ fn part(epoch: u16, sequence: u32, joined_at: Option<u64>) -> (Batch, AppendOrig
 }
 
 /// An abort marker, as in version 2 of the transaction protocol.
-fn end(epoch: u16, coordinator_epoch: u32) -> (Batch, AppendOrigin) {
+pub(super) fn end(epoch: u16, coordinator_epoch: u32) -> (Batch, AppendOrigin) {
     let marker = EndMarker {
         producer: ID,
         epoch: ProducerEpoch::new(epoch),
