@@ -1,5 +1,6 @@
 //! Creates clients from the global flags, and converts their errors to exit codes.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use vltava_client::{Admin, Client, ClientError, ClientOptions, ProducerOptions};
@@ -36,6 +37,21 @@ pub fn connect(context: &Context) -> CliResult<Client> {
     let client = Client::secured(options, context.security.clone()).map_err(CliError::usage)?;
     context.register(&client);
     Ok(client)
+}
+
+/// Applies `--rack`, and warns if no broker is there: a mistyped name would silently cause traffic between zones.
+pub async fn in_rack(client: Client, rack: Option<&str>) -> Client {
+    let Some(rack) = rack.filter(|rack| !rack.is_empty()) else { return client };
+    // If the cluster is unavailable, the command's own requests report that.
+    if let Ok(metadata) = client.refresh(&[]).await {
+        let racks: BTreeSet<_> =
+            metadata.brokers.iter().filter_map(|broker| broker.rack.as_deref()).collect();
+        if !racks.contains(rack) {
+            let known = if racks.is_empty() { "none".to_owned() } else { Vec::from_iter(racks).join(", ") };
+            eprintln!("vltava: no broker is in rack '{rack}', so the leaders are read (racks: {known})");
+        }
+    }
+    client.with_rack(rack)
 }
 
 pub fn admin(context: &Context) -> CliResult<Admin> {

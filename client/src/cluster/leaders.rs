@@ -126,6 +126,35 @@ impl Client {
         Ok(())
     }
 
+    /// Asks another broker whether a silent follower is still in sync with the same leader. If none responds, it
+    /// counts as in sync.
+    ///
+    /// # Errors
+    /// When it has left the ISR; as [`Self::verify_leader`].
+    pub(crate) async fn verify_follower(
+        &self,
+        guard: &mut TopicIdGuard,
+        partition: PartitionIndex,
+        expected_leader: (NodeId, LeaderEpoch),
+        follower: NodeId,
+    ) -> Result<(), ClientError> {
+        let mut responses =
+            self.request_metadata(RequestTarget::OtherBrokers { leader: follower, most: 1 }, guard.name());
+        while responses.changed().await.is_ok() {
+            let Some(response) = responses.borrow_and_update().clone() else { continue };
+            guard.check(response.metadata_offset, response.topic(guard.name()))?;
+            // The cache has merged the response, which may be older than an earlier one.
+            if let Some((_, topic)) = self.cached_topic(guard.name())
+                && partition_of(&topic, partition.get())
+                    .is_some_and(|found| !found.isr.contains(&follower.get()))
+            {
+                let message = format!("follower {follower} is no longer in sync");
+                return Err(ClientError::new(ErrorCode::NotLeaderOrFollower, message));
+            }
+        }
+        self.check_not_superseded(guard, partition, expected_leader)
+    }
+
     /// Fails if the cache has a leader with a later epoch.
     fn check_not_superseded(
         &self,

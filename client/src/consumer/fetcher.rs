@@ -1,4 +1,5 @@
-//! Reads one partition over a stream to its leader, and reconnects when the leader changes.
+//! Reads one partition over a stream to its leader or to a follower in the client's rack, and reconnects when
+//! that replica changes.
 //!
 //! It is bound to a topic id and ends when that topic is deleted: its offsets mean nothing in a recreated
 //! topic.
@@ -7,20 +8,23 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::Streaming;
 use vltava_model::batch::{Batch, BatchError};
-use vltava_model::{ErrorClass, ErrorCode, Offset, PartitionIndex};
+use vltava_model::{ErrorClass, ErrorCode, NodeId, Offset, PartitionIndex};
 use vltava_proto::v1::{ConsumeRequest, FetchRequest, FetchResponse, RecordFormat};
 
 use super::chunk::{RecordChunk, RecordSource};
 use super::deadline;
 use super::offsets;
 use super::options::{ConsumerOptions, Isolation, OffsetReset, StartAt};
+use super::replica_choice::{AFTER_DECLINE, ReplicaChoice};
 use crate::backoff::Backoff;
-use crate::cluster::Client;
+use crate::cluster::{Client, Leader};
 use crate::error::ClientError;
+use crate::streams::StreamSlot;
 use crate::topic_id_guard::TopicIdGuard;
 use crate::waits::Wait;
 
@@ -31,15 +35,21 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long opening a stream may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Grants `bytes` of credit back to the leader when dropped, that is when the records have been returned by a
+/// A stream that lasts this long counts as progress even without records, since the keep-alive would have closed it
+/// if its broker did not respond.
+const HEALTHY_STREAM_AGE: Duration = Duration::from_secs(20);
+
+/// Grants `bytes` of credit back to the broker when dropped, that is when the records have been returned by a
 /// poll.
 struct CreditGuard {
     grants: mpsc::UnboundedSender<ConsumeRequest>,
     bytes: u64,
+    buffered_bytes: watch::Sender<u64>,
 }
 
 impl Drop for CreditGuard {
     fn drop(&mut self) {
+        self.buffered_bytes.send_modify(|buffered| *buffered = buffered.saturating_sub(self.bytes));
         // The stream may have ended.
         let _ = self.grants.send(ConsumeRequest { start: None, grant_bytes: self.bytes });
     }
@@ -73,6 +83,9 @@ pub(super) struct Fetcher {
     pub(super) position: Offset,
     /// Set from a failure until the next stream opens, for progress messages.
     pub(super) retry_wait: Option<Wait>,
+    pub(super) replica: ReplicaChoice,
+    /// Received on any of its streams, and not yet returned by a poll.
+    pub(super) buffered_bytes: watch::Sender<u64>,
 }
 
 pub(super) fn corrupt_error(topic: &str, partition: PartitionIndex, error: &BatchError) -> ClientError {
@@ -83,11 +96,21 @@ fn stream_broken_error() -> ClientError {
     ClientError::new(ErrorCode::NetworkException, "the stream broke")
 }
 
+async fn sleep_until(at: Option<Instant>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}
+
 enum StreamEnd {
     /// The consumer has dropped the receiver.
     ConsumerGone,
     /// It broke, or the server ended it.
     Failed(ClientError),
+    Redirected(NodeId),
+    /// It is time to let the leader choose a follower again.
+    LeaderOnlyExpired,
 }
 
 impl From<ClientError> for StreamEnd {
@@ -126,8 +149,9 @@ impl Fetcher {
         let mut progressed_at = Instant::now();
         loop {
             let before = self.position;
+            let opened_at = Instant::now();
             let ended = self.stream(&emit).await;
-            if self.position != before {
+            if self.position != before || opened_at.elapsed() >= HEALTHY_STREAM_AGE {
                 backoff.reset();
                 progressed_at = Instant::now();
             }
@@ -135,8 +159,21 @@ impl Fetcher {
                 Ok(never) => match never {},
                 Err(StreamEnd::ConsumerGone) => return,
                 Err(StreamEnd::Failed(error)) => error,
+                Err(StreamEnd::Redirected(node)) => {
+                    self.replica = self.replica.after_redirect(node, Instant::now());
+                    continue;
+                }
+                Err(StreamEnd::LeaderOnlyExpired) => {
+                    self.replica = ReplicaChoice::Leader;
+                    continue;
+                }
             };
             tracing::debug!(topic = %self.topic, partition = %self.partition, %error, "reopening the fetch stream");
+            if self.replica.follower().is_some() {
+                // Only the leader's errors may reset the position or end the fetcher.
+                self.replica = ReplicaChoice::after_follower_error(error.code(), Instant::now());
+                continue;
+            }
             let what = || self.client.wait_for(format!("reading {}-{}", self.topic, self.partition));
             self.retry_wait.get_or_insert_with(what).because(&error);
             let error = match self.recover(error) {
@@ -226,6 +263,13 @@ impl Fetcher {
             None => self.client.topic_guard(&self.topic).await?,
         };
         self.guard = Some(guard.clone());
+        if self.client.rack().is_some() {
+            // Each stream gets the whole credit, so a paused partition would buffer more with every redirect.
+            let limit = self.options.read_ahead_bytes.max(1);
+            // This fetcher holds a sender, so waiting can't fail.
+            let _ = self.buffered_bytes.subscribe().wait_for(|buffered| *buffered < limit).await;
+        }
+        let leader_only_until = self.replica.leader_only_until();
         let leader = self.client.leader(&guard, self.partition)?;
         // One message per outstanding chunk, so the granted bytes bound this channel.
         let (grants, requests) = mpsc::unbounded_channel();
@@ -238,36 +282,87 @@ impl Fetcher {
             format: RecordFormat::Batches.into(),
             leader_epoch: Some(leader.epoch.get()),
             isolation_level: self.isolation.to_proto(),
+            client_rack: self.client.rack().unwrap_or_default().to_owned(),
+            is_leader_only: leader_only_until.is_some(),
             ..FetchRequest::default()
         };
         let open = ConsumeRequest { start: Some(start), grant_bytes: self.options.read_ahead_bytes };
 
         grants.send(open).map_err(|_| stream_broken_error())?;
-        let (mut client, _slot) = self.client.stream_to(&leader)?;
-        let opening = client.consume(UnboundedReceiverStream::new(requests));
-        let expected_leader = (leader.node, leader.epoch);
-        let opened = self
-            .client
-            .await_leader(&mut guard, self.partition, expected_leader, OPEN_TIMEOUT, opening)
-            .await?;
-        let mut responses = opened.into_inner();
+        let (mut responses, _slot) = self.open(&mut guard, &leader, requests).await?;
         self.retry_wait = None;
+        // However long opening took, the stream gets time to deliver records.
+        let leader_only_until = leader_only_until.map(|until| until.max(Instant::now() + AFTER_DECLINE));
         loop {
-            let response = match tokio::time::timeout(IDLE_CHECK_INTERVAL, responses.message()).await {
-                Ok(response) => response?.ok_or_else(stream_broken_error)?,
-                Err(_) => {
-                    // Idleness is normal, so ask only one broker, a different one each time.
-                    self.client.verify_leader(&mut guard, self.partition, expected_leader, 1).await?;
-                    continue;
-                }
+            let response = tokio::select! {
+                biased;
+                () = sleep_until(leader_only_until) => return Err(StreamEnd::LeaderOnlyExpired),
+                response = responses.message() => response?.ok_or_else(stream_broken_error)?,
+                error = self.watch_silence(&mut guard, &leader) => return Err(error.into()),
             };
+            if let Some(node) = response.preferred_read_replica {
+                return Err(StreamEnd::Redirected(NodeId::new(node)));
+            }
             let bytes = response.bytes;
-            let chunk = self.decode(response, CreditGuard { grants: grants.clone(), bytes })?;
+            self.buffered_bytes.send_modify(|buffered| *buffered = buffered.saturating_add(bytes));
+            let credit =
+                CreditGuard { grants: grants.clone(), bytes, buffered_bytes: self.buffered_bytes.clone() };
+            let chunk = self.decode(response, credit)?;
             let next = chunk.next;
             if !emit(Ok(FetcherEvent::Records(Box::new(chunk)))).await {
                 return Err(StreamEnd::ConsumerGone);
             }
             self.position = next;
+        }
+    }
+
+    async fn open(
+        &self,
+        guard: &mut TopicIdGuard,
+        leader: &Leader,
+        requests: mpsc::UnboundedReceiver<ConsumeRequest>,
+    ) -> Result<(Streaming<FetchResponse>, StreamSlot), ClientError> {
+        let requests = UnboundedReceiverStream::new(requests);
+        let Some(follower) = self.replica.follower() else {
+            let (mut client, slot) = self.client.stream_to(leader)?;
+            let opening = client.consume(requests);
+            let expected_leader = (leader.node, leader.epoch);
+            let opened = self
+                .client
+                .await_leader(guard, self.partition, expected_leader, OPEN_TIMEOUT, opening)
+                .await?;
+            return Ok((opened.into_inner(), slot));
+        };
+        if self.client.broker_address(follower).is_none() {
+            self.client.refresh_guarded(guard).await?;
+        }
+        let unreachable =
+            || ClientError::new(ErrorCode::NetworkException, format!("cannot reach follower {follower}"));
+        let address = self.client.broker_address(follower).ok_or_else(unreachable)?;
+        let (mut client, slot) = self.client.secured_stream(&address)?;
+        tokio::select! {
+            biased;
+            opened = client.consume(requests) => Ok((opened?.into_inner(), slot)),
+            error = self.watch_silence(guard, leader) => Err(error),
+            () = tokio::time::sleep(OPEN_TIMEOUT) => Err(unreachable()),
+        }
+    }
+
+    /// Completes when other brokers report that the silent replica should no longer be read.
+    async fn watch_silence(&self, guard: &mut TopicIdGuard, leader: &Leader) -> ClientError {
+        let expected_leader = (leader.node, leader.epoch);
+        loop {
+            tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
+            // Idleness is normal, so ask only one broker, a different one each time.
+            let verified = match self.replica.follower() {
+                Some(follower) => {
+                    self.client.verify_follower(guard, self.partition, expected_leader, follower).await
+                }
+                None => self.client.verify_leader(guard, self.partition, expected_leader, 1).await,
+            };
+            if let Err(error) = verified {
+                return error;
+            }
         }
     }
 

@@ -1,5 +1,5 @@
 //! The consumer: reads each assigned partition over its own stream from the leader, and follows leader
-//! changes.
+//! changes. With [`Client::with_rack`] it reads from an in-sync replica in that rack.
 //!
 //! The bytes granted to each stream bound the read-ahead. Positions advance when [`Consumer::poll`] returns
 //! records, so a consumer that restarts from its position misses and repeats nothing.
@@ -16,6 +16,7 @@ mod fetcher;
 mod group;
 mod offsets;
 mod options;
+mod replica_choice;
 pub mod share;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -366,7 +367,8 @@ impl Consumer {
         self.assigned.get(&(topic.to_owned(), PartitionIndex::new(partition)))?.position
     }
 
-    /// The high watermark of a partition, from the last fetch response.
+    /// The high watermark of a partition, from the last fetch response. A follower's can be slightly behind the
+    /// leader's.
     pub fn high_watermark(&self, topic: &str, partition: u32) -> Option<Offset> {
         self.assigned.get(&(topic.to_owned(), PartitionIndex::new(partition)))?.high_watermark
     }
@@ -408,6 +410,8 @@ impl Consumer {
             start,
             position: Offset::ZERO,
             retry_wait: None,
+            replica: replica_choice::ReplicaChoice::Leader,
+            buffered_bytes: watch::Sender::new(0),
         };
         let out = self.sender.clone();
         let of = key.clone();

@@ -39,6 +39,7 @@ Examples:
   vltava consume orders --from-beginning --max-messages 10 --print-key --print-offset
   vltava consume orders --partition 2 --offset 1000 --to-offset 2000
   vltava consume orders --timestamp -10m
+  vltava consume orders --rack eu-central-1a
   vltava consume orders --timestamp 2026-12-01 --until 2026-12-02T12:00 --output json | jq -r .value
   vltava consume orders --from-beginning --format '%T %p:%o %k=%s\\n'
   vltava consume orders --from-beginning --schema-registry http://registry:8081
@@ -120,6 +121,10 @@ pub struct ConsumeArgs {
     /// Isolation level: `read_committed` skips aborted transactions and waits for open ones
     #[arg(long, value_name = "LEVEL", value_enum, default_value_t = IsolationArg::ReadUncommitted)]
     isolation: IsolationArg,
+
+    /// Read from in-sync replicas in this rack (client.rack), or from the leader where there is none
+    #[arg(long, value_name = "RACK")]
+    rack: Option<String>,
 
     /// Stop after this many records
     #[arg(long, value_name = "N")]
@@ -301,15 +306,19 @@ pub async fn run(args: ConsumeArgs, context: &Context) -> CliResult {
     // The reader of a pipe may have stopped, which blocks every write: so a second signal ends the process at
     // once.
     tokio::spawn(async move { second_signal.second().await.exit() });
+    let client = tokio::select! {
+        client = client::in_rack(client::connect(context)?, args.rack.as_deref()) => client,
+        _ = signals.first() => return Ok(()),
+    };
     if let Some(group) = args.share_group.clone() {
         let ReadOptions { topics, limit, timeout, .. } = options;
         let options = ShareReadOptions { group, topics, from_beginning: args.from_beginning, limit, timeout };
-        return share_reader::run(options, context, format, &signals).await;
+        return share_reader::run(options, client, context, format, &signals).await;
     }
     if let Some(group_options) = group_options {
-        return group_reader::run(group_options, client::connect(context)?, format, &signals).await;
+        return group_reader::run(group_options, client, format, &signals).await;
     }
-    let mut reader = RecordReader::new(options, client::connect(context)?, format);
+    let mut reader = RecordReader::new(options, client, format);
     let result = tokio::select! {
         result = reader.read() => result,
         _ = signals.first() => Ok(()),

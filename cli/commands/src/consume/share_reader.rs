@@ -32,11 +32,11 @@ pub struct ShareReadOptions {
 /// Reads until the limit, the timeout, a signal or an error; then leaves the group.
 pub async fn run(
     options: ShareReadOptions,
+    client: Client,
     context: &Context,
     format: RecordFormat,
     signals: &Signals,
 ) -> CliResult {
-    let client = client::connect(context)?;
     tokio::select! {
         prepared = prepare(&options, &client, context) => prepared?,
         _ = signals.first() => return Ok(()),
