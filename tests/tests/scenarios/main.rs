@@ -102,6 +102,7 @@ mod descriptors;
 mod disaster_recovery;
 mod disks;
 mod feature_pairs;
+mod follower_reads;
 mod groups;
 mod grpc_transactions;
 mod health;
