@@ -23,6 +23,8 @@ pub(super) struct PendingBatch {
     pub(super) may_be_written: bool,
     /// The same, before the current attempt.
     pub(super) was_maybe_written: bool,
+    /// Whether the leader has rejected it as too large.
+    pub(super) is_oversized: bool,
 }
 
 impl PendingBatch {
@@ -36,16 +38,16 @@ impl PendingBatch {
             correlation_id: 0,
             may_be_written: false,
             was_maybe_written: false,
+            is_oversized: false,
         }
     }
 
-    /// Its size, if it may be split. A broker that already has the batch would not recognise its parts as
-    /// duplicates.
+    /// Its size, if it may be split. A broker that already has the batch would reject its parts for their
+    /// sequence numbers, so such a batch is split only if it would fail otherwise.
     pub(super) fn splittable_bytes(&self) -> Option<usize> {
-        let encoded = self
-            .encoded
-            .as_ref()
-            .filter(|encoded| !self.may_be_written && encoded.header().record_count > 1)?;
+        let encoded = self.encoded.as_ref().filter(|encoded| {
+            (self.is_oversized || !self.may_be_written) && encoded.header().record_count > 1
+        })?;
         Some(encoded.bytes().len())
     }
 
@@ -73,6 +75,7 @@ impl PendingBatch {
                 encoded,
                 uncompressed_bytes,
                 is_numbered: self.is_numbered,
+                may_be_written: self.may_be_written,
                 ..Self::new(ready)
             });
             done += count;

@@ -298,6 +298,7 @@ impl SendQueue {
             && error.certainty() == Certainty::NotDone
         {
             front.may_be_written = front.was_maybe_written;
+            front.is_oversized = error.code() == ErrorCode::MessageTooLarge;
         }
         let Some(error) = failure.error() else { return };
         self.record_error(error);

@@ -256,3 +256,27 @@ async fn a_backlog_grows_batches_in_order_and_a_retry_is_unchanged() {
         assert_eq!(delivery.await.unwrap().offset, Some(Offset::new(offset)));
     }
 }
+
+#[tokio::test]
+async fn the_parts_of_an_oversized_retry_keep_its_unknown_outcome() {
+    let mut all = send_queue();
+    let memory = Arc::new(tokio::sync::Semaphore::new(2));
+    let [_first, outcome] = ["a", "b"].map(|value| {
+        let (sender, outcome) = tokio::sync::oneshot::channel();
+        let permit = memory.clone().try_acquire_owned().unwrap();
+        let record = Record::new("t").value(value);
+        assert!(all.accumulator.append(&record, Completion::Delivery(sender), permit).is_ok());
+        Delivery { outcome }
+    });
+    assert!(all.wait_for_work().await);
+    all.send_front().unwrap();
+    all.requeue(&ClientError::new(ErrorCode::NetworkException, "the stream broke").into());
+    all.send_front().unwrap();
+    all.requeue(&SendFailure::Refused(ClientError::new(ErrorCode::MessageTooLarge, "the limit was lowered")));
+    all.send_front().expect("it is split instead of failed");
+    assert_eq!(all.queue.len(), 1);
+    // New sequence numbers could write the records twice.
+    all.requeue(&SendFailure::Refused(ClientError::new(ErrorCode::OutOfOrderSequenceNumber, "written")));
+    assert!(all.queue.is_empty());
+    assert_eq!(outcome.await.unwrap_err().certainty(), Certainty::Unknown);
+}
