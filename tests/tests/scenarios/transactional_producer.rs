@@ -146,21 +146,26 @@ impl Producer {
         ask(cluster, || coordinator(cluster, TRANSACTION, &self.id), version, request, code)
     }
 
+    /// Adds the first `partitions` partitions to the transaction, and returns the error code.
+    pub fn add_partitions(&self, cluster: &Cluster, partitions: i32) -> i16 {
+        let (name, partitions) = (self.topic.to_owned(), (0..partitions).collect());
+        let request = AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: self.id.clone(),
+            v3_and_below_producer_id: self.identity.0,
+            v3_and_below_producer_epoch: self.identity.1,
+            v3_and_below_topics: vec![AddPartitionsToTxnTopic { name, partitions }],
+            ..AddPartitionsToTxnRequest::default()
+        };
+        let code = |answer: &AddPartitionsToTxnResponse| {
+            answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        };
+        code(&self.ask(cluster, 3, &request, code))
+    }
+
     /// Writes a record to each of the first `partitions` partitions, and returns the first error code.
     pub fn try_write(&mut self, cluster: &Cluster, partitions: i32, value: &str) -> i16 {
         if self.protocol == Protocol::V1 {
-            let (name, partitions) = (self.topic.to_owned(), (0..partitions).collect());
-            let request = AddPartitionsToTxnRequest {
-                v3_and_below_transactional_id: self.id.clone(),
-                v3_and_below_producer_id: self.identity.0,
-                v3_and_below_producer_epoch: self.identity.1,
-                v3_and_below_topics: vec![AddPartitionsToTxnTopic { name, partitions }],
-                ..AddPartitionsToTxnRequest::default()
-            };
-            let code = |answer: &AddPartitionsToTxnResponse| {
-                answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
-            };
-            let refused = code(&self.ask(cluster, 3, &request, code));
+            let refused = self.add_partitions(cluster, partitions);
             if refused != 0 {
                 return refused;
             }
