@@ -374,6 +374,9 @@ impl PartitionShared {
         role: ReadRole,
         expected: Option<LeaderEpoch>,
     ) -> Result<LogReader, ErrorCode> {
+        if self.is_isolated() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         let ReadRole::Follower(chosen_in) = role else {
             return self.check_leader(expected).map(|(_, _, reader)| reader);
         };
