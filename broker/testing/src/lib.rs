@@ -188,6 +188,7 @@ pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &s
         image: Arc::new(single_replica()),
         eligible: Vec::new(),
         racks: Default::default(),
+        standbys: Vec::new(),
         config: Arc::new(TopicConfig { min_insync_replicas: 1, ..TopicConfig::default() }),
         cluster: ClusterConfig::default(),
         shared: shared.clone(),

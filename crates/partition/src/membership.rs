@@ -14,13 +14,39 @@ use crate::isr::Members;
 use crate::leader::Leader;
 use crate::remote::RemoteReplica;
 
+/// A standby never leaves the leader as the only in-sync replica, whatever `min.insync.replicas` allows.
+const MEMBERS_WITHOUT_STANDBY_MIN: usize = 2;
+
 impl Leader {
     /// Whether a follower may join the ISR once its log is long enough: it is subscribed with its current
-    /// broker epoch, and is not fenced or shutting down.
+    /// broker epoch, and is not fenced, shutting down or a spare standby.
     pub(crate) fn may_join(&self, ctx: &Context, node: NodeId, remote: &RemoteReplica) -> bool {
         let subscribed = remote.identity().map(|identity| identity.broker_epoch);
         let is_current = subscribed == ctx.eligible(node) || seeded(SeededBug::JoinsUnderUnseenRegistration);
-        subscribed.is_some() && is_current && remote.subscription().is_some()
+        subscribed.is_some()
+            && is_current
+            && remote.subscription().is_some()
+            && !self.is_spare_standby(ctx, node)
+    }
+
+    /// Whether a follower is a standby, and the ISR has enough working members without standbys.
+    fn is_spare_standby(&self, ctx: &Context, node: NodeId) -> bool {
+        let standbys = &ctx.settings.standbys;
+        if !standbys.contains(&node) {
+            return false;
+        }
+        let working = self.isr.committed().iter().copied().filter(|member| {
+            ctx.eligible(*member).is_some()
+                && match self.remotes.get(member) {
+                    Some(remote) => !standbys.contains(member) && is_keeping_up(ctx, remote),
+                    None => !self.cannot_lead(ctx),
+                }
+        });
+        working.clone().count() >= MEMBERS_WITHOUT_STANDBY_MIN && ctx.is_enough(working)
+    }
+
+    fn cannot_lead(&self, ctx: &Context) -> bool {
+        ctx.append_status == AppendStatus::Blocked || self.stall.has_stalled(ctx.now)
     }
 
     /// Proposes the next change of the ISR, or retries the pending one.
@@ -52,12 +78,14 @@ impl Leader {
     }
 
     /// The ISR to propose, if it differs from the committed one. In order of priority: remove ineligible
-    /// members, add all that can join, remove those that don't keep up. Adding comes first so that the ISR is
-    /// never smaller than necessary.
+    /// members and spare standbys, add all that can join, remove those that don't keep up. Adding comes first
+    /// so that the ISR is never smaller than necessary.
     fn target_isr(&self, ctx: &Context) -> Option<Members> {
         let local = ctx.local.node;
         let committed = self.isr.committed();
-        let stays = |node: NodeId| node == local || ctx.eligible(node).is_some();
+        let stays = |node: NodeId| {
+            node == local || (ctx.eligible(node).is_some() && !self.is_spare_standby(ctx, node))
+        };
         if committed.iter().any(|node| !stays(*node)) {
             return Some(self.members(ctx, |node, _| committed.contains(&node) && stays(node)));
         }
@@ -69,14 +97,8 @@ impl Leader {
         if self.remotes.iter().any(|(node, remote)| !committed.contains(node) && joins(*node, remote)) {
             return Some(self.members(ctx, |node, remote| committed.contains(&node) || joins(node, remote)));
         }
-        let end = ctx.log.offsets().log_end;
-        let lag = ctx.settings.lag_time_max;
-        let keeps_up = |remote: &RemoteReplica| {
-            !remote.is_suspended()
-                && !remote.stall.has_stalled(ctx.now)
-                && remote.is_caught_up(ctx.durability(), end, ctx.now, lag)
-        };
-        let cannot_lead = ctx.append_status == AppendStatus::Blocked || self.stall.has_stalled(ctx.now);
+        let keeps_up = |remote: &RemoteReplica| is_keeping_up(ctx, remote);
+        let cannot_lead = self.cannot_lead(ctx);
         let all_keep_up =
             committed.iter().all(|node| *node == local || self.remotes.get(node).is_some_and(keeps_up));
         if all_keep_up && !cannot_lead {
@@ -126,4 +148,15 @@ impl Leader {
         }
         members
     }
+}
+
+fn is_keeping_up(ctx: &Context, remote: &RemoteReplica) -> bool {
+    !remote.is_suspended()
+        && !remote.stall.has_stalled(ctx.now)
+        && remote.is_caught_up(
+            ctx.durability(),
+            ctx.log.offsets().log_end,
+            ctx.now,
+            ctx.settings.lag_time_max,
+        )
 }

@@ -4,12 +4,13 @@
 //! The only writer of the visible image, the partitions and the configs. Nothing is published before this
 //! broker has caught up with the metadata that were committed when it registered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
 use vltava_metadata::{
-    BrokerState as BrokerStatus, Delta, Image, LocalChanges, LocalPartition, PartitionImage, TopicImage,
+    BrokerState as BrokerStatus, ConfigTarget, Delta, Image, LocalChanges, LocalPartition, PartitionImage,
+    TopicImage,
 };
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::racks::BrokerRacks;
@@ -71,6 +72,8 @@ pub struct Reconciler {
     shards: Shards,
     image: Image,
     phase: ReconcilerPhase,
+    /// The brokers that are drained with `drained.leave.isr`.
+    standby_brokers: BTreeSet<NodeId>,
     moved: mpsc::UnboundedSender<Vec<TopicPartition>>,
 }
 
@@ -86,6 +89,7 @@ impl Reconciler {
             shards,
             image: Image::empty(),
             phase: ReconcilerPhase::CatchingUp { target: None },
+            standby_brokers: BTreeSet::new(),
             moved,
         }
     }
@@ -228,10 +232,20 @@ impl Reconciler {
                 }
             }
         }
-        if !delta.brokers().is_empty() {
+        let mut changed_brokers: BTreeSet<NodeId> = delta.brokers().keys().copied().collect();
+        for target in delta.configs() {
+            if let ConfigTarget::Broker(node) = target {
+                let has_changed = match self.image.broker_config(*node).is_leaving_isr {
+                    true => self.standby_brokers.insert(*node),
+                    false => self.standby_brokers.remove(node),
+                };
+                changed_brokers.extend(has_changed.then_some(*node));
+            }
+        }
+        if !changed_brokers.is_empty() {
             for led in self.image.partitions_led_by(me) {
                 let Some(partition) = self.image.partition(led) else { continue };
-                if delta.brokers().keys().any(|node| partition.has_replica(*node)) {
+                if changed_brokers.iter().any(|node| partition.has_replica(*node)) {
                     of.insert(led, partition.clone());
                 }
             }
@@ -281,12 +295,18 @@ impl Reconciler {
             true => self.image.racks_of(&image.replicas),
             false => BrokerRacks::NONE,
         };
+        // A reassignment waits for its replicas to be in sync.
+        let standbys = match image.adding.is_empty() && image.removing.is_empty() {
+            true => self.standby_brokers.iter().copied().filter(|node| image.has_replica(*node)).collect(),
+            false => Vec::new(),
+        };
         Some(Assign {
             partition,
             topic_name,
             image,
             eligible,
             racks,
+            standbys,
             config,
             cluster,
             tier,
@@ -343,10 +363,7 @@ impl Reconciler {
     fn publish(&self, delta: &Delta) {
         let image = &self.image;
         let everything = self.is_level_raised()
-            || delta
-                .configs()
-                .iter()
-                .any(|target| !matches!(target, vltava_metadata::ConfigTarget::Topic(_)));
+            || delta.configs().iter().any(|target| !matches!(target, ConfigTarget::Topic(_)));
         let mut resolved = (*self.state.configs.load_full()).clone();
         let mut resolve = |id: TopicId| match image.stored_topic(id) {
             Some(topic) => {
@@ -361,7 +378,7 @@ impl Reconciler {
         }
         delta.topics().keys().copied().for_each(&mut resolve);
         for target in delta.configs() {
-            if let vltava_metadata::ConfigTarget::Topic(name) = target
+            if let ConfigTarget::Topic(name) = target
                 && let Some(topic) = image.topic_named(name)
             {
                 resolve(topic.id);

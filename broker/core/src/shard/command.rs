@@ -158,6 +158,8 @@ pub struct Assign {
     pub eligible: Vec<(NodeId, BrokerEpoch)>,
     /// The racks of its replicas, if `min.insync.racks` is above 1.
     pub racks: BrokerRacks,
+    /// The replicas that are in the ISR only while it needs them.
+    pub standbys: Vec<NodeId>,
     pub config: Arc<TopicConfig>,
     pub cluster: ClusterConfig,
     /// The recorded manifest, if the cluster has recorded a remote store.

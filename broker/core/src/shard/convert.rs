@@ -137,6 +137,7 @@ pub(super) fn settings(assign: &Assign) -> PartitionSettings {
         unclean_election,
         min_insync_racks: assign.config.min_insync_racks,
         racks: assign.racks.clone(),
+        standbys: assign.standbys.clone(),
         stall_time_max: stall_max.min(lag_max),
         ..PartitionSettings::new(assign.config.min_insync_replicas, lag_max, durability)
     }

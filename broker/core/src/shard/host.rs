@@ -364,7 +364,9 @@ impl Host {
     /// A follower that is catching up is not timed, because its latency is that of its backlog.
     fn start_ack_timers(&mut self, log_end: Offset, now: Time) {
         for Subscriber { follower, ack_timer, .. } in &mut self.subscribers {
-            if ack_timer.is_due(now) && self.machine.may_be_in_sync(*follower) {
+            if ack_timer.is_due(now)
+                && (self.machine.may_be_in_sync(*follower) || self.assign.standbys.contains(follower))
+            {
                 ack_timer.start(log_end, now);
             }
         }

@@ -5,6 +5,7 @@ mod isr;
 mod leading;
 mod racks;
 mod stalls;
+mod standbys;
 mod tombstones;
 
 use std::time::Duration;

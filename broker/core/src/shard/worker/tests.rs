@@ -109,6 +109,7 @@ impl Follower {
             image: Arc::new(image),
             eligible: Vec::new(),
             racks: Default::default(),
+            standbys: Vec::new(),
             config: Arc::new(self.config.clone()),
             cluster: ClusterConfig::default(),
             shared: self.shared.clone(),
