@@ -107,6 +107,8 @@ pub struct PartitionChange<'a> {
     may_lead: &'a dyn Fn(NodeId) -> bool,
     /// Brokers that lead only what no other replica in sync can lead.
     drained: Vec<NodeId>,
+    /// Brokers that in-sync replicas cannot reach. They rank last.
+    unreachable: Vec<NodeId>,
     racks: BrokerRacks,
     isr: Vec<NodeId>,
     defective: Option<(NodeId, LogDefect)>,
@@ -137,6 +139,7 @@ impl<'a> PartitionChange<'a> {
             rules,
             may_lead,
             drained: Vec::new(),
+            unreachable: Vec::new(),
             racks: BrokerRacks::NONE,
             isr: before.isr.clone(),
             defective: None,
@@ -152,6 +155,12 @@ impl<'a> PartitionChange<'a> {
     #[must_use]
     pub fn with_drained(mut self, drained: Vec<NodeId>) -> Self {
         self.drained = drained;
+        self
+    }
+
+    #[must_use]
+    pub fn with_unreachable(mut self, unreachable: Vec<NodeId>) -> Self {
+        self.unreachable = unreachable;
         self
     }
 
@@ -357,7 +366,8 @@ impl<'a> PartitionChange<'a> {
     fn best_ranked(&self, candidates: impl Iterator<Item = NodeId>) -> Option<NodeId> {
         // `min_by_key` returns the first of equal elements.
         candidates.min_by_key(|node| {
-            self.rules.preferred_racks.rank(self.racks.of(*node), self.drained.contains(node))
+            let rank = self.rules.preferred_racks.rank(self.racks.of(*node), self.drained.contains(node));
+            (self.unreachable.contains(node), rank)
         })
     }
 

@@ -24,7 +24,8 @@ pub fn decide(view: &View) -> Decision<RebalanceProgress> {
         let preferred = view
             .image
             .preferred_leader(view.image.preferred_racks(topic), image)
-            .filter(|node| image.isr.contains(node) && !view.is_drained(*node));
+            .filter(|node| image.isr.contains(node) && !view.is_drained(*node))
+            .filter(|node| !view.is_unreachable(*node, image) && !has_stepped_down_recently(view, *node));
         if !preferred.is_some_and(may_lead) {
             continue;
         }
@@ -36,4 +37,11 @@ pub fn decide(view: &View) -> Decision<RebalanceProgress> {
         records.extend(after.map(|after| record::partition(of, &after)));
     }
     Decision { records, response: RebalanceProgress::Done }
+}
+
+fn has_stepped_down_recently(view: &View, node: NodeId) -> bool {
+    let reachability = &view.liveness.reachability;
+    view.image
+        .broker(node)
+        .is_some_and(|broker| reachability.is_backing_off(node, broker.broker_epoch, view.now))
 }

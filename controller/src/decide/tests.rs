@@ -10,6 +10,7 @@ mod elections;
 mod isr;
 mod levels;
 mod racks;
+mod reachability;
 mod reassignments;
 mod scale;
 mod simulation;

@@ -100,6 +100,11 @@ impl View<'_> {
         self.image.broker_config(node).is_drained
     }
 
+    /// Whether an in-sync replica reports that it cannot reach a broker.
+    pub(super) fn is_unreachable(&self, node: NodeId, partition: &PartitionImage) -> bool {
+        self.liveness.reachability.is_unreachable(node, &partition.isr)
+    }
+
     /// Starts a partition change that avoids electing replicas on drained brokers.
     pub(super) fn change<'c>(
         &self,
@@ -110,6 +115,9 @@ impl View<'_> {
         let drained = before.replicas.iter().copied().filter(|node| self.is_drained(*node)).collect();
         PartitionChange::of(before, rules, may_lead)
             .with_drained(drained)
+            .with_unreachable(
+                before.replicas.iter().copied().filter(|node| self.is_unreachable(*node, before)).collect(),
+            )
             .with_racks(self.racks_for(rules, &before.replicas))
     }
 

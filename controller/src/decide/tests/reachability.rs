@@ -1,0 +1,52 @@
+//! Elections around brokers that have stepped down or cannot be reached.
+
+use std::time::Duration;
+
+use vltava_model::{NodeId, TopicId};
+
+use super::cluster::*;
+use crate::decide::*;
+
+fn leader_after_rebalance(cluster: &mut Cluster, topic: TopicId) -> Option<u32> {
+    cluster.commit(rebalance_leaders::decide(&cluster.view()));
+    cluster.summary(topic).0
+}
+
+fn report(cluster: &mut Cluster, reporter: u32, unreachable: u32) {
+    cluster.liveness.reachability.report(NodeId::new(reporter), [NodeId::new(unreachable)].into());
+}
+
+#[test]
+fn leadership_returns_after_the_backoff_once_the_followers_reach_the_broker() {
+    let mut cluster = Cluster::of(&[1, 2, 3, 4]);
+    let topic = cluster.topic("t", &[&[1, 2, 3]], &[]);
+    let request = cluster.alter(1, topic, &[2, 3]);
+    let refused = alter_partitions::decide(&cluster.view(), &request).unwrap().response;
+    assert!(!alter_partitions::has_stepped_down(&request, &refused), "the successors have no sessions");
+    for node in [2, 3] {
+        cluster.liveness.connected(NodeId::new(node), incarnation_of(node, 1), cluster.now);
+    }
+    let response = cluster.commit(alter_partitions::decide(&cluster.view(), &request).unwrap());
+    assert!(alter_partitions::has_stepped_down(&request, &response));
+    let epoch = cluster.epoch(1);
+    cluster.liveness.reachability.record_step_down(NodeId::new(1), epoch, cluster.now);
+    cluster.set_isr(2, topic, &[1, 2, 3]);
+    assert_eq!(leader_after_rebalance(&mut cluster, topic), Some(2));
+    cluster.now += Duration::from_secs(30);
+    report(&mut cluster, 3, 1);
+    report(&mut cluster, 4, 1);
+    assert_eq!(leader_after_rebalance(&mut cluster, topic), Some(2));
+    cluster.liveness.forget(NodeId::new(3));
+    assert_eq!(leader_after_rebalance(&mut cluster, topic), Some(1), "broker 4 has no replica");
+}
+
+#[test]
+fn a_failover_elects_an_unreachable_broker_last() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let topic = cluster.topic("t", &[&[1, 2, 3]], &[]);
+    report(&mut cluster, 3, 2);
+    cluster.fence(1);
+    assert_eq!(cluster.summary(topic).0, Some(3));
+    cluster.fence(3);
+    assert_eq!(cluster.summary(topic).0, Some(2));
+}
