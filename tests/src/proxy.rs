@@ -27,6 +27,16 @@ pub trait Rules: Send + Sync + 'static {
     /// Whether bytes pass in this direction.
     fn is_open(&self, from: Peer, to: Peer) -> bool;
 
+    /// Whether bytes pass on the connections that `caller` opens to the listener on `port`.
+    fn is_port_open(&self, _caller: Peer, _port: u16) -> bool {
+        true
+    }
+
+    /// The connections that `caller` has opened are closed whenever this number changes.
+    fn resets(&self, _caller: Peer) -> u32 {
+        0
+    }
+
     /// The extra delay of a chunk of this size.
     fn delay(&self, _from: Peer, _to: Peer, _bytes: usize) -> Duration {
         Duration::ZERO
@@ -77,9 +87,14 @@ async fn serve<R: Rules>(
         return;
     }
     let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
-    let upstream = pump(near_read, far_write, (from, to), rules.clone());
-    let downstream = pump(far_read, near_write, (to, from), rules);
-    tokio::join!(upstream, downstream);
+    let is_port_open = move |rules: &R| rules.is_port_open(from, port);
+    let upstream = pump(near_read, far_write, (from, to), is_port_open, rules.clone());
+    let downstream = pump(far_read, near_write, (to, from), is_port_open, rules.clone());
+    let resets = rules.borrow().resets(from);
+    tokio::select! {
+        _ = async { tokio::join!(upstream, downstream) } => {}
+        _ = rules.wait_for(|rules| rules.resets(from) != resets) => {}
+    }
 }
 
 /// Forwards bytes in one direction until the sender closes. The close is held back like data.
@@ -87,13 +102,14 @@ async fn pump<R: Rules>(
     mut read: impl AsyncRead + Unpin,
     mut write: impl AsyncWrite + Unpin,
     (from, to): (Peer, Peer),
+    is_port_open: impl Fn(&R) -> bool,
     mut rules: watch::Receiver<R>,
 ) {
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         // A read error counts as the end of the stream.
         let length = read.read(&mut chunk).await.unwrap_or(0);
-        let delay = match rules.wait_for(|rules| rules.is_open(from, to)).await {
+        let delay = match rules.wait_for(|rules| rules.is_open(from, to) && is_port_open(rules)).await {
             Ok(rules) => rules.delay(from, to, length),
             Err(_) => return,
         };

@@ -23,7 +23,7 @@ fn warnings(health: &Value) -> Vec<&str> {
 }
 
 #[track_caller]
-fn wait_health(cluster: &Cluster, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+pub fn wait_health(cluster: &Cluster, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     let found = wait::until(what, RECOVERY, || {
         let health = health(cluster);
         if is_wanted(&health) { Ok(health) } else { Err(health.to_string()) }

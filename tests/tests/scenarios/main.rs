@@ -6,6 +6,7 @@
 //! | `kills` | `kill -9` of leaders, followers, controllers and all at once, in a loop, under load |
 //! | `pauses` | SIGSTOP of leaders, followers and the active controller |
 //! | `isolation` | a running leader that is cut off from the network |
+//! | `network_failures` | brokers that clients reach, but that are isolated, half reachable or slow |
 //! | `restarts` | rolling and full restarts, replaced disks, separate controllers and brokers |
 //! | `quorum` | controllers lost, wiped, added and removed; many changes of metadata |
 //! | `replicas` | too few replicas, and replicas with a large backlog |
@@ -121,6 +122,7 @@ mod malformed_messages;
 mod members;
 mod move_commands;
 mod moves;
+mod network_failures;
 mod null_lists;
 mod object_stores;
 mod operator_commands;

@@ -1,0 +1,261 @@
+//! Brokers that clients can reach, but that are isolated, half reachable or slow for the other nodes.
+
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use vltava_kafka::messages::list_offsets_request::ListOffsetsRequest;
+use vltava_kafka::messages::metadata_request::MetadataRequest;
+use vltava_model::ErrorCode;
+use vltava_proto::v1::log_client::LogClient;
+use vltava_proto::v1::{self, Acks, FetchRequest, ProduceRequest};
+use vltava_tests::kafka::Connection;
+use vltava_tests::load::{Load, LoadOptions};
+use vltava_tests::{Cluster, ClusterOptions, Network, Role, machine};
+
+use crate::api::{Api, append};
+use crate::health::wait_health;
+use crate::serving::assert_closed;
+use crate::support::{conclude, progress};
+
+const TOPIC: &str = "replicated";
+const SINGLE: &str = "single";
+const NOT_LEADER: Result<(), ErrorCode> = Err(ErrorCode::NotLeaderOrFollower);
+
+/// Longer than a broker takes to find that it is isolated.
+const OBSERVATION: Duration = Duration::from_secs(6);
+
+/// Node 1 is the controller. Broker 2 leads [`TOPIC`], which brokers 3 and 4 follow.
+fn start(brokers: usize, network: Network, extra: &str) -> Cluster {
+    let nodes = [vec![Role::Controller], vec![Role::Broker; brokers]].concat();
+    let extra = format!("leader.imbalance.check.interval.seconds = 1\n{extra}");
+    let cluster = Cluster::with(ClusterOptions { nodes, extra, network, ..ClusterOptions::default() });
+    cluster
+        .cli(&[
+            "topics",
+            "create",
+            TOPIC,
+            "--replica-assignment",
+            "2:3:4",
+            "--config",
+            "min.insync.replicas=2",
+        ])
+        .ok();
+    cluster.cli(&["topics", "create", SINGLE, "--replica-assignment", "2"]).ok();
+    wait_for_leader(&cluster, 2);
+    cluster.wait_isr(TOPIC, 0, 3);
+    cluster
+}
+
+fn wait_for_leader(cluster: &Cluster, node: u32) {
+    cluster.wait_partition(TOPIC, 0, "the leader", |it| (it["leader"] == node).then_some(()));
+}
+
+fn leader_epoch(cluster: &Cluster) -> u64 {
+    cluster.wait_partition(TOPIC, 0, "the leader epoch", |it| it["leader_epoch"].as_u64())
+}
+
+fn write(cluster: &Cluster, node: u32, topic: &str, acks: Acks) -> Result<(), ErrorCode> {
+    let request = ProduceRequest { acks: acks.into(), timeout_ms: 60_000, ..append(topic, 0, b"v") };
+    Api::new(cluster.node(node).grpc_listens).append(request).map(drop).map_err(|error| error.code())
+}
+
+fn wait_writable(cluster: &Cluster, node: u32) {
+    cluster
+        .eventually("a write", || write(cluster, node, TOPIC, Acks::All).map_err(|code| format!("{code:?}")));
+}
+
+fn metadata(cluster: &Cluster, node: u32) -> Result<(), ErrorCode> {
+    let api = Api::new(cluster.node(node).grpc_listens);
+    let response = api.call(LogClient::new(api.channel()).metadata(v1::MetadataRequest::default()));
+    response.map(drop).map_err(|error| error.code())
+}
+
+fn wait_isolated(cluster: &Cluster, node: u32) {
+    cluster.eventually("the broker to refuse Metadata", || match metadata(cluster, node) {
+        Err(ErrorCode::BrokerNotAvailable) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}
+
+/// Repeats assertions about something that must not happen.
+fn observe(duration: Duration, check: impl Fn()) {
+    let began = Instant::now();
+    while began.elapsed() < duration {
+        check();
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+fn assert_keeps_serving(cluster: &Cluster, acks: Acks) {
+    observe(OBSERVATION, || {
+        assert_eq!(write(cluster, 2, TOPIC, acks), Ok(()), "{}", cluster.logs());
+        assert_eq!(metadata(cluster, 2), Ok(()), "{}", cluster.logs());
+    });
+}
+
+/// Whether one of the problems or warnings has this text.
+fn mentions(findings: &Value, text: &str) -> bool {
+    findings.to_string().contains(text)
+}
+
+fn light_load(cluster: &Cluster) -> Load {
+    let options = LoadOptions {
+        producers: 1,
+        window: 1,
+        pace: Duration::from_millis(20),
+        ..LoadOptions::new(TOPIC, 1)
+    };
+    let load = Load::start(&cluster.servers(), &options);
+    progress(cluster, &load, 5);
+    load
+}
+
+#[test]
+fn an_isolated_zone_sends_its_clients_away_and_keeps_serving_single_replicas() {
+    let mut cluster = start(4, Network::Wires, "");
+    let mut connection = Connection::open(cluster.node(2).kafka[0]).unwrap();
+    connection.call(9, &MetadataRequest::default()).unwrap();
+    let port = cluster.node(2).grpc_listens;
+    let waiting_fetch = std::thread::spawn(move || {
+        let fetch = FetchRequest {
+            topic: TOPIC.to_owned(),
+            min_bytes: 1,
+            max_wait_ms: 60_000,
+            ..FetchRequest::default()
+        };
+        Api::new(port).fetch(fetch).map(drop).map_err(|error| error.code())
+    });
+    cluster.wires().separate(&[2, 5], &[1, 3, 4]);
+    assert_eq!(write(&cluster, 2, TOPIC, Acks::All), NOT_LEADER, "a waiting append fails");
+    assert_eq!(waiting_fetch.join().unwrap(), NOT_LEADER);
+    assert_eq!(write(&cluster, 2, TOPIC, Acks::Leader), NOT_LEADER);
+    assert_eq!(write(&cluster, 2, SINGLE, Acks::All), Ok(()));
+    // Broker 5 has no replica, but its metadata would send clients back to broker 2.
+    for node in [2, 5] {
+        wait_isolated(&cluster, node);
+        assert_closed(cluster.node(node).kafka[0]);
+        assert!(cluster.page(node, "/metrics").unwrap().contains("\nvltava_broker_isolated 1"));
+    }
+    connection
+        .call(4, &ListOffsetsRequest { replica_id: -1, ..Default::default() })
+        .expect("the connection stays open for records");
+    assert!(connection.call(9, &MetadataRequest::default()).is_err());
+    wait_writable(&cluster, 3);
+
+    cluster.wires().heal();
+    cluster.wait_ready();
+    wait_writable(&cluster, 2);
+    cluster.assert_healthy();
+}
+
+#[test]
+fn a_broker_that_reaches_only_other_brokers_learns_from_them_that_it_is_fenced() {
+    let mut cluster = start(3, Network::Wires, "");
+    cluster.wires().separate(&[2], &[1]);
+    wait_isolated(&cluster, 2);
+    assert_eq!(write(&cluster, 2, TOPIC, Acks::Leader), NOT_LEADER);
+    assert_eq!(write(&cluster, 2, SINGLE, Acks::All), Ok(()));
+    cluster.wires().heal();
+    wait_writable(&cluster, 2);
+    cluster.assert_healthy();
+}
+
+#[test]
+fn brokers_keep_serving_while_no_controller_can_replace_them() {
+    let mut cluster = start(3, Network::Direct, "");
+    cluster.pause(1);
+    assert_keeps_serving(&cluster, Acks::All);
+
+    // A pause of the broker itself says nothing about the network.
+    cluster.pause(2);
+    observe(OBSERVATION, || assert_eq!(metadata(&cluster, 3), Ok(()), "it reaches most brokers"));
+    cluster.resume(2);
+    wait_writable(&cluster, 2);
+    assert!(!cluster.log(2).contains("is isolated"), "{}", cluster.log(2));
+
+    // Silence on all sides looks like a cut, until the controller turns out to be down.
+    cluster.pause(3);
+    cluster.pause(4);
+    wait_isolated(&cluster, 2);
+    cluster.kill(1);
+    cluster.eventually("the isolation to end", || metadata(&cluster, 2).map_err(|code| format!("{code:?}")));
+    assert_keeps_serving(&cluster, Acks::Leader);
+    cluster.resume(3);
+    cluster.resume(4);
+    wait_writable(&cluster, 2);
+    cluster.assert_healthy();
+}
+
+#[test]
+fn a_half_reachable_broker_is_named_and_does_not_lead_again() {
+    let mut cluster = start(3, Network::Wires, "");
+    let load = light_load(&cluster);
+    cluster.wires().block_port(cluster.node(2).grpc_listens);
+    wait_for_leader(&cluster, 3);
+    let epoch = leader_epoch(&cluster);
+    cluster.wait_isr(TOPIC, 0, 3);
+    wait_health(&cluster, "broker 2 to be named", |health| {
+        mentions(
+            &health["problems"],
+            "broker 2 has a controller session, but brokers 3 and 4 cannot reach it",
+        )
+    });
+    progress(&cluster, &load, 20);
+    assert_eq!(leader_epoch(&cluster), epoch, "{}", cluster.logs());
+
+    // The reports outlast a controller, unlike the backoff.
+    cluster.restart(1);
+    cluster.wait_ready();
+    observe(Duration::from_secs(3), || assert_ne!(cluster.leader(TOPIC, 0), 2, "{}", cluster.logs()));
+    cluster.wires().heal();
+    wait_for_leader(&cluster, 2);
+    wait_health(&cluster, "a healthy cluster", |health| health["healthy"] == true);
+    conclude(&mut cluster, load, "half-reachable broker", TOPIC, 1);
+}
+
+#[test]
+fn a_slow_broker_is_named_and_leaves_the_isr_until_it_is_needed() {
+    let mut cluster =
+        start(3, Network::Wires, "replica.stall.time.max.ms = 20000\nbroker.session.timeout.ms = 20000");
+    cluster.wires().delay(4, Duration::from_millis(300));
+    let load = light_load(&cluster);
+    wait_health(&cluster, "broker 4 to be named", |health| mentions(&health["warnings"], "broker 4 is slow"));
+    assert!(
+        cluster.page(2, "/metrics").unwrap().contains("vltava_broker_follower_ack_seconds{follower=\"4\"}")
+    );
+    cluster.cli(&["brokers", "drain", "4", "--leave-isr"]).ok();
+    cluster.wait_isr(TOPIC, 0, 2);
+    wait_health(&cluster, "the drain as the cause", |health| mentions(&health["problems"], "drain 4 --undo"));
+
+    // Without the leader, writes need broker 4.
+    cluster.kill(2);
+    wait_for_leader(&cluster, 3);
+    progress(&cluster, &load, 3);
+    cluster.spawn(2);
+    cluster.wait_partition(TOPIC, 0, "broker 4 to leave again", |it| {
+        it["isr"].as_array().filter(|isr| isr.len() == 2 && isr.iter().all(|id| *id != 4)).map(drop)
+    });
+    cluster.wires().heal();
+    cluster.cli(&["brokers", "drain", "4", "--undo"]).ok();
+    cluster.wait_isr(TOPIC, 0, 3);
+    conclude(&mut cluster, load, "slow broker", TOPIC, 1);
+}
+
+#[test]
+fn a_distant_broker_keeps_its_leadership_when_its_connections_are_reset() {
+    let mut cluster = start(3, Network::Wires, "broker.session.timeout.ms = 20000");
+    cluster.wires().delay(2, Duration::from_millis(300));
+    // A new session has no measurements from before the delay.
+    cluster.restart(2);
+    cluster.wait_ready();
+    wait_for_leader(&cluster, 2);
+    let epoch = leader_epoch(&cluster);
+    let assert_same_leader = || assert_eq!(leader_epoch(&cluster), epoch, "{}", cluster.logs());
+    observe(machine::allow_for_load(Duration::from_secs(2)), assert_same_leader);
+    let sessions = || cluster.log(1).matches("a broker is registered").count();
+    let before = sessions();
+    cluster.wires().reset_connections(2);
+    cluster.eventually("a new session", || (sessions() > before).then_some(()).ok_or_else(String::new));
+    wait_writable(&cluster, 2);
+    assert_same_leader();
+}
