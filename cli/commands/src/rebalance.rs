@@ -19,9 +19,10 @@ Examples:
   vltava rebalance --leaders-only           copies nothing
   vltava rebalance --cancel
 
-Run this after adding a broker. Each broker's share is proportional to its disk capacity. Partitions keep \
-their rack diversity, and cordoned brokers receive no replicas. At most 20% more than the brokers' excess \
-data is copied. Small imbalances are ignored, so a second run moves nothing.
+Run this after adding a broker or a rack. If every broker has a broker.rack, each partition is first spread \
+over as many racks as possible. Apart from that, at most 20% more than the brokers' excess data is copied. \
+Each broker's share is proportional to its disk capacity, cordoned brokers receive no replicas, and leaders \
+follow leader.preferred.racks. Small imbalances are ignored, so a second run moves nothing.
 
 The reassignment continues if this command is interrupted or a node fails. `vltava topics reassign --list` \
 shows its progress.")]

@@ -25,6 +25,7 @@ mod restores;
 pub mod shell;
 mod snapshot;
 pub mod stop;
+pub mod topology;
 mod warnings;
 
 use std::collections::BTreeSet;

@@ -10,6 +10,8 @@ pub struct Cluster {
     /// Registered brokers.
     pub brokers: Vec<Broker>,
     pub partitions: Vec<Partition>,
+    /// `leader.preferred.racks` of the topics that have it.
+    pub preferred_racks: BTreeMap<TopicId, String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,12 +47,12 @@ pub struct Partition {
 /// The state that a plan must reach.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Goal {
-    /// The broker leads nothing.
-    Drain(NodeId),
+    /// These brokers lead nothing.
+    Drain(BTreeSet<NodeId>),
     /// The broker has no replicas.
     Empty(NodeId),
-    /// Each broker has its share of bytes, replicas and leaderships. Copies at most 1.2 times the bytes that
-    /// brokers have above their share.
+    /// Each partition is spread evenly over the racks, whatever that copies. Then each broker gets its share of
+    /// bytes, replicas and leaderships, which copies at most 1.2 times the bytes above the brokers' shares.
     Balance,
     /// Each broker has its share of leaderships. Copies nothing.
     Leaders,
@@ -120,4 +122,7 @@ pub enum Obstacle {
     /// No other replica can lead.
     #[error("is on no other active broker than {0}")]
     NoOtherReplica(NodeId),
+    /// Several brokers are drained together, and no other can lead.
+    #[error("has no replica on an active broker outside those to drain")]
+    AllReplicasDrained,
 }

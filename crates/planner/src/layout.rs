@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_model::NodeId;
+use vltava_model::racks::{LeaderRank, PreferredRacks};
 
 use crate::cluster::{Cluster, Move, Obstacle, Partition, PlanError};
 
@@ -29,14 +30,16 @@ pub(crate) struct BrokerSlot {
 }
 
 impl BrokerSlot {
-    /// An amount in relation to the capacity, for comparisons.
+    /// An amount in relation to the capacity, for comparisons. The scale keeps small counts apart when the
+    /// capacity is a disk size in bytes.
     pub(crate) fn relative(&self, amount: u64) -> u128 {
-        (u128::from(amount) << 32) / u128::from(self.capacity)
+        (u128::from(amount) << 56) / u128::from(self.capacity)
     }
 }
 
 #[derive(Clone)]
 pub(crate) struct Layout<'a> {
+    cluster: &'a Cluster,
     pub(crate) partitions: &'a [Partition],
     pub(crate) brokers: Vec<BrokerSlot>,
     replicas: Vec<Vec<usize>>,
@@ -98,6 +101,7 @@ impl<'a> Layout<'a> {
         let racks: BTreeSet<_> =
             brokers.iter().filter(|broker| broker.is_active).map(|broker| broker.rack).collect();
         Self {
+            cluster,
             partitions: &cluster.partitions,
             brokers,
             replicas,
@@ -105,6 +109,22 @@ impl<'a> Layout<'a> {
             elected: BTreeSet::new(),
             copied: 0,
         }
+    }
+
+    pub(crate) fn has_rack_on_every_broker(&self) -> bool {
+        self.cluster.brokers.iter().all(|broker| broker.rack.is_some())
+    }
+
+    pub(crate) fn has_preferred_racks(&self) -> bool {
+        !self.cluster.preferred_racks.is_empty()
+    }
+
+    /// How suitable a broker is as the leader of a partition; lower is better.
+    pub(crate) fn leader_rank(&self, partition: usize, broker: usize) -> LeaderRank {
+        // Registered brokers have the same index as in the input.
+        let rack = self.cluster.brokers.get(broker).and_then(|broker| broker.rack.as_deref());
+        let list = self.cluster.preferred_racks.get(&self.partitions[partition].of.topic);
+        PreferredRacks::new(list.map_or("", String::as_str)).rank(rack, !self.brokers[broker].is_leading)
     }
 
     /// A broker's index.
@@ -132,18 +152,25 @@ impl<'a> Layout<'a> {
     }
 
     /// Whether a replica may move to `to`: that broker is open, has space, has no replica of the partition,
-    /// and its rack keeps the partition as spread as before.
+    /// and its rack keeps the partition as spread as before, with a replica in the rack that should lead.
     pub(crate) fn may_move(&self, partition: usize, from: usize, to: usize) -> bool {
         let replicas = &self.replicas[partition];
         let broker = &self.brokers[to];
         let others =
             || replicas.iter().filter(|other| **other != from).map(|other| self.brokers[*other].rack);
-        let shares_rack = |at: usize| others().any(|rack| rack == self.brokers[at].rack);
+        let in_rack = |at: usize| others().filter(|rack| *rack == self.brokers[at].rack).count();
+        let rank = |at: usize| self.leader_rank(partition, at);
+        let keeps_leader_rack =
+            || replicas.iter().chain([&to]).any(|other| *other != from && rank(*other) <= rank(from));
         broker.is_open
             && broker.free_bytes >= self.partitions[partition].bytes
             && !replicas.contains(&to)
-            && (!shares_rack(to)
-                || (shares_rack(from) && (!self.has_racks || others().any(|rack| rack != broker.rack))))
+            && (!self.cluster.preferred_racks.contains_key(&self.partitions[partition].of.topic)
+                || in_rack(from) > 0
+                || keeps_leader_rack())
+            && (in_rack(to) == 0
+                || (in_rack(to) <= in_rack(from)
+                    && (!self.has_racks || others().any(|rack| rack != broker.rack))))
     }
 
     /// Picks the broker for a replica in addition to `others`: the least full one in the rack with the fewest

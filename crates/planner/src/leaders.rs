@@ -33,20 +33,28 @@ const BEGIN: SwapRule =
 const GO_ON: SwapRule =
     SwapRule { difference_min: 1 << 18, share_divisor: 10, average_divisor: 4, eighths_max: 7 };
 
-/// Moves all leaderships off a broker.
-pub(crate) fn drain(layout: &mut Layout, node: NodeId) -> Result<(), PlanError> {
-    let from = layout.find(node)?;
+/// Moves all leaderships off some brokers.
+pub(crate) fn drain(layout: &mut Layout, nodes: &BTreeSet<NodeId>) -> Result<(), PlanError> {
+    let drained = nodes.iter().map(|node| layout.find(*node)).collect::<Result<Vec<_>, _>>()?;
+    let obstacle = match nodes.first() {
+        Some(node) if nodes.len() == 1 => Obstacle::NoOtherReplica(*node),
+        _ => Obstacle::AllReplicasDrained,
+    };
     let is_led = |at: &usize| {
-        layout.replicas(*at).first() == Some(&from) || layout.partitions[*at].leader == Some(node)
+        layout.replicas(*at).first().is_some_and(|first| drained.contains(first))
+            || layout.partitions[*at].leader.is_some_and(|leader| nodes.contains(&leader))
     };
     let mut led: Vec<usize> = (0..layout.partitions.len()).filter(is_led).collect();
     led.sort_by_key(|at| Reverse(layout.partitions[*at].load));
     for partition in led {
         let of = layout.partitions[partition].of;
-        let alone = PlanError::Partition { of, why: Obstacle::NoOtherReplica(node) };
-        let other = choose(layout, partition, Some(from)).ok_or(alone)?;
+        let alone = PlanError::Partition { of, why: obstacle.clone() };
+        let other = choose(layout, partition, &drained).ok_or(alone)?;
         let preferred = layout.replicas(partition)[0];
-        if preferred == from || !layout.brokers[preferred].is_leading {
+        if drained.contains(&preferred)
+            || !layout.brokers[preferred].is_leading
+            || layout.leader_rank(partition, other) < layout.leader_rank(partition, preferred)
+        {
             layout.lead(partition, other);
         }
         layout.elect(partition);
@@ -54,15 +62,15 @@ pub(crate) fn drain(layout: &mut Layout, node: NodeId) -> Result<(), PlanError> 
     Ok(())
 }
 
-/// Picks the replica whose broker has the fewest other leaderships; on a tie, the least load. Picks a drained
-/// broker only if there is no other.
-pub(crate) fn choose(layout: &Layout, partition: usize, excluded: Option<usize>) -> Option<usize> {
-    let may_lead = |at: &usize| layout.brokers[*at].is_active && Some(*at) != excluded;
+/// Picks the replica whose broker has the fewest other leaderships; on a tie, the least load. Only replicas
+/// of the best rank are considered.
+pub(crate) fn choose(layout: &Layout, partition: usize, excluded: &[usize]) -> Option<usize> {
+    let may_lead = |at: &usize| layout.brokers[*at].is_active && !excluded.contains(at);
     let first = layout.replicas(partition).first();
     let key = |at: &usize| {
         let broker = &layout.brokers[*at];
         let others = broker.leaders - u64::from(first == Some(at));
-        (!broker.is_leading, broker.relative(others), broker.relative(broker.load), *at)
+        (layout.leader_rank(partition, *at), broker.relative(others), broker.relative(broker.load), *at)
     };
     layout.replicas(partition).iter().copied().filter(may_lead).min_by_key(key)
 }
@@ -70,10 +78,10 @@ pub(crate) fn choose(layout: &Layout, partition: usize, excluded: Option<usize>)
 /// Gives each active broker its share of leaderships as far as its replicas allow, and a drained one none.
 pub(crate) fn even_out(layout: &mut Layout) {
     for partition in 0..layout.partitions.len() {
-        let is_drained = |at: &usize| layout.brokers[*at].is_active && !layout.brokers[*at].is_leading;
-        let other = || choose(layout, partition, None).filter(|at| layout.brokers[*at].is_leading);
-        if layout.replicas(partition).first().is_some_and(is_drained)
-            && let Some(other) = other()
+        if let Some(first) =
+            layout.replicas(partition).first().copied().filter(|at| layout.brokers[*at].is_active)
+            && let Some(other) = choose(layout, partition, &[]).filter(|at| layout.brokers[*at].is_leading)
+            && layout.leader_rank(partition, other) < layout.leader_rank(partition, first)
         {
             layout.lead(partition, other);
             layout.elect(partition);
@@ -131,7 +139,8 @@ impl LeaderBalancer<'_, '_> {
         if !brokers[*leader].is_leading {
             return;
         }
-        for other in others.iter().filter(|other| brokers[**other].is_leading) {
+        let rank = self.layout.leader_rank(partition, *leader);
+        for other in others.iter().filter(|other| self.layout.leader_rank(partition, **other) == rank) {
             let candidates = &mut self.between[*leader * brokers.len() + *other];
             update_index(candidates, (partitions[partition].load, partition));
         }
@@ -159,9 +168,19 @@ impl LeaderBalancer<'_, '_> {
         }
     }
 
+    fn should_move(&self, from: usize, to: usize) -> bool {
+        let source = &self.layout.brokers[from];
+        let target = &self.layout.brokers[to];
+        if !self.layout.has_preferred_racks() {
+            return self.leaders.should_move((from, source.leaders), (to, target.leaders));
+        }
+        // All brokers of a preferred rack are above their share, so they are compared with each other. Each
+        // such move lowers the sum of leaders² / capacity, which makes the search end.
+        target.relative(2 * target.leaders + 1) < source.relative((2 * source.leaders).saturating_sub(1))
+    }
+
     /// The shortest chain of brokers along which a leadership can leave `from`.
     fn path(&self, from: usize) -> Option<Vec<usize>> {
-        let leads = |at: usize| (at, self.layout.brokers[at].leaders);
         let mut came_from = vec![None; self.layout.brokers.len()];
         let mut reached = VecDeque::from([from]);
         while let Some(at) = reached.pop_front() {
@@ -170,7 +189,7 @@ impl LeaderBalancer<'_, '_> {
                     continue;
                 }
                 came_from[to] = Some(at);
-                if self.leaders.should_move(leads(from), leads(to)) {
+                if self.should_move(from, to) {
                     let mut path: Vec<usize> = std::iter::successors(Some(to), |at| came_from[*at]).collect();
                     path.reverse();
                     return Some(path);

@@ -9,6 +9,7 @@
 //! | `cluster` | input and output |
 //! | `layout` | the placement of replicas while a plan is built, and where a replica may move |
 //! | `replicas` | empties a broker; changes the number of replicas; applies an explicit assignment |
+//! | `spread` | spreads each partition over the racks |
 //! | `balance` | evens out bytes and replicas |
 //! | `leaders` | evens out leaderships and their load; takes them from a broker |
 //! | `shares` | each broker's fair share |
@@ -20,6 +21,7 @@
 //! - Its replicas are in as many racks as before, as far as there are active brokers in them; never all in
 //!   one, while there are several.
 //! - A drained broker leads only what no other active broker can lead.
+//! - A leader that the planner chooses is in the most preferred rack that can lead the partition.
 //! - New replicas go only to active brokers that are not cordoned, and fit into their free space in whatever
 //!   order the moves are made.
 //! - Leaderships that were evened out stay where they are in the next plan, also if loads differ a little by
@@ -38,6 +40,7 @@ mod leaders;
 mod order;
 mod replicas;
 mod shares;
+mod spread;
 mod usage;
 
 pub use cluster::{Broker, Cluster, Goal, Move, Obstacle, Partition, PlanError};
@@ -56,9 +59,10 @@ use vltava_model::{NodeId, TopicId};
 pub fn plan(cluster: &Cluster, goal: &Goal) -> Result<Vec<Move>, PlanError> {
     let mut layout = Layout::of(cluster);
     match goal {
-        Goal::Drain(node) => leaders::drain(&mut layout, *node)?,
+        Goal::Drain(nodes) => leaders::drain(&mut layout, nodes)?,
         Goal::Empty(node) => replicas::empty(&mut layout, *node)?,
         Goal::Balance => {
+            spread::repair(&mut layout);
             balance::even_out(&mut layout);
             leaders::even_out(&mut layout);
         }
@@ -79,6 +83,7 @@ fn within(
     let cordoned =
         |it: &Broker| Broker { is_cordoned: it.is_cordoned || !brokers.contains(&it.node), ..it.clone() };
     let part = Cluster {
+        preferred_racks: cluster.preferred_racks.clone(),
         brokers: cluster.brokers.iter().map(cordoned).collect(),
         partitions: cluster.partitions.iter().filter(|it| topics.contains(&it.of.topic)).cloned().collect(),
     };
@@ -87,6 +92,7 @@ fn within(
     for node in holders.difference(brokers) {
         replicas::empty(&mut layout, *node)?;
     }
+    spread::repair(&mut layout);
     balance::even_out(&mut layout);
     leaders::even_out(&mut layout);
     Ok(order::sorted_moves(&layout))

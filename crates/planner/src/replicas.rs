@@ -25,7 +25,7 @@ pub(crate) fn empty(layout: &mut Layout, node: NodeId) -> Result<(), PlanError> 
         let to = layout.place(partition, &others, Some(from))?;
         let was_leader = layout.replicas(partition)[0] == from;
         layout.move_replica(partition, from, to);
-        if was_leader && let Some(leader) = leaders::choose(layout, partition, None) {
+        if was_leader && let Some(leader) = leaders::choose(layout, partition, &[]) {
             layout.lead(partition, leader);
         }
     }
@@ -94,7 +94,7 @@ pub(crate) fn assign(
     Ok(())
 }
 
-fn by_size(layout: &Layout, is_wanted: impl Fn(&Layout, usize) -> bool) -> Vec<usize> {
+pub(crate) fn by_size(layout: &Layout, is_wanted: impl Fn(&Layout, usize) -> bool) -> Vec<usize> {
     let mut partitions: Vec<usize> =
         (0..layout.partitions.len()).filter(|at| is_wanted(layout, *at)).collect();
     partitions.sort_by_key(|at| Reverse(layout.partitions[*at].bytes));

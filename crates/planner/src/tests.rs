@@ -2,6 +2,7 @@
 
 mod examples;
 mod properties;
+mod racks;
 mod repetition;
 mod scale;
 mod table;

@@ -170,7 +170,7 @@ async fn reload_cluster(mover: &Mover<'_>, id: u32) -> CliResult<PlannerInput> {
 }
 
 async fn cordon(admin: &Admin, id: u32, is_cordoned: bool) -> CliResult {
-    Ok(configure(admin, id, &CORDONED_LOG_DIRS, is_cordoned.then_some("*")).await?)
+    Ok(configure(admin, &[id], &CORDONED_LOG_DIRS, is_cordoned.then_some("*")).await?)
 }
 
 #[derive(Serialize)]

@@ -1,25 +1,36 @@
-//! `vltava brokers drain`: a broker leads nothing, and keeps its data, until it is put back.
+//! `vltava brokers drain`: brokers lead nothing, and keep their data, until they are put back.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
-use vltava_client::Admin;
+use vltava_client::{Admin, ClientError};
+use vltava_health::shell;
 use vltava_model::configs::table::DRAINED;
 use vltava_model::{ErrorCode, NodeId};
 use vltava_planner::Goal;
 
-use super::configure;
+use super::{config_target, configure};
 use crate::context::Context;
 use crate::exit::CliResult;
 use crate::moves::plan::{Plan, partitions};
+use crate::moves::planner_input::PlannerInput;
 use crate::moves::{MoveArgs, MoveReport, MoveSummary, Mover};
-use crate::output;
+use crate::output::{self, numbers};
+use crate::text::one_line;
 
-/// Take all leaderships from a broker until it is put back; its data stays
+/// How long a broker may take to apply the metadata that drain it.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Take all leaderships from a broker or a rack until it is put back; its data stays
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   vltava brokers drain 3
   vltava brokers drain 3 --dry-run
+  vltava brokers drain --rack a            all brokers of an availability zone
   vltava brokers drain 3 --undo            let it lead partitions again
 
 Draining copies no data and does not interrupt clients. The broker stays drained across restarts, and \
@@ -27,8 +38,13 @@ leads a partition only if no other in-sync replica can; `vltava brokers list` sh
 a slow or unreliable machine. A restart does not need it, because a graceful shutdown transfers \
 leadership.")]
 pub struct DrainArgs {
-    /// The broker's `node.id`
-    id: u32,
+    /// The `node.id` of each broker
+    #[arg(value_name = "ID", value_delimiter = ',', required_unless_present = "rack")]
+    ids: Vec<u32>,
+
+    /// Select all brokers with this `broker.rack`
+    #[arg(long, value_name = "NAME", conflicts_with = "ids")]
+    rack: Option<String>,
 
     /// Show the new leaders without changing anything
     #[arg(long)]
@@ -43,65 +59,129 @@ pub struct DrainArgs {
     undo: bool,
 }
 
+impl DrainArgs {
+    /// The command that drains the same brokers.
+    fn command(&self) -> String {
+        match &self.rack {
+            Some(rack) => format!("vltava brokers drain --rack {}", shell::word(rack)),
+            None => format!("vltava brokers drain {}", numbers(&self.ids)),
+        }
+    }
+
+    /// The selected brokers, sorted and distinct.
+    fn brokers(&self, input: &PlannerInput) -> CliResult<Vec<u32>> {
+        let ids: BTreeSet<u32> = match &self.rack {
+            Some(rack) => input.brokers_in(rack)?,
+            None => self.ids.iter().map(|id| input.broker(*id).map(|_| *id)).collect::<CliResult<_>>()?,
+        };
+        Ok(ids.into_iter().collect())
+    }
+}
+
 #[derive(Serialize)]
 struct DrainReport {
-    id: u32,
+    /// Set if exactly one broker is drained.
+    id: Option<u32>,
+    ids: Vec<u32>,
+    rack: Option<String>,
     #[serde(flatten)]
     moved: MoveSummary,
 }
 
+impl DrainReport {
+    fn sentence(&self) -> String {
+        let (subject, lead) = match (&self.rack, self.id) {
+            (Some(rack), _) => (format!("Rack {} is", one_line(rack)), "leads"),
+            (None, Some(id)) => (format!("Broker {id} is"), "leads"),
+            (None, None) => (format!("Brokers {} are", numbers(&self.ids)), "lead"),
+        };
+        let count = partitions(self.moved.partitions);
+        match self.moved {
+            MoveSummary { partitions: 0, .. } => format!("{subject} drained and {lead} nothing."),
+            MoveSummary { done: true, .. } => format!("{subject} drained: {count} got another leader."),
+            MoveSummary { .. } => format!("Begun: {count} get another leader."),
+        }
+    }
+}
+
 pub async fn run(args: DrainArgs, context: &Context) -> CliResult {
-    let id = args.id;
+    let command = args.command();
     let flags = MoveArgs { dry_run: args.dry_run, no_wait: args.no_wait, ..MoveArgs::default() };
-    let mut mover = Mover::new(context, &flags, format!("vltava brokers drain {id} --undo"))?
-        .with_wait_command(&format!("vltava brokers drain {id}"));
+    let mut mover = Mover::new(context, &flags, format!("{command} --undo"))?.with_wait_command(&command);
     let mut input = mover.load_cluster().await?;
-    input.broker(id)?;
+    let ids = args.brokers(&input)?;
     if args.undo {
         if !args.dry_run {
-            set_drained(&mover.admin, id, false).await?;
+            set_drained(&mover.admin, &ids, false).await?;
         }
-        input.set_drained(id, false);
+        ids.iter().for_each(|id| input.set_drained(*id, false));
         let plan = Plan::of(&input, &Goal::Leaders)?;
         return mover.execute(&input, plan).await?.print(context);
     }
-    let mut plan = Plan::of(&input, &Goal::Drain(NodeId::new(id)))?;
+    let mut plan = Plan::of(&input, &Goal::Drain(ids.iter().copied().map(NodeId::new).collect()))?;
     mover.show_plan(&mut plan).await?;
     if args.dry_run {
         return MoveReport::Plan(plan).print(context);
     }
     mover.check(&input, &plan, |_| true).await?;
-    // First, so that the controller gives it no leadership meanwhile.
-    set_drained(&mover.admin, id, true).await?;
+    // First, so that the controller gives them no leadership meanwhile.
+    let is_recorded = set_drained(&mover.admin, &ids, true).await?;
     mover.begin(&plan, false).await?;
     let moved = mover.elect_leaders(&plan, None).await?;
-    let undo =
-        format!("  a restart does not end the drain; to put it back: vltava brokers drain {id} --undo\n");
-    output::print(context.format, &DrainReport { id, moved }, |view| match view.moved {
-        MoveSummary { partitions: 0, .. } => format!("Broker {id} is drained and leads nothing.\n{undo}"),
-        MoveSummary { partitions: count, done: true, .. } => {
-            format!("Broker {id} is drained: {} got another leader.\n{undo}", partitions(count))
-        }
-        MoveSummary { partitions: count, .. } => {
-            format!("Begun: {} get another leader.\n{undo}", partitions(count))
-        }
+    if is_recorded && !args.no_wait {
+        wait_for_readers(&mover.admin, &input, &ids).await;
+    }
+    let id = ids.first().copied().filter(|_| ids.len() == 1);
+    output::print(context.format, &DrainReport { id, ids, rack: args.rack, moved }, |report| {
+        format!(
+            "{}\n  a restart does not end the drain; to put it back: {command} --undo\n",
+            report.sentence()
+        )
     })
 }
 
-/// Records in the metadata whether a broker is drained.
-async fn set_drained(admin: &Admin, id: u32, is_drained: bool) -> CliResult {
-    match configure(admin, id, &DRAINED, is_drained.then_some("true")).await {
-        Ok(()) => Ok(()),
+/// Records in the metadata whether brokers are drained. Returns whether the cluster could record it.
+async fn set_drained(admin: &Admin, ids: &[u32], is_drained: bool) -> CliResult<bool> {
+    match configure(admin, ids, &DRAINED, is_drained.then_some("true")).await {
+        Ok(()) => Ok(true),
         // The cluster can't record it before its upgrade is finalized, and release 0.2.0 not at all:
         // leaderships may come back then.
         Err(error) if error.code() == ErrorCode::InvalidConfig => {
             if is_drained {
+                let ids = numbers(ids);
                 eprintln!(
-                    "vltava: leaderships may come back to broker {id}, for instance when others stop: {error}"
+                    "vltava: leaderships may come back to broker {ids}, for instance when others stop: {error}"
                 );
             }
-            Ok(())
+            Ok(false)
         }
         Err(error) => Err(error.into()),
+    }
+}
+
+/// A broker redirects the consumers that read from it as a follower once it knows that it is drained. It may be
+/// drained because it does not respond, so a missing confirmation is only reported.
+async fn wait_for_readers(admin: &Admin, input: &PlannerInput, ids: &[u32]) {
+    let deadline = tokio::time::Instant::now() + CONFIRM_TIMEOUT;
+    let serving = input.cluster.brokers.iter().filter(|broker| broker.is_active && broker.rack.is_some());
+    for id in serving.map(|broker| broker.node.get()).filter(|id| ids.contains(id)) {
+        let cause = match tokio::time::timeout_at(deadline, wait_until_applied(admin, id)).await {
+            Ok(Ok(())) => continue,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "it did not confirm the drain in time".to_owned(),
+        };
+        eprintln!("vltava: consumers may still read from broker {id}: {cause}");
+    }
+}
+
+/// Each broker describes its own configs, from the metadata that it has applied.
+async fn wait_until_applied(admin: &Admin, id: u32) -> Result<(), ClientError> {
+    loop {
+        let described = admin.describe_configs(vec![config_target(&[id])]).await?;
+        let mut entries = described.iter().flat_map(|description| &description.entries);
+        if entries.any(|entry| entry.name == DRAINED.name() && entry.value == "true") {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

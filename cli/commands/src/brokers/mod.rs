@@ -7,12 +7,14 @@ mod unregister;
 
 use clap::{Args, Subcommand};
 use vltava_client::{Admin, ClientError};
+use vltava_model::ErrorCode;
 use vltava_model::configs::ConfigKey;
 use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget};
 
 pub use self::show::state;
 use crate::context::Context;
 use crate::exit::CliResult;
+use crate::output::numbers;
 
 /// Show brokers, empty them, and let them leave
 #[derive(Args, Debug)]
@@ -43,7 +45,7 @@ replica can.")]
         /// The broker's `node.id`
         id: u32,
     },
-    /// Move leadership off a broker, leaving its replicas in place
+    /// Move leadership off a broker or a rack, leaving its replicas in place
     Drain(drain::DrainArgs),
     /// Move all replicas off a broker and remove it from the cluster
     Decommission(decommission::DecommissionArgs),
@@ -58,16 +60,39 @@ impl BrokersArgs {
     }
 }
 
-/// Sets or clears a config of one broker.
-async fn configure(admin: &Admin, id: u32, key: &ConfigKey, value: Option<&str>) -> Result<(), ClientError> {
+/// Sets or clears a config of some brokers, atomically.
+async fn configure(
+    admin: &Admin,
+    ids: &[u32],
+    key: &ConfigKey,
+    value: Option<&str>,
+) -> Result<(), ClientError> {
     let name = key.cluster_name.to_owned();
     let request = AlterConfigsRequest {
-        target: Some(ConfigTarget { resource: ConfigResource::Broker.into(), name: id.to_string() }),
+        target: Some(config_target(ids)),
         clear: if value.is_none() { vec![name.clone()] } else { Vec::new() },
         set: value.map(|value| (name, value.to_owned())).into_iter().collect(),
         validate_only: false,
     };
-    admin.alter_configs(request).await.map(drop)
+    match admin.alter_configs(request.clone()).await {
+        // Controllers up to release 0.3.0 change only one broker per request.
+        Err(error) if error.code() == ErrorCode::InvalidRequest && ids.len() > 1 => {
+            for id in ids {
+                admin
+                    .alter_configs(AlterConfigsRequest {
+                        target: Some(config_target(&[*id])),
+                        ..request.clone()
+                    })
+                    .await?;
+            }
+            Ok(())
+        }
+        result => result.map(drop),
+    }
+}
+
+fn config_target(ids: &[u32]) -> ConfigTarget {
+    ConfigTarget { resource: ConfigResource::Broker.into(), name: numbers(ids) }
 }
 
 pub async fn run(args: BrokersArgs, context: &Context) -> CliResult {

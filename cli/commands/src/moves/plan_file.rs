@@ -97,8 +97,11 @@ mod tests {
             bytes: 10,
             load: 0,
         };
-        let cluster =
-            Cluster { brokers: vec![broker(1), broker(2)], partitions: vec![partition(0), partition(1)] };
+        let cluster = Cluster {
+            brokers: vec![broker(1), broker(2)],
+            partitions: vec![partition(0), partition(1)],
+            ..Cluster::default()
+        };
         let mut input = PlannerInput::of(metadata, &[], Vec::new());
         input.cluster = cluster;
         input

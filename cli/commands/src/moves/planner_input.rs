@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_client::Admin;
+use vltava_client::{Admin, TopicSurvey};
+use vltava_health::topology::Topology;
 use vltava_model::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicPartition};
 use vltava_planner::{Broker, Cluster, Goal, Obstacle, Partition, PlanError};
 use vltava_proto::v1::{
@@ -45,7 +46,18 @@ impl PlannerInput {
         );
         let metadata = metadata?;
         client::check_is_current(metadata.controller_id)?;
-        Ok(Self::of(metadata, &disks?, reassignments))
+        let mut input = Self::of(metadata, &disks?, reassignments);
+        if input.cluster.brokers.iter().any(|broker| broker.rack.is_some()) {
+            let topics = TopicSurvey::default().refresh(admin).await?;
+            input.cluster.preferred_racks = topics
+                .iter()
+                .filter(|topic| !topic.leader_preferred_racks.is_empty())
+                .filter_map(|topic| {
+                    Some((TopicId::from_slice(&topic.topic_id)?, topic.leader_preferred_racks.clone()))
+                })
+                .collect();
+        }
+        Ok(input)
     }
 
     pub fn of(metadata: MetadataResponse, disks: &[BrokerLogDirs], reassignments: Vec<Reassignment>) -> Self {
@@ -155,6 +167,14 @@ impl PlannerInput {
         self.cluster.brokers.iter().find(|broker| broker.node.get() == id).ok_or_else(missing)
     }
 
+    /// # Errors
+    /// When no registered broker is in the rack.
+    pub fn brokers_in(&self, rack: &str) -> CliResult<BTreeSet<u32>> {
+        let racks = self.cluster.brokers.iter().map(|broker| (broker.node.get(), broker.rack.as_deref()));
+        let topology: Topology = racks.collect();
+        topology.nodes_in(rack).cloned().map_err(|error| CliError::new(Failure::NotFound, error.to_string()))
+    }
+
     /// The cluster to plan with. Loads are not evened out while some are unknown: the partitions that the last
     /// plan has moved would seem idle, and be moved again.
     pub fn cluster_for(&self, goal: &Goal) -> Cow<'_, Cluster> {
@@ -236,6 +256,11 @@ impl PlannerInput {
                 format!(
                     "start a broker that has it, or give it more replicas: `vltava topics alter {topic} --replication-factor 2`"
                 ),
+            ),
+            Obstacle::AllReplicasDrained => (
+                obstacle.to_string(),
+                format!("start a broker that has it, spread it over the racks with `vltava rebalance`, or give it more \
+                     replicas: `vltava topics alter {topic} --replication-factor 3`"),
             ),
             Obstacle::Unknown => (obstacle.to_string(), "`vltava topics describe` shows them".to_owned()),
         };

@@ -10,7 +10,7 @@ fn empty(node: u32) -> Goal {
 }
 
 fn drain(node: u32) -> Goal {
-    Goal::Drain(NodeId::new(node))
+    Goal::Drain([NodeId::new(node)].into())
 }
 
 fn replicas(name: &str, count: usize) -> Goal {
@@ -124,7 +124,7 @@ fn a_drained_broker_leads_nothing_that_others_can_lead() {
                   a-2     L x .  10
                   a-3     . . L  10";
     check(&Goal::Leaders, before, "a-0     x L x  0");
-    let refused = refused(&Goal::Drain(NodeId::new(3)), before);
+    let refused = refused(&drain(3), before);
     assert!(refused.ends_with("is on no other active broker than 3"), "{refused}");
 }
 

@@ -55,7 +55,7 @@ pub(super) fn random(seed: u64, brokers: u64, racks: u64, partitions: u64) -> Cl
         }
     };
     let partitions = (0..partitions).map(partition).collect();
-    Cluster { brokers, partitions }
+    Cluster { brokers, partitions, ..Cluster::default() }
 }
 
 fn is_open(broker: &Broker) -> bool {
@@ -125,7 +125,12 @@ proptest! {
         let moves = plan(&cluster, &Goal::Balance).unwrap();
         check_rules(&cluster, &Goal::Balance, &moves);
         let copied: u64 = moves.iter().map(|it| it.bytes).sum();
-        let before = excess(&cluster); let now = excess(&cluster.after(&moves));
+        // Repairing the rack spread is outside the budget.
+        let mut repaired = crate::layout::Layout::of(&cluster);
+        crate::spread::repair(&mut repaired);
+        let copied = copied.saturating_sub(repaired.copied);
+        let before = excess(&cluster.after(&crate::order::sorted_moves(&repaired)));
+        let now = excess(&cluster.after(&moves));
         prop_assert!(copied * 5 <= before * 6, "{copied} bytes copied to get rid of {before}");
         let all: u64 = cluster.partitions.iter().map(|it| it.bytes * it.replicas.len() as u64).sum();
         prop_assert!(now <= before + all / 50, "{now} bytes above even shares instead of {before}");
@@ -148,9 +153,9 @@ proptest! {
             let others = cluster.brokers.iter().filter(|it| it.node != node && it.is_active);
             partition.leader == Some(node) && !others.into_iter().any(|it| partition.replicas.contains(&it.node))
         };
-        match plan(&cluster, &Goal::Drain(node)) {
+        match plan(&cluster, &Goal::Drain([node].into())) {
             Ok(moves) => {
-                check_rules(&cluster, &Goal::Drain(node), &moves);
+                check_rules(&cluster, &Goal::Drain([node].into()), &moves);
                 prop_assert!(moves.iter().all(|it| it.bytes == 0));
                 prop_assert!(cluster.after(&moves).partitions.iter().all(|it| it.leader != Some(node)));
             }

@@ -29,7 +29,11 @@ fn grown(source: &mut Lcg, load_max: u64) -> Cluster {
             load: (weight * load_max) >> 10,
         }
     };
-    Cluster { brokers: (0..5).map(broker).collect(), partitions: (0..450).map(partition).collect() }
+    Cluster {
+        brokers: (0..5).map(broker).collect(),
+        partitions: (0..450).map(partition).collect(),
+        ..Cluster::default()
+    }
 }
 
 /// Sizes and loads differ by up to `percent` either way.

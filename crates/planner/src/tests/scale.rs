@@ -47,6 +47,7 @@ fn cluster() -> Cluster {
         }
     };
     Cluster {
+        preferred_racks: Default::default(),
         brokers: (0..BROKERS).map(broker).collect(),
         partitions: (0..PARTITIONS).map(partition).collect(),
     }

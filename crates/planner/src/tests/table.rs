@@ -62,7 +62,7 @@ pub(super) fn cluster(table: &str) -> Cluster {
         capacity: cell("capacity", at).map_or(1, |text| text.parse().unwrap()),
         free_bytes: cell("room", at).map_or(u64::MAX / 2, |text| text.parse().unwrap()),
     };
-    Cluster { brokers: nodes.iter().enumerate().map(broker).collect(), partitions }
+    Cluster { brokers: nodes.iter().enumerate().map(broker).collect(), partitions, ..Cluster::default() }
 }
 
 /// Compares the moves that reach a goal with a table of them.
