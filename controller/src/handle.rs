@@ -70,6 +70,8 @@ pub struct ControllerMetrics {
     pub leaderless_partitions: usize,
     /// Partitions with fewer in-sync replicas than replicas, without new ones that have not been in sync yet.
     pub under_replicated_partitions: usize,
+    /// Partitions that could be spread more evenly over the racks.
+    pub under_spread_partitions: usize,
     /// Partitions with a reassignment in progress.
     pub reassigning_partitions: usize,
 }
@@ -158,6 +160,7 @@ impl ControllerHandle {
                 .under_replicated_partitions()
                 .filter(is_under_replicated)
                 .count(),
+            under_spread_partitions: image.under_spread_partition_count(),
             reassigning_partitions: image.reassigning_partitions().count(),
         }
     }

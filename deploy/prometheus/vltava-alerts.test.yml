@@ -102,6 +102,18 @@ tests:
           - {labels: 'ALERTS{alertname="VltavaPartitionsUnderReplicated", alertstate="firing", severity="warning"}', value: 1}
           - {labels: 'ALERTS{alertname="VltavaBrokerFenced", alertstate="firing", severity="warning"}', value: 1}
 
+  - name: partitions that stay in too few racks
+    interval: 1m
+    input_series:
+      - {series: 'vltava_controller_active{instance="a"}', values: "1x60"}
+      - {series: 'vltava_controller_under_spread_partitions{instance="a"}', values: "0x10 4x50"}
+    promql_expr_test:
+      - {eval_time: 30m, expr: 'ALERTS{alertstate="firing"}'}
+      - eval_time: 45m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaPartitionsUnderSpread", alertstate="firing", severity="warning"}', value: 1}
+
   - name: a disk that fails
     interval: 1m
     input_series:

@@ -38,6 +38,16 @@ groups:
             Another failure can block writes. `vltava cluster health` shows which broker is missing. If all are running,
             look for a slow or full disk and check the logs.
 
+      - alert: VltavaPartitionsUnderSpread
+        expr: max by (cluster) (vltava_controller_under_spread_partitions * vltava_controller_active) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Partitions with too many replicas in one rack: {{ $value }}"
+          description: >-
+            The loss of one rack can block writes. `vltava cluster health` names the partitions, and `vltava rebalance`
+            spreads them.
+
       - alert: VltavaBrokerFenced
         expr: >-
           max by (cluster) (

@@ -54,6 +54,11 @@ pub fn controller(controller: &ControllerHandle) -> Vec<Sample> {
             metrics.under_replicated_partitions,
         ),
         count(
+            "vltava_controller_under_spread_partitions",
+            "Partitions that could be spread more evenly over the racks.",
+            metrics.under_spread_partitions,
+        ),
+        count(
             "vltava_controller_reassigned_partitions",
             "Partitions that are being reassigned.",
             metrics.reassigning_partitions,

@@ -1,18 +1,20 @@
 //! `vltava cluster health`: whether clients can work, how many more nodes may fail, what to do; and whether
-//! one node may stop now.
+//! some nodes may stop now.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
 use tokio::time::Instant;
 use vltava_client::{Admin, TopicSurvey};
-use vltava_health::stop::{Obstacle, PausePolicy, StopCheck, UnknownNode};
-use vltava_health::{ClusterSnapshot, Count, Health, Problem, State};
+use vltava_health::stop::{Obstacle, PausePolicy, StopCheck};
+use vltava_health::{ClusterSnapshot, Count, Health, Problem, State, named_nodes};
 
 use crate::client;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
 use crate::output;
+use crate::text::one_line;
 
 /// The time for one request, and the pause between two rounds of requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,13 +27,14 @@ Examples:
   vltava cluster health
   vltava cluster health --wait --timeout 5m && ./deploy.sh
   vltava cluster health --before-stop 2 --wait && ssh node2 systemctl restart vltava
+  vltava cluster health --before-stop --rack eu-central-1a
   vltava cluster health --output json | jq -r '.problems[].what'
 
 Checks controllers, brokers, replicas, log directories and free disk space. The exit code is 0 if the \
 cluster is healthy and 1 otherwise. Warnings do not affect it.
 
-With --before-stop, exit code 0 means that the node can be stopped: the controllers keep their quorum, and \
-each of its partitions has min.insync.replicas other replicas in sync.")]
+With --before-stop, exit code 0 means that the nodes can be stopped together: the controllers keep their \
+quorum, and every partition still satisfies min.insync.replicas and min.insync.racks.")]
 pub struct HealthArgs {
     /// Wait until the cluster is healthy or --timeout expires
     #[arg(long)]
@@ -41,9 +44,13 @@ pub struct HealthArgs {
     #[arg(long, value_name = "COUNT", conflicts_with = "before_stop")]
     brokers: Option<usize>,
 
-    /// Check whether it is safe to stop this node; with --wait, wait until it is
-    #[arg(long, value_name = "ID")]
-    before_stop: Option<u32>,
+    /// Check whether it is safe to stop these nodes together; with --wait, wait until it is
+    #[arg(long, value_name = "ID", num_args = 0.., value_delimiter = ',')]
+    before_stop: Option<Vec<u32>>,
+
+    /// With --before-stop, check all nodes with this `broker.rack`
+    #[arg(long, value_name = "NAME", requires = "before_stop")]
+    rack: Option<String>,
 
     /// Accept downtime for partitions without a spare replica, and for a quorum of one or two controllers
     #[arg(long, requires = "before_stop")]
@@ -51,8 +58,8 @@ pub struct HealthArgs {
 }
 
 pub async fn run(args: HealthArgs, context: &Context) -> CliResult {
-    match args.before_stop {
-        Some(node) => before_stop(node, &args, context).await,
+    match &args.before_stop {
+        Some(nodes) => before_stop(&nodes.iter().copied().collect(), &args, context).await,
         None => health(&args, context).await,
     }
 }
@@ -76,17 +83,28 @@ async fn health(args: &HealthArgs, context: &Context) -> CliResult {
     end(verdict, health.problems.iter())
 }
 
-async fn before_stop(node: u32, args: &HealthArgs, context: &Context) -> CliResult {
+async fn before_stop(nodes: &BTreeSet<u32>, args: &HealthArgs, context: &Context) -> CliResult {
+    let subject = match (&args.rack, nodes.is_empty()) {
+        (Some(rack), true) => format!("rack {}", one_line(rack)),
+        (None, false) => named_nodes("node", nodes),
+        _ => return Err(CliError::new(Failure::Usage, "--before-stop needs either node ids or --rack NAME")),
+    };
     let pauses = if args.accept_pauses { PausePolicy::Accept } else { PausePolicy::Refuse };
-    let stop = evaluate_cluster(args, context, &format!("waiting until node {node} may stop"), |snapshot| {
-        let unknown = |error: UnknownNode| CliError::new(Failure::NotFound, error.to_string());
-        let stop = StopCheck::of(snapshot, node, pauses).map_err(unknown)?;
+    let stop = evaluate_cluster(args, context, &format!("waiting until {subject} may stop"), |snapshot| {
+        let stop = match &args.rack {
+            Some(rack) => StopCheck::of_rack(snapshot, rack, pauses).map_err(not_found)?,
+            None => StopCheck::of(snapshot, nodes, pauses).map_err(not_found)?,
+        };
         let reason = stop.obstacles.first().filter(|_| stop.may_pass()).map(|it| it.problem.what.clone());
         Ok((stop, reason))
     })
     .await?;
     output::print(context.format, &stop, stop_table)?;
-    end(&format!("node {node} may not stop now"), stop.obstacles.iter().map(|obstacle| &obstacle.problem))
+    end(&format!("{subject} may not stop now"), stop.obstacles.iter().map(|obstacle| &obstacle.problem))
+}
+
+fn not_found(error: impl ToString) -> CliError {
+    CliError::new(Failure::NotFound, error.to_string())
 }
 
 /// Evaluates a snapshot of the cluster. With `--wait` this is repeated until `evaluate` returns no reason to
@@ -137,6 +155,9 @@ fn table(health: &Health) -> String {
         State::Unknown => "It is not known whether the cluster is healthy.\n",
     };
     let mut text = format!("{verdict}  {}\n  {}\n", health.clients, health.redundancy);
+    if let Some(racks) = &health.racks {
+        text.push_str(&format!("  {}\n", one_line(&racks.summary)));
+    }
     let controller = match health.active_controller {
         Some(id) => format!(", controller {id} is active"),
         None => String::new(),
@@ -163,7 +184,9 @@ fn table(health: &Health) -> String {
 
 fn stop_table(stop: &StopCheck) -> String {
     let verdict = if stop.may_stop { "may stop now" } else { "may NOT stop now" };
-    let mut text = format!("Node {} {verdict}.\n", stop.node);
+    let subject =
+        if stop.nodes.is_empty() { "The rack".to_owned() } else { named_nodes("Node", &stop.nodes) };
+    let mut text = format!("{subject} {verdict}.\n");
     let problems = |of: &[Obstacle]| of.iter().map(|it| it.problem.clone()).collect::<Vec<_>>();
     problems(&stop.obstacles).iter().for_each(|problem| add(&mut text, "", problem));
     problems(&stop.pauses).iter().for_each(|problem| add(&mut text, "Until it is back: ", problem));
@@ -192,6 +215,7 @@ mod tests {
             clients: "clients can work".into(),
             nodes_that_may_fail: Some(1),
             redundancy: "one more node may fail".into(),
+            racks: None,
             active_controller: Some(1),
             controllers: count(3, 3),
             brokers: count(3, 2),
@@ -256,7 +280,13 @@ Warning: broker 3 is old
     #[test]
     fn the_answer_about_a_stop_names_the_obstacles() {
         let obstacle = Obstacle { problem: problem("broker 2 is gone"), passes: true };
-        let mut stop = StopCheck { node: 1, may_stop: false, obstacles: vec![obstacle], pauses: Vec::new() };
+        let mut stop = StopCheck {
+            node: Some(1),
+            nodes: [1].into(),
+            may_stop: false,
+            obstacles: vec![obstacle],
+            pauses: Vec::new(),
+        };
         assert_eq!(stop_table(&stop), "Node 1 may NOT stop now.\n\nbroker 2 is gone\n  -> start it\n");
         std::mem::swap(&mut stop.obstacles, &mut stop.pauses);
         stop.may_stop = true;

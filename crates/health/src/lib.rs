@@ -8,9 +8,10 @@
 //! | `quorum` | which controllers can vote |
 //! | `brokers` | which brokers and log directories serve |
 //! | `partitions` | which partitions take reads and writes, and how many replicas they have to tolerance |
+//! | `racks`, [`topology`] | whether a whole rack may fail; which nodes it has |
 //! | `restores` | which topics are closed by an unfinished restore |
 //! | `warnings` | what will become a problem |
-//! | [`stop`] | whether one node may stop now |
+//! | [`stop`] | whether some nodes may stop now |
 //! | [`moves`] | which replicas are being reassigned |
 //! | [`overview`] | what is busy, lags or is running out |
 //! | [`permissions`], [`shell`] | what the user may see; the commands that remedies suggest |
@@ -21,6 +22,7 @@ pub mod overview;
 mod partitions;
 pub mod permissions;
 mod quorum;
+mod racks;
 mod restores;
 pub mod shell;
 mod snapshot;
@@ -30,6 +32,7 @@ mod warnings;
 
 use std::collections::BTreeSet;
 
+pub use racks::{Rack, RackHealth};
 pub use restores::is_restoring;
 use serde::Serialize;
 pub use snapshot::ClusterSnapshot;
@@ -61,6 +64,8 @@ pub struct Health {
     pub nodes_that_may_fail: Option<usize>,
     /// `nodes_that_may_fail` in words, with the reason for the limit.
     pub redundancy: String,
+    /// Whether a whole rack may fail; `None` if no node has a rack.
+    pub racks: Option<RackHealth>,
     /// `node.id`.
     pub active_controller: Option<u32>,
     /// Voters. One that can't vote is not healthy.
@@ -159,7 +164,8 @@ impl Health {
     }
 
     pub fn of(snapshot: &ClusterSnapshot) -> Self {
-        let mut problems = Vec::new();
+        let mut problems = racks::outages(snapshot);
+        let broker_racks = snapshot.broker_racks();
         let quorum = value_or_problem(&snapshot.quorum, "controllers", &mut problems).map(quorum::Quorum::of);
         problems.extend(quorum.iter().flat_map(quorum::Quorum::problems));
         let active_controller = quorum.as_ref().and_then(|quorum| quorum.leader);
@@ -172,7 +178,7 @@ impl Health {
         let directories = value_or_problem(&snapshot.disks, "log directories", &mut others)
             .map(|disks| brokers::check_directories(disks, &snapshot.leaders(), &mut others));
         let partitions = value_or_problem(&snapshot.topics, "partitions", &mut others)
-            .map(|topics| partitions::Partitions::of(topics, &snapshot.moves));
+            .map(|topics| partitions::Partitions::of(topics, &snapshot.moves, broker_racks.as_ref()));
         others.extend(partitions.iter().flat_map(|partitions| partitions.problems(&unavailable)));
         others.extend(snapshot.topics.as_ref().ok().and_then(|topics| restores::problem(topics)));
         // Without an active controller other requests fail as well: its absence is reported already.
@@ -188,6 +194,7 @@ impl Health {
             clients: clients(partitions.as_ref(), &problems),
             nodes_that_may_fail: tolerance.as_ref().map(|tolerance| tolerance.nodes),
             redundancy: redundancy(tolerance.as_ref()),
+            racks: RackHealth::of(snapshot, quorum.as_ref(), partitions.as_ref()),
             active_controller,
             controllers: quorum.as_ref().map(quorum::Quorum::count),
             brokers,
@@ -279,7 +286,7 @@ fn redundancy(tolerance: Option<&FaultTolerance>) -> String {
 }
 
 /// `broker 3`, `brokers 2 and 3`.
-fn named_nodes(what: &str, nodes: &BTreeSet<u32>) -> String {
+pub fn named_nodes(what: &str, nodes: &BTreeSet<u32>) -> String {
     let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     match ids.as_slice() {
         [one] => format!("{what} {one}"),

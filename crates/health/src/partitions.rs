@@ -1,12 +1,16 @@
 //! Which partitions take reads and writes, and how many replicas in sync each has to spare.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use vltava_model::NodeId;
+use vltava_model::racks::{BrokerRacks, MinInsync};
 use vltava_proto::v1::{PartitionDescription, TopicDescription};
 
 use super::{Count, FaultTolerance, Problem, named_nodes, some_of};
 use crate::moves::Moves;
+
+static NO_RACKS: BrokerRacks = BrokerRacks::NONE;
 
 /// A partition with what its health depends on.
 pub(super) struct Partition<'a> {
@@ -17,9 +21,9 @@ pub(super) struct Partition<'a> {
     pub in_sync: &'a [u32],
     /// The replicas that are not in sync, without those that still copy the partition for the first time.
     pub missing: Vec<u32>,
-    /// `min.insync.replicas`, as far as the partition has so many replicas: with fewer in sync it takes no
-    /// records with `acks=all`.
-    pub needed: usize,
+    /// With a smaller ISR it rejects writes with `acks=all`.
+    min_insync: MinInsync,
+    racks: &'a BrokerRacks,
     pub expected_in_sync: usize,
     is_damaged: bool,
 }
@@ -31,15 +35,23 @@ impl fmt::Display for Partition<'_> {
 }
 
 impl<'a> Partition<'a> {
-    fn of(topic: &'a TopicDescription, partition: &'a PartitionDescription, moves: &Moves) -> Option<Self> {
+    fn of(
+        topic: &'a TopicDescription,
+        partition: &'a PartitionDescription,
+        moves: &Moves,
+        racks: Option<&'a BrokerRacks>,
+    ) -> Option<Self> {
         let metadata = partition.metadata.as_ref()?;
         let countable = moves.countable_replicas(&topic.name, metadata);
+        // Unknown racks are reported as a problem of their own, and must not look like a single rack.
+        let min_racks = racks.and(topic.min_insync_racks).unwrap_or(1);
         Some(Self {
             topic: &topic.name,
             index: metadata.partition,
             has_leader: metadata.leader.is_some(),
             missing: moves.behind(&topic.name, metadata),
-            needed: countable.min(topic.min_insync_replicas.unwrap_or(1) as usize).max(1),
+            min_insync: MinInsync::new(topic.min_insync_replicas.unwrap_or(1), min_racks, countable),
+            racks: racks.unwrap_or(&NO_RACKS),
             expected_in_sync: moves.expected_in_sync(&topic.name, metadata),
             is_damaged: !partition.damaged_replicas.is_empty(),
             in_sync: &metadata.isr,
@@ -47,10 +59,45 @@ impl<'a> Partition<'a> {
     }
 
     fn is_writable(&self) -> bool {
-        self.has_leader && self.in_sync.len() >= self.needed
+        self.has_leader && self.is_enough_without(&BTreeSet::new())
     }
 
-    fn is_complete(&self) -> bool {
+    fn is_enough_without(&self, nodes: &BTreeSet<u32>) -> bool {
+        let left = self.in_sync.iter().filter(|node| !nodes.contains(node));
+        self.min_insync.is_met_by(left.copied().map(NodeId::new), self.racks)
+    }
+
+    /// Whether losing these nodes would leave it with too few in-sync replicas or racks.
+    pub fn depends_on(&self, nodes: &BTreeSet<u32>) -> bool {
+        self.in_sync.iter().any(|node| nodes.contains(node)) && !self.is_enough_without(nodes)
+    }
+
+    pub fn has_spare_replica(&self) -> bool {
+        self.in_sync.len() > self.min_insync.replicas
+    }
+
+    fn lacks_replicas(&self) -> bool {
+        self.in_sync.len() < self.min_insync.replicas
+    }
+
+    /// How many brokers a writable partition may lose, whichever they are.
+    fn spare_brokers(&self) -> usize {
+        let spare_replicas = self.in_sync.len() - self.min_insync.replicas;
+        if self.min_insync.racks <= 1 {
+            return spare_replicas;
+        }
+        let mut by_rack: BTreeMap<Option<&str>, usize> = BTreeMap::new();
+        for node in self.in_sync {
+            *by_rack.entry(self.racks.of(NodeId::new(*node))).or_default() += 1;
+        }
+        // In the worst case the failures hit the racks with the fewest replicas.
+        let mut sizes: Vec<usize> = by_rack.into_values().collect();
+        sizes.sort_unstable();
+        let fatal: usize = sizes.iter().rev().skip(self.min_insync.racks - 1).sum();
+        spare_replicas.min(fatal.saturating_sub(1))
+    }
+
+    pub fn is_complete(&self) -> bool {
         self.in_sync.len() >= self.expected_in_sync
     }
 }
@@ -59,9 +106,9 @@ impl<'a> Partition<'a> {
 pub(super) struct Partitions<'a>(Vec<Partition<'a>>);
 
 impl<'a> Partitions<'a> {
-    pub fn of(topics: &'a [TopicDescription], moves: &Moves) -> Self {
+    pub fn of(topics: &'a [TopicDescription], moves: &Moves, racks: Option<&'a BrokerRacks>) -> Self {
         let named = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |at| (topic, at)));
-        Self(named.filter_map(|(topic, partition)| Partition::of(topic, partition, moves)).collect())
+        Self(named.filter_map(|(topic, partition)| Partition::of(topic, partition, moves, racks)).collect())
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Partition<'a>> {
@@ -80,15 +127,15 @@ impl<'a> Partitions<'a> {
     /// How many brokers may fail, whichever they are, before a partition that takes writes has too few
     /// replicas in sync.
     pub fn tolerance(&self) -> Option<FaultTolerance> {
-        let spare = |it: &Partition<'_>| it.in_sync.len() - it.needed;
         let writable = || self.0.iter().filter(|partition| partition.is_writable());
-        let nodes = writable().map(spare).min()?;
-        let tight: Vec<_> = writable().filter(|it| spare(it) == nodes).collect();
+        let nodes = writable().map(Partition::spare_brokers).min()?;
+        let tight: Vec<_> = writable().filter(|it| it.spare_brokers() == nodes).collect();
         let need = if tight.len() == 1 { "needs" } else { "need" };
-        Some(FaultTolerance {
-            nodes,
-            limit: format!("{} {need} each replica that is in sync", some_of(&tight)),
-        })
+        let what = match tight.iter().any(|it| it.has_spare_replica()) {
+            true => "the only in-sync replica of a rack for min.insync.racks",
+            false => "each replica that is in sync",
+        };
+        Some(FaultTolerance { nodes, limit: format!("{} {need} {what}", some_of(&tight)) })
     }
 
     /// `unavailable` are the brokers that do not serve: they are reported as problems of their own, and here
@@ -106,7 +153,7 @@ impl<'a> Partitions<'a> {
                 cause.remedy("`vltava topics describe` names the brokers that hold them: see their logs. If all replicas of a tiered partition are lost, run `vltava store recover`");
             problems.push(Problem::refusing("leaderless", what, remedy));
         }
-        let refusing = select(&|it| it.has_leader && !it.is_writable());
+        let refusing = select(&|it| it.has_leader && it.lacks_replicas());
         if !refusing.is_empty() {
             let cause = Cause::of(&refusing, unavailable);
             let what = format!(
@@ -118,6 +165,20 @@ impl<'a> Partitions<'a> {
             let remedy =
                 cause.remedy("see the logs of the brokers that hold them: they say why they do not follow");
             problems.push(Problem::refusing("under-min-isr", what, remedy));
+        }
+        let in_few_racks = select(&|it| it.has_leader && !it.lacks_replicas() && !it.is_writable());
+        if !in_few_racks.is_empty() {
+            let cause = Cause::of(&in_few_racks, unavailable);
+            let what = format!(
+                "partitions whose in-sync replicas span fewer racks than min.insync.racks reject writes with \
+                 acks=all{}: {}",
+                cause.since(),
+                cause.names
+            );
+            let remedy = cause
+                .remedy("check the links between the racks, and each broker.rack in `vltava brokers list`");
+            let remedy = format!("{remedy}; if the rack is lost, lower min.insync.racks");
+            problems.push(Problem::refusing("under-min-racks", what, remedy));
         }
         let behind = select(&|it| it.is_writable() && !it.is_complete());
         if !behind.is_empty() {

@@ -77,6 +77,15 @@ impl Quorum {
         self.voters.iter().filter(|voter| voter.fault.is_none()).map(|voter| voter.id)
     }
 
+    /// Says how few voters would be left, if losing these nodes would leave no majority.
+    pub fn shortfall_without(&self, nodes: &BTreeSet<u32>) -> Option<String> {
+        let Count { all, healthy } = self.count();
+        let needed = self.majority();
+        let left = self.healthy_voters().filter(|voter| !nodes.contains(voter)).count();
+        (left < healthy && left < needed)
+            .then(|| format!("{left} of {all} controllers would be left, and {needed} are needed"))
+    }
+
     /// How many controllers may fail before the quorum has no majority.
     pub fn tolerance(&self) -> Option<FaultTolerance> {
         let (all, working, needed) = (self.voters.len(), self.healthy_voters().count(), self.majority());

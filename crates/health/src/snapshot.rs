@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use vltava_client::{Admin, ClientError, TopicSurvey};
 use vltava_model::access::AclOperation;
+use vltava_model::racks::BrokerRacks;
 use vltava_proto::v1::{
     BrokerCondition, BrokerLogDirs, BrokerState, ConfigResource, ConfigTarget, DescribeClusterResponse,
     DescribeLogDirsRequest, DescribeQuorumResponse, PartitionMetadata, TopicDescription,
@@ -13,6 +14,7 @@ use vltava_proto::v1::{
 
 use crate::moves::Moves;
 use crate::permissions::{Decision, Resource};
+use crate::topology::broker_racks;
 
 /// The replication factors of the internal topics, and their default. The topics are created with fewer
 /// replicas on fewer brokers.
@@ -95,6 +97,11 @@ impl ClusterSnapshot {
         let brokers = self.cluster.iter().flat_map(|cluster| &cluster.brokers);
         let is_unavailable = |state| state != BrokerState::Active;
         brokers.filter(|broker| is_unavailable(broker.state())).map(|broker| broker.node_id).collect()
+    }
+
+    /// `None` if the brokers could not be listed.
+    pub(super) fn broker_racks(&self) -> Option<BrokerRacks> {
+        self.cluster.as_ref().ok().map(|cluster| broker_racks(&cluster.brokers))
     }
 
     /// The largest number of replicas of a partition.

@@ -1,4 +1,4 @@
-//! Whether a node may stop now, so that clients notice nothing.
+//! Whether some nodes may stop together now, so that clients notice nothing.
 
 use std::collections::BTreeSet;
 
@@ -6,14 +6,19 @@ use serde::Serialize;
 use vltava_client::ClientError;
 use vltava_proto::v1::BrokerState;
 
-use super::partitions::{Partition, Partitions};
+use super::partitions::Partitions;
 use super::quorum::Quorum;
+use super::topology::{Topology, UnknownRack};
 use super::{ClusterSnapshot, Problem, some_of};
+
+/// The kind of an obstacle that stopping the nodes one at a time avoids. No [`PausePolicy`] accepts it.
+const TOO_MANY_NODES: &str = "too-many-nodes";
 
 #[derive(Serialize, PartialEq, Debug)]
 pub struct StopCheck {
-    /// `node.id`.
-    pub node: u32,
+    /// The `node.id`, if exactly one node is to stop.
+    pub node: Option<u32>,
+    pub nodes: BTreeSet<u32>,
     pub may_stop: bool,
     pub obstacles: Vec<Obstacle>,
     /// What will pause until the node is back, accepted by [`PausePolicy::Accept`].
@@ -46,20 +51,53 @@ pub enum PausePolicy {
 }
 
 impl StopCheck {
+    /// Checks all brokers and controllers of a rack.
+    ///
+    /// # Errors
+    /// When there is no such rack.
+    pub fn of_rack(snapshot: &ClusterSnapshot, rack: &str, pauses: PausePolicy) -> Result<Self, UnknownRack> {
+        let topology = Topology::of(snapshot);
+        let nodes = match topology.nodes_in(rack) {
+            Ok(nodes) => nodes.clone(),
+            // The rack may exist, and the failed request becomes an obstacle.
+            Err(_) if snapshot.cluster.is_err() || snapshot.quorum.is_err() => BTreeSet::new(),
+            Err(error) => return Err(error),
+        };
+        let mut check = Self::evaluate(snapshot, &nodes, pauses);
+        // Nodes without a rack may be in this one.
+        if check.may_stop
+            && let Some(problem) = super::racks::missing(&topology)
+            && !Self::evaluate(snapshot, &(&nodes | &topology.unplaced), pauses).may_stop
+        {
+            check.obstacles.push(permanent(problem));
+            check.may_stop = false;
+        }
+        Ok(check)
+    }
+
     /// # Errors
     /// When there is no such node.
-    pub fn of(snapshot: &ClusterSnapshot, node: u32, pauses: PausePolicy) -> Result<Self, UnknownNode> {
-        if is_unknown_node(snapshot, node) {
-            return Err(UnknownNode(node));
+    pub fn of(
+        snapshot: &ClusterSnapshot,
+        nodes: &BTreeSet<u32>,
+        pauses: PausePolicy,
+    ) -> Result<Self, UnknownNode> {
+        match nodes.iter().find(|node| is_unknown_node(snapshot, **node)) {
+            Some(node) => Err(UnknownNode(*node)),
+            None => Ok(Self::evaluate(snapshot, nodes, pauses)),
         }
+    }
+
+    fn evaluate(snapshot: &ClusterSnapshot, nodes: &BTreeSet<u32>, pauses: PausePolicy) -> Self {
+        let racks = snapshot.broker_racks();
         let mut obstacles = Vec::new();
         match &snapshot.quorum {
-            Ok(quorum) => obstacles.extend(quorum_obstacle(&Quorum::of(quorum), node)),
+            Ok(quorum) => obstacles.extend(quorum_obstacle(&Quorum::of(quorum), nodes)),
             Err(error) => obstacles.push(unknown("controllers", error)),
         }
         match &snapshot.cluster {
             Ok(cluster) => {
-                let others = cluster.brokers.iter().filter(|broker| broker.node_id != node);
+                let others = cluster.brokers.iter().filter(|broker| !nodes.contains(&broker.node_id));
                 let stopping = others.filter(|broker| broker.state() == BrokerState::ShuttingDown);
                 obstacles.extend(stopping.map(|broker| {
                     let what = format!("broker {} is stopping", broker.node_id);
@@ -69,14 +107,15 @@ impl StopCheck {
             Err(error) => obstacles.push(unknown("brokers", error)),
         }
         match &snapshot.topics {
-            Ok(topics) => {
-                obstacles.extend(partition_obstacles(&Partitions::of(topics, &snapshot.moves), node))
-            }
+            Ok(topics) => obstacles
+                .extend(partition_obstacles(&Partitions::of(topics, &snapshot.moves, racks.as_ref()), nodes)),
             Err(error) => obstacles.push(unknown("partitions", error)),
         }
-        let (obstacles, pauses): (Vec<_>, Vec<_>) =
-            obstacles.into_iter().partition(|it| it.passes || pauses == PausePolicy::Refuse);
-        Ok(Self { node, may_stop: obstacles.is_empty(), obstacles, pauses })
+        let (obstacles, pauses): (Vec<_>, Vec<_>) = obstacles
+            .into_iter()
+            .partition(|it| it.passes || it.problem.kind == TOO_MANY_NODES || pauses == PausePolicy::Refuse);
+        let node = nodes.first().copied().filter(|_| nodes.len() == 1);
+        Self { node, nodes: nodes.clone(), may_stop: obstacles.is_empty(), obstacles, pauses }
     }
 
     /// Whether waiting may remove all obstacles.
@@ -98,6 +137,10 @@ fn temporary(problem: Problem) -> Obstacle {
     Obstacle { problem, passes: true }
 }
 
+fn permanent(problem: Problem) -> Obstacle {
+    Obstacle { problem, passes: false }
+}
+
 /// A part of the cluster that could not be examined: it may have an obstacle. Waiting does not help who lacks
 /// the permission to see it.
 fn unknown(what: &str, error: &ClientError) -> Obstacle {
@@ -105,7 +148,7 @@ fn unknown(what: &str, error: &ClientError) -> Obstacle {
     Obstacle { passes: problem.kind != super::FORBIDDEN, problem }
 }
 
-fn quorum_obstacle(quorum: &Quorum, node: u32) -> Option<Obstacle> {
+fn quorum_obstacle(quorum: &Quorum, nodes: &BTreeSet<u32>) -> Option<Obstacle> {
     let (count, needed) = (quorum.count(), quorum.majority());
     if quorum.leader.is_none() {
         let what = "no controller is active";
@@ -115,13 +158,12 @@ fn quorum_obstacle(quorum: &Quorum, node: u32) -> Option<Obstacle> {
             "`vltava quorum describe` shows which are missing",
         )));
     }
-    let votes = quorum.healthy_voters().any(|voter| voter == node);
-    let left = count.healthy - usize::from(votes);
-    if !votes || left >= needed {
-        return None;
-    }
-    let what = format!("{left} of {} controllers would be left, and {needed} are needed", count.all);
+    let what = quorum.shortfall_without(nodes)?;
     let is_complete = count.healthy == count.all;
+    if is_complete && count.all > needed {
+        let remedy = "stop fewer nodes at a time, or spread the voters over three racks";
+        return Some(permanent(Problem::refusing(TOO_MANY_NODES, what, remedy)));
+    }
     let remedy = match is_complete {
         true => "have three controllers or more: `vltava quorum add ID@HOST:PORT`",
         false => "start the others first, or fix what keeps them from voting: `vltava cluster health`",
@@ -129,10 +171,13 @@ fn quorum_obstacle(quorum: &Quorum, node: u32) -> Option<Obstacle> {
     Some(Obstacle { problem: Problem::refusing("quorum", what, remedy), passes: !is_complete })
 }
 
-fn partition_obstacles(partitions: &Partitions<'_>, node: u32) -> Vec<Obstacle> {
-    let needs = |it: &&Partition<'_>| it.in_sync.contains(&node) && it.in_sync.len() <= it.needed;
+fn partition_obstacles(partitions: &Partitions<'_>, nodes: &BTreeSet<u32>) -> Vec<Obstacle> {
     let (complete, incomplete): (Vec<_>, Vec<_>) =
-        partitions.iter().filter(needs).partition(|it| it.in_sync.len() >= it.expected_in_sync);
+        partitions.iter().filter(|it| it.depends_on(nodes)).partition(|it| it.is_complete());
+    let (unavoidable, avoidable): (Vec<_>, Vec<_>) =
+        complete.into_iter().partition(|it| nodes.iter().any(|node| it.depends_on(&BTreeSet::from([*node]))));
+    let (without_spare_rack, without_spare_replica): (Vec<_>, Vec<_>) =
+        unavoidable.into_iter().partition(|it| it.has_spare_replica());
     let mut obstacles = Vec::new();
     if !incomplete.is_empty() {
         let what = format!("partitions would have too few replicas in sync: {}", some_of(&incomplete));
@@ -140,11 +185,25 @@ fn partition_obstacles(partitions: &Partitions<'_>, node: u32) -> Vec<Obstacle> 
             "wait until their other replicas are in sync: `vltava cluster health` says what keeps them";
         obstacles.push(temporary(Problem::refusing("under-min-isr", what, remedy)));
     }
-    if !complete.is_empty() {
+    if !avoidable.is_empty() {
+        let what =
+            format!("partitions have too few replicas or racks without these nodes: {}", some_of(&avoidable));
+        let remedy = "stop fewer nodes at a time, or spread the replicas over more racks: `vltava rebalance`";
+        obstacles.push(permanent(Problem::refusing(TOO_MANY_NODES, what, remedy)));
+    }
+    if !without_spare_rack.is_empty() {
+        let what = format!(
+            "partitions would be in sync in fewer racks than min.insync.racks: {}",
+            some_of(&without_spare_rack)
+        );
+        let remedy = "give them a replica in another rack, or let them pause: `--accept-pauses`";
+        obstacles.push(permanent(Problem::refusing("min-insync-racks", what, remedy)));
+    }
+    if !without_spare_replica.is_empty() {
         let what = format!(
             "partitions reject writes whenever one of their brokers stops, as min.insync.replicas is the \
              number of their replicas: {}",
-            some_of(&complete)
+            some_of(&without_spare_replica)
         );
         let remedy = "give them another replica (`vltava topics alter NAME --replication-factor 3`), or let them pause: \
                       `--accept-pauses`";

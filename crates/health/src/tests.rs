@@ -1,5 +1,7 @@
 //! Clusters as they are asked about, and what is said of them.
 
+mod racks;
+
 use std::sync::Arc;
 
 use vltava_proto::status;
@@ -150,7 +152,7 @@ fn a_controller_whose_disk_was_replaced_has_no_vote_until_it_is_given_one() {
 #[test]
 fn a_node_may_stop_as_long_as_clients_do_not_notice() {
     let stop = |node, change: fn(&mut ClusterSnapshot), pauses| {
-        let stop = StopCheck::of(&snapshot_with(change), node, pauses).unwrap();
+        let stop = StopCheck::of(&snapshot_with(change), &BTreeSet::from([node]), pauses).unwrap();
         assert_eq!(stop.may_stop, stop.obstacles.is_empty());
         let obstacles: Vec<_> = stop.obstacles.iter().map(|it| it.problem.clone()).collect();
         (kinds(&obstacles), stop.may_pass())
@@ -185,7 +187,7 @@ fn a_node_may_stop_as_long_as_clients_do_not_notice() {
         snapshot.topics = Err(ClientError::new(ErrorCode::ClusterAuthorizationFailed, "no"));
     };
     assert_eq!(stop(1, secret, refused), (FORBIDDEN.into(), false));
-    assert!(StopCheck::of(&well(), 4, refused).is_err());
+    assert!(StopCheck::of(&well(), &[4].into(), refused).is_err());
 }
 
 #[test]

@@ -51,6 +51,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
             warnings.extend(topics_without_spare_replica(brokers, topics, &snapshot.moves));
         }
     }
+    warnings.extend(crate::racks::warnings(snapshot));
     warnings.extend(blocked_moves(&snapshot.moves));
     warnings.extend(abandoned_groups(&snapshot.conditions));
     warnings.extend(unwritten_dead_letters(&snapshot.conditions));

@@ -17,6 +17,19 @@ impl Image {
         nodes.iter().filter_map(|node| Some((*node, self.rack_of(*node)?.to_owned()))).collect()
     }
 
+    /// How many partitions could be spread more evenly over the racks; 0 unless every broker has a rack. Scans
+    /// every partition, so it is for metrics and not for decisions.
+    pub fn under_spread_partition_count(&self) -> usize {
+        if self.brokers().any(|broker| broker.rack.is_none()) {
+            return 0;
+        }
+        let mut brokers: Vec<NodeId> = self.brokers().map(|broker| broker.node_id).collect();
+        let racks = self.racks_of(&brokers);
+        brokers.retain(|node| !self.is_cordoned(*node));
+        let settled = self.partitions().filter(|(_, partition)| !partition.is_reassigning());
+        settled.filter(|(_, partition)| racks.can_spread(&partition.replicas, &brokers)).count()
+    }
+
     /// A topic's effective `leader.preferred.racks`.
     pub fn preferred_racks<'a>(&'a self, topic: &'a TopicImage) -> PreferredRacks<'a> {
         self.resolve_preferred_racks(self.own_config(topic, LEADER_PREFERRED_RACKS.name()))

@@ -26,6 +26,14 @@ impl BrokerRacks {
         let numbered = racks.clone().enumerate();
         numbered.filter(|(at, rack)| !racks.clone().take(*at).any(|earlier| earlier == *rack)).count()
     }
+
+    /// Whether moving a replica to one of the brokers in `open` would spread a partition more evenly over racks.
+    pub fn can_spread(&self, replicas: &[NodeId], open: &[NodeId]) -> bool {
+        let in_rack =
+            |node: &NodeId| replicas.iter().filter(|other| self.of(**other) == self.of(*node)).count();
+        let fullest = replicas.iter().map(in_rack).max().unwrap_or(0);
+        fullest > 1 && open.iter().any(|node| !replicas.contains(node) && in_rack(node) + 1 < fullest)
+    }
 }
 
 impl FromIterator<(NodeId, String)> for BrokerRacks {

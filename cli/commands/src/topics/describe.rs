@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
+use vltava_health::topology::broker_racks;
+use vltava_model::NodeId;
+use vltava_model::racks::BrokerRacks;
 use vltava_proto::v1::{PartitionDescription, TopicDescription};
 
 use super::remote_view::RemoteView;
@@ -105,10 +108,14 @@ pub async fn run(args: DescribeArgs, context: &Context) -> CliResult {
         moves = listed.ok().and_then(Result::ok).unwrap_or_default();
     }
     let arriving = moves.iter().map(|it| (partition_name(it), new_replicas(it).collect())).collect();
+    let mut racks = BrokerRacks::NONE;
+    if args.only_problems && described.iter().any(|topic| topic.min_insync_racks > Some(1)) {
+        racks = broker_racks(&client::metadata_with_failover(admin.client(), context).await?.brokers);
+    }
     for topic in described {
         match &topic.error {
             Some(detail) => errors.add(client::resource_error(detail)),
-            None if args.only_problems => topics.extend(problems(topic, &disks, &arriving)),
+            None if args.only_problems => topics.extend(problems(topic, &disks, &arriving, &racks)),
             None => {
                 let schedule = admin.describe_schedule(&topic).await.unwrap_or_else(|error| {
                     errors.add(CliError::from(error).context(format!("asking what waits in {}", topic.name)));
@@ -134,7 +141,9 @@ fn problems(
     topic: TopicDescription,
     disks: &DiskUsage,
     arriving: &BTreeMap<PartitionName, Vec<u32>>,
+    racks: &BrokerRacks,
 ) -> Option<Topic> {
+    let min_racks = topic.min_insync_racks.unwrap_or(1) as usize;
     let min_in_sync = topic.min_insync_replicas.unwrap_or(1) as usize;
     let mut topic = view(topic, disks);
     topic.partitions.retain_mut(|partition| {
@@ -146,6 +155,9 @@ fn problems(
         partition.problem = match partition.leader {
             None => Some("no-leader"),
             Some(_) if has_behind && partition.isr.len() < min_in_sync => Some("below-min-insync"),
+            Some(_) if racks.count(partition.isr.iter().copied().map(NodeId::new)) < min_racks => {
+                Some("below-min-racks")
+            }
             Some(_) if !partition.damaged.is_empty() => Some("damaged"),
             Some(_) => has_behind.then_some("under-replicated"),
         };
@@ -355,7 +367,7 @@ mod tests {
             ..Default::default()
         };
         let arriving = [(("t".to_owned(), 5), vec![3])].into();
-        let found = problems(topic.clone(), &DiskUsage::default(), &arriving).unwrap();
+        let found = problems(topic.clone(), &DiskUsage::default(), &arriving, &BrokerRacks::NONE).unwrap();
         let listed: Vec<_> = found.partitions.iter().map(|it| (it.partition, it.problem.unwrap())).collect();
         assert_eq!(
             listed,
@@ -364,7 +376,7 @@ mod tests {
         let text = block(&found);
         assert!(text.contains("Partitions: 6") && text.contains("SIZE  PROBLEM\n"), "{text}");
         topic.partitions.truncate(1);
-        assert!(problems(topic, &DiskUsage::default(), &arriving).is_none());
+        assert!(problems(topic, &DiskUsage::default(), &arriving, &BrokerRacks::NONE).is_none());
     }
 
     #[test]
