@@ -50,8 +50,8 @@ pub(super) fn with_expired_certificate(conditions: &[BrokerCondition]) -> impl I
 /// replicas.
 fn start_or_replace(id: u32, has_spare: bool) -> String {
     let mut remedy = format!(
-        "start it: `systemctl start vltava` on its machine, or see its log there; if the machine is lost, start another one with node.id = \
-         {id} and an empty disk"
+        "start it: `systemctl start vltava` on its machine, or see its log there; if it is running, check \
+         its network; if the machine is lost, start another one with node.id = {id} and an empty disk"
     );
     if has_spare {
         remedy.push_str(&format!(

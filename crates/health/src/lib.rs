@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `quorum` | which controllers can vote |
 //! | `brokers` | which brokers and log directories serve |
+//! | `links` | which brokers are slow, or cannot be reached by others |
 //! | `partitions` | which partitions take reads and writes, and how many replicas they have to tolerance |
 //! | `racks`, [`topology`] | whether a whole rack may fail; which nodes it has |
 //! | `restores` | which topics are closed by an unfinished restore |
@@ -17,6 +18,7 @@
 //! | [`permissions`], [`shell`] | what the user may see; the commands that remedies suggest |
 
 mod brokers;
+mod links;
 pub mod moves;
 pub mod overview;
 mod partitions;
@@ -175,11 +177,19 @@ impl Health {
         expired.extend(brokers::with_expired_certificate(&snapshot.conditions));
         let brokers = value_or_problem(&snapshot.cluster, "brokers", &mut others)
             .map(|cluster| brokers::check(cluster, &expired, snapshot.replicas_max(), &mut others));
+        let unreachable = links::unreachable(snapshot);
+        others.extend(links::problems(&unreachable));
+        let brokers = brokers.map(|it| Count { healthy: it.healthy.saturating_sub(unreachable.len()), ..it });
+        let out_of_sync_remedy = links::out_of_sync_remedy(snapshot);
         let directories = value_or_problem(&snapshot.disks, "log directories", &mut others)
             .map(|disks| brokers::check_directories(disks, &snapshot.leaders(), &mut others));
         let partitions = value_or_problem(&snapshot.topics, "partitions", &mut others)
             .map(|topics| partitions::Partitions::of(topics, &snapshot.moves, broker_racks.as_ref()));
-        others.extend(partitions.iter().flat_map(|partitions| partitions.problems(&unavailable)));
+        others.extend(
+            partitions
+                .iter()
+                .flat_map(|partitions| partitions.problems(&unavailable, out_of_sync_remedy.as_deref())),
+        );
         others.extend(snapshot.topics.as_ref().ok().and_then(|topics| restores::problem(topics)));
         // Without an active controller other requests fail as well: its absence is reported already.
         problems.extend(others.into_iter().filter(|it| active_controller.is_some() || it.kind != UNKNOWN));

@@ -140,7 +140,7 @@ impl<'a> Partitions<'a> {
 
     /// `unavailable` are the brokers that do not serve: they are reported as problems of their own, and here
     /// as causes.
-    pub fn problems(&self, unavailable: &BTreeSet<u32>) -> Vec<Problem> {
+    pub fn problems(&self, unavailable: &BTreeSet<u32>, out_of_sync_remedy: Option<&str>) -> Vec<Problem> {
         let select = |is_wanted: &dyn Fn(&Partition<'_>) -> bool| {
             self.0.iter().filter(|partition| is_wanted(partition)).collect::<Vec<_>>()
         };
@@ -185,8 +185,10 @@ impl<'a> Partitions<'a> {
             let cause = Cause::of(&behind, unavailable);
             let what =
                 format!("partitions have replicas that are not in sync{}: {}", cause.since(), cause.names);
-            let remedy = cause
-                .remedy("they catch up by themselves: if that takes long, see the logs of their brokers");
+            let remedy =
+                cause.remedy(out_of_sync_remedy.unwrap_or(
+                    "they catch up by themselves: if that takes long, see the logs of their brokers",
+                ));
             problems.push(Problem::new("under-replicated", what, remedy));
         }
         let damaged = select(&|it| it.is_damaged);

@@ -137,8 +137,9 @@ impl Voter {
                 let remedy = match is_expiry(why) {
                     true => RENEW_CERTIFICATES.to_owned(),
                     false => format!(
-                        "start it: `systemctl start vltava` on its machine, or see its log there; if the \
-                         machine is lost, remove it from the quorum: `vltava quorum remove {id}`"
+                        "start it: `systemctl start vltava` on its machine, or see its log there; if it is \
+                         running, check its network; if the machine is lost, remove it from the quorum: \
+                         `vltava quorum remove {id}`"
                     ),
                 };
                 (format!("controller {id} at {address} does not answer ({why})"), remedy)

@@ -52,6 +52,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
         }
     }
     warnings.extend(crate::racks::warnings(snapshot));
+    warnings.extend(crate::links::slow_brokers(snapshot));
     warnings.extend(blocked_moves(&snapshot.moves));
     warnings.extend(abandoned_groups(&snapshot.conditions));
     warnings.extend(unwritten_dead_letters(&snapshot.conditions));
