@@ -7,7 +7,7 @@ use clap::Args;
 use serde::Serialize;
 use vltava_client::{Admin, ClientError};
 use vltava_health::shell;
-use vltava_model::configs::table::DRAINED;
+use vltava_model::configs::table::{DRAINED, DRAINED_LEAVE_ISR};
 use vltava_model::{ErrorCode, NodeId};
 use vltava_planner::Goal;
 
@@ -31,6 +31,7 @@ Examples:
   vltava brokers drain 3
   vltava brokers drain 3 --dry-run
   vltava brokers drain --rack a            all brokers of an availability zone
+  vltava brokers drain 3 --leave-isr       also keep acks=all from waiting for a slow broker
   vltava brokers drain 3 --undo            let it lead partitions again
 
 Draining copies no data and does not interrupt clients. The broker stays drained across restarts, and \
@@ -45,6 +46,10 @@ pub struct DrainArgs {
     /// Select all brokers with this `broker.rack`
     #[arg(long, value_name = "NAME", conflicts_with = "ids")]
     rack: Option<String>,
+
+    /// Also leave each ISR that has enough other members; the broker keeps replicating, and rejoins when needed
+    #[arg(long, conflicts_with = "undo")]
+    leave_isr: bool,
 
     /// Show the new leaders without changing anything
     #[arg(long)]
@@ -113,6 +118,7 @@ pub async fn run(args: DrainArgs, context: &Context) -> CliResult {
     if args.undo {
         if !args.dry_run {
             set_drained(&mover.admin, &ids, false).await?;
+            clear_leave_isr(&mover.admin, &ids).await?;
         }
         ids.iter().for_each(|id| input.set_drained(*id, false));
         let plan = Plan::of(&input, &Goal::Leaders)?;
@@ -124,6 +130,10 @@ pub async fn run(args: DrainArgs, context: &Context) -> CliResult {
         return MoveReport::Plan(plan).print(context);
     }
     mover.check(&input, &plan, |_| true).await?;
+    if args.leave_isr {
+        // It takes effect with the drain, so a cluster that refuses it is left unchanged.
+        configure(&mover.admin, &ids, &DRAINED_LEAVE_ISR, Some("true")).await?;
+    }
     // First, so that the controller gives them no leadership meanwhile.
     let is_recorded = set_drained(&mover.admin, &ids, true).await?;
     mover.begin(&plan, false).await?;
@@ -132,9 +142,15 @@ pub async fn run(args: DrainArgs, context: &Context) -> CliResult {
         wait_for_readers(&mover.admin, &input, &ids).await;
     }
     let id = ids.first().copied().filter(|_| ids.len() == 1);
+    let isr_note = match args.leave_isr {
+        true => {
+            "\n  its replicas leave the ISRs that have enough other members: see `vltava topics describe`"
+        }
+        false => "",
+    };
     output::print(context.format, &DrainReport { id, ids, rack: args.rack, moved }, |report| {
         format!(
-            "{}\n  a restart does not end the drain; to put it back: {command} --undo\n",
+            "{}{isr_note}\n  a restart does not end the drain; to put it back: {command} --undo\n",
             report.sentence()
         )
     })
@@ -156,6 +172,15 @@ async fn set_drained(admin: &Admin, ids: &[u32], is_drained: bool) -> CliResult<
             Ok(false)
         }
         Err(error) => Err(error.into()),
+    }
+}
+
+/// Keeps a later drain from inheriting `--leave-isr`.
+async fn clear_leave_isr(admin: &Admin, ids: &[u32]) -> Result<(), ClientError> {
+    match configure(admin, ids, &DRAINED_LEAVE_ISR, None).await {
+        // Releases up to 0.3.0 do not know the config, so it is not set.
+        Err(error) if error.code() == ErrorCode::InvalidConfig => Ok(()),
+        result => result,
     }
 }
 
