@@ -44,21 +44,30 @@ export const listPage = (list) => ({
 
 /**
  * @template Row
- * @param {{title: string, key(row: Row): string | number, columns: Column<Row>[]}} list
+ * @param {{title: string, key(row: Row): string | number, columns: Column<Row>[], groups?: RowGroups<Row>}} list
  * @param {Row[]} rows
  * @param {Context} context
  */
-export function table({ title, key, columns: all }, rows, context, isSortable = false) {
+export function table({ title, key, columns: all, groups }, rows, context, isSortable = false) {
   const columns = all.filter((column) => !column.has || rows.some(column.has));
   /** @type {(column: Column<Row>, row: Row) => Described} */
   const cell = (column, row) => {
     const shown = column.show(row, context.params);
     return h("td", { class: classes(column), title: typeof shown === "string" && shown.length > 12 ? shown : null }, shown);
   };
+  const isGrouped = groups && !context.params.has("sort") && rows.some((row) => groups.of(row) !== null);
+  const body = rows.flatMap((row, at) => {
+    const line = h("tr", { key: key(row) }, columns.map((column) => cell(column, row)));
+    const previous = rows[at - 1];
+    if (!isGrouped || (previous && groups.of(previous) === groups.of(row))) return [line];
+    // One cell per column: a colspan would bring back the columns that narrow screens hide.
+    const cells = columns.map((column, index) => h("td", { class: classes(column) }, index === 0 && h("div", {}, groups.heading(groups.of(row)))));
+    return [h("tr", { key: `group of ${key(row)}`, class: "row-group" }, cells), line];
+  });
   return h("table", {},
     h("caption", { class: "unseen" }, title),
     h("thead", {}, h("tr", {}, columns.map((column) => heading(column, context, isSortable)))),
-    h("tbody", {}, rows.map((row) => h("tr", { key: key(row) }, columns.map((column) => cell(column, row))))));
+    h("tbody", {}, body));
 }
 
 /** @type {(context: Context, params: Params) => string} */

@@ -68,8 +68,15 @@ interface List<Row, About = null> extends Frame {
   empty(): Child;
   facts?(about: About): (Fact | false)[];
   more?(about: About): Child;
+  groups?: RowGroups<Row>;
   key(row: Row): string | number;
   columns: Column<Row>[];
+}
+
+/** Headings between the rows of a list in its default order. There are none unless some row has a group. */
+interface RowGroups<Row> {
+  of(row: Row): string | null;
+  heading(name: string | null): Child;
 }
 
 interface ListData<Row, About = null> {
@@ -144,6 +151,7 @@ interface Health {
   state: "healthy" | "reduced-redundancy" | "requests-refused" | "unknown";
   clients: string;
   redundancy: string;
+  racks: { summary: string; racks: { name: string; may_fail: boolean | null; reason: string | null }[] } | null;
   controllers: Count | null;
   brokers: Count | null;
   partitions: Count | null;
@@ -193,6 +201,7 @@ interface TopicAbout extends Rated {
   remote: RemoteTotals | null;
   replication_factor: number;
   min_insync_replicas: number | null;
+  min_insync_racks: number | null;
   configs: Record<string, string>;
   size_bytes: number | null;
   records: number;

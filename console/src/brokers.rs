@@ -116,7 +116,8 @@ pub async fn list(ApiRequest { session, query }: ApiRequest) -> Result<Json<Page
         .iter()
         .map(|broker| view(broker, &loads, &disks, rates.as_deref()))
         .collect();
-    brokers.sort_by_key(|broker| broker.id);
+    // The page groups adjacent brokers by rack.
+    brokers.sort_by_key(|broker| (broker.rack.is_none(), broker.rack.clone(), broker.id));
     Ok(Json(page(brokers, BROKERS, &query)?))
 }
 

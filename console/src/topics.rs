@@ -49,6 +49,7 @@ pub struct TopicDetails {
     internal: bool,
     replication_factor: u32,
     min_insync_replicas: Option<u32>,
+    min_insync_racks: Option<u32>,
     /// Only those that were set for the topic.
     configs: BTreeMap<String, String>,
     size_bytes: Option<u64>,
@@ -267,6 +268,7 @@ fn details(topic: TopicDescription, disks: &Disks, moves: &Moves) -> (TopicDetai
         internal: topic.internal,
         replication_factor: topic.replication_factor,
         min_insync_replicas: topic.min_insync_replicas,
+        min_insync_racks: topic.min_insync_racks,
         configs: topic.configs.into_iter().collect(),
         records: partitions.iter().filter_map(|at| at.records).sum(),
         traffic: None,

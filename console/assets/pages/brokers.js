@@ -1,5 +1,6 @@
 // Brokers, and the replicas and configs of one.
 
+import { cluster } from "../cluster.js";
 import { h } from "../dom.js";
 import { NONE, bytes, count, number } from "../format.js";
 import { listPage } from "../list.js";
@@ -24,6 +25,17 @@ const brokerState = (of) => [
   of.drained && h("small", { class: "warn", title: "This broker leads a partition only if no other in-sync replica can." }, "drained"),
 ];
 
+/** @param {string | null} name */
+function rackHeading(name) {
+  const rack = cluster.health?.racks?.racks.find((it) => it.name === name);
+  return [
+    h("strong", {}, name === null ? "No rack" : `Rack ${name}`),
+    " ",
+    rack?.may_fail === true && h("span", { class: "quiet" }, "may fail without an outage"),
+    rack?.may_fail === false && h("span", { class: "warn", title: rack.reason }, "an outage if it fails"),
+  ];
+}
+
 export const brokers = listPage(/** @type {List<BrokerRow>} */ ({
   title: "Brokers",
   tabs: brokersTabs,
@@ -32,6 +44,7 @@ export const brokers = listPage(/** @type {List<BrokerRow>} */ ({
   thing: "broker",
   empty: () => "No broker is registered.",
   key: (row) => row.id,
+  groups: { of: (row) => row.rack, heading: rackHeading },
   columns: [
     { name: "id", label: "Broker", width: "long", show: (row) => [toBroker(row.id), h("small", { class: "wide2" }, row.rack ?? row.address)] },
     { name: "state", label: "State", show: brokerState },

@@ -51,7 +51,7 @@ function verdict() {
   if (healthError && !cluster.isLost) return say("plain", "It is not known whether clients can work.", healthError.message);
   if (!health) return say(null, "Checking cluster health…", "\u00a0");
   const moves = health.moving_partitions > 0 && [" ", h("a", { href: link("moves") }, `${count(health.moving_partitions, "partition")} being reassigned`)];
-  return say(levelOf(health), sentence(health.clients), [sentence(health.redundancy), moves]);
+  return say(levelOf(health), sentence(health.clients), [sentence(health.redundancy), health.racks && ` ${sentence(health.racks.summary)}`, moves]);
 }
 
 /** Causes come before their consequences, and warnings last. @param {Health} health */

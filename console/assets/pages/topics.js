@@ -112,6 +112,7 @@ export const topic = listPage(/** @type {List<PartitionRow, TopicAbout>} */ ({
     ...remoteFacts(about.remote),
     ["Replicas", number(about.replication_factor)],
     ["Minimum in-sync replicas", minInSync(about)],
+    (about.min_insync_racks ?? 1) > 1 && ["Minimum in-sync racks", number(about.min_insync_racks)],
     ...Object.entries(about.configs).map(([name, value]) => /** @type {Fact} */ ([name, configValue(name, value)])),
   ],
   key: (row) => row.partition,
