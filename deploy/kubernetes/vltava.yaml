@@ -11,7 +11,7 @@ metadata:
   labels:
     app.kubernetes.io/name: vltava
 data:
-  # `node.id` and `advertised.listeners` differ from pod to pod: the StatefulSet has them.
+  # `node.id`, `broker.rack` and `advertised.listeners` differ from pod to pod: the StatefulSet has them.
   node.toml: |
     log.dirs = ["/var/lib/vltava/data"]
     controller.quorum.voters = ["1@vltava-1.vltava:7093", "2@vltava-2.vltava:7093", "3@vltava-3.vltava:7093"]
@@ -124,10 +124,16 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+            # Kubernetes 1.35 copies this label from the machine to the pod. Without it, the node has no rack.
+            - name: ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
           args:
             - server
             - --config=/etc/vltava/node.toml
             - --override=node.id=$(NODE_ID)
+            - --override=broker.rack=$(ZONE)
             - --override=advertised.listeners=KAFKA://$(POD).vltava.$(NAMESPACE).svc:9092,GRPC://$(POD).vltava.$(NAMESPACE).svc:7092,CONTROLLER://$(POD).vltava:7093
           ports:
             - { name: kafka, containerPort: 9092 }

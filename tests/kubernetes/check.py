@@ -3,6 +3,7 @@
 A pod is a process with its arguments and config file. Only addresses and mounted folders are replaced, by local ones.
 """
 
+import json
 import os
 import re
 import socket
@@ -117,6 +118,8 @@ class Pod:
             "metadata.name": self.name,
             "metadata.namespace": NAMESPACE,
             "metadata.labels['apps.kubernetes.io/pod-index']": str(self.index),
+            # The label is missing before Kubernetes 1.35, and the variable is then empty.
+            "metadata.labels['topology.kubernetes.io/zone']": f"zone-{self.index}" if self.index > 1 else "",
         }
         variables = {it["name"]: fields[it["valueFrom"]["fieldRef"]["fieldPath"]] for it in CONTAINER["env"]}
         arguments = [
@@ -173,6 +176,8 @@ def pods_run() -> None:
                 pod.wait_for("readinessProbe")
             here = ["--server", "127.0.0.1:7092", "--timeout", f"{PATIENCE}s"]
             pods[0].execute(*here, "cluster", "health", "--wait")
+            brokers = json.loads(pods[0].execute(*here, "brokers", "list", "--output", "json"))["brokers"]
+            equal("the racks", [broker["rack"] for broker in brokers], [None, "zone-2", "zone-3"])
             pods[0].execute(*here, "topics", "create", "greetings")
             pods[0].execute(*here, "produce", "greetings", text="hello\n")
             pods[-1].execute(*here, "cluster", "health", "--wait", "--before-stop", str(pods[-1].index))
