@@ -132,6 +132,7 @@ mod point_in_time;
 mod quick_start;
 mod quorum;
 mod rack_aware_clients;
+mod racks;
 mod record_formats;
 mod redrive_safety;
 mod released_data;
