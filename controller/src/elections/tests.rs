@@ -245,6 +245,7 @@ const BROKERS: usize = 5;
 struct Model {
     image: PartitionImage,
     rules: ElectionRules<'static>,
+    racks: BrokerRacks,
     synced: bool,
     logs: Vec<Vec<u32>>,
     /// Brokers whose process runs.
@@ -268,6 +269,7 @@ impl Model {
                 ..PartitionImage::default()
             },
             rules: ElectionRules::clean(min_insync_replicas),
+            racks: (0..).map(NodeId::new).zip("aabbc".chars().map(String::from)).collect(),
             synced,
             logs: vec![Vec::new(); BROKERS],
             running: vec![true; BROKERS],
@@ -287,7 +289,10 @@ impl Model {
     fn change(&mut self, change: impl FnOnce(PartitionChange) -> PartitionChange) {
         let active = self.active.clone();
         let may_lead = |node: NodeId| active[node.get() as usize];
-        let Some(after) = change(PartitionChange::of(&self.image, self.rules, &may_lead)).build() else {
+        let Some(after) =
+            change(PartitionChange::of(&self.image, self.rules, &may_lead).with_racks(self.racks.clone()))
+                .build()
+        else {
             return;
         };
         assert_eq!(after.contradiction(), None, "{after:?}");
@@ -371,8 +376,7 @@ impl Model {
     fn commit(&mut self) {
         let isr = &self.image.isr;
         let replicas = self.image.effective_replica_count();
-        let Some(leader) = self.leader().filter(|_| self.rules.is_enough(isr, replicas, &BrokerRacks::NONE))
-        else {
+        let Some(leader) = self.leader().filter(|_| self.rules.is_enough(isr, replicas, &self.racks)) else {
             return;
         };
         let log = &self.logs[leader];
@@ -464,10 +468,14 @@ impl Model {
 
 #[test]
 fn no_clean_leader_lacks_a_committed_record() {
-    for seed in 0..3_000_u64 {
+    for seed in 0..4_500_u64 {
         let mut random = StdRng::seed_from_u64(seed);
         let min = *[1, 2, 3].choose(&mut random).unwrap();
         let mut model = Model::new(min, seed % 2 == 0);
+        if seed >= 3_000 {
+            model.rules.min_insync_racks = 2;
+            model.rules.preferred_racks = PreferredRacks::new("c,b");
+        }
         for _ in 0..120 {
             model.step(&mut random);
         }
