@@ -17,6 +17,8 @@ pub(super) enum Harness {
     ClusterWithQueues,
     /// The same with tiered storage.
     ClusterWithTiers,
+    /// The same in availability zones, with follower reads.
+    ClusterWithZones,
     /// The same with only the topics that combine features.
     ClusterWithCombinations,
     /// Log directories that are crashed.
@@ -77,7 +79,11 @@ impl Harness {
     pub(super) const fn has_single_seeds(self) -> bool {
         matches!(
             self,
-            Self::Cluster | Self::ClusterWithQueues | Self::ClusterWithTiers | Self::ClusterWithCombinations
+            Self::Cluster
+                | Self::ClusterWithQueues
+                | Self::ClusterWithTiers
+                | Self::ClusterWithZones
+                | Self::ClusterWithCombinations
         )
     }
 
@@ -118,6 +124,11 @@ impl Harness {
             Self::ClusterWithTiers => Recipe {
                 name: "cluster simulation with tiers",
                 tests: &["long_seeds_with_tiers_pass"],
+                ..Self::Cluster.recipe()
+            },
+            Self::ClusterWithZones => Recipe {
+                name: "cluster simulation with zones",
+                tests: &["seeds_with_zones_pass"],
                 ..Self::Cluster.recipe()
             },
             Self::ClusterWithCombinations => Recipe {
@@ -323,9 +334,8 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::TrustsFreeManifestNumber
         | SeededBug::DeletesBeforeManifest
         | SeededBug::DeletesSuccessorsObjects => &[Harness::RemoteLog],
-        SeededBug::FollowerServesUncommitted | SeededBug::FollowerServesBeforeMatch => {
-            &[Harness::FollowerReads]
-        }
+        SeededBug::FollowerServesUncommitted => &[Harness::FollowerReads, Harness::ClusterWithZones],
+        SeededBug::FollowerServesBeforeMatch => &[Harness::FollowerReads],
         SeededBug::StoresScheduleOfOldLeader => &[Harness::ScheduleStates],
         SeededBug::DropsReplacementsAtOnce => &[Harness::ScheduleCleaner],
         SeededBug::ConfirmsBeforeStoring

@@ -3,7 +3,7 @@
 //!
 //! Reads the offsets that brokers use for their own requests. `logs.rs` compares the records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vltava_broker_core::shard::handle::PartitionHandle;
@@ -14,6 +14,7 @@ use vltava_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 
 use super::partitions::Partitions;
 use super::{CheckResult, ClientWatermarks, DiskHealth, ProcessId, Violation};
+use crate::{machine, zones};
 
 /// What a broker publishes of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,6 +60,9 @@ struct Observation<'a> {
     image: Option<&'a PartitionImage>,
     /// How many replicas must have a record before it is acknowledged.
     min_isr: usize,
+    /// How many racks those replicas must span.
+    min_racks: usize,
+    rack_of: fn(NodeId) -> Option<&'static str>,
 }
 
 impl Replicas {
@@ -152,7 +156,17 @@ impl Replicas {
             let min_isr = image.map_or(0, |image| {
                 broker.topic_config(partition.topic).min_in_sync(image.effective_replica_count())
             });
-            self.check_replica(&Observation { process, disk_health, node, partition, view, image, min_isr })?;
+            self.check_replica(&Observation {
+                process,
+                disk_health,
+                node,
+                partition,
+                view,
+                image,
+                min_isr,
+                min_racks: broker.topic_config(partition.topic).min_insync_racks as usize,
+                rack_of: |node| zones::node_rack(machine::Role::Broker(node.get())),
+            })?;
         }
         Ok(())
     }
@@ -210,7 +224,7 @@ impl Replicas {
 
     /// What a leader counts as committed is on the stable storage of all in-sync replicas.
     fn check_committed(&mut self, observation: &Observation<'_>, epoch: LeaderEpoch) -> CheckResult {
-        let Observation { node, partition, view, image, min_isr, .. } = observation;
+        let Observation { node, partition, view, image, min_isr, min_racks, rack_of, .. } = observation;
         let Some(image) = image.filter(|image| image.leader_epoch == epoch) else { return Ok(()) };
         let high_watermark = view.high_watermark;
         let durable =
@@ -245,6 +259,16 @@ impl Replicas {
                 "stable storage: {partition} is committed up to {high_watermark} by broker {node} in epoch \
                  {epoch}, on stable storage of {copies} of {min_isr}: {ends:?}; before, it was committed up \
                  to {committed}"
+            ));
+        }
+        let may_have_copy = |member: &&NodeId| {
+            had(member) || durable(member).map_or(image.isr.contains(member), |end| end >= high_watermark)
+        };
+        let racks: BTreeSet<_> = image.replicas.iter().filter(may_have_copy).copied().map(rack_of).collect();
+        if high_watermark > committed.max(view.log_start) && racks.len() < *min_racks {
+            return Err(format!(
+                "racks: {partition} is committed up to {high_watermark} by broker {node} in epoch {epoch}, on \
+                 stable storage in {racks:?} although min.insync.racks is {min_racks}"
             ));
         }
         Ok(())

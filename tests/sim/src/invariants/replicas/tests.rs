@@ -37,6 +37,7 @@ struct Cluster {
     replicas: Replicas,
     image: PartitionImage,
     starts: u32,
+    min_racks: usize,
 }
 
 impl Cluster {
@@ -45,6 +46,7 @@ impl Cluster {
             replicas: Replicas::new(ClientWatermarks::default()),
             image: image(1, 1, &[1, 2, 3]),
             starts: 1,
+            min_racks: 1,
         };
         for node in [2, 3] {
             cluster.check_replica(node, view(Role::Follower, 8, 10, 10)).unwrap();
@@ -65,6 +67,8 @@ impl Cluster {
             view,
             image,
             min_isr: 2,
+            min_racks: self.min_racks,
+            rack_of: |node| Some(if node.get() < 3 { "a" } else { "b" }),
         })
     }
 
@@ -101,6 +105,18 @@ fn a_watermark_above_the_leader_s_own_storage_or_that_of_too_few_is_reported() {
     let mut cluster = Cluster::new();
     cluster.elect(1, 1, &[1]);
     assert_violation(cluster.check_replica(1, view(leads(1, 0), 12, 12, 12)), "stable storage");
+}
+
+#[test]
+fn a_commit_in_too_few_racks_is_reported() {
+    let commit_with = |follower| {
+        let mut cluster = Cluster { min_racks: 2, ..Cluster::new() };
+        cluster.elect(1, 1, &[1, follower]);
+        cluster.check_replica(follower, view(Role::Follower, 10, 12, 12)).unwrap();
+        cluster.check_replica(1, view(leads(1, 0), 12, 12, 12))
+    };
+    commit_with(3).unwrap();
+    assert_violation(commit_with(2), "racks");
 }
 
 #[test]
