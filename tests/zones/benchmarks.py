@@ -1,6 +1,7 @@
 """Measures failover pauses, follower reads and throughput across zones. It needs an idle machine."""
 
 import subprocess
+import sys
 import time
 from collections.abc import Callable
 from signal import SIGKILL
@@ -8,8 +9,8 @@ from statistics import median, quantiles
 
 from clients import ACKS_1, DEFAULTS, LIBRDKAFKA, RUST, TUNED, Consumer, Producer
 from cluster import CLIENT_HOSTS, NODES, Cluster, nodes_in
-from network import Host
-from runner import main, wait_until
+from network import Host, Network
+from runner import ROOT, main, wait_until
 from workload import SPREAD, TOPIC, Workload, entries_of, longest_gap, lost_sequences
 
 LONG_ROUND_TRIP_MS = 100
@@ -89,7 +90,19 @@ def follower_latency() -> None:
     print(f"Latency beyond that in the leader's zone, at a round trip of {round_trip_ms} ms:")
     for source, consumer in distant.items():
         extra = [1000 * (consumer.entries[0][at].time - baseline[at].time) for at in range(first, first + records)]
-        print(f"another zone reading from {source}: p50 {median(extra):.1f} ms, p99 {quantiles(extra, n=100)[-1]:.1f} ms")
+        print(
+            f"another zone reading from {source}: p50 {median(extra):.1f} ms, p99 {quantiles(extra, n=100)[-1]:.1f} ms"
+        )
+
+
+def distant_link() -> None:
+    """The limit that the test network and the kernel's TCP buffers set for the following rows."""
+    sender, receiver = NODES[:2]
+    Network([sender, receiver], LONG_ROUND_TRIP_MS)
+    probe = [sys.executable, ROOT / "tests/zones/tcp_probe.py"]
+    server = subprocess.Popen(receiver.command(*probe, "receive", receiver.address), stdout=subprocess.PIPE)
+    server.stdout.readline()
+    subprocess.run(sender.command(*probe, "send", receiver.address), check=True)
 
 
 def produce(cluster: Cluster, megabytes: int, zone: str) -> float:
@@ -131,9 +144,12 @@ def distant_transaction() -> None:
         command = CLIENT_HOSTS["remote"].command(*LIBRDKAFKA.command("transact", TOPIC, partitions))
         milliseconds = median(map(float, subprocess.check_output(command, text=True).split()))
         round_trips = milliseconds / LONG_ROUND_TRIP_MS
-        print(f"librdkafka transaction over {partitions} partitions: {milliseconds:.0f} ms, {round_trips:.1f} round trips")
+        print(
+            f"librdkafka transaction over {partitions} partitions: {milliseconds:.0f} ms, {round_trips:.1f} round trips"
+        )
 
 
 if __name__ == "__main__":
     failovers = [killed_leader, isolated_leader, isolated_zone, silent_zone, isolated_follower]
-    main(__doc__, [*failovers, cross_zone_bytes, follower_latency, distant_producer, distant_move, distant_transaction])
+    long_links = [distant_link, distant_producer, distant_move, distant_transaction]
+    main(__doc__, [*failovers, cross_zone_bytes, follower_latency, *long_links])

@@ -2,12 +2,15 @@
 
 import re
 import subprocess
+import sys
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import product
 from pathlib import Path
 
 UNUSED_MAC = "02:00:00:00:ff:ff"
+# Large frames keep the CPU cost of the delay lines low.
+MTU = 32000
 
 
 @dataclass(frozen=True)
@@ -51,14 +54,15 @@ class Network:
         subprocess.run(["mount", "-t", "tmpfs", "vltava-zones", "/run/netns"], check=True)
         ip("link add core up type bridge")
         # A round trip crosses two uplinks in each direction.
-        self.uplinks = [add_zone(zone, round_trip_ms / 4) for zone in sorted({host.zone for host in hosts})]
+        for zone in {host.zone for host in hosts}:
+            add_zone(zone, round_trip_ms / 4)
         for host in hosts:
             ip(
                 f"netns add {host.namespace}",
                 f"link add port{host.number} type veth peer name eth0 address {host.mac} netns {host.namespace}",
-                f"link set port{host.number} master zone-{host.zone} up",
+                f"link set port{host.number} master zone-{host.zone} up mtu {MTU}",
             )
-            ip("link set lo up", "link set eth0 up", f"addr add {host.address}/24 dev eth0", host=host)
+            ip("link set lo up", f"link set eth0 up mtu {MTU}", f"addr add {host.address}/24 dev eth0", host=host)
         self.write_neighbours()
 
     def cut(self, inside: Iterable[Host], outside: Iterable[Host]) -> None:
@@ -80,18 +84,13 @@ class Network:
             ip(*commands, host=host)
 
 
-def add_zone(zone: str, delay_ms: float) -> subprocess.Popen[bytes]:
-    """Returns the process that delays the uplink. It ends when its standard input is closed."""
+def add_zone(zone: str, delay_ms: float) -> None:
     ip(
         f"link add zone-{zone} up type bridge",
         f"tuntap add near-{zone} mode tap",
         f"tuntap add far-{zone} mode tap",
-        f"link set near-{zone} master zone-{zone} up",
-        f"link set far-{zone} master core up",
+        f"link set near-{zone} master zone-{zone} up mtu {MTU}",
+        f"link set far-{zone} master core up mtu {MTU}",
     )
-    socket = Path(f"uplink-{zone}").resolve()
-    with Path(f"uplink-{zone}.log").open("w") as log:
-        switch = ["vde_switch", "--daemon", "--hub", "--tap", f"near-{zone}", "--sock", str(socket)]
-        subprocess.run(switch, stdin=subprocess.DEVNULL, stdout=log, stderr=log, check=True)
-        wire = ["wirefilter", "-v", f"{socket}:tap://far-{zone}", "-d", str(delay_ms)]
-        return subprocess.Popen(wire, stdin=subprocess.PIPE, stdout=log, stderr=log)
+    delay_line = Path(__file__).with_name("delay_line.py")
+    subprocess.Popen([sys.executable, delay_line, f"near-{zone}", f"far-{zone}", str(delay_ms)])

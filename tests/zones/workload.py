@@ -18,7 +18,12 @@ def longest_gap(entries: list[Entry], since: float) -> float:
 
 class Workload:
     def __init__(
-        self, cluster: Cluster, replicas: list[list[Host]], zone: str, producers: list[Profile], consumers: list[Profile]
+        self,
+        cluster: Cluster,
+        replicas: list[list[Host]],
+        zone: str,
+        producers: list[Profile],
+        consumers: list[Profile],
     ) -> None:
         self.cluster = cluster
         self.partitions = len(replicas)
