@@ -11,7 +11,7 @@ use vltava_proto::v1::FetchRequest;
 use vltava_tests::Cluster;
 
 use super::{
-    FAR, LEADER, NEAR, RACK, TOPIC, create, grpc_request, lines, produce, sent_bytes, start,
+    FAR, LEADER, NEAR, RACK, TOPIC, create, grpc_request, lines, produce, reassign, sent_bytes, start,
     wait_for_redirect,
 };
 use crate::api::Api;
@@ -87,14 +87,34 @@ fn a_consumer_leaves_a_failing_follower_and_returns_to_it() {
     cluster.resume(NEAR);
     reader.wait_until_served_by(&cluster, NEAR);
 
-    cluster.cli(&["topics", "reassign", TOPIC, "--partition", "0", "--to", "4,3"]).ok();
+    reassign(&cluster, "4,3");
     reader.wait_until_served_by(&cluster, NEAR);
-    cluster.cli(&["topics", "reassign", TOPIC, "--partition", "0", "--to", "4,3,2"]).ok();
+    reassign(&cluster, "4,3,2");
     cluster.wait_isr(TOPIC, 0, 3);
 
     cluster.kill(NEAR);
     reader.wait_until_served_by(&cluster, FAR);
     cluster.assert_healthy();
+}
+
+#[test]
+fn a_consumer_survives_a_leader_change_after_a_long_idle_time() {
+    let cluster = start(PATIENT, |_| ());
+    create(&cluster, TOPIC, &[]);
+    // Only this kind of runtime can skip time.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let consumer = runtime.block_on(async {
+        let mut consumer =
+            Consumer::new(Client::connect(&cluster.servers()).unwrap(), ConsumerOptions::default());
+        consumer.assign_topic(TOPIC, StartAt::Earliest).await.unwrap();
+        assert_eq!(consumer.poll(Duration::from_secs(1)).await, Ok(Vec::new()));
+        tokio::time::pause();
+        tokio::time::advance(ConsumerOptions::default().give_up_after).await;
+        tokio::time::resume();
+        consumer
+    });
+    reassign(&cluster, "4,3");
+    Reader { consumer, next: 0, runtime }.produce_and_read(&cluster);
 }
 
 #[test]
@@ -176,10 +196,10 @@ fn consumers_with_a_rack_work_in_a_mixed_cluster() {
     assert_eq!((response.preferred_read_replica, response.next_offset), (None, reader.next));
 
     // A leader of the earlier release ignores the rack.
-    cluster.cli(&["topics", "reassign", TOPIC, "--partition", "0", "--to", "4,3"]).ok();
+    reassign(&cluster, "4,3");
     reader.produce_and_read(&cluster);
     assert_eq!(consume(&cluster, TOPIC, &["--to-end"]), lines(0..reader.next));
-    cluster.cli(&["topics", "reassign", TOPIC, "--partition", "0", "--to", "2,3"]).ok();
+    reassign(&cluster, "2,3");
     wait_for_redirect(&cluster, TOPIC, reader.next);
     reader.wait_until_served_by(&cluster, NEAR);
     cluster.assert_healthy();

@@ -70,6 +70,12 @@ fn produce(cluster: &Cluster, numbers: Range<u64>) {
     cluster.cli_with(&["produce", TOPIC], lines(numbers).as_bytes()).ok();
 }
 
+fn reassign(cluster: &Cluster, replicas: &str) {
+    cluster
+        .cli(&["topics", "reassign", TOPIC, "--partition", "0", "--to", replicas, "--allow-fewer-replicas"])
+        .ok();
+}
+
 fn sent_bytes(cluster: &Cluster, node: u32, kind: &str, rack: &str) -> u64 {
     let page = cluster.page(node, "/metrics").expect("the node responds");
     let series = format!("vltava_broker_rack_sent_bytes_total{{kind={kind:?},to_rack={rack:?}}} ");

@@ -12,7 +12,8 @@ use vltava_tests::Cluster;
 use vltava_tests::kafka::Connection;
 
 use super::{
-    FAR, LEADER, NEAR, RACK, TOPIC, create, grpc_request, produce, sent_bytes, start, wait_for_redirect,
+    FAR, LEADER, NEAR, RACK, TOPIC, create, grpc_request, produce, reassign, sent_bytes, start,
+    wait_for_redirect,
 };
 use crate::api::Api;
 use crate::support::PATIENT;
@@ -102,10 +103,6 @@ fn with_ten_records(adjust: impl FnOnce(&mut Cluster)) -> Cluster {
     cluster
 }
 
-fn reassign(cluster: &Cluster, replicas: &str) {
-    cluster.cli(&["topics", "reassign", TOPIC, "--partition", "0", "--to", replicas]).ok();
-}
-
 #[test]
 fn a_leader_redirects_at_once_and_never_in_a_loop() {
     let mut cluster = with_ten_records(|cluster| {
@@ -178,6 +175,8 @@ fn a_follower_serves_what_it_has_and_sends_the_rest_to_the_leader() {
     wait_for_outcome(&cluster, LEADER, &Outcome::RecordsUntil(10));
     reassign(&cluster, "2,3,4");
     wait_for_redirect(&cluster, TOPIC, 10);
+
+    assert!(sent_bytes(&cluster, LEADER, "move", RACK) > 0);
 
     // Redpanda 31580: a fetch at the end failed instead of waiting.
     assert_eq!(fetch_during(&cluster, 10, || produce(&cluster, 10..11)), Outcome::RecordsUntil(11));
