@@ -61,7 +61,7 @@ impl Links {
         medians
     }
 
-    /// Has a broker probed until it responds or is fenced.
+    /// Starts probes of a broker.
     pub fn suspect(&self, node: NodeId) {
         lock(&self.suspects).entry(node).or_default();
         self.suspected.notify_one();
@@ -107,7 +107,7 @@ impl Links {
             },
             Sample {
                 name: "vltava_broker_unreachable_brokers",
-                help: "Unfenced brokers that this broker cannot reach.",
+                help: "Brokers that became unreachable from this one while they had a controller session.",
                 value: MetricValue::Gauge(self.unreachable().len() as f64),
             },
         ]

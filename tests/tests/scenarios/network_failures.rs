@@ -188,7 +188,7 @@ fn brokers_keep_serving_while_no_controller_can_replace_them() {
 
 #[test]
 fn a_half_reachable_broker_is_named_and_does_not_lead_again() {
-    let mut cluster = start(3, Network::Wires, "");
+    let mut cluster = start(3, Network::Wires, "broker.session.timeout.ms = 20000");
     let load = light_load(&cluster);
     cluster.wires().block_port(cluster.node(2).grpc_listens);
     wait_for_leader(&cluster, 3);
@@ -203,9 +203,15 @@ fn a_half_reachable_broker_is_named_and_does_not_lead_again() {
     progress(&cluster, &load, 20);
     assert_eq!(leader_epoch(&cluster), epoch, "{}", cluster.logs());
 
-    // The reports outlast a controller, unlike the backoff.
-    cluster.restart(1);
+    // A restart ends the backoff, but not the followers' reports.
+    cluster.kill(2);
+    cluster.wait_isr(TOPIC, 0, 2);
+    observe(Duration::from_secs(3), || {
+        assert!(cluster.page(3, "/metrics").unwrap().contains("\nvltava_broker_unreachable_brokers 1"));
+    });
+    cluster.spawn(2);
     cluster.wait_ready();
+    cluster.wait_isr(TOPIC, 0, 3);
     observe(Duration::from_secs(3), || assert_ne!(cluster.leader(TOPIC, 0), 2, "{}", cluster.logs()));
     cluster.wires().heal();
     wait_for_leader(&cluster, 2);

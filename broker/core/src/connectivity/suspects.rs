@@ -1,4 +1,4 @@
-//! Probes the brokers to which replication has failed, until they respond or are fenced. The probes continue
+//! Probes the brokers to which replication has failed, until they respond. The probes continue
 //! after such a broker has lost its leaderships, when replication no longer shows whether it is reachable.
 
 use std::sync::Arc;
@@ -28,7 +28,9 @@ pub async fn run(state: Arc<BrokerState>) {
 async fn probe(state: Arc<BrokerState>, node: NodeId) {
     let image = state.image();
     let is_active = image.broker(node).is_some_and(|broker| broker.state == RegistrationState::Active);
-    let Some(address) = channel::broker_address(&image, node).filter(|_| is_active) else {
+    // A fencing explains a broken stream. It does not repair a link that was broken while the broker ran.
+    let is_suspect = is_active || state.links.unreachable().contains(&node);
+    let Some(address) = channel::broker_address(&image, node).filter(|_| is_suspect) else {
         return state.links.clear_suspicion(node);
     };
     match Prober::new(state.options.dialer.clone(), address.clone(), PROBE_TIMEOUT).ask_broker().await {
