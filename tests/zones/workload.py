@@ -33,7 +33,8 @@ class Workload:
         cluster.vltava("topics", "create", TOPIC, "--replica-assignment", assignment, *configs)
         self.producers = [Producer(CLIENT_HOSTS[zone], profile, TOPIC, self.partitions) for profile in producers]
         self.consumers = [Consumer(CLIENT_HOSTS[zone], profile, TOPIC, self.partitions) for profile in consumers]
-        self.wait_for_progress()
+        # On an overloaded machine, a JVM can take more than a minute to start.
+        self.wait_for_progress(seconds=300)
 
     def wait_for_progress(self, records: int = 10, seconds: float = 90) -> None:
         """Waits until every consumer has new records of every producer, in every partition."""
