@@ -3,7 +3,7 @@
 //! Every member gets every partition, so that no record waits for a busy member while another is idle. Where that would
 //! exceed [`PAIRS_MAX`], each partition gets the same smaller number of members. Members then keep the partitions that
 //! they have, up to an equal part, and the rest go to those with the fewest. Partitions that are led in a member's rack
-//! come before all others.
+//! come before all others, and are not sticky.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,9 +50,8 @@ pub(super) fn assign<'a>(
     for (member, rack) in racks.iter().enumerate() {
         let Some(rack) = *rack else { continue };
         by_rack.entry(rack).or_default().push(member);
-        let local = rotated(before, member).filter(|partition| leader_rack(*partition) == Some(rack));
-        local.take(fewest).for_each(|partition| take(&mut assigned[member], partition));
     }
+    // Local partitions are dealt out anew. If members kept theirs, a new one would find too few distinct ones left.
     for partition in 0..partitions {
         let Some(members) = leader_rack(partition).and_then(|rack| by_rack.get_mut(rack)) else { continue };
         members.retain(|member| assigned[*member].len() < fewest);
@@ -141,13 +140,9 @@ mod tests {
             members = lists(&assign(600, &members, &racks, rack));
             assert_eq!(members.iter().flatten().count(), 600 * readers(600, members.len()));
         }
-        let mut all_local = 0;
         for (own, own_rack) in members.iter().zip(racks) {
             let local = own.iter().filter(|partition| rack(**partition) == own_rack).count();
-            // Chance gives 40 of 120. The newest member gets only the local partitions that others give up.
-            assert!(local >= 80 && own.len() <= 130, "{local} of {} are local", own.len());
-            all_local += local;
+            assert_eq!((local, own.len()), (120, 120));
         }
-        assert!(all_local >= 3_400, "{all_local} of 3,600 are local");
     }
 }
