@@ -268,6 +268,8 @@ fn configs_of_level_4_are_refused_at_level_3() {
             request(ConfigResource::Topic, "t", &[("unsafe.redrive.enable", "true")], &[]),
             request(ConfigResource::Topic, "t", &[("unsafe.partition.growth.enable", "true")], &[]),
             request(ConfigResource::Group, "g", &[("share.acquire.policy", "kafka")], &[]),
+            request(ConfigResource::Topic, "t", &[("leader.preferred.racks", "a")], &[]),
+            request(ConfigResource::Broker, "1", &[("drained.leave.isr", "true")], &[]),
         ] {
             let refused = alter_configs::decide(&cluster.view(), &alter).err();
             assert_eq!(refused.is_some(), is_refused, "level {level}, {alter:?}: {refused:?}");

@@ -48,6 +48,7 @@ fn topics_have_the_configs_that_are_promised() {
         "flush.ms",
         "follower.replication.throttled.replicas",
         "index.interval.bytes",
+        "leader.preferred.racks",
         "leader.replication.throttled.replicas",
         "local.retention.bytes",
         "local.retention.ms",
@@ -61,6 +62,7 @@ fn topics_have_the_configs_that_are_promised() {
         "message.timestamp.type",
         "min.cleanable.dirty.ratio",
         "min.compaction.lag.ms",
+        "min.insync.racks",
         "min.insync.replicas",
         "preallocate",
         "remote.copy.lag.bytes",
@@ -342,6 +344,7 @@ proptest! {
 fn prerequisites<'a>(name: &str) -> BTreeMap<&'a str, &'a str> {
     match name {
         "deliver.after.ms" | "deliver.set.by" => BTreeMap::from([("deliver.to", "orders")]),
+        "drained.leave.isr" => BTreeMap::from([("drained", "true")]),
         "local.retention.ms"
         | "local.retention.bytes"
         | "remote.copy.lag.ms"
@@ -385,8 +388,9 @@ fn every_config_has_a_reader() {
         let value = another(key).expect("a config with one value is none");
         let set = BTreeMap::from([(key.cluster_name, value.as_str())]);
         let cluster = ClusterConfig::resolve(&[&layer(&set)]).unwrap() != ClusterConfig::default();
-        let broker = BrokerConfig::resolve(&[&layer(&set)]).unwrap() != BrokerConfig::default();
         let mut own = prerequisites(key.name());
+        let broker_unset = BrokerConfig::resolve(&[&layer(&own)]).unwrap();
+        let broker = BrokerConfig::resolve(&[&layer(&set), &layer(&own)]).unwrap() != broker_unset;
         let unset = TopicConfig::resolve(&layer(&own), &[]).unwrap();
         let topics = TopicConfig::resolve(&layer(&own), &[&layer(&set)]).unwrap() != unset;
         assert_eq!(key.has_effect, !key.doc.starts_with("Has no effect"), "{}", key.name());
