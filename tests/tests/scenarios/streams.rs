@@ -62,7 +62,8 @@ fn a_pipelining_producer_gets_backpressure_without_blocking_other_calls() {
     // The producer must make no progress during this many calls on the same connection, and for this long.
     const CALLS: u32 = 200;
     const STALL: Duration = Duration::from_secs(1);
-    let mut cluster = single();
+    // This budget gives a stream the smallest window.
+    let mut cluster = crate::scheduled_delivery::single("queued.max.request.bytes = \"128MiB\"");
     create(&cluster, TOPIC, 1, 1, &[]);
     let port = cluster.node(1).grpc;
     let sent = Arc::new(AtomicU64::new(0));
