@@ -151,7 +151,9 @@ impl Fetcher {
             let before = self.position;
             let opened_at = Instant::now();
             let ended = self.stream(&emit).await;
-            if self.position != before || opened_at.elapsed() >= HEALTHY_STREAM_AGE {
+            // Without a guard, the time went into a failed lookup of the topic.
+            let was_healthy = self.guard.is_some() && opened_at.elapsed() >= HEALTHY_STREAM_AGE;
+            if self.position != before || was_healthy {
                 backoff.reset();
                 progressed_at = Instant::now();
             }
