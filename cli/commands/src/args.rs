@@ -4,7 +4,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, EXIT_CODES};
-use crate::global_flags::{GlobalFlags, Invocation, hide_command_config, read_security};
+use crate::global_flags::{GlobalFlags, Invocation, hide_command_config, read_command_config};
 use crate::output::OutputFlag;
 use crate::{
     acls, brokers, cluster, completions, configs, connections, consume, groups, inspect, node_args, perf,
@@ -180,7 +180,9 @@ impl Cli {
             context.schema_registry = selection.connection.schema_registry;
             context.servers = selection.connection.servers;
             if let Some(file) = &selection.connection.command_config {
-                context.security = read_security(file).map_err(|error| context.named(error))?;
+                let config = read_command_config(file).map_err(|error| context.named(error))?;
+                context.security = config.security;
+                context.rack = config.rack;
             }
             context.command_config = selection.connection.command_config;
         }

@@ -24,6 +24,8 @@ pub struct Context {
     pub security: Security,
     /// The file that `security` is from.
     pub command_config: Option<PathBuf>,
+    /// `client.rack` of that file. As in Kafka, it alone does not make producers rack-aware.
+    pub rack: Option<String>,
     /// The URLs that the named context has for its schema registry.
     pub schema_registry: Option<String>,
     /// All clients of the command, for [`Self::waiting`].

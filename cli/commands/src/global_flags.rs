@@ -7,6 +7,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use vltava_client::Security;
+use vltava_client::security::read_properties;
 use vltava_node::config::parse_duration;
 
 use crate::exit::{CliError, CliResult};
@@ -113,10 +114,21 @@ impl Invocation {
     }
 }
 
-/// Reads a file for `--command-config`.
-pub fn read_security(file: &Path) -> CliResult<Security> {
+/// The client settings in a `--command-config` file.
+pub struct CommandConfig {
+    pub security: Security,
+    /// `client.rack`.
+    pub rack: Option<String>,
+}
+
+/// Reads the file only once, because it may be a pipe.
+pub fn read_command_config(file: &Path) -> CliResult<CommandConfig> {
     let base = file.parent().unwrap_or(Path::new(""));
-    let read = Security::from_properties(&files::read(file)?, base);
+    let text = files::read(file)?;
+    let read = Security::from_properties(&text, base).and_then(|security| {
+        let rack = read_properties(&text)?.get("client.rack").map(|rack| rack.trim().to_owned());
+        Ok(CommandConfig { security, rack })
+    });
     read.map_err(|error| CliError::usage(format!("{}: {error}", file.display())))
 }
 

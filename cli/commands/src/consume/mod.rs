@@ -122,7 +122,7 @@ pub struct ConsumeArgs {
     #[arg(long, value_name = "LEVEL", value_enum, default_value_t = IsolationArg::ReadUncommitted)]
     isolation: IsolationArg,
 
-    /// Read from in-sync replicas in this rack (client.rack), or from the leader where there is none
+    /// Read from in-sync replicas in this rack where there are any [default: client.rack of --command-config]
     #[arg(long, value_name = "RACK")]
     rack: Option<String>,
 
@@ -306,8 +306,9 @@ pub async fn run(args: ConsumeArgs, context: &Context) -> CliResult {
     // The reader of a pipe may have stopped, which blocks every write: so a second signal ends the process at
     // once.
     tokio::spawn(async move { second_signal.second().await.exit() });
+    let rack = args.rack.as_deref().or(context.rack.as_deref());
     let client = tokio::select! {
-        client = client::in_rack(client::connect(context)?, args.rack.as_deref()) => client,
+        client = client::in_rack(client::connect(context)?, rack) => client,
         _ = signals.first() => return Ok(()),
     };
     if let Some(group) = args.share_group.clone() {

@@ -12,7 +12,7 @@ use self::file::{Connection, Contexts, parse_name};
 use self::selection::name_in_force;
 pub use self::selection::select;
 use crate::exit::{CliError, CliResult, Failure};
-use crate::global_flags::{GlobalFlags, Invocation, Origin, read_security};
+use crate::global_flags::{GlobalFlags, Invocation, Origin, read_command_config};
 use crate::home::Home;
 use crate::output::{self, Rows, or_dash};
 use crate::schema_registry::RegistryUrls;
@@ -165,7 +165,7 @@ fn add(
     };
     match (selection::command_config(flags), flags.invocation.command_config) {
         (Some(file), Origin::Flag) => {
-            read_security(&file)?;
+            read_command_config(&file)?;
             let unknown = |error| CliError::usage(format!("{}: {error}", file.display()));
             connection.command_config = Some(std::path::absolute(&file).map_err(unknown)?);
         }

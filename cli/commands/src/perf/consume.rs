@@ -24,7 +24,7 @@ pub struct ConsumeArgs {
     #[command(flatten)]
     topic: TopicFlags,
 
-    /// Read from in-sync replicas in this rack (client.rack), or from the leader where there is none
+    /// Read from in-sync replicas in this rack where there are any [default: client.rack of --command-config]
     #[arg(long, value_name = "RACK")]
     rack: Option<String>,
 
@@ -42,7 +42,8 @@ pub struct ConsumeArgs {
 }
 
 pub async fn run(args: ConsumeArgs, context: &Context) -> CliResult {
-    let client = crate::client::in_rack(args.topic.connect(context).await?, args.rack.as_deref()).await;
+    let rack = args.rack.as_deref().or(context.rack.as_deref());
+    let client = crate::client::in_rack(args.topic.connect(context).await?, rack).await;
     let partitions = client.topic(&args.topic.topic).await?.partitions.len();
     let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
     let meter = Meter::new();
@@ -51,7 +52,7 @@ pub async fn run(args: ConsumeArgs, context: &Context) -> CliResult {
     let mut tasks = JoinSet::new();
     for number in 0..args.consumers.min(partitions) {
         let client = if number == 0 { client.clone() } else { args.topic.connect(context).await? };
-        let client = client.with_rack(args.rack.as_deref().unwrap_or_default());
+        let client = client.with_rack(rack.unwrap_or_default());
         let mine = (number..partitions).step_by(args.consumers as usize).collect();
         let reader = Reader {
             topic: args.topic.topic.clone(),

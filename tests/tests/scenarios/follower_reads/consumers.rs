@@ -150,6 +150,15 @@ fn followers_serve_groups_transactions_and_compacted_and_tiered_topics() {
         "{mistyped:?}"
     );
     assert_eq!(mistyped.ok().lines().count(), 3);
+    let file = cluster.scratch().join("client.properties");
+    std::fs::write(&file, "client.rack = c \n").unwrap();
+    let read = ["consume", TOPIC, "--from-beginning", "--to-end"];
+    cluster.eventually("records from the file's rack", || {
+        cluster.cli_as(Some(&file), &read, b"").ok();
+        if sent_bytes(&cluster, FAR, "fetch", "c") > 0 { Ok(()) } else { Err("it has sent none".into()) }
+    });
+    let overridden = cluster.cli_as(Some(&file), &[&read[..], &["--rack", "z"]].concat(), b"");
+    assert!(overridden.err.contains("no broker is in rack 'z'"), "{overridden:?}");
 
     create(
         &cluster,
