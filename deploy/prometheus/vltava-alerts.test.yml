@@ -18,6 +18,7 @@ tests:
       - {series: 'vltava_controller_under_replicated_partitions{instance="a"}', values: "0x120"}
       - {series: 'vltava_controller_reassigned_partitions{instance="a"}', values: "0x120"}
       - {series: 'vltava_broker_moved_bytes_total{instance="a"}', values: "7x120"}
+      - {series: 'vltava_broker_isolated{instance="a"}', values: "0x120"}
       - {series: 'vltava_broker_failed_directories{instance="a"}', values: "0x120"}
       - {series: 'vltava_broker_damaged_replicas{instance="a"}', values: "0x120"}
       - {series: 'vltava_broker_retention_on_hold{instance="a"}', values: "0x120"}
@@ -113,6 +114,18 @@ tests:
         expr: ALERTS{alertstate="firing"}
         exp_samples:
           - {labels: 'ALERTS{alertname="VltavaPartitionsUnderSpread", alertstate="firing", severity="warning"}', value: 1}
+
+  - name: a broker that is isolated briefly, and then for longer
+    interval: 1m
+    input_series:
+      - {series: 'vltava_broker_isolated{instance="a"}', values: "0 1 0 1 1 1 0"}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'ALERTS{alertstate="firing"}'}
+      - eval_time: 5m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaBrokerIsolated", alertstate="firing", instance="a", severity="critical"}', value: 1}
+      - {eval_time: 6m, expr: 'ALERTS{alertstate="firing"}'}
 
   - name: a disk that fails
     interval: 1m

@@ -85,6 +85,16 @@ groups:
             Check `systemctl status vltava`. If the node is running, Prometheus's /targets page shows the error, such as
             a wrong password or certificate.
 
+      - alert: VltavaBrokerIsolated
+        expr: vltava_broker_isolated > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is cut off from the cluster and sends its clients away"
+          description: >-
+            Check its network to the controllers and the other brokers, and whether those are running. It resumes by
+            itself when it reaches them. See docs/operating/network-failures.md.
+
       - alert: VltavaLogDirectoryFailed
         expr: vltava_broker_failed_directories > 0
         labels: {severity: critical}
