@@ -5,7 +5,7 @@ use std::fmt;
 
 macro_rules! features {
     ($($variant:ident $name:literal)*) => {
-        /// A config of a topic or its share group, a way to write to it, or an administrator's operation on it.
+        /// A config of a topic or its share group, a way to write or read it, or an administrator's operation on it.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Feature {
             $($variant,)*
@@ -36,6 +36,7 @@ features! {
     ConfigChanges "config changes"
     OffsetReset "offset reset"
     Undelete "undelete"
+    FollowerReads "follower reads"
 }
 
 pub type Features = BTreeSet<Feature>;

@@ -73,6 +73,8 @@ pub struct CombinedHistory {
     pub expansions: Vec<Expansion>,
     /// When each of the administrator's operations first succeeded.
     pub operations: BTreeMap<Feature, i64>,
+    /// Whether a follower has served records of the topic.
+    pub has_follower_reads: bool,
     /// `None` if the final read did not complete. Nothing can then be called missing.
     pub end: Option<FinalState>,
 }

@@ -4,6 +4,7 @@
 //! an observable effect, and its history must then satisfy all rules of `vltava_history::combined`.
 //! `VLTAVA_PAIR='compaction + key order'` runs only the pairs whose names contain that text.
 
+mod follower;
 mod manual;
 mod table;
 
@@ -43,13 +44,28 @@ fn every_pair_is_listed() {
 
 #[test]
 fn every_pair_works_or_is_refused() {
+    check_pairs(single, |pair| !has_follower_reads(pair));
+}
+
+#[test]
+fn every_feature_works_with_follower_reads() {
+    check_pairs(follower::start_cluster, has_follower_reads);
+}
+
+fn has_follower_reads(pair: Pair) -> bool {
+    [pair.first, pair.second].contains(&Feature::FollowerReads)
+}
+
+fn check_pairs(start_cluster: fn(&str) -> Cluster, is_selected: fn(Pair) -> bool) {
     let (_store, config) = directory();
-    let mut cluster =
-        single(&format!("{config}\nlog.cleaner.backoff.ms = 200\ntransaction.state.log.num.partitions = 1"));
+    let mut cluster = start_cluster(&format!(
+        "{config}\nlog.cleaner.backoff.ms = 200\ntransaction.state.log.num.partitions = 1"
+    ));
     let filter = std::env::var("VLTAVA_PAIR").unwrap_or_default();
     let mut pairs = Pair::all();
     pairs.retain(|pair| pair.to_string().contains(&filter));
     assert!(!pairs.is_empty(), "no pair matches VLTAVA_PAIR");
+    pairs.retain(|pair| is_selected(*pair));
     let mut problems = Vec::new();
     for (index, refusal) in REFUSALS.iter().enumerate().filter(|(_, it)| pairs.contains(&it.pair())) {
         if let Attempt::Commands(commands) = refusal.attempt {
@@ -60,15 +76,17 @@ fn every_pair_works_or_is_refused() {
         }
     }
     let seed: u64 = rng("feature_pairs").random();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be built");
     let permits = Arc::new(Semaphore::new(CONCURRENT_PAIRS));
     let mut checks = JoinSet::new();
     for pair in pairs {
         let permits = permits.clone();
         let servers = cluster.servers();
+        let follower_http = has_follower_reads(pair).then(|| cluster.node(follower::NODE).http);
         let check = async move {
             let _permit = permits.acquire().await;
-            Box::pin(check_workload(servers, seed, pair)).await
+            Box::pin(check_workload(servers, follower_http, seed, pair)).await
         };
         checks.spawn_on(check, runtime.handle());
     }
@@ -92,7 +110,7 @@ fn last_error(cluster: &Cluster, name: &str, commands: &[&str]) -> Option<String
 }
 
 /// Returns the problems.
-async fn check_workload(servers: String, seed: u64, pair: Pair) -> Vec<String> {
+async fn check_workload(servers: String, follower_http: Option<u16>, seed: u64, pair: Pair) -> Vec<String> {
     let refusal = REFUSALS.iter().find(|it| it.pair() == pair && matches!(it.attempt, Attempt::Workload));
     let is_working = working_pairs().contains(&pair);
     if !is_working && refusal.is_none() {
@@ -112,8 +130,9 @@ async fn check_workload(servers: String, seed: u64, pair: Pair) -> Vec<String> {
     let name = format!("{:?}-{:?}", pair.first, pair.second);
     let harness = RealTimeHarness::new(&name);
     let run = Run::new(harness.clone(), Endpoints { grpc: servers, ..Endpoints::default() }, seed);
-    let topic = CombinedTopic::new(run.clone(), name, setup);
-    match tokio::time::timeout(TIMEOUT, Box::pin(topic.create(1))).await {
+    let topic = CombinedTopic::new(run.in_rack(follower_http.map(|_| follower::RACK)), name.clone(), setup);
+    let replicas = if follower_http.is_some() { 2 } else { 1 };
+    match tokio::time::timeout(TIMEOUT, Box::pin(topic.create(replicas))).await {
         Ok(Ok(())) => {}
         failed => return vec![format!("{pair} cannot be set up: {failed:?}")],
     }
@@ -123,6 +142,11 @@ async fn check_workload(servers: String, seed: u64, pair: Pair) -> Vec<String> {
         let hold = topic.hold_members();
         let mut is_done = wait_until(|| topic.exercised().is_superset(&storage)).await;
         drop(hold);
+        if let Some(port) = follower_http
+            && follower::wait_for_reads(port, &name).await
+        {
+            topic.note_follower_reads();
+        }
         is_done &= wait_until(|| !is_working || topic.exercised().is_superset(&features)).await;
         is_done &= wait_until(|| refusal.is_none_or(|it| topic.last_errors().contains(it.error))).await;
         if !is_done {

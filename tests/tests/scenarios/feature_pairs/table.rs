@@ -24,6 +24,8 @@ const WORKING: &[(Feature, &[Feature])] = &[
         Redrive, AddedPartitions, ConfigChanges]),
     (Undelete, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive, Schedules,
         Redrive, AddedPartitions, ConfigChanges, OffsetReset]),
+    (FollowerReads, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive,
+        Schedules, Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete]),
 ];
 
 pub struct Refusal {

@@ -98,6 +98,11 @@ impl CombinedTopic {
         self.history().exercised()
     }
 
+    /// The harness reports this, because a consumer does not show which replica serves it.
+    pub fn note_follower_reads(&self) {
+        self.history().has_follower_reads = true;
+    }
+
     /// Whether the final state was read, so that all rules were checked.
     pub fn is_fully_checked(&self) -> bool {
         self.history().end.is_some()

@@ -13,7 +13,9 @@ type Configs = Vec<(&'static str, String)>;
 
 /// Draws each feature with a probability of one half, for a run with faults.
 pub fn draw_setup(random: &mut StdRng, has_store: bool) -> Setup {
-    let mut features: Features = Feature::ALL.iter().copied().filter(|_| random.random()).collect();
+    // Follower reads depend on the racks of the whole run.
+    let candidates = Feature::ALL.iter().copied().filter(|feature| *feature != Feature::FollowerReads);
+    let mut features: Features = candidates.filter(|_| random.random()).collect();
     if !has_store {
         features.remove(&Feature::Tiering);
     }
