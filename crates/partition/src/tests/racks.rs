@@ -37,12 +37,14 @@ fn an_isr_in_one_rack_commits_nothing() {
     let mut harness = leader(["a", "a", "b", "b"]);
     replicate_to_node_2(&mut harness);
     harness.step(with_isr(2, &[1, 2]));
+    // Every replica has the record, so only the racks of the committed ISR hold it back.
+    harness.progress(3, 5, 11);
+    harness.progress(4, 5, 11);
     assert_eq!(harness.high_watermark(), 10);
     let (token, effects) = harness.produce(1, Acks::All);
     assert_eq!(response(&effects, token), Some(Err(ErrorCode::NotEnoughReplicas)));
 
     harness.step(with_isr(3, &[1, 2, 3]));
-    harness.progress(3, 5, 11);
     assert_eq!(harness.high_watermark(), 11);
 }
 
