@@ -262,7 +262,7 @@ mod tests {
                 .to_string()
         };
         assert!(said(&["topcis", "list"]).contains("'topics'"), "{}", said(&["topcis", "list"]));
-        assert!(said(&["produce", "t", "--ack", "all"]).contains("'--acks'"));
+        assert!(said(&["produce", "t", "--akcs", "all"]).contains("'--acks'"));
         assert!(
             said(&["produce", "t", "--acks", "two"]).contains("all, 1, 0"),
             "{}",
