@@ -54,7 +54,12 @@ impl Contention {
     fn target_latency(self, min_latency: Duration) -> Duration {
         match self {
             Self::Idle => 2 * min_latency + Duration::from_millis(4),
-            Self::Producers => min_latency.mul_f64(1.2) + Duration::from_micros(500),
+            Self::Producers => {
+                // A batch cannot be split, and TCP spreads a large one over much of a round trip even when
+                // nothing else uses the path.
+                let transmission = min_latency.saturating_sub(SHORT_PATH).mul_f64(0.8);
+                min_latency.mul_f64(1.2) + transmission + Duration::from_micros(500)
+            }
         }
     }
 }
@@ -147,7 +152,8 @@ impl CongestionWindow {
         self.window = if latency <= target { self.window + increase } else { self.window - change };
         self.window = self.window.clamp(WINDOW_MIN, self.window_max(self.contention));
         if self.window < PIECE_MIN {
-            let pause = latency.mul_f64(PIECE_MIN as f64 / self.window as f64 - 1.0);
+            // On a long path the disk rests while a piece travels, and a long pause would restart TCP's slow start.
+            let pause = latency.mul_f64((PIECE_MIN as f64 / self.window as f64 - 1.0) / self.path_length);
             self.paused_until = Some(now + pause.min(PAUSE_MAX));
         }
     }

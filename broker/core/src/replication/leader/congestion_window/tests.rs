@@ -166,3 +166,28 @@ fn copies_on_a_long_path_yield_to_a_busy_disk() {
     let (copied, _) = disk.run(5000, busy);
     assert!((1 << 20..40 << 20).contains(&copied), "{copied} bytes in five seconds");
 }
+
+#[test]
+fn a_long_path_is_filled_by_batches_that_are_larger_than_a_piece() {
+    let batch_bytes = 1 << 20;
+    let transmission = Duration::from_millis(40);
+    let mut link = distant_disk(10 << 20);
+    // A small first batch sets a minimum latency that no large one can match.
+    link.congestion.sent(1000);
+    link.congestion.synced(1000, link.round_trip, link.now);
+    let mut latencies = Vec::new();
+    while link.now - link.start < 500 * transmission {
+        link.now += Duration::from_millis(1);
+        while let Some((_, bytes, begun)) = link.in_flight.pop_front_if(|(done, ..)| *done <= link.now) {
+            link.congestion.synced(bytes, link.now - begun, link.now);
+            latencies.push(link.now - begun);
+        }
+        while let SendPermission::Send(_) = link.congestion.permission(false, link.now) {
+            let done = link.takes(transmission) + link.round_trip;
+            link.congestion.sent(batch_bytes);
+            link.in_flight.push_back((done, batch_bytes, link.now));
+        }
+    }
+    assert!(latencies.len() >= 450, "{} of the 500 batches that the link can carry", latencies.len());
+    assert!(latencies.iter().all(|latency| *latency <= 2 * link.round_trip), "{latencies:?}");
+}
