@@ -48,6 +48,7 @@ const METHODS: &[(&str, Operation, &[&str])] = &[
             "ExpireDeletedTopics",
             "RecordManifest",
             "RecordStore",
+            "ChangeMirror",
             "Identify",
             "Observe",
         ],

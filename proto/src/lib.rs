@@ -8,6 +8,7 @@ pub mod codec;
 pub mod diagnostics;
 mod endpoint;
 mod level;
+mod mirror_state;
 pub mod plain;
 mod secrets;
 pub mod status;

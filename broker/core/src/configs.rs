@@ -34,6 +34,12 @@ pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> To
         // The config file may ask for compaction, but no other node would know.
         config.cleanup = CleanupPolicy::DELETE;
     }
+    config.mirror = image.mirrors().state(topic.id);
+    if config.is_read_only_mirror() {
+        // The log start follows the source's. The limits of tiered storage on local segments still apply.
+        config.retention_ms = None;
+        config.retention_bytes = None;
+    }
     if topic.is_deleted() {
         // It is to come back as it was.
         config.cleanup = CleanupPolicy::KEEP;

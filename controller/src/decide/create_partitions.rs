@@ -6,7 +6,7 @@ use vltava_proto::v1::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::create_topics::{check_assignments, new_partition, placement, refuse_placement};
 use super::topic_rules::TopicRules;
-use super::{Decision, Refusal, View, rack_rules};
+use super::{Decision, Refusal, View, mirror_rules, rack_rules};
 
 /// Adds partitions.
 ///
@@ -15,6 +15,15 @@ use super::{Decision, Refusal, View, rack_rules};
 /// POLICY_VIOLATION beyond the limit of one request; INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR,
 /// BROKER_NOT_AVAILABLE from the placement.
 pub fn decide(
+    view: &View,
+    request: &CreatePartitionsRequest,
+) -> Result<Decision<CreatePartitionsResponse>, Refusal> {
+    mirror_rules::check_growth(view, &request.topic)?;
+    add(view, request)
+}
+
+/// Adds partitions, also to a mirrored topic.
+pub(super) fn add(
     view: &View,
     request: &CreatePartitionsRequest,
 ) -> Result<Decision<CreatePartitionsResponse>, Refusal> {

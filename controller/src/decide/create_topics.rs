@@ -70,7 +70,7 @@ pub(super) fn check_name(view: &View, name: &str) -> Result<(), Refusal> {
     TopicNames::of(view.image, std::iter::once(name)).check(name)
 }
 
-fn check_not_reserved(name: &str) -> Result<(), Refusal> {
+pub(super) fn check_not_reserved(name: &str) -> Result<(), Refusal> {
     if topic_name::RESERVED.contains(&name) {
         let what = format!("{name} is an internal topic, which the cluster creates on demand");
         return Err(Refusal::new(ErrorCode::InvalidTopicException, what));
@@ -83,7 +83,7 @@ fn nonzero_or(count: u32, default: u32) -> u32 {
 }
 
 /// The state of one request.
-struct TopicCreator<'a> {
+pub(super) struct TopicCreator<'a> {
     view: &'a View<'a>,
     placement: Placement,
     names: TopicNames,
@@ -93,13 +93,13 @@ struct TopicCreator<'a> {
     random: StdRng,
 }
 
-struct TopicCreation {
-    records: Vec<MetadataRecord>,
-    response: CreatedTopic,
+pub(super) struct TopicCreation {
+    pub records: Vec<MetadataRecord>,
+    pub response: CreatedTopic,
 }
 
 impl<'a> TopicCreator<'a> {
-    fn new(view: &'a View<'a>, topics: &[NewTopic]) -> Self {
+    pub fn new(view: &'a View<'a>, topics: &[NewTopic]) -> Self {
         let mut random = view.random();
         Self {
             placement: placement(view, &mut random),
@@ -111,7 +111,7 @@ impl<'a> TopicCreator<'a> {
         }
     }
 
-    fn create(
+    pub fn create(
         &mut self,
         new_topic: &NewTopic,
         requested_id: Option<TopicId>,
@@ -197,7 +197,7 @@ impl<'a> TopicCreator<'a> {
     }
 
     /// Counts partitions against the request's limit.
-    fn reserve_partitions(&mut self, partitions: usize) -> Result<u32, Refusal> {
+    pub fn reserve_partitions(&mut self, partitions: usize) -> Result<u32, Refusal> {
         let count = u32::try_from(partitions).unwrap_or(u32::MAX);
         self.partitions_left = self.partitions_left.checked_sub(count).ok_or_else(|| self.too_many())?;
         Ok(count)
@@ -213,7 +213,7 @@ impl<'a> TopicCreator<'a> {
 
     /// The response to a retry of a request that had succeeded, recognised by the topic id that the client
     /// chose.
-    fn created_before(&self, new_topic: &NewTopic, id: TopicId) -> Option<CreatedTopic> {
+    pub fn created_before(&self, new_topic: &NewTopic, id: TopicId) -> Option<CreatedTopic> {
         let topic = self.view.image.topic(id).filter(|topic| *topic.name == *new_topic.name)?;
         Some(CreatedTopic {
             name: new_topic.name.clone(),

@@ -9,6 +9,7 @@ use vltava_metadata::{ConfigTarget, Deletion, TopicImage, record};
 use vltava_model::{ErrorCode, Level, TopicId};
 use vltava_proto::v1::{DeleteTopicsRequest, DeleteTopicsResponse, MetadataRecord, TopicResult};
 
+use super::mirror_rules::MirrorExclusions;
 use super::{Decision, Refusal, View, offset_after, reassign_partitions};
 
 /// The most partitions that deleted topics may have together: each costs the brokers what a live one does.
@@ -67,13 +68,14 @@ fn find_by_id<'a>(view: &View<'a>, id: &[u8]) -> (String, Result<&'a TopicImage,
 /// Deletes topics by name or id; each succeeds or fails by itself, and the request as a whole never fails.
 pub fn decide(view: &View, request: &DeleteTopicsRequest) -> Result<Decision<DeleteTopicsResponse>, Refusal> {
     let mut taken = BTreeSet::new();
+    let mut exclusions = MirrorExclusions::default();
     let by_name = request.names.iter().map(|name| (name.clone(), find_by_name(view, name)));
     let by_id = request.topic_ids.iter().map(|id| find_by_id(view, id));
     let found: Vec<_> = (by_name.chain(by_id))
         .map(|(name, found)| {
             let twice = || Refusal::new(ErrorCode::InvalidRequest, format!("topic {name} is named twice"));
             let found = found.and_then(|topic| if taken.insert(topic.id) { Ok(topic) } else { Err(twice()) });
-            (name, found)
+            (name, found.and_then(|topic| exclusions.add(view, topic).map(|()| topic)))
         })
         .collect();
     let retention_ms = view.cluster_config().deleted_topic_retention_ms;
@@ -82,7 +84,8 @@ pub fn decide(view: &View, request: &DeleteTopicsRequest) -> Result<Decision<Del
     let mut kept: Vec<&TopicImage> = (found.iter().filter_map(|(_, found)| found.as_ref().ok().copied()))
         .filter(|topic| may_keep && topic.partition_count() as usize <= KEPT_PARTITIONS_MAX)
         .collect();
-    let mut records = make_room(view, &mut kept);
+    let mut records = exclusions.into_records();
+    records.extend(make_room(view, &mut kept));
     let kept: BTreeSet<TopicId> = kept.iter().map(|topic| topic.id).collect();
     let mut topics = Vec::with_capacity(found.len());
     for (name, found) in found {

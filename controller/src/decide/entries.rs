@@ -38,15 +38,16 @@ fn encoded_len(record: &MetadataRecord) -> usize {
     1 + prost::length_delimiter_len(body) + body
 }
 
-/// Records that take effect together: a topic with its configs, all configs or quotas of one request, the
-/// first records of a log.
+/// Records that take effect together: a topic with its configs and mirror state, all configs or quotas of one
+/// request, the first records of a log.
 fn groups(records: Vec<MetadataRecord>) -> Vec<Vec<MetadataRecord>> {
     let mut groups: Vec<Vec<MetadataRecord>> = Vec::new();
     for record in records {
         let before = groups.last().and_then(|group| group.last()).and_then(|last| last.record.as_ref());
         let together = matches!(
             (before, &record.record),
-            (Some(Record::Topic(_) | Record::Config(_)), Some(Record::Config(_)))
+            (Some(Record::Topic(_) | Record::Config(_)), Some(Record::Config(_) | Record::MirroredTopic(_)))
+                | (Some(Record::TopicState(_)), Some(Record::MirroredTopic(_)))
                 | (Some(Record::Quota(_)), Some(Record::Quota(_)))
                 | (
                     Some(Record::Cluster(_) | Record::Feature(_)),

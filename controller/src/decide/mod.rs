@@ -20,12 +20,15 @@
 //!   lead;
 //! - ELRs shrink before a smaller `min.insync.replicas` is recorded;
 //! - manifests come before the remote store that has them, and before the leader epoch that acts on them;
+//! - a topic's mirror state comes before the leader epochs that it raises, and a mirror excludes a name for as
+//!   long as its topic is deleted;
 //! - the login secret comes before the first user.
 
 mod access_rules;
 mod delivery_rules;
 mod entries;
 mod isr_removal;
+mod mirror_rules;
 mod rack_rules;
 mod tiering_rules;
 mod topic_rules;
@@ -39,6 +42,7 @@ pub mod alter_quotas;
 pub mod alter_users;
 pub mod assign_directories;
 pub mod bootstrap;
+pub mod change_mirror;
 pub mod create_acls;
 pub mod create_internal_topic;
 pub mod create_partitions;

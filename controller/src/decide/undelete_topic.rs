@@ -9,7 +9,7 @@ use vltava_model::{ErrorCode, Level, TopicId};
 use vltava_proto::v1::{MetadataRecord, UndeleteTopicRequest, UndeleteTopicResponse};
 
 use super::create_topics::check_name;
-use super::{Decision, Refusal, View, delivery_rules, offset_after};
+use super::{Decision, Refusal, View, delivery_rules, mirror_rules, offset_after};
 
 /// How many former names of a topic are recorded. They matter only to transactions that were open then.
 const FORMER_NAMES_MAX: usize = 4;
@@ -56,12 +56,13 @@ pub fn decide(
     let newest = &former_names[former_names.len().saturating_sub(FORMER_NAMES_MAX)..];
     let mut records = new_leader_epochs(topic);
     records.push(record::topic_state(topic.id, name, None, newest));
+    records.extend(mirror_rules::after_undeletion(view, topic, name));
     Ok(Decision { response: response(topic, records.len()), records })
 }
 
 /// Fences requests from before the deletion. A producer has given them up when it learned of it, and one that
 /// is still on its way would be appended after that producer's later records.
-fn new_leader_epochs(topic: &TopicImage) -> Vec<MetadataRecord> {
+pub(super) fn new_leader_epochs(topic: &TopicImage) -> Vec<MetadataRecord> {
     // The others get a new epoch with their next leader.
     let led = topic.partitions().filter(|(_, partition)| partition.leader.is_some());
     let raise = |(index, before): (_, &Arc<PartitionImage>)| {

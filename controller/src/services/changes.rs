@@ -118,6 +118,18 @@ impl ChangeCollector {
                 let change = format!("partition {} adopts manifest {}", tier.partition, tier.manifest);
                 self.push(format!("topic {}", topic.map_or("?", |topic| &*topic.name)), change);
             }
+            Record::Mirror(mirror) => {
+                let change = format!("copies topics {:?} and groups {:?}", mirror.topics, mirror.groups);
+                self.push(format!("mirror {}", mirror.name), change);
+            }
+            Record::MirrorRemoved(mirror) => self.push(format!("mirror {}", mirror.name), "deleted".into()),
+            Record::MirroredTopic(mirrored) => {
+                // A new topic is not in the image yet, and its creation is logged.
+                let topic = TopicId::from_slice(&mirrored.topic_id).and_then(|id| image.stored_topic(id));
+                if let Some((topic, state)) = topic.zip(mirrored.state().to_model()) {
+                    self.push(format!("topic {}", topic.name), format!("mirror state: {state}"));
+                }
+            }
             // No administrator requests these: they follow from other records, or from brokers that join and
             // leave.
             Record::Cluster(_) | Record::Broker(_) | Record::ProducerIds(_) | Record::LoginSecret(_) => {}

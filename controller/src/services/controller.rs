@@ -11,11 +11,11 @@ use vltava_proto::status::status;
 use vltava_proto::v1::controller_server::Controller;
 use vltava_proto::v1::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterPartitionsRequest, AlterPartitionsResponse,
-    AssignDirectoriesRequest, AssignDirectoriesResponse, BrokerMessage, ControllerMessage,
-    CreateInternalTopicRequest, CreateInternalTopicResponse, ExpireDeletedTopicsRequest,
-    ExpireDeletedTopicsResponse, IdentifyRequest, IdentifyResponse, ObserveRequest, ObserveResponse,
-    RaftPosition, RecordManifestRequest, RecordManifestResponse, RecordStoreRequest, RecordStoreResponse,
-    ReportReplicasRequest, ReportReplicasResponse,
+    AssignDirectoriesRequest, AssignDirectoriesResponse, BrokerMessage, ChangeMirrorRequest,
+    ChangeMirrorResponse, ControllerMessage, CreateInternalTopicRequest, CreateInternalTopicResponse,
+    ExpireDeletedTopicsRequest, ExpireDeletedTopicsResponse, IdentifyRequest, IdentifyResponse,
+    ObserveRequest, ObserveResponse, RaftPosition, RecordManifestRequest, RecordManifestResponse,
+    RecordStoreRequest, RecordStoreResponse, ReportReplicasRequest, ReportReplicasResponse,
 };
 
 use vltava_raft_store::{Position, VoterId};
@@ -141,6 +141,14 @@ impl Controller for ControllerService {
     ) -> Result<Response<RecordStoreResponse>, Status> {
         let sessions = &self.sessions;
         decide!(sessions, request, record_store, ClusterAction)
+    }
+
+    async fn change_mirror(
+        &self,
+        request: Request<ChangeMirrorRequest>,
+    ) -> Result<Response<ChangeMirrorResponse>, Status> {
+        let sessions = &self.sessions;
+        decide!(sessions, request, change_mirror, ClusterAction)
     }
 
     async fn identify(

@@ -95,7 +95,8 @@ impl TouchedKeys {
             }
             Record::Cluster(_) | Record::Feature(_) | Record::Level(_) | Record::ProducerIds(_) => {}
             // Readers look these up in the image when they need them.
-            Record::RemoteStore(_) | Record::Tier(_) => {}
+            Record::RemoteStore(_) | Record::Tier(_) | Record::Mirror(_) | Record::MirrorRemoved(_) => {}
+            Record::MirroredTopic(record) => self.topics.extend(TopicId::from_slice(&record.topic_id)),
             // Readers compare `Image::access` of before and after.
             Record::Acl(_)
             | Record::AclRemoved(_)
@@ -144,6 +145,14 @@ impl Delta {
     }
 
     fn of_touched(before: Image, after: Image, touched: TouchedKeys) -> Self {
+        // A topic's mirror state is a part of its effective config.
+        let mirrored: Vec<_> = touched
+            .topics
+            .iter()
+            .filter(|id| before.mirrors.state(**id) != after.mirrors.state(**id))
+            .filter_map(|id| after.topic(*id))
+            .map(|topic| ConfigTarget::Topic(topic.name.clone()))
+            .collect();
         let topics = touched.topics.into_iter().filter_map(|id| {
             let change = match (before.stored_topic(id).cloned(), after.stored_topic(id).cloned()) {
                 (Some(old), Some(new)) if old.name == new.name && old.deletion == new.deletion => {
@@ -169,7 +178,7 @@ impl Delta {
             topics: topics.collect(),
             partitions: partitions.collect(),
             brokers: brokers.collect(),
-            configs: configs.collect(),
+            configs: configs.chain(mirrored).collect(),
             before: before.clone(),
             after: after.clone(),
         }
@@ -199,7 +208,7 @@ impl Delta {
         &self.brokers
     }
 
-    /// Targets whose own values changed.
+    /// Targets whose own values changed, and live topics whose mirror state changed.
     pub fn configs(&self) -> &BTreeSet<ConfigTarget> {
         &self.configs
     }

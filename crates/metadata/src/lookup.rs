@@ -11,6 +11,11 @@ use crate::image::{
 };
 
 impl Image {
+    /// The mirrors, and the states of their topics.
+    pub fn mirrors(&self) -> &crate::image::MirrorsImage {
+        &self.mirrors
+    }
+
     pub fn tiers(&self) -> &crate::image::TiersImage {
         &self.tiers
     }

@@ -4,14 +4,14 @@ use vltava_model::access::{Acl, QuotaEntity, QuotaKey, ScramCredential, ScramMec
 use vltava_model::{BrokerEpoch, ClusterId, Level, NodeId, ProducerId, TopicId, TopicPartition};
 use vltava_proto::v1::{
     BrokerRemovedRecord, ClusterRecord, ConfigRecord, FeatureRecord, LevelRecord, LoginSecretRecord,
-    MetadataRecord, ProducerIdsRecord, ScramRemovedRecord, TopicRecord, TopicRemovedRecord, TopicStateRecord,
-    metadata_record::Record,
+    MetadataRecord, MirrorRemovedRecord, ProducerIdsRecord, ScramRemovedRecord, TopicRecord,
+    TopicRemovedRecord, TopicStateRecord, metadata_record::Record,
 };
 
 use crate::access::{acl_to_proto, credential_to_proto, quota_to_proto};
 use crate::image::{
-    BrokerImage, ConfigTarget, Deletion, FormerName, METADATA_VERSION, PartitionImage, RecordedStore,
-    RecordedTier,
+    BrokerImage, ConfigTarget, Deletion, FormerName, METADATA_VERSION, Mirror, MirroredTopic, PartitionImage,
+    RecordedStore, RecordedTier,
 };
 
 fn wrap(record: Record) -> MetadataRecord {
@@ -136,4 +136,16 @@ pub fn remote_store(store: &RecordedStore) -> MetadataRecord {
 
 pub fn tier(tier: RecordedTier) -> MetadataRecord {
     wrap(Record::Tier(tier.to_record()))
+}
+
+pub fn mirror(mirror: &Mirror) -> MetadataRecord {
+    wrap(Record::Mirror(mirror.to_record()))
+}
+
+pub fn mirror_removed(name: &str) -> MetadataRecord {
+    wrap(Record::MirrorRemoved(MirrorRemovedRecord { name: name.into() }))
+}
+
+pub fn mirrored_topic(topic: &MirroredTopic) -> MetadataRecord {
+    wrap(Record::MirroredTopic(topic.to_record()))
 }

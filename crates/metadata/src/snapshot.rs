@@ -4,7 +4,8 @@
 //! The order: cluster, features by name, brokers by number, topics by id (each with its partitions before its
 //! own record), deleted topics likewise, the partitions of unfinished topics, configs by target and name,
 //! producer ids, the login secret, access control lists, users by name and mechanism, quotas by entity and
-//! key, manifests by partition, the remote store. It knows no file and no transport.
+//! key, manifests by partition, the remote store, mirrors by name, mirrored topics by id.
+//! It knows no file and no transport.
 
 use vltava_model::{MetadataOffset, TopicPartition};
 use vltava_proto::v1::{MetadataRecord, MetadataSnapshot, metadata_record::Record};
@@ -36,6 +37,8 @@ impl Image {
         self.push_access(&mut records);
         records.extend(self.tiers.iter().map(record::tier));
         records.extend(self.tiers.store().map(record::remote_store));
+        records.extend(self.mirrors.iter().map(|mirror| record::mirror(mirror)));
+        records.extend(self.mirrors.topics().map(|topic| record::mirrored_topic(topic)));
         MetadataSnapshot { offset: self.offset.get(), records }
     }
 

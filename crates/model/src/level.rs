@@ -69,6 +69,8 @@ impl Level {
     /// The identity of the remote store and the progress of its manifests: earlier releases could not read such
     /// metadata.
     pub const STORE_IDENTITY: Self = Self(4);
+    /// Mirrors: earlier releases could not read such metadata.
+    pub const MIRRORS: Self = Self(4);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

@@ -76,6 +76,7 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         delivery: _,
         is_restoring,
         ref restore_source,
+        mirror,
         tiering,
     } = config;
     // The limits of the whole log apply in `tiering/`.
@@ -85,7 +86,7 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
     };
     let segment_age = match tiering {
         Tiering::Copying(_) if is_restoring => SegmentAge::SinceTimestampOrExpired,
-        Tiering::Copying(_) if restore_source.is_some() => SegmentAge::SinceTimestamp,
+        Tiering::Copying(_) if restore_source.is_some() || mirror.is_some() => SegmentAge::SinceTimestamp,
         _ => SegmentAge::SinceAppend,
     };
     // No client reads during a restore, which can write many segments within the delay.

@@ -240,6 +240,9 @@ fn kind(record: &MetadataRecord) -> &'static str {
         Some(Record::LoginSecret(_)) => "login secret",
         Some(Record::RemoteStore(_)) => "remote store",
         Some(Record::Tier(_)) => "tier",
+        Some(Record::Mirror(_)) => "mirror",
+        Some(Record::MirrorRemoved(_)) => "mirror removed",
+        Some(Record::MirroredTopic(_)) => "mirrored topic",
     }
 }
 

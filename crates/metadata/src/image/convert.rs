@@ -1,6 +1,6 @@
 //! Converts ids between record fields and the model.
 
-use vltava_model::{DirectoryId, NodeId};
+use vltava_model::{DirectoryId, NodeId, Offset};
 
 use crate::error::RecordError;
 
@@ -11,6 +11,10 @@ pub(super) fn identity<T>(
     read: fn(&[u8]) -> Option<T>,
 ) -> Result<T, RecordError> {
     read(bytes).ok_or(RecordError::Malformed(what))
+}
+
+pub(super) fn offset(number: u64) -> Result<Offset, RecordError> {
+    number.try_into().ok().and_then(Offset::from_wire).ok_or(RecordError::Malformed("offset"))
 }
 
 pub(super) fn nodes(ids: &[u32]) -> Vec<NodeId> {

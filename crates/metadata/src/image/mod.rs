@@ -11,6 +11,7 @@ mod convert;
 mod deletion;
 mod features;
 mod index;
+mod mirrors;
 mod partitions;
 mod producer_ids;
 mod tiers;
@@ -31,6 +32,7 @@ pub use configs::{ConfigTarget, ConfigsImage};
 pub use deletion::{Deletion, FormerName};
 pub use features::{FeaturesImage, METADATA_VERSION};
 pub use index::ReplicaIndex;
+pub use mirrors::{Mirror, MirroredTopic, MirrorsImage, MissedRange};
 pub use partitions::{DamagedReplica, LeaderRecovery, PartitionImage};
 pub use producer_ids::ProducerIdsImage;
 pub use tiers::{RecordedStore, RecordedTier, TiersImage};
@@ -56,6 +58,7 @@ pub struct Image {
     pub(crate) configs: ConfigsImage,
     pub(crate) producer_ids: ProducerIdsImage,
     pub(crate) tiers: TiersImage,
+    pub(crate) mirrors: MirrorsImage,
     /// Readers keep an index of it, and compare the pointer to see whether that is still valid.
     pub(crate) access: Arc<AccessImage>,
 }
@@ -127,7 +130,9 @@ impl Image {
                 self.topics.replay(record)
             }
             Record::TopicRemoved(record) => {
-                self.tiers.forget(convert::identity(&record.topic_id, "topic id", TopicId::from_slice)?);
+                let id = convert::identity(&record.topic_id, "topic id", TopicId::from_slice)?;
+                self.tiers.forget(id);
+                self.mirrors.forget(id);
                 // The configs under the name of a deleted topic are another topic's.
                 if let Some(topic) = self.topics.replay_removed(record)?.filter(|topic| !topic.is_deleted()) {
                     self.configs.forget(&ConfigTarget::Topic(topic.name.clone()));
@@ -181,6 +186,15 @@ impl Image {
                 self.tiers_mut()?.set_progress(tier);
                 Ok(())
             }
+            Record::Mirror(record) => self.mirrors_mut()?.replay(record),
+            Record::MirrorRemoved(record) => self.mirrors_mut()?.replay_removed(&record.name),
+            Record::MirroredTopic(record) => {
+                let topic = MirroredTopic::from_record(record)?;
+                if self.stored_topic(topic.id).is_none() {
+                    return Err(RecordError::Missing(format!("topic id {}", topic.id)));
+                }
+                self.mirrors_mut()?.set_topic(topic)
+            }
         }
     }
 
@@ -216,6 +230,14 @@ impl Image {
             });
         }
         Ok(&mut self.tiers)
+    }
+
+    fn mirrors_mut(&mut self) -> Result<&mut MirrorsImage, RecordError> {
+        let level = self.level();
+        if level < Level::MIRRORS {
+            return Err(RecordError::TooEarly { what: "a mirror", needs: Level::MIRRORS, level });
+        }
+        Ok(&mut self.mirrors)
     }
 
     fn access_mut(&mut self) -> Result<&mut AccessImage, RecordError> {

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use vltava_model::tier::{ManifestVersion, TierAdoption, TierProgress};
-use vltava_model::{LeaderEpoch, Offset, PartitionIndex, StoreId, TopicId, TopicPartition};
+use vltava_model::{LeaderEpoch, PartitionIndex, StoreId, TopicId, TopicPartition};
 use vltava_proto::v1::tier_record::Adoption;
 use vltava_proto::v1::{RemoteStoreRecord, TierRecord};
 
-use super::convert::identity;
+use super::convert::{identity, offset};
 use crate::error::RecordError;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,10 +84,6 @@ impl RecordedStore {
     pub fn to_record(&self) -> RemoteStoreRecord {
         RemoteStoreRecord { store_id: self.id.to_bytes().to_vec().into(), url: self.url.to_string() }
     }
-}
-
-fn offset(number: u64) -> Result<Offset, RecordError> {
-    number.try_into().ok().and_then(Offset::from_wire).ok_or(RecordError::Malformed("offset"))
 }
 
 impl RecordedTier {

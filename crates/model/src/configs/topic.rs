@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{ConfigError, ConfigValue, Layer, Resolver, RestoreSource, Tiering, groups, table};
+use crate::MirrorState;
 use crate::batch::{Compression, NO_TIMESTAMP, TimestampType};
 
 /// `cleanup.policy`: what happens to old segments. At least one of the two is set.
@@ -103,6 +104,8 @@ pub struct TopicConfig {
     pub is_restoring: bool,
     /// `restore.source`; `None` if the topic was not restored.
     pub restore_source: Option<RestoreSource>,
+    /// The state of a topic that is or was mirrored. It comes from the metadata, and no config sets it.
+    pub mirror: Option<MirrorState>,
 }
 
 impl TopicConfig {
@@ -200,7 +203,13 @@ impl TopicConfig {
             tiering,
             is_restoring: layers.boolean(&table::RESTORE_IN_PROGRESS)?,
             restore_source: RestoreSource::parse(layers.text(&table::RESTORE_SOURCE)),
+            mirror: None,
         })
+    }
+
+    /// Whether the topic belongs to a mirror and has not been promoted.
+    pub fn is_read_only_mirror(&self) -> bool {
+        self.mirror.is_some_and(MirrorState::is_read_only)
     }
 
     /// How many replicas must be in sync for a write with `acks=all`: `min.insync.replicas`, capped at the
