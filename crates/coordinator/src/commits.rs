@@ -118,6 +118,7 @@ impl Coordinator {
                 at_ms: wall_ms,
                 expires_ms: expires,
                 topic_id: new.topic_id,
+                is_mirrored: false,
             });
             let group_id = id.clone();
             let key = new.key.clone();

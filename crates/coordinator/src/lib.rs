@@ -55,6 +55,7 @@ mod group;
 mod group_step;
 mod ids;
 mod leader_fence;
+mod mirrored_offsets;
 mod offset_moves;
 mod offsets;
 mod open_transactions;
@@ -78,6 +79,7 @@ pub use describe::{
 pub use expression::Expression;
 pub use ids::{GroupId, InstanceId, MemberId, TransactionalId};
 pub use leader_fence::{LeaderFence, Owner, WriteVerdict};
+pub use mirrored_offsets::MirroredOffsets;
 pub use offsets::{OffsetAndMetadata, OffsetKey};
 pub use open_transactions::VerificationGuard;
 pub use output::{

@@ -111,6 +111,7 @@ mod tests {
             at_ms: offset.into(),
             expires_ms: None,
             topic_id: Some(TopicId::new(topic)),
+            is_mirrored: false,
         }
     }
 

@@ -30,6 +30,8 @@ pub struct OffsetAndMetadata {
     pub expires_ms: Option<i64>,
     /// The topic's id at the time of the commit.
     pub topic_id: Option<TopicId>,
+    /// Whether a mirror copied it from its source. Such an offset does not expire, and the mirror may replace it.
+    pub is_mirrored: bool,
 }
 
 /// The committed and pending offsets of a group.
@@ -138,6 +140,7 @@ impl Expiry {
         retention_ms: i64,
     ) -> bool {
         let base = match self {
+            _ if committed.is_mirrored => return false,
             Self::Never => return false,
             Self::All { empty_since_ms } => {
                 empty_since_ms.map_or(committed.at_ms, |since| since.max(committed.at_ms))

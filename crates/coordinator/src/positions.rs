@@ -30,6 +30,7 @@ impl Coordinator {
                 at_ms: progress.at_ms,
                 expires_ms: None,
                 topic_id: Some(partition.topic),
+                is_mirrored: false,
             };
             Some((key, Position { committed, finished: progress.records.finished() }))
         };

@@ -17,6 +17,7 @@ fn kept_offsets_do_not_expire() {
             at_ms: 0,
             expires_ms: None,
             topic_id: None,
+            is_mirrored: false,
         };
         groups.replay(Record::Offset { group: group.into(), key: key(topic), value: Some(value) });
     }

@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn apis_have_kafkas_numbers_and_names() {
-        assert_eq!(ApiKey::ALL.len(), 79);
+        assert_eq!(ApiKey::ALL.len(), 80);
         for key in ApiKey::ALL {
             assert_eq!(ApiKey::from_number(key.number()), Some(*key));
             assert_eq!(key.name(), format!("{key:?}"));

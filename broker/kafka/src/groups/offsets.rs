@@ -344,6 +344,7 @@ mod tests {
             at_ms: 0,
             expires_ms: None,
             topic_id: None,
+            is_mirrored: false,
         };
         let mut groups = Coordinator::new(Arc::default());
         groups.replay(Record::PendingOffset {

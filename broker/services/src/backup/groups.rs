@@ -123,6 +123,7 @@ pub async fn import(
             at_ms: state.clock.now_ms(),
             expires_ms: None,
             topic_id: Some(topic.id),
+            is_mirrored: false,
         };
         offsets.push((OffsetKey { topic: topic.name.clone(), partition: partition.partition }, value));
         states.extend(position.records.map(|records| (partition, records_from_proto(records))));

@@ -107,6 +107,7 @@ mod tests {
                 at_ms: 0,
                 expires_ms: None,
                 topic_id: Some(id),
+                is_mirrored: false,
             };
             let key = OffsetKey { topic: "orders".into(), partition: of.partition };
             self.groups.replay(Record::Offset { group: "g".into(), key, value: Some(value) });

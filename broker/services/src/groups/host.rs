@@ -386,6 +386,7 @@ mod tests {
                 at_ms: 0,
                 expires_ms: None,
                 topic_id: None,
+                is_mirrored: false,
             });
             let key = OffsetKey { topic: "t".into(), partition: PartitionIndex::new(0) };
             Record::Offset { group: "g".into(), key, value }

@@ -346,6 +346,7 @@ mod tests {
             at_ms: 0,
             expires_ms: None,
             topic_id: None,
+            is_mirrored: false,
         };
         let total = MAX_SERIES as u32 + 5;
         for partition in 0..total {

@@ -52,6 +52,7 @@ fn offset_value(committed: OffsetAndMetadata) -> Bytes {
         commit_timestamp: committed.at_ms,
         expire_timestamp: committed.expires_ms.unwrap_or(-1),
         topic_id: committed.topic_id.map(TopicId::to_bytes).unwrap_or_default(),
+        is_mirrored: committed.is_mirrored,
     };
     value.to_bytes(version)
 }
@@ -121,6 +122,7 @@ fn read_offset(value: Bytes) -> Result<OffsetAndMetadata, DecodeError> {
         at_ms: value.commit_timestamp,
         expires_ms: (value.expire_timestamp >= 0).then_some(value.expire_timestamp),
         topic_id: Some(value.topic_id).filter(|id| *id != [0; 16]).and_then(|id| TopicId::from_slice(&id)),
+        is_mirrored: value.is_mirrored,
     })
 }
 
@@ -165,6 +167,7 @@ mod tests {
             at_ms: 5,
             expires_ms: None,
             topic_id: Some(TopicId::new(9)),
+            is_mirrored: false,
         }
     }
 

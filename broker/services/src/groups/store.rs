@@ -118,6 +118,7 @@ mod tests {
             at_ms: 0,
             expires_ms: None,
             topic_id: None,
+            is_mirrored: false,
         };
         Record::PendingOffset { group: "g".into(), key: key(partition), producer, value }
     }
