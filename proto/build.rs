@@ -25,6 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "activity",
         "backup",
         "remote_store",
+        "mirror_admin",
     ]
     .map(|name| format!("proto/vltava/v1/{name}.proto"));
     for file in &files {

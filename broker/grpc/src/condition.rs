@@ -144,6 +144,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
         unwritten_dead_letters: status::unwritten_dead_letters(&services.queues),
         expiring_dead_letters: services.groups.open_dead_letters.load().expiring(state),
         delivery_problems: schedules::status::problems(&services.schedules),
+        mirror_problems: Vec::new(),
         tiering_problems: tiering::status::problems(state),
         remote_requests: tiering::status::requests(state),
         catalog_error: tiering::status::catalog_error(state).unwrap_or_default(),

@@ -34,7 +34,8 @@ impl Coordinator {
         }
         let max = self.settings.metadata_max;
         if offsets.iter().any(|(_, value)| is_longer(&value.metadata, max)) {
-            let message = format!("its offset metadata is longer than {max}: raise offset.metadata.max.bytes");
+            let message =
+                format!("its offset metadata is longer than {max}: raise offset.metadata.max.bytes");
             return Err(Refusal::new(ErrorCode::OffsetMetadataTooLarge, message));
         }
         let group = self.groups.entry(id.clone()).or_insert_with(Group::new);
@@ -42,9 +43,13 @@ impl Coordinator {
         let mut result = MirroredOffsets::default();
         for (key, value) in offsets {
             // An offset in a deleted topic of the same name counts as absent.
-            let current =
-                group.offsets.committed().get(&key).filter(|it| it.topic_id.is_none() || it.topic_id == value.topic_id);
-            let is_subscribed = subscribed.as_ref().is_none_or(|topics| topics.binary_search(&key.topic).is_ok());
+            let current = group
+                .offsets
+                .committed()
+                .get(&key)
+                .filter(|it| it.topic_id.is_none() || it.topic_id == value.topic_id);
+            let is_subscribed =
+                subscribed.as_ref().is_none_or(|topics| topics.binary_search(&key.topic).is_ok());
             if is_subscribed || group.offsets.is_pending(&key) || current.is_some_and(|it| !it.is_mirrored) {
                 result.moved.push(key);
             } else if current.is_none_or(|it| it.offset != value.offset || it.metadata != value.metadata) {
@@ -69,7 +74,13 @@ impl Coordinator {
     }
 }
 
-fn put_mirrored(group: &mut Group, id: &GroupId, key: OffsetKey, value: OffsetAndMetadata, output: &mut Output) {
+fn put_mirrored(
+    group: &mut Group,
+    id: &GroupId,
+    key: OffsetKey,
+    value: OffsetAndMetadata,
+    output: &mut Output,
+) {
     // Java's consumer ignores metadata with a lower leader epoch than its committed one, and epochs differ between
     // clusters. The record version with an expiry time has no room for the mark.
     let value = OffsetAndMetadata { leader_epoch: None, expires_ms: None, is_mirrored: true, ..value };
