@@ -71,7 +71,7 @@ pub use consumer::{
 };
 pub use error::{Certainty, ClientError};
 pub use producer::{Delivery, Partitioner, Producer, ProducerOptions, Record, RecordMetadata, Written};
-pub use security::{Security, SecurityError};
+pub use security::{ClientTlsOptions, Pem, Security, SecurityError};
 pub use tonic;
 pub use transactions::{
     Processing, Transaction, TransactionError, TransactionalOptions, TransactionalProducer,
@@ -81,6 +81,5 @@ pub use vltava_model::{ErrorClass, ErrorCode, LeaderEpoch, NodeId, Offset, Parti
 /// The messages of the protocol: what [`Admin`] takes and returns.
 pub use vltava_proto::v1 as proto;
 pub use vltava_proto::v1::NewTopic;
-pub use vltava_transport::{ClientTlsOptions, Pem};
 pub use waits::{Wait, Waiting};
 pub use work_stream::WorkStream;

@@ -126,8 +126,8 @@ fn tls(truststore: Option<Pem>, keystore: Option<Pem>) -> Security {
 }
 
 fn server_tls(authority: &Authority, address: &str, client_auth: ClientAuth) -> Option<ServerTlsOptions> {
-    let keystore = authority.keystore(address);
-    let truststore = authority.truststore();
+    let keystore = authority.keystore(address).into();
+    let truststore = authority.truststore().map(Into::into);
     Some(ServerTlsOptions { keystore, truststore, client_auth, plaintext_too: false })
 }
 

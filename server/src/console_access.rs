@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_client::{Client, ClientError, ClientOptions, ClientTlsOptions, Security};
+use vltava_client::{Client, ClientError, ClientOptions, Security};
 use vltava_console::{ChangePolicy, Login, Options, Settings};
 use vltava_metadata::{BrokerState, Image};
 use vltava_model::ErrorCode;
@@ -13,6 +13,7 @@ use vltava_node::config::{Address, Config, ListenerName, ListenerSecurity, Secur
 use vltava_schemas::{Decoder, Priority, RegistryOptions};
 use vltava_security::sasl::Mechanism;
 use vltava_transport::ClientAuth;
+use vltava_transport::ClientTlsOptions;
 
 use super::security::SecurityError;
 

@@ -23,6 +23,8 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("crates/filter", &["proto", "model"]),
     ("crates/schemas", &["transport", "model"]),
     ("crates/security", &["model"]),
+    ("crates/client-config", &["transport", "model"]),
+    ("crates/kafka-client", &["client-config", "kafka", "security", "threads", "transport", "model"]),
     ("crates/planner", &["model"]),
     ("crates/access", &["security", "metadata", "threads", "transport", "model"]),
     (
@@ -46,7 +48,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("broker/kafka", &["broker-services", "broker-core", "broker-testing"]),
     ("broker/grpc", &["broker-services", "broker-core", "broker-testing"]),
     ("broker", &["broker-grpc", "broker-kafka", "broker-services", "broker-core"]),
-    ("client", &["transport", "proto", "model"]),
+    ("client", &["client-config", "transport", "proto", "model"]),
     ("crates/backup", &["client", "remote-log", "commitlog", "proto", "model"]),
     ("crates/search", &["client", "schemas", "filter", "proto", "model"]),
     ("crates/query", &["filter", "proto", "model"]),
@@ -63,6 +65,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "schemas",
             "filter",
             "planner",
+            "kafka-client",
             "remote-log",
             "client",
             "controller",
@@ -132,6 +135,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     (
         "tests",
         &[
+            "kafka-client",
             "cluster",
             "load",
             "history",
@@ -153,6 +157,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     (
         "tests/sim",
         &[
+            "kafka-client",
             "load",
             "history",
             "client",
@@ -180,6 +185,7 @@ const GRAPH: &[(&str, &[&str])] = &[
 const BELOW_BROKER: &[&str] = &[
     "access",
     "kafka",
+    "kafka-client",
     "coordinator",
     "schedule",
     "filter",

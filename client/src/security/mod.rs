@@ -3,27 +3,25 @@
 //! | module | holds |
 //! |---|---|
 //! | `credentials` | the `authorization` header of each call |
-//! | `settings` | the security properties of Kafka's clients |
-//! | `java_properties` | the format of property files |
-//! | `jaas` | the property with a user and a password |
+//! | `tls_options` | keys and certificates |
 //! | `diagnosis` | recognises security errors, for which a retry doesn't help |
 //! | `tls_probe` | checks whether a server speaks TLS |
 
 mod credentials;
 mod diagnosis;
-mod jaas;
-mod java_properties;
-mod settings;
 #[cfg(test)]
 mod tests;
+mod tls_options;
 mod tls_probe;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 pub use credentials::Credentials;
 pub(crate) use diagnosis::{diagnose, from_status};
-pub use settings::read_properties;
-use vltava_transport::{ClientTls, ClientTlsOptions, Dialer, TlsError};
+pub use tls_options::{ClientTlsOptions, Pem};
+use vltava_client_config::{InvalidProperty, Sasl};
+use vltava_transport::{ClientTls, Dialer, TlsError};
 
 /// A client's TLS settings and credentials. Clones share them. The default has neither.
 ///
@@ -60,14 +58,26 @@ pub enum SecurityError {
     Tls(#[from] TlsError),
 }
 
+fn invalid_property(error: InvalidProperty) -> SecurityError {
+    SecurityError::Unusable(error.to_string())
+}
+
+/// Reads all names and values of a file for [`Security::from_properties`], which may also configure other things.
+///
+/// # Errors
+/// If the text has an invalid escape sequence.
+pub fn read_properties(text: &str) -> Result<BTreeMap<String, String>, SecurityError> {
+    vltava_client_config::read_properties(text).map_err(invalid_property)
+}
+
 impl Security {
-    /// Encrypts connections with TLS. With a keystore, the client authenticates by its certificate. Blocks
-    /// while it reads files.
+    /// Encrypts connections with TLS, as configured by [`ClientTlsOptions`]. With a keystore, the client
+    /// authenticates by its certificate. Blocks while it reads files.
     ///
     /// # Errors
     /// When a file can't be read, or its content is invalid.
-    pub fn tls(options: ClientTlsOptions) -> Result<Self, SecurityError> {
-        let tls = ClientTls::new(options)?;
+    pub fn tls(options: impl Into<vltava_transport::ClientTlsOptions>) -> Result<Self, SecurityError> {
+        let tls = ClientTls::new(options.into())?;
         Ok(Self { dialer: Dialer::tls(tls.clone()), tls: Some(tls), ..Self::default() })
     }
 
@@ -109,8 +119,9 @@ impl Security {
     /// | property | meaning |
     /// |---|---|
     /// | `security.protocol` | `PLAINTEXT`, `SSL`, `SASL_SSL` or `SASL_PLAINTEXT` |
-    /// | `ssl.truststore.location`, `ssl.truststore.certificates` | the authorities that sign servers' certificates, in PEM; those of the system without it |
-    /// | `ssl.keystore.location`, `ssl.keystore.key` and `ssl.keystore.certificate.chain` | the client's own key and certificate, in PEM |
+    /// | `ssl.truststore.location`, `ssl.truststore.certificates` | the authorities that sign servers' certificates, in PEM, PKCS12 or JKS; those of the system without it |
+    /// | `ssl.keystore.location`, `ssl.keystore.key` and `ssl.keystore.certificate.chain` | the client's own key and certificate, in PEM, PKCS12 or JKS |
+    /// | `ssl.keystore.password`, `ssl.key.password`, `ssl.truststore.password` | the passwords of PKCS12 and JKS stores |
     /// | `ssl.endpoint.identification.algorithm` | empty: servers' names are not compared with their certificates |
     /// | `sasl.mechanism` | `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER` |
     /// | `sasl.jaas.config`, or `sasl.username` and `sasl.password` | user and password |
@@ -121,7 +132,17 @@ impl Security {
     /// # Errors
     /// When a property's value or a file that it names is invalid.
     pub fn from_properties(text: &str, base: &Path) -> Result<Self, SecurityError> {
-        settings::read(text, base)
+        let settings = vltava_client_config::read_security(text, base).map_err(invalid_property)?;
+        let security = match settings.tls {
+            Some(options) => Self::tls(options)?,
+            None if settings.sasl.is_some() => Self::trusted_network(),
+            None => Self::default(),
+        };
+        match settings.sasl {
+            Some(Sasl::Password { user, password, .. }) => security.with_password(&user, &password),
+            Some(Sasl::TokenFile(file)) => security.with(Credentials::token_file(file)?),
+            None => Ok(security),
+        }
     }
 
     /// Reloads the keys, certificates and tokens whose files have changed, for new connections and calls.

@@ -1,4 +1,4 @@
-//! The client's direction, for tests and tools: encodes requests and decodes responses.
+//! The client's direction: encodes requests and decodes responses.
 
 use bytes::Bytes;
 
@@ -48,12 +48,25 @@ pub fn frame_request<R: Call>(
 /// Decodes a frame without its length prefix into the correlation id and the response. A broker that lacks
 /// the version of an ApiVersions request responds in version 0: retry with that one.
 pub fn decode_response<R: Call>(version: i16, frame: Bytes) -> Result<(i32, R::Response), DecodeError> {
+    decode_response_within::<R>(version, frame, usize::MAX)
+}
+
+/// Like [`decode_response`], but rejects a response whose array elements take more memory than
+/// `array_bytes_max`. Decoded elements can be many times larger than their encoding.
+pub fn decode_response_within<R: Call>(
+    version: i16,
+    frame: Bytes,
+    array_bytes_max: usize,
+) -> Result<(i32, R::Response), DecodeError> {
     let flexible = if R::KEY == ApiKey::ApiVersions { i16::MAX } else { R::KEY.flexible() };
     let mut input = Reader::new(frame, version, flexible);
     let correlation_id = input.int32();
     input.skip_tags();
     let body = input.check(input.rest())?;
-    Ok((correlation_id, R::Response::decode(version, body)?))
+    let mut input = Reader::new(body, version, R::Response::FLEXIBLE);
+    input.array_bytes_left = array_bytes_max;
+    let response = R::Response::read(&mut input);
+    input.check((correlation_id, response))
 }
 
 #[cfg(test)]

@@ -35,6 +35,8 @@ pub struct Reader {
     records: usize,
     /// Limits the other bytes: arrays of small elements take many times their length in memory.
     non_record_bytes_max: usize,
+    /// The memory that the elements of further arrays may take.
+    pub(crate) array_bytes_left: usize,
 }
 
 /// The tagged fields of one struct.
@@ -60,6 +62,7 @@ impl Reader {
             flexible,
             records: 0,
             non_record_bytes_max: usize::MAX,
+            array_bytes_left: usize::MAX,
         }
     }
 
@@ -217,10 +220,12 @@ impl Reader {
         is_nullable: bool,
     ) -> Option<Vec<T>> {
         let count = self.length(Self::int32, min_size, is_nullable)?;
-        if count > ELEMENTS_MAX {
+        let array_bytes = count.saturating_mul(size_of::<T>());
+        if count > ELEMENTS_MAX || array_bytes > self.array_bytes_left {
             self.fail(Flaw::TooMany(count));
             return None;
         }
+        self.array_bytes_left -= array_bytes;
         let mut elements = Vec::with_capacity(count.min(PREALLOCATED_ELEMENTS_MAX));
         for _ in 0..count {
             elements.push(T::read(self));

@@ -26,8 +26,8 @@ pub use messages::{MessageSplitBody, WithRequests, WithResponses};
 pub use open_connections::{ClientIdentity, OpenConnection, OpenConnections, RecordBytes};
 pub use response_guards::{GuardedBody, ResponseGuards, WithResponseGuards};
 pub use tls::{
-    ClientAuth, ClientTls, ClientTlsOptions, HandshakeMismatch, Pem, ServerTls, ServerTlsOptions, TlsError,
-    subject_text, test_handshake, unusable_authorities,
+    ClientAuth, ClientTls, ClientTlsOptions, HandshakeMismatch, Pem, ServerTls, ServerTlsOptions,
+    StorePasswords, TlsError, subject_text, test_handshake, unusable_authorities,
 };
 pub use web::{InvalidWebAddress, WebAddress, WebError};
 

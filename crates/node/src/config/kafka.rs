@@ -19,8 +19,6 @@ use Replacement::{Nothing, Property};
 
 const NO_ZOOKEEPER: Replacement =
     Nothing("there is no ZooKeeper: `controller.quorum.voters` names the controllers");
-const NO_PASSWORD: Replacement =
-    Nothing("PEM files have no password; let only the node's user read them (`chmod 600`)");
 const BUILT_IN: Replacement = Nothing("TLS 1.3 and 1.2 are built in, without weak cipher suites");
 const BY_CERTIFICATES: Replacement =
     Nothing("nodes authenticate to each other only with certificates (`ssl.keystore.location`)");
@@ -86,14 +84,6 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
         Nothing("it is for clients; `listener.security.protocol.map` says how each listener is secured"),
     ),
     ("security.providers", BUILT_IN),
-    ("ssl.keystore.password", NO_PASSWORD),
-    ("ssl.truststore.password", NO_PASSWORD),
-    (
-        "ssl.key.password",
-        Nothing(
-            "a key is stored without a password, as `openssl pkey -in OLD -out NEW` writes it, and only for the node's user",
-        ),
-    ),
     ("ssl.protocol", BUILT_IN),
     ("ssl.enabled.protocols", BUILT_IN),
     ("ssl.cipher.suites", BUILT_IN),
@@ -199,11 +189,9 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
 /// Values that Kafka's properties accept and ours do not, with advice.
 const UNSUPPORTED_VALUES: &[(&str, &str)] = &[
     (
-        "JKS",
-        "make a PEM file of it: `keytool -importkeystore -srckeystore STORE -destkeystore store.p12 -deststoretype PKCS12`, \
-         then `openssl pkcs12 -in store.p12 -nodes -out store.pem`, and name that one",
+        "JCEKS",
+        "convert it: `keytool -importkeystore -srckeystore STORE -destkeystore store.p12 -deststoretype PKCS12`",
     ),
-    ("PKCS12", "make a PEM file of it: `openssl pkcs12 -in STORE -nodes -out store.pem`, and name that one"),
     ("GSSAPI", "there is no Kerberos: write SCRAM-SHA-512, PLAIN or OAUTHBEARER"),
     ("SASL_PLAINTEXT", "nodes authenticate to each other with certificates, not SASL: write SSL"),
     ("SASL_SSL", "nodes authenticate to each other with certificates, not SASL: write SSL"),
@@ -291,7 +279,6 @@ mod tests {
         assert_eq!(advice("log.roll.hours", &Setting::Integer(-1)), "write `log.roll.ms = -1`");
         assert_eq!(advised("broker.id"), "write `node.id` instead");
         assert!(advised("zookeeper.connect").contains("`controller.quorum.voters`"));
-        assert!(advised("ssl.keystore.password").contains("`chmod 600`"));
         assert_eq!(advised("ssl.keystore.locatoin"), "did you mean `ssl.keystore.location`?");
         assert_eq!(advised("log.retentoin.ms"), "did you mean `log.retention.ms`?");
         assert!(advised("colour").contains("docs/reference/configuration.md"));

@@ -28,8 +28,10 @@ impl fmt::Debug for SchemaRegistryConfig {
 impl ConfigBuilder {
     pub(super) fn schema_registry(&mut self) -> Option<SchemaRegistryConfig> {
         let user_info = self.text(USER_INFO).map(Zeroizing::new);
-        let truststore = self.path("schema.registry.ssl.truststore.location").map(Pem::File);
-        let keystore = self.path("schema.registry.ssl.keystore.location").map(Pem::File);
+        let truststore = self
+            .store_file("schema.registry.ssl.truststore.location", "schema.registry.ssl.truststore.password");
+        let keystore =
+            self.store_file("schema.registry.ssl.keystore.location", "schema.registry.ssl.keystore.password");
         let text = self.text(URL).filter(|text| !text.is_empty())?;
         let urls: Result<Vec<WebAddress>, _> = text.split(',').map(|url| url.trim().parse()).collect();
         let advice =

@@ -270,8 +270,9 @@ fn every_property_has_a_reader() {
     }
     let read = super::build::READ_PROPERTIES.take();
     for property in properties() {
-        // A property with only one legal value need not be read.
-        if !matches!(property.kind, PropertyKind::Shared(_) | PropertyKind::Word([_])) {
+        // A property with only one legal value need not be read, and a store's type is detected from its content.
+        let is_store_type = matches!(property.name, "ssl.keystore.type" | "ssl.truststore.type");
+        if !is_store_type && !matches!(property.kind, PropertyKind::Shared(_) | PropertyKind::Word([_])) {
             assert!(read.contains(property.name), "{}", property.name);
             assert!(read.contains(&own(property)), "{}", own(property));
         }

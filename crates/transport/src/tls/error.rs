@@ -23,12 +23,33 @@ pub(super) enum Problem {
     Unreadable(io::Error),
     #[error("it is longer than {0} bytes, which no keystore or truststore needs")]
     TooLong(u64),
+    #[error("it has no PEM text (ASCII or UTF-8), and is neither a PKCS12 nor a JKS store")]
+    NotPem,
+    #[error("the store needs its password: set ssl.keystore.password or ssl.truststore.password")]
+    NoStorePassword,
     #[error(
-        "it has no PEM text (ASCII or UTF-8). A store of type PKCS12 is converted by `openssl pkcs12 -in STORE.p12 -nodes -out \
-         STORE.pem`, one of type JKS before that by `keytool -importkeystore -srckeystore STORE.jks -destkeystore STORE.p12 \
+        "the password is wrong, or the store is corrupted: check ssl.keystore.password or ssl.truststore.password"
+    )]
+    WrongStorePassword,
+    #[error("the private key has a different password: check ssl.key.password")]
+    WrongKeyPassword,
+    #[error(
+        "the store cannot be read ({0}): copy it again, or rewrite it with `keytool -importkeystore -srckeystore STORE \
+         -destkeystore STORE.p12 -deststoretype PKCS12`"
+    )]
+    UnreadableStore(String),
+    #[error(
+        "JCEKS stores are not supported: convert it with `keytool -importkeystore -srckeystore STORE -destkeystore STORE.p12 \
          -deststoretype PKCS12`"
     )]
-    NotPem,
+    Jceks,
+    #[error("the store has no private key: check that the keystore and the truststore are not swapped")]
+    NoKeyEntry,
+    #[error(
+        "the store has {0} private keys: copy the one to use with `keytool -importkeystore -srckeystore STORE -srcalias ALIAS \
+         -destkeystore STORE.p12`"
+    )]
+    SeveralKeyEntries(usize),
     #[error("what stands between a BEGIN and its END is cut off or damaged: copy it again")]
     Damaged,
     #[error(

@@ -173,7 +173,8 @@ mod tests {
         }
         let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let pkcs12 = b"\x30\x82\x0a\x0b\x02\x01\x03".to_vec();
-        for binary in [utf_16, pkcs12, Vec::new()] {
+        assert!(matches!(problem(pkcs12), Problem::UnreadableStore(_)));
+        for binary in [utf_16, Vec::new()] {
             assert!(matches!(problem(binary), Problem::NotPem));
         }
     }

@@ -6,6 +6,7 @@
 //! | [`algorithms`] | the signatures that are accepted |
 //! | [`authorities`] | unusable authorities in a truststore |
 //! | [`pem`] | private keys and certificates from text, as users have it |
+//! | [`java_stores`] | the same from PKCS12 and JKS stores |
 //! | [`identity`] | the own private key with its certificate chain |
 //! | [`ec_key`] | private keys without their public key |
 //! | [`reload`] | settings from PEM texts, reloaded when the files change |
@@ -25,6 +26,7 @@ mod ec_key;
 mod error;
 mod handshake_test;
 mod identity;
+mod java_stores;
 mod pem;
 mod read_ahead;
 mod reload;
@@ -56,19 +58,39 @@ use rustls::crypto::CryptoProvider;
 /// The time limit for a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Private keys and certificates in PEM.
+/// Private keys and certificates in PEM. A file may also be a PKCS12 or JKS store.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Pem {
     /// A file that is read again when it changes.
     File(PathBuf),
     /// The text itself. [`Debug`] leaves it out, because it may be a secret.
     Text(String),
+    /// Like `File`, with the passwords that a PKCS12 or JKS store needs.
+    ProtectedFile(PathBuf, Box<StorePasswords>),
+}
+
+/// Has no `Debug`, so that a password cannot reach a log.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct StorePasswords {
+    pub store: Option<String>,
+    /// The password of a JKS store's private key, if it differs from the store's.
+    pub key: Option<String>,
+}
+
+impl Pem {
+    pub fn file(path: PathBuf, passwords: StorePasswords) -> Self {
+        if passwords == StorePasswords::default() {
+            Self::File(path)
+        } else {
+            Self::ProtectedFile(path, Box::new(passwords))
+        }
+    }
 }
 
 impl fmt::Debug for Pem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::File(path) => f.debug_tuple("File").field(path).finish(),
+            Self::File(path) | Self::ProtectedFile(path, _) => f.debug_tuple("File").field(path).finish(),
             Self::Text(_) => f.write_str("Text(…)"),
         }
     }

@@ -8,12 +8,21 @@ use rustls::pki_types::pem::{PemObject, SectionKind};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::error::{Problem, TlsError};
+use super::java_stores::Format;
 use super::reload::Text;
 
 /// The private key of a keystore and all certificates, in the order of the text.
 pub(super) fn keystore(
     text: &Text,
 ) -> Result<(PrivateKeyDer<'static>, Vec<CertificateDer<'static>>), TlsError> {
+    if let Some(format) = Format::detect(&text.bytes) {
+        let entry = format.key_entry(&text.bytes, &text.passwords).map_err(|problem| text.error(problem))?;
+        if entry.certificates.is_empty() {
+            return Err(text.error(Problem::NoCertificate("a private key".to_owned())));
+        }
+        let certificates = entry.certificates.into_iter().map(CertificateDer::from).collect();
+        return Ok((PrivateKeyDer::Pkcs8(entry.key.into()), certificates));
+    }
     let sections = Sections::read(text)?;
     match sections.key {
         Some(key) if !sections.certificates.is_empty() => Ok((key, sections.certificates)),
@@ -54,6 +63,18 @@ struct Sections {
 
 impl Sections {
     fn read(text: &Text) -> Result<Self, TlsError> {
+        if let Some(format) = Format::detect(&text.bytes) {
+            let trusted = format
+                .trusted_certificates(&text.bytes, &text.passwords)
+                .map_err(|problem| text.error(problem))?;
+            let certificates = trusted.into_iter().map(CertificateDer::from).collect();
+            return Ok(Self {
+                key: None,
+                certificates,
+                names: "an empty store".to_owned(),
+                is_encrypted: false,
+            });
+        }
         let lines = lines(&String::from_utf8_lossy(&text.bytes));
         let names: BTreeSet<&str> = lines
             .lines()

@@ -8,8 +8,9 @@ use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 
-use super::Pem;
 use super::error::{Problem, TlsError};
+use super::java_stores::Format;
+use super::{Pem, StorePasswords};
 
 /// The size limit for a file. The authorities of a whole system take a quarter of a MiB.
 const LENGTH_MAX: u64 = 16 << 20;
@@ -28,6 +29,7 @@ pub(super) struct Stores<T> {
 /// The content of a PEM file or setting.
 pub(super) struct Text {
     pub bytes: Vec<u8>,
+    pub passwords: StorePasswords,
     /// Names the file or setting in errors.
     origin: String,
     /// The time of the last change and the length of the file; `None` if it has to be read again in any case.
@@ -53,12 +55,21 @@ impl Text {
 
     /// A text that is not from a file.
     pub fn new(origin: &str, text: &[u8]) -> Self {
-        Self { bytes: text.to_vec(), origin: origin.to_owned(), stamp: None }
+        Self {
+            bytes: text.to_vec(),
+            passwords: StorePasswords::default(),
+            origin: origin.to_owned(),
+            stamp: None,
+        }
     }
 
     /// The text of a file, or `before` if the file has not changed.
-    fn of_file(path: &Path, before: Option<&Arc<Self>>) -> Result<Arc<Self>, TlsError> {
-        Self::read(path, before).map_err(|error| TlsError {
+    fn of_file(
+        path: &Path,
+        passwords: &StorePasswords,
+        before: Option<&Arc<Self>>,
+    ) -> Result<Arc<Self>, TlsError> {
+        Self::read(path, passwords, before).map_err(|error| TlsError {
             origin: path.display().to_string(),
             problem: match error.kind() {
                 io::ErrorKind::NotFound => Problem::Missing,
@@ -68,7 +79,7 @@ impl Text {
         })
     }
 
-    fn read(path: &Path, before: Option<&Arc<Self>>) -> io::Result<Arc<Self>> {
+    fn read(path: &Path, passwords: &StorePasswords, before: Option<&Arc<Self>>) -> io::Result<Arc<Self>> {
         let now = SystemTime::now();
         let file = File::open(path)?;
         let metadata = file.metadata()?;
@@ -82,11 +93,18 @@ impl Text {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         // Something that is not text has no certificate, which is reported later.
-        if let Ok(text) = vltava_model::text::decode(&bytes) {
+        if Format::detect(&bytes).is_none()
+            && let Ok(text) = vltava_model::text::decode(&bytes)
+        {
             bytes = text.into_owned().into_bytes();
         }
         let is_settled = now.duration_since(stamp.0).is_ok_and(|age| age >= TIMESTAMP_RESOLUTION);
-        Ok(Arc::new(Self { bytes, origin: path.display().to_string(), stamp: is_settled.then_some(stamp) }))
+        Ok(Arc::new(Self {
+            bytes,
+            passwords: passwords.clone(),
+            origin: path.display().to_string(),
+            stamp: is_settled.then_some(stamp),
+        }))
     }
 }
 
@@ -96,7 +114,12 @@ impl Stores<Pem> {
             (None, _) => Ok(None),
             (Some(Pem::Text(_)), Some(before)) => Ok(Some(before.clone())),
             (Some(Pem::Text(text)), None) => Ok(Some(Arc::new(Text::new(origin, text.as_bytes())))),
-            (Some(Pem::File(path)), before) => Text::of_file(path, before.as_ref()).map(Some),
+            (Some(Pem::File(path)), before) => {
+                Text::of_file(path, &StorePasswords::default(), before.as_ref()).map(Some)
+            }
+            (Some(Pem::ProtectedFile(path, passwords)), before) => {
+                Text::of_file(path, passwords, before.as_ref()).map(Some)
+            }
         };
         Ok(Stores {
             keystore: read(&self.keystore, &before.keystore, "the keystore that was given as text")?,

@@ -3,7 +3,7 @@
 
 use vltava_security::principal::MappingRules;
 use vltava_security::sasl::Mechanism;
-use vltava_transport::{ClientAuth, Pem, ServerTlsOptions};
+use vltava_transport::{ClientAuth, Pem, ServerTlsOptions, StorePasswords};
 
 use super::{JWKS_URL, PROTOCOLS};
 use crate::config::address::{ListenerName, SecurityProtocol};
@@ -160,7 +160,13 @@ impl ConfigBuilder {
         const CHAIN: &str = "ssl.keystore.certificate.chain";
         match self.set_for(listener, [FILE, KEY, CHAIN]) {
             [None, None, None] => return None,
-            [Some(file), None, None] => return Some(self.file(file)),
+            [Some(file), None, None] => {
+                let passwords = StorePasswords {
+                    store: self.text(self.name_for(listener, "ssl.keystore.password")),
+                    key: self.text(self.name_for(listener, "ssl.key.password")),
+                };
+                return self.path(file).map(|path| Pem::file(path, passwords));
+            }
             [Some(_), Some(text), _] | [Some(_), None, Some(text)] => {
                 self.reject(text, format!("says the same as `{FILE}`"), "keep one of the two");
             }
@@ -180,7 +186,7 @@ impl ConfigBuilder {
         const FILE: &str = "ssl.truststore.location";
         match self.set_for(listener, [FILE, "ssl.truststore.certificates"]) {
             [None, None] => None,
-            [Some(file), None] => Some(self.file(file)),
+            [Some(file), None] => self.store_file(file, self.name_for(listener, "ssl.truststore.password")),
             [None, Some(text)] => Some(Pem::Text(self.text(text).unwrap_or_default())),
             [Some(_), Some(text)] => {
                 self.reject(text, format!("says the same as `{FILE}`"), "keep one of the two");
@@ -193,7 +199,7 @@ impl ConfigBuilder {
     pub(super) fn general_truststore(&self) -> Option<Pem> {
         const FILE: &str = "ssl.truststore.location";
         match self.values.contains_key(FILE) {
-            true => Some(self.file(FILE)),
+            true => self.store_file(FILE, "ssl.truststore.password"),
             false => self.text("ssl.truststore.certificates").map(Pem::Text),
         }
     }
@@ -206,8 +212,9 @@ impl ConfigBuilder {
         Mechanism::parse_list(&self.list(key).join(",")).unwrap_or_default()
     }
 
-    fn file(&self, name: &str) -> Pem {
-        Pem::File(self.path(name).unwrap_or_default())
+    /// A store with one password, by the names of the two properties.
+    pub(in crate::config) fn store_file(&self, location: &str, password: &str) -> Option<Pem> {
+        Some(Pem::file(self.path(location)?, StorePasswords { store: self.text(password), key: None }))
     }
 
     /// The name under which a property is set for a listener: its own, or the general one.

@@ -185,7 +185,7 @@ fn invalid_security_settings_are_errors() {
         ),
         (TLS.to_owned() + "ssl.keystore.key = \"-----BEGIN PRIVATE KEY-----\"\n", "says the same as `ssl.keystore.location`"),
         (map("KAFKA:SSL") + "ssl.keystore.key = \"-----BEGIN PRIVATE KEY-----\"\n", "has no certificate; add"),
-        ("ssl.keystore.type = \"JKS\"\n".into(), "\"JKS\" is not supported; make a PEM file of it: `keytool"),
+        ("ssl.keystore.type = \"JCEKS\"\n".into(), "\"JCEKS\" is not supported; convert it: `keytool"),
         ("sasl.enabled.mechanisms = \"GSSAPI\"\n".into(), "there is no Kerberos"),
         ("security.inter.broker.protocol = \"SASL_SSL\"\n".into(), "write SSL"),
         ("inter.broker.listener.name = \"INSIDE\"\n".into(), "by the listener GRPC only"),

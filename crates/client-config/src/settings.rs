@@ -1,13 +1,14 @@
-//! Builds a [`Security`] from the security properties of Kafka's clients.
+//! Interprets the security properties of Kafka's clients.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use vltava_model::access::ScramMechanism;
 use vltava_model::configs::nearest;
-use vltava_transport::{ClientTlsOptions, Pem};
+use vltava_transport::{ClientTlsOptions, Pem, StorePasswords};
 
 use super::java_properties::{self, Property};
-use super::{Credentials, Security, SecurityError, jaas};
+use super::{InvalidProperty, Sasl, SecuritySettings, jaas, read_text};
 
 const PROTOCOL: &str = "security.protocol";
 const CHECK_NAME: &str = "ssl.endpoint.identification.algorithm";
@@ -19,8 +20,11 @@ const JAAS: &str = "sasl.jaas.config";
 const USER: &str = "sasl.username";
 const PASSWORD: &str = "sasl.password";
 const TOKEN: &str = "sasl.oauthbearer.token.endpoint.url";
+const AUTHORITIES_FILE: &str = "ssl.ca.location";
+const KEY_FILE: &str = "ssl.key.location";
+const CHAIN_FILE: &str = "ssl.certificate.location";
 
-/// The supported properties. The last three are librdkafka's names.
+/// The supported properties. The last six are librdkafka's names.
 const SUPPORTED: &[&str] = &[
     PROTOCOL,
     "ssl.truststore.location",
@@ -37,7 +41,13 @@ const SUPPORTED: &[&str] = &[
     "sasl.mechanisms",
     USER,
     PASSWORD,
+    AUTHORITIES_FILE,
+    KEY_FILE,
+    CHAIN_FILE,
 ];
+
+/// These are supported too, but harmless without `security.protocol`.
+const STORE_PASSWORDS: &[&str] = &["ssl.key.password", "ssl.keystore.password", "ssl.truststore.password"];
 
 /// Other properties of Kafka's clients, by name or prefix: their choice is fixed here, or they are for
 /// unsupported mechanisms.
@@ -46,14 +56,11 @@ const IGNORED: &[&str] = &[
     "ssl.cipher.suites",
     "ssl.enabled.protocols",
     "ssl.engine.factory.class",
-    "ssl.key.password",
     "ssl.keymanager.algorithm",
-    "ssl.keystore.password",
     "ssl.protocol",
     "ssl.provider",
     "ssl.secure.random.implementation",
     "ssl.trustmanager.algorithm",
-    "ssl.truststore.password",
     "sasl.client.callback.handler.class",
     "sasl.kerberos.",
     "sasl.login.",
@@ -66,34 +73,31 @@ struct Settings<'a> {
     properties: BTreeMap<String, Property>,
 }
 
-/// See [`Security::from_properties`].
-pub(super) fn read(text: &str, base: &Path) -> Result<Security, SecurityError> {
+/// Relative paths are resolved against `base`. May block while it reads the files named there.
+pub fn read_security(text: &str, base: &Path) -> Result<SecuritySettings, InvalidProperty> {
     let mut properties = BTreeMap::new();
-    for property in
-        java_properties::parse(text).map_err(|error| SecurityError::Unusable(error.to_string()))?
-    {
+    for property in java_properties::parse(text).map_err(|error| InvalidProperty(error.to_string()))? {
         check_name(&property)?;
         properties.insert(property.name.clone(), property);
     }
     Settings { base, properties }.security()
 }
 
-/// Reads all names and values of a file for [`Security::from_properties`], which may also configure other things.
+/// Reads all names and values of a file.
 ///
 /// # Errors
 /// If the text has an invalid escape sequence.
-pub fn read_properties(text: &str) -> Result<BTreeMap<String, String>, SecurityError> {
-    let properties =
-        java_properties::parse(text).map_err(|error| SecurityError::Unusable(error.to_string()))?;
+pub fn read_properties(text: &str) -> Result<BTreeMap<String, String>, InvalidProperty> {
+    let properties = java_properties::parse(text).map_err(|error| InvalidProperty(error.to_string()))?;
     Ok(properties.into_iter().map(|property| (property.name, property.value)).collect())
 }
 
 /// Rejects a misspelt name, whose setting would otherwise be ignored silently.
-fn check_name(property: &Property) -> Result<(), SecurityError> {
+fn check_name(property: &Property) -> Result<(), InvalidProperty> {
     let name = property.name.as_str();
     let is_ignored =
         |known: &&str| if known.ends_with('.') { name.starts_with(*known) } else { name == *known };
-    if SUPPORTED.contains(&name) || IGNORED.iter().any(is_ignored) {
+    if SUPPORTED.contains(&name) || STORE_PASSWORDS.contains(&name) || IGNORED.iter().any(is_ignored) {
         return Ok(());
     }
     let suggestion = nearest(name, SUPPORTED.iter().copied());
@@ -105,7 +109,7 @@ fn check_name(property: &Property) -> Result<(), SecurityError> {
     };
     let name: String = name.chars().take(100).collect();
     let message = format!("line {}: there is no property `{name}`; {advice}", property.line);
-    Err(SecurityError::Unusable(message))
+    Err(InvalidProperty(message))
 }
 
 impl Settings<'_> {
@@ -123,12 +127,12 @@ impl Settings<'_> {
     }
 
     /// An error with the property's line number, if it is set.
-    fn invalid(&self, name: &str, why: impl std::fmt::Display) -> SecurityError {
+    fn invalid(&self, name: &str, why: impl std::fmt::Display) -> InvalidProperty {
         let line = self.properties.get(name).map(|property| format!("line {}: ", property.line));
-        SecurityError::Unusable(format!("{}{name}: {why}", line.unwrap_or_default()))
+        InvalidProperty(format!("{}{name}: {why}", line.unwrap_or_default()))
     }
 
-    fn security(&self) -> Result<Security, SecurityError> {
+    fn security(&self) -> Result<SecuritySettings, InvalidProperty> {
         let (is_encrypted, logs_in) = match self.get(PROTOCOL).map(str::to_ascii_uppercase).as_deref() {
             Some("PLAINTEXT") => (false, false),
             Some("SSL") => (true, false),
@@ -152,54 +156,68 @@ impl Settings<'_> {
             let why = "it is sent with security.protocol=SASL_SSL only, or SASL_PLAINTEXT where the network can be trusted";
             return Err(self.invalid(login, why));
         }
-        let security = match (is_encrypted, logs_in) {
-            (true, _) => Security::tls(self.tls()?)?,
-            (false, true) => Security::trusted_network(),
-            (false, false) => Security::default(),
-        };
-        if logs_in { security.with(self.credentials()?) } else { Ok(security) }
+        Ok(SecuritySettings {
+            tls: is_encrypted.then(|| self.tls()).transpose()?,
+            sasl: logs_in.then(|| self.credentials()).transpose()?,
+        })
     }
 
-    fn tls(&self) -> Result<ClientTlsOptions, SecurityError> {
+    fn tls(&self) -> Result<ClientTlsOptions, InvalidProperty> {
         let keystore = match (self.get(KEY), self.get(CHAIN)) {
             (Some(key), Some(chain)) => Some(Pem::Text(format!("{key}\n{chain}"))),
-            (None, None) => self.file("keystore")?.map(Pem::File),
+            (None, None) => self.store("keystore")?.or(self.key_files()?),
             (Some(_), None) => return Err(self.invalid(KEY, format!("it needs {CHAIN}, too"))),
             (None, Some(_)) => return Err(self.invalid(CHAIN, format!("it needs {KEY}, too"))),
         };
         let truststore = match self.get(AUTHORITIES) {
             Some(authorities) => Some(Pem::Text(authorities.to_owned())),
-            None => self.file("truststore")?.map(Pem::File),
+            None => self
+                .store("truststore")?
+                .or_else(|| self.get(AUTHORITIES_FILE).map(|file| Pem::File(self.base.join(file)))),
         };
         let check_name = match self.properties.get(CHECK_NAME).map(|property| property.value.trim()) {
             None => true,
-            Some("") => false,
+            Some("" | "none") => false,
             Some(algorithm) if algorithm.eq_ignore_ascii_case("https") => true,
             Some(_) => return Err(self.invalid(CHECK_NAME, "it is https, or empty to compare no names")),
         };
         Ok(ClientTlsOptions { keystore, truststore, check_name })
     }
 
-    /// The path of the keystore or truststore, which must be in PEM.
-    fn file(&self, store: &str) -> Result<Option<PathBuf>, SecurityError> {
-        let [location, kind] = ["location", "type"].map(|part| format!("ssl.{store}.{part}"));
-        let Some(file) = self.get(&location) else { return Ok(None) };
-        let is_java_format = [".jks", ".jceks", ".p12", ".pfx"].iter().any(|end| file.ends_with(end));
-        let is_pem = self.get(&kind).map_or(!is_java_format, |kind| kind.eq_ignore_ascii_case("PEM"));
-        if !is_pem {
-            let keys = if store == "keystore" { "-nodes" } else { "-nokeys" };
-            let why = format!(
-                "only PEM is read. To convert the file:\n  \
-                 keytool -importkeystore -srckeystore {file} -destkeystore {store}.p12 -deststoretype PKCS12\n  \
-                 openssl pkcs12 -in {store}.p12 {keys} -out {store}.pem\n\
-                 Then set {location}={store}.pem and {kind}=PEM"
-            );
-            return Err(self.invalid(if self.get(&kind).is_some() { &kind } else { &location }, why));
+    /// The file of the keystore or truststore. Its format is detected by content.
+    fn store(&self, store: &str) -> Result<Option<Pem>, InvalidProperty> {
+        let Some(file) = self.get(&format!("ssl.{store}.location")) else { return Ok(None) };
+        let type_property = format!("ssl.{store}.type");
+        let format = self.get(&type_property).map(str::to_ascii_uppercase);
+        if !matches!(format.as_deref(), None | Some("PEM" | "PKCS12" | "JKS")) {
+            let why =
+                "only PEM, PKCS12 and JKS are supported: convert the store with `keytool -importkeystore`";
+            return Err(self.invalid(&type_property, why));
         }
-        Ok(Some(self.base.join(file)))
+        let passwords = StorePasswords {
+            store: self.get(&format!("ssl.{store}.password")).map(str::to_owned),
+            key: self.get("ssl.key.password").filter(|_| store == "keystore").map(str::to_owned),
+        };
+        Ok(Some(Pem::file(self.base.join(file), passwords)))
     }
 
-    fn credentials(&self) -> Result<Credentials, SecurityError> {
+    /// librdkafka keeps the key and the certificate chain in two PEM files.
+    fn key_files(&self) -> Result<Option<Pem>, InvalidProperty> {
+        let read = |name: &str, file: &str| {
+            let path = self.base.join(file);
+            read_text(&path).map_err(|error| self.invalid(name, format!("{}: {error}", path.display())))
+        };
+        match (self.get(KEY_FILE), self.get(CHAIN_FILE)) {
+            (Some(key), Some(chain)) => {
+                Ok(Some(Pem::Text(format!("{}\n{}", read(KEY_FILE, key)?, read(CHAIN_FILE, chain)?))))
+            }
+            (None, None) => Ok(None),
+            (Some(_), None) => Err(self.invalid(KEY_FILE, format!("it needs {CHAIN_FILE}, too"))),
+            (None, Some(_)) => Err(self.invalid(CHAIN_FILE, format!("it needs {KEY_FILE}, too"))),
+        }
+    }
+
+    fn credentials(&self) -> Result<Sasl, InvalidProperty> {
         let module = match self.raw(JAAS) {
             Some(text) => Some(jaas::parse(text).map_err(|why| self.invalid(JAAS, why))?),
             None => None,
@@ -213,19 +231,23 @@ impl Settings<'_> {
             }
         };
         let name = if self.get(MECHANISM).is_some() { MECHANISM } else { "sasl.mechanisms" };
-        match self.get(name).unwrap_or(module_mechanism) {
+        let scram = match self.get(name).unwrap_or(module_mechanism) {
             "OAUTHBEARER" => return self.token(),
-            "PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" => {}
+            "PLAIN" => None,
+            "SCRAM-SHA-256" => Some(ScramMechanism::Sha256),
+            "SCRAM-SHA-512" => Some(ScramMechanism::Sha512),
             _ => {
                 return Err(
                     self.invalid(name, "there are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER")
                 );
             }
-        }
+        };
         let option =
             |name: &str| module.as_ref().and_then(|module| module.options.get(name)).map(String::as_str);
         match (option("username").or(self.get(USER)), option("password").or(self.raw(PASSWORD))) {
-            (Some(user), Some(password)) => Credentials::password(user, password),
+            (Some(user), Some(password)) => {
+                Ok(Sasl::Password { scram, user: user.to_owned(), password: password.to_owned() })
+            }
             _ if module.is_some() => Err(self.invalid(JAAS, "it needs username=\"…\" and password=\"…\"")),
             _ => {
                 let why = format!("it needs a user and a password: {JAAS}, or {USER} and {PASSWORD}");
@@ -234,9 +256,9 @@ impl Settings<'_> {
         }
     }
 
-    fn token(&self) -> Result<Credentials, SecurityError> {
+    fn token(&self) -> Result<Sasl, InvalidProperty> {
         match self.get(TOKEN).and_then(|url| url.strip_prefix("file:")) {
-            Some(path) => Credentials::token_file(self.base.join(path.strip_prefix("//").unwrap_or(path))),
+            Some(path) => Ok(Sasl::TokenFile(self.base.join(path.strip_prefix("//").unwrap_or(path)))),
             None => {
                 let why = "this client does not fetch tokens: write one to a file and set its URL here, as in file:///run/token";
                 Err(self.invalid(TOKEN, why))

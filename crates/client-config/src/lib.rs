@@ -1,0 +1,57 @@
+//! Parses the properties files of Kafka's clients, for `--command-config` and for the sources of mirrors.
+//! Errors never quote a secret.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `settings` | the security properties |
+//! | `java_properties` | the file format |
+//! | `jaas` | the property with a user and a password |
+
+mod jaas;
+mod java_properties;
+mod settings;
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+pub use settings::{read_properties, read_security};
+use vltava_model::access::ScramMechanism;
+use vltava_transport::ClientTlsOptions;
+
+/// Leaves room for a whole certificate bundle in `ssl.truststore.certificates`.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// An invalid property, with its line number and the remedy.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidProperty(String);
+
+pub struct SecuritySettings {
+    pub tls: Option<ClientTlsOptions>,
+    pub sasl: Option<Sasl>,
+}
+
+/// Has no `Debug`, so that a password cannot reach a log.
+pub enum Sasl {
+    /// PLAIN, unless `scram` is set.
+    Password {
+        scram: Option<ScramMechanism>,
+        user: String,
+        password: String,
+    },
+    TokenFile(PathBuf),
+}
+
+/// Reads a properties file, or a text file that one names. Blocks.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("the file is larger than {FILE_BYTES_MAX} bytes")));
+    }
+    match vltava_model::text::decode(&bytes) {
+        Ok(text) => Ok(text.into_owned()),
+        Err(error) => Err(io::Error::other(error.to_string())),
+    }
+}
