@@ -22,6 +22,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("crates/remote-log", &["commitlog", "storage", "threads", "model"]),
     ("crates/filter", &["proto", "model"]),
     ("crates/schemas", &["transport", "model"]),
+    ("crates/registry", &[]),
     ("crates/security", &["model"]),
     ("crates/client-config", &["transport", "model"]),
     ("crates/kafka-client", &["client-config", "kafka", "security", "threads", "transport", "model"]),

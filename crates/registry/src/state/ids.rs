@@ -1,0 +1,73 @@
+//! Queries by id and by GUID. They include soft-deleted versions, because records may still name them.
+
+use std::sync::Arc;
+
+use super::Context;
+use crate::{Registry, Schema, Subject, Version};
+
+impl Registry {
+    /// The highest id that was ever assigned or skipped; 0 if there is none.
+    pub fn highest_id(&self, context: &str) -> u32 {
+        self.contexts.get(context).map_or(0, |context| context.highest_id)
+    }
+
+    pub fn schema(&self, context: &str, id: u32) -> Option<&Arc<Schema>> {
+        self.contexts.get(context)?.schema(id)
+    }
+
+    /// The same as [`Schema::guid`], without hashing the text if this registry has the version.
+    pub fn guid(&self, version: &Version) -> u128 {
+        let context = self.contexts.get(version.subject.context());
+        context.and_then(|context| context.guid(version.id)).unwrap_or_else(|| version.schema.guid())
+    }
+
+    /// Sorted by subject and version.
+    pub fn versions_of_id<'a>(
+        &'a self,
+        context: &str,
+        id: u32,
+    ) -> impl Iterator<Item = &'a Version> + use<'a> {
+        self.contexts.get(context).into_iter().flat_map(move |context| self.versions_in(context, id))
+    }
+
+    /// Of all contexts, sorted by context and id.
+    pub fn versions_of_guid(&self, guid: u128) -> impl Iterator<Item = &Version> {
+        self.contexts.values().flat_map(move |context| {
+            context.ids_of_guid(guid).flat_map(move |id| self.versions_in(context, id))
+        })
+    }
+
+    fn versions_in<'a>(&'a self, context: &'a Context, id: u32) -> impl Iterator<Item = &'a Version> {
+        context.usages(id).filter_map(move |key| self.version(&key.subject, key.number))
+    }
+
+    /// The newest version with this id in the first subject of the [search path](Self::search_path) that has one.
+    pub fn version_with_id(&self, subject: &Subject, id: u32) -> Option<&Version> {
+        let find = |subject: &Subject| self.all_versions(subject).iter().rfind(|version| version.id == id);
+        // The first attempt nearly always succeeds, and allocates nothing.
+        find(subject).or_else(|| self.search_path(subject).find_map(find))
+    }
+
+    pub fn has_id(&self, subject: &str, id: u32) -> bool {
+        self.version_with_id(&Subject::new(subject), id).is_some()
+    }
+
+    pub fn has_guid(&self, subject: &str, guid: u128) -> bool {
+        let subject = Subject::new(subject);
+        self.search_path(&subject).any(|subject| {
+            let context = self.contexts.get(subject.context());
+            let mut ids = context.into_iter().flat_map(|context| context.ids_of_guid(guid));
+            ids.any(|id| self.all_versions(subject).iter().rev().any(|version| version.id == id))
+        })
+    }
+
+    /// The names, without contexts, of the subjects that have this id in any context.
+    pub fn subjects_of_id(&self, id: u32) -> Vec<&str> {
+        self.contexts.values().flat_map(|context| context.usages(id)).map(|key| key.subject.name()).collect()
+    }
+
+    /// The names, without contexts, of the subjects that have this GUID.
+    pub fn subjects_of_guid(&self, guid: u128) -> Vec<&str> {
+        self.versions_of_guid(guid).map(|version| version.subject.name()).collect()
+    }
+}
