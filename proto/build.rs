@@ -14,6 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "share",
         "dead_letters",
         "schedule",
+        "schema_registry",
         "queue",
         "producer",
         "replica",

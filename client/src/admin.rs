@@ -13,6 +13,7 @@ mod mirrors;
 mod remote_store;
 mod retry;
 mod schedules;
+mod schema_registry;
 mod search;
 mod topic_survey;
 mod transactions;

@@ -80,6 +80,7 @@ fn alter(
     let is_changed = |key: &configs::ConfigKey| changes.contains_key(key.name());
     if let ConfigTarget::Topic(topic) = &target {
         let own = |name: &str| changes.get(name).copied().unwrap_or_else(|| known.value(&target, name));
+        super::schema_topic_rules::check_configs(topic, own)?;
         if is_changed(&table::DELIVER_TO) || is_changed(&table::CLEANUP_POLICY) {
             delivery_rules::check(view, topic, own, &BTreeMap::new())?;
         }
@@ -222,6 +223,11 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     gated(&table::DELETE_PROTECTION, Level::DELETE_PROTECTION),
     gated(&table::DELIVER_TO, Level::SCHEDULED_DELIVERY),
     gated(&table::RESTORE_IN_PROGRESS, Level::BACKUPS),
+    gated(&table::KEY_SCHEMA_VALIDATION, Level::SCHEMA_REGISTRY),
+    gated(&table::KEY_SUBJECT_NAME_STRATEGY, Level::SCHEMA_REGISTRY),
+    gated(&table::VALUE_SCHEMA_VALIDATION, Level::SCHEMA_REGISTRY),
+    gated(&table::VALUE_SUBJECT_NAME_STRATEGY, Level::SCHEMA_REGISTRY),
+    gated(&table::SCHEMA_REGISTRY_OWNER, Level::SCHEMA_REGISTRY),
     gated(&table::UNSAFE_PARTITION_GROWTH_ENABLE, Level::UNSAFE_CONFIGS),
     gated(&table::UNSAFE_REDRIVE_ENABLE, Level::UNSAFE_CONFIGS),
     gated(&vltava_model::configs::share::ACQUIRE_POLICY, Level::ACQUIRE_POLICY),

@@ -1,8 +1,10 @@
 //! Creates an internal topic, such as `__consumer_offsets`, when the first broker asks for it, on the brokers
 //! registered by then. When more join, brokers ask again, and it gets more replicas.
+//!
+//! The schema registry's topic is created in the same way, but is an ordinary topic, so that mirrors copy it.
 
 use vltava_metadata::{PartitionImage, TopicImage, record};
-use vltava_model::{BrokerEpoch, ErrorCode, Level, NodeId, topic_name};
+use vltava_model::{BrokerEpoch, ErrorCode, Level, NodeId, schema_registry, topic_name};
 use vltava_proto::v1::{CreateInternalTopicRequest, CreateInternalTopicResponse, MetadataRecord, NewTopic};
 
 use super::create_topics::{only_directory, placement};
@@ -31,12 +33,14 @@ pub fn decide(
         );
         return Err(Refusal::new(ErrorCode::UnsupportedVersion, what));
     }
-    if !topic_name::RESERVED.contains(&name.as_str()) {
+    if !topic_name::RESERVED.contains(&name.as_str()) && name != schema_registry::TOPIC {
         let what = format!("{name} is not the name of an internal topic");
         return Err(Refusal::new(ErrorCode::InvalidRequest, what));
     }
     let records = match view.image.topic_named(name) {
-        Some(topic) if topic.is_internal => add_replicas(view, topic, request.replication_factor),
+        Some(topic) if topic.is_internal || view.image.schema_registry_owner(topic).is_some() => {
+            add_replicas(view, topic, request.replication_factor)
+        }
         Some(_) => {
             let what = format!(
                 "a client made topic {name} before the cluster needed it for itself: copy what you need of it, then run `vltava \

@@ -43,6 +43,7 @@ pub(super) fn add(
         };
         Refusal::new(ErrorCode::InvalidPartitions, what)
     })?;
+    super::schema_topic_rules::check_growth(view, topic)?;
     let limit = view.settings.max_partitions_per_request;
     if added > limit {
         return Err(Refusal::new(

@@ -59,9 +59,10 @@ pub fn decide(view: &View, request: &CreateTopicsRequest) -> Result<Decision<Cre
     Ok(Decision { records, response: CreateTopicsResponse { topics, metadata_offset } })
 }
 
-/// The records of an internal topic.
+/// The records of a topic that the brokers need for themselves.
 pub(super) fn internal(view: &View, new_topic: &NewTopic) -> Result<Vec<MetadataRecord>, Refusal> {
-    Ok(TopicCreator::new(view, std::slice::from_ref(new_topic)).create(new_topic, None, true)?.records)
+    let is_internal = topic_name::RESERVED.contains(&new_topic.name.as_str());
+    Ok(TopicCreator::new(view, std::slice::from_ref(new_topic)).create(new_topic, None, is_internal)?.records)
 }
 
 /// Whether a topic may be given a name.
@@ -124,6 +125,7 @@ impl<'a> TopicCreator<'a> {
         let configs = check_configs(self.view, new_topic)?;
         let own = |name: &str| configs.iter().find(|(of, _)| *of == name).map(|(_, value)| *value);
         delivery_rules::check(self.view, &new_topic.name, own, &self.targets)?;
+        super::schema_topic_rules::check_configs(&new_topic.name, own)?;
         tiering_rules::check(self.view, &new_topic.name, own)?;
         dead_letter_rules::check(self.view, &new_topic.name, own)?;
         let rules = TopicRules::of_new(self.view, &configs).elections();

@@ -64,6 +64,7 @@ pub mod record_manifest;
 pub mod record_store;
 pub mod register_broker;
 pub mod report_replicas;
+mod schema_topic_rules;
 pub mod shut_down_broker;
 pub mod undelete_topic;
 pub mod unfence_broker;

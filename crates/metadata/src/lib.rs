@@ -35,6 +35,7 @@ pub mod local;
 pub mod lookup;
 mod racks;
 pub mod record;
+mod schema_registry;
 pub mod snapshot;
 pub mod throttle;
 

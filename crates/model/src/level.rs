@@ -64,6 +64,8 @@ impl Level {
     pub const RACK_CONFIGS: Self = Self(4);
     /// The `unsafe.*` configs: earlier releases could not restore a backup of such a topic.
     pub const UNSAFE_CONFIGS: Self = Self(4);
+    /// Writes to the built-in schema registry, and schema id validation: earlier releases would do neither.
+    pub const SCHEMA_REGISTRY: Self = Self(4);
     /// Fractions and ISO 8601 in `deliver-at` and `deliver-after`: earlier releases would never deliver such records.
     pub const ISO_SCHEDULE_HEADERS: Self = Self(4);
     /// The identity of the remote store and the progress of its manifests: earlier releases could not read such

@@ -14,6 +14,7 @@
 //! | [`epochs`] | where each leader epoch begins in a log |
 //! | [`configs`] | the configs of topics, brokers and the cluster, and their effective values |
 //! | [`racks`] | the minimum ISR across racks, and the preferred racks of leaders |
+//! | [`schema_registry`] | the names of the built-in registry, and schema ids in records |
 //! | [`seeded`] | known bugs that can be put back in, to see whether the tests find them |
 //! | [`level`] | which records, files and messages a cluster's nodes may write |
 //! | [`text`] | decoding of text files in UTF-8 or UTF-16 |
@@ -44,6 +45,7 @@ pub mod offset_ranges;
 pub mod racks;
 pub mod refusal;
 mod renamed;
+pub mod schema_registry;
 pub mod seeded;
 pub mod store_url;
 pub mod text;

@@ -53,6 +53,7 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         timestamp_type: _,
         timestamp_before_max_ms: _,
         timestamp_after_max_ms: _,
+        schema_validation: _,
         // Read by the partition's state machine: `settings`.
         min_insync_replicas: _,
         min_insync_racks: _,
@@ -60,6 +61,8 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         // Read when relaxed logs are synced: `host/flush.rs`.
         flush_messages: _,
         flush_ms: _,
+        // Read by `schema_registry/`.
+        schema_registry_owner: _,
         // Read by `compaction.rs`.
         delete_retention_ms: _,
         min_cleanable_dirty_ppm: _,

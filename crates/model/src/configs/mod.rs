@@ -14,6 +14,7 @@ mod error;
 pub mod kafka;
 mod nearest;
 mod restore_source;
+mod schema_validation;
 pub mod share;
 pub mod table;
 mod tiering;
@@ -27,6 +28,7 @@ pub use cluster::{ClusterConfig, SessionTimeoutTooShort};
 pub use error::{ConfigError, Remedy};
 pub use nearest::{in_millis, nearest};
 pub use restore_source::RestoreSource;
+pub use schema_validation::{SchemaValidation, SubjectStrategy};
 pub use tiering::{CopyConfig, Tiering};
 pub use topic::{CleanupPolicy, DeliveryConfig, TopicConfig};
 

@@ -9,6 +9,13 @@ const NEVER_MS: &str = "9223372036854775807";
 const CENTURY_MS: i64 = 36_500 * 86_400_000;
 const INT: i64 = i32::MAX as i64;
 
+const TOPIC_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+pub(super) const RECORD_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
+pub(super) const TOPIC_RECORD_NAME_STRATEGY: &str =
+    "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
+const SUBJECT_STRATEGIES: ConfigKind =
+    ConfigKind::Word(&[TOPIC_NAME_STRATEGY, RECORD_NAME_STRATEGY, TOPIC_RECORD_NAME_STRATEGY]);
+
 pub(super) const fn integer(min: i64, max: i64) -> ConfigKind {
     ConfigKind::Integer { min, max }
 }
@@ -369,6 +376,26 @@ keys! {
         "backup-7:5b1c0e9ad2f34c7e8a6b3d9f01c2e4a7",
         "The backup that a topic was restored from, and its previous topic IDs. `vltava backup restore` \
          sets this and uses it to resume. Kafka has no such config.");
+    KEY_SCHEMA_VALIDATION = cluster_wide_default("confluent.key.schema.validation",
+        "confluent.key.schema.validation", ConfigKind::Boolean, "false", "true",
+        "Whether a record is refused unless its key is null or has a schema id that is registered for the \
+         topic's subject. The payload is not checked. Kafka has no such config.");
+    KEY_SUBJECT_NAME_STRATEGY = cluster_wide_default("confluent.key.subject.name.strategy",
+        "confluent.key.subject.name.strategy", SUBJECT_STRATEGIES, TOPIC_NAME_STRATEGY, RECORD_NAME_STRATEGY,
+        "The subjects whose ids confluent.key.schema.validation accepts: TOPIC-key with TopicNameStrategy, \
+         TOPIC-NAME with TopicRecordNameStrategy, and all with RecordNameStrategy. Kafka has no such config.");
+    VALUE_SCHEMA_VALIDATION = cluster_wide_default("confluent.value.schema.validation",
+        "confluent.value.schema.validation", ConfigKind::Boolean, "false", "true",
+        "Whether a record is refused unless its value is null or has a schema id that is registered for the \
+         topic's subject. The payload is not checked. Kafka has no such config.");
+    VALUE_SUBJECT_NAME_STRATEGY = cluster_wide_default("confluent.value.subject.name.strategy",
+        "confluent.value.subject.name.strategy", SUBJECT_STRATEGIES, TOPIC_NAME_STRATEGY, RECORD_NAME_STRATEGY,
+        "The subjects whose ids confluent.value.schema.validation accepts: TOPIC-value with TopicNameStrategy, \
+         TOPIC-NAME with TopicRecordNameStrategy, and all with RecordNameStrategy. Kafka has no such config.");
+    SCHEMA_REGISTRY_OWNER = cluster_wide_default("schema.registry.owner", "schema.registry.owner",
+        ConfigKind::Text, "", "5b1c0e9ad2f34c7e8a6b3d9f01c2e4a7",
+        "The cluster whose built-in schema registry writes to the topic `_schemas`. The registry sets this \
+         before its first write. It has no effect on other topics. Kafka has no such config.");
     UNSAFE_PARTITION_GROWTH_ENABLE = cluster_wide_default("unsafe.partition.growth.enable",
         "unsafe.partition.growth.enable", ConfigKind::Boolean, "false", "true",
         "Whether partitions can be added while scheduled or key-ordered records are unfinished. That is safe \

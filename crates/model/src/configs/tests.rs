@@ -344,6 +344,12 @@ proptest! {
 fn prerequisites<'a>(name: &str) -> BTreeMap<&'a str, &'a str> {
     match name {
         "deliver.after.ms" | "deliver.set.by" => BTreeMap::from([("deliver.to", "orders")]),
+        "confluent.key.subject.name.strategy" => {
+            BTreeMap::from([("confluent.key.schema.validation", "true")])
+        }
+        "confluent.value.subject.name.strategy" => {
+            BTreeMap::from([("confluent.value.schema.validation", "true")])
+        }
         "drained.leave.isr" => BTreeMap::from([("drained", "true")]),
         "local.retention.ms"
         | "local.retention.bytes"

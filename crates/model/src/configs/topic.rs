@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{ConfigError, ConfigValue, Layer, Resolver, RestoreSource, Tiering, groups, table};
+use super::{
+    ConfigError, ConfigValue, Layer, Resolver, RestoreSource, SchemaValidation, Tiering, groups, table,
+};
 use crate::MirrorState;
 use crate::batch::{Compression, NO_TIMESTAMP, TimestampType};
 
@@ -96,6 +98,10 @@ pub struct TopicConfig {
     pub allows_unsafe_growth: bool,
     /// `unsafe.redrive.enable`.
     pub allows_unsafe_redrive: bool,
+    /// `confluent.value.schema.validation`, and the configs that go with it.
+    pub schema_validation: SchemaValidation,
+    /// `schema.registry.owner`.
+    pub schema_registry_owner: String,
     /// Present with `deliver.to`.
     pub delivery: Option<DeliveryConfig>,
     /// `remote.storage.enable`, and the configs that go with it.
@@ -199,6 +205,8 @@ impl TopicConfig {
             takes_dead_letters: layers.boolean(&table::DEAD_LETTER_GROUP_ENABLE)?,
             allows_unsafe_growth: layers.boolean(&table::UNSAFE_PARTITION_GROWTH_ENABLE)?,
             allows_unsafe_redrive: layers.boolean(&table::UNSAFE_REDRIVE_ENABLE)?,
+            schema_validation: SchemaValidation::from_layers(layers)?,
+            schema_registry_owner: layers.text(&table::SCHEMA_REGISTRY_OWNER).to_owned(),
             delivery,
             tiering,
             is_restoring: layers.boolean(&table::RESTORE_IN_PROGRESS)?,

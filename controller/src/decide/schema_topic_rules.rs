@@ -1,0 +1,29 @@
+//! Refuses changes that would make the built-in schema registry lose schemas.
+
+use vltava_metadata::TopicImage;
+use vltava_model::ErrorCode;
+use vltava_model::configs::table::{CLEANUP_POLICY, SCHEMA_REGISTRY_OWNER};
+use vltava_model::schema_registry::TOPIC;
+
+use super::{Refusal, View};
+
+/// `own` looks up the configs that the topic is to have. Compaction also rules out tiered storage, scheduled
+/// delivery and the deletion of records.
+pub(super) fn check_configs<'a>(topic: &str, own: impl Fn(&str) -> Option<&'a str>) -> Result<(), Refusal> {
+    let is_owned = topic == TOPIC && own(SCHEMA_REGISTRY_OWNER.name()).is_some_and(|owner| !owner.is_empty());
+    if !is_owned || own(CLEANUP_POLICY.name()) == Some("compact") {
+        return Ok(());
+    }
+    let message = format!(
+        "{TOPIC} stores the schema registry and must keep cleanup.policy=compact: retention would delete schemas"
+    );
+    Err(Refusal::new(ErrorCode::InvalidConfig, message))
+}
+
+pub(super) fn check_growth(view: &View, topic: &TopicImage) -> Result<(), Refusal> {
+    if view.image.schema_registry_owner(topic).is_none() {
+        return Ok(());
+    }
+    let message = format!("{TOPIC} stores the schema registry, which needs a single partition");
+    Err(Refusal::new(ErrorCode::InvalidPartitions, message))
+}
