@@ -15,11 +15,13 @@ mod config;
 mod options;
 mod processes;
 mod propagation;
+mod rest;
 mod secured;
 mod slots;
 mod view;
 
 pub use options::{Clocks, ClusterOptions, Network};
+pub use rest::{RestResponse, rest_call};
 pub use vltava_cluster::{Role, http_get};
 
 /// Generous, because machines that run tests are slow.
@@ -34,6 +36,8 @@ pub struct Node {
     /// The advertised port of its controller listener.
     pub controller: u16,
     pub http: u16,
+    /// Open with [`ClusterOptions::has_registry`].
+    pub registry: u16,
     /// The ports of its Kafka listeners, one for each name in [`ClusterOptions::kafka`].
     pub kafka: Vec<u16>,
     /// The port that its gRPC listener binds; differs from the advertised one behind a proxy.
@@ -63,6 +67,7 @@ impl Node {
             grpc,
             controller,
             http,
+            registry: free_port(),
             kafka,
             grpc_listens,
             controller_bind_port,

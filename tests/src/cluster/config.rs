@@ -20,6 +20,9 @@ impl Cluster {
         }
         if node.role != Role::Controller {
             listeners.push(Listener::local("GRPC", node.grpc_listens, Some(node.grpc)));
+            listeners.extend(
+                self.options.has_registry.then(|| Listener::local("SCHEMA_REGISTRY", node.registry, None)),
+            );
             let kafka = self.options.kafka.iter().zip(&node.kafka);
             listeners.extend(kafka.map(|(name, port)| Listener::local(name, *port, None)));
         }

@@ -37,6 +37,8 @@ pub struct ClusterOptions {
     pub kafka: &'static [&'static str],
     /// Whether all listeners use TLS and authenticate clients, as `vltava security init` configures them.
     pub closed: bool,
+    /// Whether every broker has a schema registry listener.
+    pub has_registry: bool,
 }
 
 impl Default for ClusterOptions {
@@ -52,6 +54,7 @@ impl Default for ClusterOptions {
             clocks: Clocks::True,
             kafka: &["KAFKA"],
             closed: false,
+            has_registry: false,
         }
     }
 }
