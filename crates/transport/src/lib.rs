@@ -20,6 +20,7 @@ mod web;
 pub use connection::{Connection, PeerInfo};
 pub use connection_limits::{ConnectionLimits, ListenerUsage};
 pub use dial::{DialFuture, Dialer, Network, connect_lazy, dial, install, probe};
+pub use hyper::Method as WebMethod;
 pub use lazy_service::LazyService;
 pub use listen::{Accept, Incoming, Listener};
 pub use messages::{MessageSplitBody, WithRequests, WithResponses};
@@ -29,7 +30,7 @@ pub use tls::{
     ClientAuth, ClientTls, ClientTlsOptions, HandshakeMismatch, Pem, ServerTls, ServerTlsOptions,
     StorePasswords, TlsError, subject_text, test_handshake, unusable_authorities,
 };
-pub use web::{InvalidWebAddress, WebAddress, WebError};
+pub use web::{InvalidWebAddress, WebAddress, WebError, WebRequest, WebResponse};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 

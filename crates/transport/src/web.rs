@@ -28,6 +28,20 @@ pub struct WebAddress {
 #[error("a URL is https://HOST/PATH or http://HOST/PATH, without a user's name")]
 pub struct InvalidWebAddress;
 
+pub struct WebRequest<'a> {
+    pub method: Method,
+    /// The value of the `authorization` header.
+    pub authorization: Option<&'a str>,
+    /// A JSON body.
+    pub document: Option<Bytes>,
+}
+
+#[derive(Clone, Debug)]
+pub struct WebResponse {
+    pub status: u16,
+    pub body: Bytes,
+}
+
 /// Why a request failed. Redirections are not followed.
 #[derive(Debug, thiserror::Error)]
 pub enum WebError {
@@ -90,7 +104,7 @@ impl WebAddress {
             let body = Limited::new(response.into_body(), bytes_max).collect().await;
             Ok(body.map_err(|error| WebError::Body(bytes_max, error))?.to_bytes().into())
         };
-        self.send((dialer, authorization), None, read).await
+        self.send(dialer, WebRequest { method: Method::GET, authorization, document: None }, read).await
     }
 
     /// Posts a JSON document. Any status from 200 to 299 is a success.
@@ -99,22 +113,42 @@ impl WebAddress {
             status if status.is_success() => Ok(()),
             status => Err(WebError::Status(status)),
         };
-        self.send((dialer, None), Some(document), check).await
+        self.send(
+            dialer,
+            WebRequest { method: Method::POST, authorization: None, document: Some(document) },
+            check,
+        )
+        .await
+    }
+
+    /// Returns the response whatever its status, for APIs that explain their errors in the body.
+    pub async fn exchange(
+        &self,
+        dialer: &Dialer,
+        request: WebRequest<'_>,
+        bytes_max: usize,
+    ) -> Result<WebResponse, WebError> {
+        let read = async |response: Response<Incoming>| {
+            let status = response.status().as_u16();
+            let body = Limited::new(response.into_body(), bytes_max).collect().await;
+            Ok(WebResponse {
+                status,
+                body: body.map_err(|error| WebError::Body(bytes_max, error))?.to_bytes(),
+            })
+        };
+        self.send(dialer, request, read).await
     }
 
     async fn send<T, F: Future<Output = Result<T, WebError>>>(
         &self,
-        (dialer, authorization): (&Dialer, Option<&str>),
-        document: Option<Bytes>,
+        dialer: &Dialer,
+        WebRequest { method, authorization, document }: WebRequest<'_>,
         read: impl FnOnce(Response<Incoming>) -> F,
     ) -> Result<T, WebError> {
         let port = self.server.port_u16().unwrap_or(if self.is_https() { 443 } else { 80 });
         let stream = dialer.dial(&format!("{}:{port}", self.server.host())).await?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        let (method, type_header) = match document {
-            Some(_) => (Method::POST, header::CONTENT_TYPE),
-            None => (Method::GET, header::ACCEPT),
-        };
+        let type_header = if document.is_some() { header::CONTENT_TYPE } else { header::ACCEPT };
         let path = self
             .url
             .query()
