@@ -44,6 +44,10 @@ const GRAPH: &[(&str, &[&str])] = &[
             "model",
         ],
     ),
+    (
+        "crates/registry-api",
+        &["registry", "schemas", "access", "security", "metadata", "node", "threads", "model"],
+    ),
     ("broker/core", &[]),
     ("broker/testing", &["broker-core"]),
     ("broker/services", &["broker-core", "broker-testing"]),

@@ -145,11 +145,11 @@ fn attach<A>(mut caller: Caller, request: &mut http::Request<A>) {
 
 impl ListenerAccess {
     /// Whether the identity of callers makes a difference.
-    fn needs_identity(&self) -> bool {
+    pub(crate) fn needs_identity(&self) -> bool {
         self.needs_login() || self.access.is_enabled()
     }
 
-    fn caller(&self, principal: Principal, host: IpAddr, expires: Option<SystemTime>) -> Caller {
+    pub(crate) fn caller(&self, principal: Principal, host: IpAddr, expires: Option<SystemTime>) -> Caller {
         let remaining = |end: SystemTime| end.duration_since(SystemTime::now()).unwrap_or_default();
         Caller {
             principal,
@@ -177,7 +177,7 @@ impl ListenerAccess {
     }
 
     /// The caller of a call with credentials. The exact reason for a refusal is only in the audit log.
-    async fn log_in(&self, authorization: &HeaderValue, host: IpAddr) -> Result<Caller, Status> {
+    pub(crate) async fn log_in(&self, authorization: &HeaderValue, host: IpAddr) -> Result<Caller, Status> {
         let text = authorization.to_str().unwrap_or_default();
         let scheme = text.split_once(' ').map_or(text, |(scheme, _)| scheme);
         let mechanism = mechanism_of(scheme).ok_or_else(|| {

@@ -8,6 +8,7 @@
 //! | `access` | the rules of one broker or controller, which follow its metadata |
 //! | `listener_access` | the login mechanisms and access rules of one listener |
 //! | [`grpc`] | the layer that identifies the caller of each gRPC call |
+//! | `http` | identifies the caller of an HTTP request by the same rules |
 //! | `logins` | logins by SASL and by the header `authorization` |
 //! | `sessions` | logins that outlast a request, and end when their user is deleted |
 //! | `keys`, `source` | the keys that verify tokens, and where they are read from |
@@ -20,6 +21,7 @@ mod access;
 mod audit;
 mod caller;
 pub mod grpc;
+mod http;
 mod keys;
 mod listener_access;
 mod logins;
@@ -34,6 +36,7 @@ mod unauthenticated;
 
 pub use access::{Access, AccessCounters, AccessSettings, ExplainedDecision};
 pub use caller::{Caller, Resource, authorise, authorise_any_topic, may};
+pub use http::HttpLoginError;
 pub use keys::TokenSettings;
 pub use listener_access::ListenerAccess;
 pub use logins::AuthenticatedUser;

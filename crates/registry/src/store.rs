@@ -16,6 +16,12 @@ pub trait Store: Send + Sync + 'static {
     /// A copy with every write that any node acknowledged before this call.
     async fn latest(&self) -> Result<Arc<Registry>, Error>;
 
+    /// Like [`Self::latest`], but also rules out that the leader has just been replaced. Clients do not retry
+    /// "not found", so that answer is worth the longer wait.
+    async fn confirmed(&self) -> Result<Arc<Registry>, Error> {
+        self.latest().await
+    }
+
     /// Has the leader plan an authorised command and commit its records. Returns [`Plan::response`].
     async fn write(&self, command: Bytes) -> Result<Bytes, Error>;
 }

@@ -1,0 +1,95 @@
+//! Request bodies. Unknown fields are ignored, and a null field counts as absent.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use vltava_registry::{Config, Error, ErrorCode, Metadata, Mode, Reference, RuleSet, SchemaType};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SchemaBody {
+    pub schema: Option<String>,
+    schema_type: Option<String>,
+    pub references: Option<Vec<Reference>>,
+    pub metadata: Option<Box<Metadata>>,
+    pub rule_set: Option<Box<RuleSet>>,
+    id: Option<i32>,
+    version: Option<i32>,
+}
+
+impl SchemaBody {
+    pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
+        parse(bytes, ErrorCode::INVALID_SCHEMA)
+    }
+
+    pub fn schema_type(&self) -> Result<SchemaType, Error> {
+        match self.schema_type.as_deref() {
+            None | Some("" | "AVRO") => Ok(SchemaType::Avro),
+            Some("JSON") => Ok(SchemaType::Json),
+            Some("PROTOBUF") => Ok(SchemaType::Protobuf),
+            Some(_) => Err(Error::invalid_schema("schemaType must be AVRO, JSON or PROTOBUF.")),
+        }
+    }
+
+    /// Clients send 0 or -1 for none.
+    pub fn id(&self) -> Option<u32> {
+        self.id.filter(|id| *id > 0).map(i32::unsigned_abs)
+    }
+
+    pub fn version(&self) -> Option<u32> {
+        self.version.filter(|version| *version > 0).map(i32::unsigned_abs)
+    }
+
+    /// Whether the schema must become the latest version even if an older version has it.
+    pub fn must_be_latest(&self) -> bool {
+        self.version == Some(-1)
+    }
+}
+
+/// A config as `PUT` takes and returns it, which names the level differently than `GET`.
+#[derive(Serialize, Deserialize)]
+pub struct ConfigBody {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    compatibility: Option<String>,
+    #[serde(flatten)]
+    others: Config,
+}
+
+impl ConfigBody {
+    pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
+        parse(bytes, ErrorCode::INVALID_COMPATIBILITY)
+    }
+
+    pub fn to_config(&self) -> Result<Config, Error> {
+        let mut config = self.others.clone();
+        if let Some(level) = &self.compatibility {
+            config.compatibility_level = Some(level.parse()?);
+        }
+        if let Some(policy) = &mut config.compatibility_policy {
+            policy.make_ascii_uppercase();
+            if !matches!(policy.as_str(), "STRICT" | "LENIENT") {
+                let message = "Invalid compatibility policy. Use STRICT or LENIENT.";
+                return Err(Error::new(ErrorCode::INVALID_COMPATIBILITY, message));
+            }
+        }
+        Ok(config)
+    }
+}
+
+pub fn parse_mode(bytes: &[u8]) -> Result<Mode, Error> {
+    #[derive(Deserialize)]
+    struct ModeBody {
+        mode: Option<String>,
+    }
+    parse::<ModeBody>(bytes, ErrorCode::INVALID_MODE)?.mode.unwrap_or_default().parse()
+}
+
+/// `invalid` is the code for well-formed JSON with wrong contents.
+fn parse<T: DeserializeOwned>(bytes: &[u8], invalid: ErrorCode) -> Result<T, Error> {
+    if bytes.is_empty() {
+        return Err(Error::new(ErrorCode::UNPROCESSABLE, "This request needs a JSON object as its body."));
+    }
+    serde_json::from_slice(bytes).map_err(|error| {
+        let code = if error.is_data() { invalid } else { ErrorCode::BAD_REQUEST };
+        Error::new(code, format!("The request body is not valid: {error}."))
+    })
+}

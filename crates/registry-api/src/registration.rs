@@ -1,0 +1,103 @@
+//! The steps of a registration.
+
+use serde::{Deserialize, Serialize};
+use vltava_registry::{Error, ErrorCode, Plan, Registration, Registry, Subject, Version, Visibility};
+
+use crate::analyzer::Analyzer;
+use crate::bodies::SchemaBody;
+use crate::candidate::{Candidate, Purpose, find_verbatim};
+use crate::command::Stage;
+use crate::compatibility::incompatibilities;
+use crate::views::{self, Dialect};
+
+#[derive(Serialize, Deserialize)]
+pub struct RegisterCommand {
+    pub subject: Subject,
+    pub body: SchemaBody,
+    pub normalize: bool,
+    pub dialect: Dialect,
+}
+
+impl RegisterCommand {
+    pub async fn plan(&self, analyzer: Analyzer<'_>, stage: Stage) -> Result<Plan, Error> {
+        let registry = analyzer.registry;
+        let subject = &self.subject;
+        subject.validate()?;
+        let live: Vec<&Version> = registry.versions(subject, Visibility::Live).collect();
+        let acceptable = self.acceptable_versions(&live);
+        if !registry.effective_config(subject).has_contract()
+            && let Some(existing) = find_verbatim(&acceptable, &self.body)
+        {
+            return Ok(self.unchanged(registry, existing));
+        }
+        let candidate = Candidate::analyze(analyzer, subject, &self.body, self.normalize).await?;
+        if let Some(existing) = candidate.find(analyzer, &acceptable, Purpose::Registration).await? {
+            return Ok(self.unchanged(registry, existing));
+        }
+        candidate.check_valid()?;
+
+        // A soft-deleted schema gets its id back, which requires its fingerprints.
+        let deleted: Vec<&Version> = registry.versions(subject, Visibility::Deleted).collect();
+        for version in deleted {
+            analyzer.stored_fingerprints(version).await?;
+        }
+        let change = registry.register(self.registration(registry, &candidate, stage))?;
+        // The comparison is the expensive step, and only the leader's result counts.
+        if stage != Stage::Preview && !candidate.is_import {
+            let problems = incompatibilities(analyzer, &candidate, &live).await?;
+            if !problems.is_empty() {
+                let message = format!(
+                    "The schema is incompatible with an earlier schema for subject '{subject}':\n{}",
+                    problems.join("\n")
+                );
+                return Err(Error::new(ErrorCode::INCOMPATIBLE, message));
+            }
+        }
+        Ok(Plan {
+            response: views::registered(registry, &change.result, self.dialect),
+            records: change.records,
+        })
+    }
+
+    /// The versions that fulfil the request if they have its schema.
+    fn acceptable_versions<'a>(&self, live: &[&'a Version]) -> Vec<&'a Version> {
+        let number = match self.body.must_be_latest() {
+            true => live.last().map(|latest| latest.number),
+            false => self.body.version(),
+        };
+        live.iter()
+            .copied()
+            .filter(|version| number.is_none_or(|number| number == version.number))
+            .filter(|version| self.body.id().is_none_or(|id| id == version.id))
+            .collect()
+    }
+
+    fn unchanged(&self, registry: &Registry, existing: &Version) -> Plan {
+        Plan { records: Vec::new(), response: views::registered(registry, existing, self.dialect) }
+    }
+
+    fn registration(&self, registry: &Registry, candidate: &Candidate, stage: Stage) -> Registration {
+        let mut schema = candidate.schema.clone();
+        let latest = registry.latest(&self.subject, Visibility::Live);
+        // The version in the metadata gives a repeated schema an id of its own.
+        let has_version = self.body.must_be_latest()
+            || self.body.version().is_some()
+            || schema.contract.has_version()
+            || self.body.metadata.is_none()
+                && latest.is_some_and(|latest| latest.schema.contract.has_version());
+        if has_version && !candidate.is_import {
+            schema.contract.set_version(registry.next_version(&self.subject));
+        }
+        let timestamp_ms = match stage {
+            Stage::Preview => 0,
+            Stage::Leader { now_ms } => now_ms,
+        };
+        Registration {
+            subject: self.subject.clone(),
+            schema,
+            id: self.body.id(),
+            version: self.body.version(),
+            timestamp_ms,
+        }
+    }
+}
