@@ -64,6 +64,7 @@ pub(super) fn detach(view: &View, before: &MirroredTopic) -> MetadataRecord {
     let is_promoted_now = before.state.is_read_only();
     record::mirrored_topic(&MirroredTopic {
         mirror: None,
+        is_demoted: false,
         state: MirrorState::Promoted,
         is_failover: before.is_failover || is_promoted_now,
         version: if is_promoted_now { next_version(view) } else { before.version },
@@ -82,7 +83,7 @@ pub(super) fn after_undeletion(view: &View, topic: &TopicImage, name: &str) -> V
     }
     let version = next_version(view);
     let mut records = Vec::new();
-    if matches!(before.state, MirrorState::Following | MirrorState::Stopped) {
+    if matches!(before.state, MirrorState::Following | MirrorState::Stopped) && !before.is_demoted {
         records.push(record::mirrored_topic(&MirroredTopic {
             state: MirrorState::Paused,
             reason: "the topic was deleted and restored".to_owned(),

@@ -90,6 +90,7 @@ fn successor(
     .map_err(invalid)?;
     let mirrors = view.image.mirrors();
     if transition.attach && after.state == MirrorState::Stopped && !mirrors.is_read_only(topic.id) {
+        after.is_demoted = true;
         let earlier = mirrors.topic(topic.id).into_iter().flat_map(|before| before.other_ids());
         after.former_topic_ids =
             earlier.filter(|id| Some(*id) != after.source_topic_id).take(FORMER_IDS_MAX).collect();
@@ -97,6 +98,7 @@ fn successor(
         let before = find_state(view, mirror, topic)?;
         after.source_topic_id = before.source_topic_id.or(after.source_topic_id);
         after.former_topic_ids.clone_from(&before.former_topic_ids);
+        after.is_demoted = before.is_demoted && after.state == MirrorState::Stopped;
         after.missed.clone_from(&before.missed);
         if is_repetition(before, &after) {
             return Ok(before.clone());
