@@ -24,6 +24,7 @@ pub mod admin;
 pub mod append;
 pub mod backlog;
 pub mod disks;
+pub mod import;
 pub mod inspect;
 pub mod item_results;
 pub mod markers;

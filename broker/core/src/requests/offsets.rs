@@ -7,7 +7,7 @@ use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 use super::read::Isolation;
 use super::target::explain;
 use super::{Caller, Operation, Resource, TopicRef, remote, target};
-use crate::shard::command::Command;
+use crate::shard::command::{Command, DeletionOrigin};
 use crate::shard::handle::PartitionHandle;
 use crate::shard::shared::PartitionShared;
 use crate::state::BrokerState;
@@ -142,7 +142,12 @@ pub async fn delete_records(
     let handle = target::partition(state, caller, Operation::Delete, topic, partition)?;
     let explain = |code| explain(state, handle.partition(), code);
     let (_, epoch_start, _) = handle.shared().check_leader(None).map_err(explain)?;
-    if !state.topic_config(handle.partition().topic).cleanup.delete {
+    let config = state.topic_config(handle.partition().topic);
+    // The shard checks this too, but only after the remote store has deleted.
+    if config.is_read_only_mirror() {
+        return Err(explain(ErrorCode::PolicyViolation));
+    }
+    if !config.cleanup.delete {
         let message = "the topic is compacted only (cleanup.policy=compact): write a record without a value to delete a key";
         return Err(Refusal::new(ErrorCode::PolicyViolation, message.to_owned()));
     }
@@ -160,7 +165,12 @@ pub async fn delete_records(
         }
     }
     let (reply, receiver) = oneshot::channel();
-    let command = Command::DeleteRecords { partition: handle.partition(), before, reply };
+    let command = Command::DeleteRecords {
+        partition: handle.partition(),
+        before,
+        origin: DeletionOrigin::Client,
+        reply,
+    };
     handle.send(command).map_err(|_| explain(ErrorCode::ThrottlingQuotaExceeded))?;
     let deleted =
         receiver.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower)).map_err(|code| match before {
@@ -173,6 +183,25 @@ pub async fn delete_records(
     let change = format!("records of partition {partition} below {deleted} deleted");
     caller.log_change_of_series("delete_records", &topic, &change);
     Ok(deleted)
+}
+
+/// Moves a mirrored log's start to its source's, whatever the cleanup policy is. `start` must be committed.
+pub async fn follow_log_start(
+    state: &BrokerState,
+    handle: &PartitionHandle,
+    epoch: LeaderEpoch,
+    start: Offset,
+) -> Result<(), Refusal> {
+    let partition = handle.partition();
+    let explain = |code| explain(state, partition, code);
+    handle.shared().check_leader(Some(epoch)).map_err(explain)?;
+    if handle.shared().tier().is_enabled() {
+        remote::delete(handle.shared(), start).await?;
+    }
+    let (reply, receiver) = oneshot::channel();
+    let origin = DeletionOrigin::Mirror(epoch);
+    handle.send_waiting(Command::DeleteRecords { partition, before: Some(start), origin, reply }).await;
+    receiver.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower)).map(drop).map_err(explain)
 }
 
 fn beyond_end(shared: &PartitionShared, before: Offset) -> Refusal {

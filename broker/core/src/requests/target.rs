@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use vltava_metadata::{Image, TopicImage};
-use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal, TopicId, TopicPartition};
+use vltava_model::{ErrorCode, MirrorState, NodeId, PartitionIndex, Refusal, TopicId, TopicPartition};
 
 use super::{Caller, Operation, Resource, authorise, may};
 use crate::shard::handle::PartitionHandle;
@@ -188,6 +188,21 @@ pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) 
         ErrorCode::InvalidTxnState => {
             format!(
                 "{what} is not part of an open transaction of the producer, or the batch is not: nothing was written"
+            )
+        }
+        ErrorCode::PolicyViolation
+            if let Some(mirror) =
+                image.mirrors().topic(partition.topic).and_then(|topic| topic.mirror.as_ref()) =>
+        {
+            format!(
+                "{what} is a read-only copy in mirror {mirror}: write to the source, or run `vltava mirror promote {mirror}`"
+            )
+        }
+        ErrorCode::NotEnoughReplicas
+            if image.mirrors().state(partition.topic) == Some(MirrorState::Stopped) =>
+        {
+            format!(
+                "{what} is stopped for a mirror's cutover: nothing was written; see `vltava mirror status`"
             )
         }
         ErrorCode::NotEnoughReplicas => {

@@ -45,6 +45,17 @@ pub enum AppendOrigin {
     },
     /// A restore: the batch has to get the offset that it has.
     Restore,
+    /// A mirror: as for a restore, but only while the topic follows its source.
+    Mirror,
+}
+
+/// Who moves a log start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeletionOrigin {
+    /// A client, or this broker for one.
+    Client,
+    /// A mirror that follows its source's log start in this leader epoch.
+    Mirror(LeaderEpoch),
 }
 
 /// Appends one batch.
@@ -172,6 +183,8 @@ pub struct Assign {
 
 pub enum Command {
     Produce(Box<Produce>),
+    /// Several appends that take one place in the queue, so that a bulk copy does not crowd out clients.
+    ProduceAll(Vec<Produce>),
     Subscribe(Box<Subscribe>),
     FollowerProgress {
         partition: TopicPartition,
@@ -240,6 +253,7 @@ pub enum Command {
     DeleteRecords {
         partition: TopicPartition,
         before: Option<Offset>,
+        origin: DeletionOrigin,
         /// The new log start.
         reply: oneshot::Sender<Result<Offset, ErrorCode>>,
     },
@@ -247,7 +261,7 @@ pub enum Command {
     ManifestRead {
         partition: TopicPartition,
     },
-    /// Applies local retention before a restore appends more batches.
+    /// Applies local retention before a restore or a mirror appends more batches.
     RetainRestored {
         partition: TopicPartition,
     },

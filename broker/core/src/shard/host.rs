@@ -5,6 +5,7 @@ mod effects;
 mod flush;
 mod follower_reads;
 mod maintenance;
+mod mirror_guard;
 mod produce;
 mod tiering;
 
@@ -26,7 +27,9 @@ use vltava_partition::{
 use self::ack_timer::AckTimer;
 use self::flush::{EpochSaveState, FlushState};
 use self::follower_reads::FollowerReads;
-use super::command::{Assign, LeaderResponse, LeaderStart, ProduceAck, ProduceFailure, Subscribe};
+use super::command::{
+    Assign, DeletionOrigin, LeaderResponse, LeaderStart, ProduceAck, ProduceFailure, Subscribe,
+};
 use super::convert::{are_contiguous, assignment, local_log, log_config, settings};
 use super::group::Durable;
 use super::shared::{PartitionShared, ReadReplica, ReadStatus};
@@ -534,8 +537,12 @@ impl Host {
         &mut self,
         turn: &mut Turn<'_>,
         before: Option<Offset>,
+        origin: DeletionOrigin,
         reply: oneshot::Sender<Result<Offset, ErrorCode>>,
     ) {
+        if let Err(code) = self.guard_deletion(origin) {
+            return respond(reply, Err(code));
+        }
         let token = turn.token();
         self.pending_requests.insert(token, PendingRequest::Delete(reply));
         self.step(turn, Event::DeleteRecords { token, before }, Payload::default());

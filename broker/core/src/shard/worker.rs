@@ -285,6 +285,13 @@ impl Worker {
             Command::Produce(request) => {
                 self.produced.entry(request.partition).or_default().push_back(*request);
             }
+            Command::ProduceAll(requests) => {
+                for request in requests {
+                    self.produced.entry(request.partition).or_default().push_back(request);
+                }
+                // At once, so that a turn ends when its journal group is full.
+                self.append_produced();
+            }
             Command::Subscribe(request) => {
                 let partition = request.partition;
                 if self.hosts.contains_key(&partition) {
@@ -310,9 +317,9 @@ impl Worker {
             Command::Isolated { partition } => {
                 self.with_host(partition, |host, turn| host.step(turn, Event::Isolated, Payload::default()));
             }
-            Command::DeleteRecords { partition, before, reply } => {
+            Command::DeleteRecords { partition, before, origin, reply } => {
                 if self.hosts.contains_key(&partition) {
-                    self.with_host(partition, |host, turn| host.delete_records(turn, before, reply));
+                    self.with_host(partition, |host, turn| host.delete_records(turn, before, origin, reply));
                 }
             }
             Command::Inspect { partition, callback } => {

@@ -1,17 +1,15 @@
 //! Imports the records of a partition and the progress of its scheduled delivery, at its leader.
 
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
-use tokio::sync::oneshot;
 use vltava_broker_core::requests::offsets::{self, OffsetSpec};
 use vltava_broker_core::requests::read::Isolation;
-use vltava_broker_core::requests::{Caller, Operation, TopicRef, target};
-use vltava_broker_core::shard::command::{Acks, AppendOrigin, Command, Produce, ProduceFailure};
+use vltava_broker_core::requests::{Caller, Operation, TopicRef, import, target};
+use vltava_broker_core::shard::command::AppendOrigin;
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::state::BrokerState;
+use vltava_mirror::OFFSET_MAX;
 use vltava_model::batch::{Author, Batch, MAX_BATCH_BYTES};
-use vltava_model::{ErrorCode, Offset, PartitionIndex, Refusal};
+use vltava_model::{Offset, PartitionIndex, Refusal};
 use vltava_proto::v1::{
     ImportBatchesRequest, ImportBatchesResponse, ImportScheduleRequest, ImportScheduleResponse,
 };
@@ -22,10 +20,6 @@ use super::{await_topic, check_restoring, invalid};
 use crate::schedules::{Schedules, records, state_requests};
 
 const BATCHES_MAX: usize = 1 << 16;
-/// A log gets to its start by empty batches, and needs a segment for each 2^31 offsets on the way. A partition that takes
-/// half a million records a second is there after a year.
-const OFFSET_MAX: u64 = 1 << 44;
-const REPLICATION_TIMEOUT: Duration = Duration::from_secs(25);
 
 async fn restoring(
     state: &BrokerState,
@@ -51,7 +45,7 @@ pub async fn import_batches(
     let mut rest = &batches[..];
     while !rest.is_empty() {
         let (admitted, later) = rest.split_at(backpressure.admit(rest).await?);
-        append(state, &handle, admitted).await?;
+        import::begin(&handle, AppendOrigin::Restore, None, admitted.to_vec()).await.wait(state).await?;
         rest = later;
     }
     if request.log_start_offset > 0 {
@@ -69,32 +63,6 @@ pub async fn import_batches(
     Ok(ImportBatchesResponse { end_offset: end.get() })
 }
 
-async fn append(state: &BrokerState, handle: &PartitionHandle, batches: &[Batch]) -> Result<(), Refusal> {
-    let partition = handle.partition();
-    let mut replies = Vec::with_capacity(batches.len());
-    let deadline = Instant::now() + REPLICATION_TIMEOUT;
-    for batch in batches.iter().cloned() {
-        let (reply, replied) = oneshot::channel();
-        let origin = AppendOrigin::Restore;
-        let produce =
-            Produce { partition, batch, acks: Acks::All, deadline, expected_epoch: None, origin, reply };
-        handle.send_waiting(Command::Produce(Box::new(produce))).await;
-        replies.push(replied);
-    }
-    for replied in replies {
-        // A shard that drops the sender has closed the partition.
-        let appended = replied.await.unwrap_or(Err(ProduceFailure::InDoubt(ErrorCode::NotLeaderOrFollower)));
-        appended.map_err(|failure| match failure.code() {
-            code @ ErrorCode::OutOfOrderSequenceNumber => {
-                let (name, end) = (handle.shared().name(), handle.shared().log_end());
-                Refusal::new(code, format!("{name} ends at offset {end}, and the batches do not start there"))
-            }
-            code => target::explain(state, partition, code),
-        })?;
-    }
-    Ok(())
-}
-
 /// The topic's rules for sizes, keys and timestamps do not apply: the records have met those of their time.
 fn validate(batches: Bytes) -> Result<Vec<Batch>, Refusal> {
     let batches = Batch::split(batches, MAX_BATCH_BYTES)?;
@@ -109,7 +77,7 @@ fn validate(batches: Bytes) -> Result<Vec<Batch>, Refusal> {
         if header.author != Author::Anonymous || header.is_transactional || header.is_control {
             return Err(invalid("a restored batch must have no producer and must not be transactional"));
         }
-        if header.end_offset().get() > OFFSET_MAX || header.written_count() > i32::MAX as u32 {
+        if header.end_offset() > OFFSET_MAX || header.written_count() > i32::MAX as u32 {
             return Err(invalid(format!(
                 "offsets up to {OFFSET_MAX} can be restored, fewer than 2^31 with each batch"
             )));
@@ -174,7 +142,7 @@ mod tests {
             (&[marker.to_batch(1).without_producer()], "no producer"),
             (&[filler(0, 5), filler(6, 7)], "where the one before ends"),
             (&[filler(0, 1 << 31)], "fewer than 2^31"),
-            (&[filler(OFFSET_MAX, OFFSET_MAX + 1)], "offsets up to"),
+            (&[filler(OFFSET_MAX.get(), OFFSET_MAX.get() + 1)], "offsets up to"),
             (&many, "batches at most"),
         ] {
             assert!(refusal(batches).is_some_and(|message| message.contains(why)), "{why}");

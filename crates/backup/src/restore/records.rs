@@ -10,7 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use vltava_client::{Admin, ClientError};
 use vltava_commitlog::log::AbortedBatches;
-use vltava_model::batch::{Batch, BatchError, FilterOptions};
+use vltava_mirror::{BATCH_OFFSETS_MAX, trimmed};
+use vltava_model::batch::{Batch, BatchError};
 use vltava_model::{ErrorCode, LeaderEpoch, Offset};
 use vltava_proto::v1::ImportBatchesRequest;
 use vltava_remote_log::layout::LogFolder;
@@ -20,8 +21,6 @@ use crate::{BackupError, Job};
 
 /// Fewer than 65,536 batches fit into it.
 const IMPORT_BYTES: usize = 2 << 20;
-/// Nearly as many as a batch can span.
-const FILLER_OFFSETS: u64 = (1 << 31) - (1 << 10);
 const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The leader of a partition that is being restored.
@@ -87,13 +86,7 @@ fn restored(batch: Batch, aborted: &AbortedBatches, offsets: &Range<Offset>) -> 
     if header.is_control || aborted.contains(&header) {
         return Ok(filler(base..end));
     }
-    if base == header.base_offset && end <= offsets.end {
-        return Ok(batch.without_producer());
-    }
-    let options = FilterOptions { base, keeps_producer: false, delete_horizon_ms: None };
-    Ok(batch
-        .filter_records(options, |record| offsets.contains(&record.offset))?
-        .unwrap_or_else(|| filler(base..end)))
+    Ok(trimmed(batch, offsets)?.unwrap_or_else(|| filler(base..end)))
 }
 
 impl StoredLog {
@@ -131,7 +124,7 @@ impl StoredLog {
         job.progress().bytes_done += done.map(|it| it.bytes).sum::<u64>();
         // A log has no gaps, so it gets to its start by empty batches, which are deleted at once.
         while next < start {
-            let to = next.checked_add(FILLER_OFFSETS).map_or(start, |to| to.min(start));
+            let to = next.checked_add(BATCH_OFFSETS_MAX).map_or(start, |to| to.min(start));
             next = import(filler(next..to).into_bytes(), to).await?;
         }
         if start > Offset::ZERO {

@@ -93,9 +93,11 @@ impl Host {
         }
     }
 
-    /// Applies retention to a tiered topic that is being restored, which could fill the disk between two periodic checks.
+    /// Applies retention to a tiered topic that is being restored or mirrored, which could fill the disk between two
+    /// periodic checks.
     pub fn retain_if_restoring(&mut self, turn: &mut Turn<'_>) {
-        if self.assign.config.is_restoring && self.assign.config.tiering.is_enabled() {
+        let config = &self.assign.config;
+        if (config.is_restoring || config.is_read_only_mirror()) && config.tiering.is_enabled() {
             self.retain(turn, turn.state.clock.certain_ms().ok());
         }
     }

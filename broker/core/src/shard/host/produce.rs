@@ -4,6 +4,7 @@
 //! appended first.
 
 use std::collections::VecDeque;
+use std::ops::ControlFlow;
 
 use tokio::sync::oneshot;
 use vltava_commitlog::log::ProducerCheck;
@@ -36,7 +37,12 @@ impl Host {
             && let Some(check) = self.check(&payload, next)
             && let Some(request) = requests.pop_front()
         {
-            self.assign_offset(turn, check, request, &mut effects, &mut payload);
+            match self.guard_append(check, &request) {
+                ControlFlow::Continue(check) => {
+                    self.assign_offset(turn, check, request, &mut effects, &mut payload)
+                }
+                ControlFlow::Break(result) => respond(request.reply, result),
+            }
         }
         self.run_effects(turn, effects, payload);
     }
@@ -58,7 +64,7 @@ impl Host {
                 producers.check_offsets(pending, request.batch.header(), *joined_at)
             }
             AppendOrigin::Coordinator { marker, rule } => producers.check_marker(pending, marker, *rule),
-            AppendOrigin::Restore => {
+            AppendOrigin::Restore | AppendOrigin::Mirror => {
                 Some(check_restored(self.log.log_end(), pending, request.batch.header()))
             }
         }
