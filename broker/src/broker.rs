@@ -133,6 +133,7 @@ impl Broker {
         spawn(Box::pin(queues::host::run_all(queues)));
         spawn(Box::pin(schedules.clone().keep_states()));
         spawn(Box::pin(vltava_broker_services::schedules::tasks::run(schedules)));
+        spawn(Box::pin(vltava_broker_services::mirror::run(services.mirrors.clone())));
         spawn(Box::pin(tiering::identity::run(state.clone())));
         spawn(Box::pin(tiering::tasks::run(state.clone())));
         spawn(Box::pin(tiering::upkeep::run(state.clone())));
@@ -398,6 +399,7 @@ impl BrokerHandle {
         samples.extend(self.services.groups.open_dead_letters.load().samples(&self.state));
         samples.extend(queues::metrics::samples(&self.services.queues));
         samples.extend(vltava_broker_services::schedules::status::samples(&self.services.schedules));
+        samples.extend(vltava_broker_services::mirror::samples(&self.services.mirrors));
         samples.extend(tiering::status::samples(&self.state));
         samples.extend(self.services.transactions.open.load().samples(self.state.clock.now_ms()));
         samples.extend(file_samples(&self.state.directories.file_metrics()));

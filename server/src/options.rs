@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use vltava_access::Access;
 use vltava_broker::{AdvertisedEndpoint, BrokerOptions, FatalReason, GroupOptions, TransactionOptions};
+use vltava_broker_core::options::MirrorSources;
 use vltava_broker_core::scrubber::Pace;
 use vltava_broker_services::compaction;
 use vltava_controller::decide;
@@ -116,6 +117,7 @@ pub fn broker(
         cleaner_buffer_bytes,
         cleaner_bytes_per_second,
         free_bytes_min,
+        mirror_sources_dir,
         // Used by the controller.
         metadata_dir: _,
         metadata_engine: _,
@@ -150,6 +152,7 @@ pub fn broker(
         queued_max_bytes: *queued_max_bytes,
         connections_idle_max: *connections_idle_max,
         topic_metrics_max: *topic_metrics_max,
+        mirror_sources: mirror_sources_dir.clone().map(MirrorSources::Directory),
         max_batch_bytes: MAX_BATCH_BYTES.min(*request_max_bytes),
         replica_window_bytes: *replica_fetch_response_max_bytes,
         has_follower_reads: *has_follower_reads,

@@ -45,7 +45,7 @@ const LAYERS: &[&[&str]] = &[
     &["connectivity", "replication", "quorum"],
     &["requests", "scrubber"],
     &["supervisor"],
-    &["coordinators", "idempotent_append"],
+    &["coordinators", "idempotent_append", "mirror"],
     &["groups"],
     &["queues", "schedules", "tiering", "transactions"],
     &["backup", "compaction"],

@@ -76,6 +76,15 @@ pub struct TieringOptions {
     pub config: TieringConfig,
 }
 
+/// How mirrors find their sources. No request can name a host.
+#[derive(Clone, Debug)]
+pub enum MirrorSources {
+    /// `mirror.sources.dir`.
+    Directory(PathBuf),
+    /// The `HOST:PORT` of every source, for the simulator, which has no such files.
+    Plaintext(String),
+}
+
 #[derive(Clone)]
 pub struct BrokerOptions {
     /// `node.id`.
@@ -120,6 +129,7 @@ pub struct BrokerOptions {
     pub compaction: CompactionPace,
     /// `None` without a remote store.
     pub tiering: Option<TieringOptions>,
+    pub mirror_sources: Option<MirrorSources>,
     /// `metrics.topics.max`: how many topics have metrics of their own.
     pub topic_metrics_max: usize,
     /// A log directory refuses appends below this much free space.

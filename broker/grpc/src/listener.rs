@@ -85,7 +85,8 @@ pub async fn serve(
 }
 
 pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> Routes {
-    let Services { state, groups: group_coordinators, queues, schedules, transactions } = services.clone();
+    let Services { state, groups: group_coordinators, queues, schedules, transactions, .. } =
+        services.clone();
     let client_limit = state.options.max_request_bytes.max(16 * 1024 * 1024) + MESSAGE_SLACK;
     let log = LogServer::new(LogService::new(&services))
         .max_decoding_message_size(client_limit)

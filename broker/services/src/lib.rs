@@ -12,6 +12,7 @@
 //! | [`partition_growth`] | adds partitions unless unfinished records depend on where their keys are |
 //! | [`compaction`] | log compaction |
 //! | `backup` | exports for backups, and imports for restores |
+//! | [`mirror`] | copies mirrored partitions from their sources |
 //! | [`schedules`] | scheduled delivery |
 //! | [`tiering`] | uploads to tiered storage, and remote retention |
 
@@ -20,6 +21,7 @@ pub mod compaction;
 pub mod coordinators;
 pub mod groups;
 pub mod idempotent_append;
+pub mod mirror;
 pub mod partition_growth;
 pub mod queues;
 pub mod schedules;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use vltava_broker_core::state::BrokerState;
 
 use crate::groups::GroupCoordinators;
+use crate::mirror::Mirrors;
 use crate::queues::Queues;
 use crate::schedules::Schedules;
 use crate::transactions::TransactionCoordinators;
@@ -13,6 +14,7 @@ use crate::transactions::TransactionCoordinators;
 pub struct Services {
     pub state: Arc<BrokerState>,
     pub groups: Arc<GroupCoordinators>,
+    pub mirrors: Arc<Mirrors>,
     pub queues: Arc<Queues>,
     pub schedules: Arc<Schedules>,
     pub transactions: Arc<TransactionCoordinators>,
@@ -22,8 +24,9 @@ impl Services {
     pub fn new(state: Arc<BrokerState>) -> Self {
         let groups = Arc::new(GroupCoordinators::new(state.clone()));
         let transactions = Arc::new(TransactionCoordinators::new(groups.clone()));
+        let mirrors = Arc::new(Mirrors::new(state.clone()));
         let queues = Arc::new(Queues::new(groups.clone()));
         let schedules = Arc::new(Schedules::new(state.clone()));
-        Self { state, groups, queues, schedules, transactions }
+        Self { state, groups, mirrors, queues, schedules, transactions }
     }
 }

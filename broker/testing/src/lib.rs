@@ -82,6 +82,7 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
             bytes_per_second: std::num::NonZeroU64::MAX,
         },
         topic_metrics_max: 10,
+        mirror_sources: None,
         min_free_bytes: 0,
         tail_bytes: 64 << 20,
         shutdown_timeout: Duration::from_secs(1),

@@ -83,6 +83,12 @@ impl Directories {
         lock(&self.get(id).space).is_some_and(|(_, free)| !self.is_enough(free))
     }
 
+    /// Whether a partition's disk had room for this much more at the last measurement. Does no I/O.
+    pub fn has_headroom(&self, partition: TopicPartition, bytes: u64) -> bool {
+        let Some(id) = self.of(partition) else { return true };
+        lock(&self.get(id).space).is_none_or(|(_, free)| self.is_enough(free.saturating_sub(bytes)))
+    }
+
     fn is_enough(&self, free: u64) -> bool {
         free >= self.min_free_bytes.max(1)
     }

@@ -9,6 +9,7 @@
 //! | [`validation`] | a client's batch against the rules of its topic |
 //! | [`membership`] | whether a partition is part of a producer's transaction |
 //! | [`markers`] | the markers that end transactions |
+//! | [`import`] | appends at given offsets, for restores and mirrors |
 //! | [`inspect`] | queries about a log that run on its shard |
 //! | [`backlog`] | the number and age of the records from an offset on |
 //! | [`disks`] | sizes of logs, free space |

@@ -301,6 +301,7 @@ impl ConfigBuilder {
         }
         StorageConfig {
             log_dirs,
+            mirror_sources_dir: self.path("mirror.sources.dir"),
             metadata_dir,
             metadata_engine: match self.text("metadata.log.engine").as_deref() {
                 Some("wal") => Some(MetadataEngine::Wal),

@@ -156,6 +156,8 @@ pub struct StorageConfig {
     pub log_dirs: Vec<PathBuf>,
     /// `metadata.log.dir`.
     pub metadata_dir: PathBuf,
+    /// `mirror.sources.dir`.
+    pub mirror_sources_dir: Option<PathBuf>,
     /// `metadata.log.engine`; `None` keeps the engine of an existing log.
     pub metadata_engine: Option<MetadataEngine>,
     /// `log.journal.file.bytes`.

@@ -181,6 +181,8 @@ const PROPERTIES: &[Property] = &[
         "The directory of a controller's metadata log, ideally on a lightly loaded disk."),
     property("metadata.log.engine", Storage, PropertyKind::Word(&["wal", "sled"]), Words("the engine that wrote `metadata.log.dir`; `wal` for a new directory"), "\"wal\"",
         "The storage engine of the metadata log: Vltava's write-ahead log or the sled database. A directory written by the other engine is rejected. To switch, replace the controller with `vltava quorum remove` and `add`."),
+    property("mirror.sources.dir", Storage, PropertyKind::Directory, Words("none"), "\"/etc/vltava/mirrors\"",
+        "The directory with a file `NAME.properties` for each mirror: the source's `bootstrap.servers` and other Kafka client properties. Every broker needs the files. They are read at each connect, so new credentials need no restart."),
     property("log.journal.file.bytes", Storage, bytes(1 << 20, 4 * GIB), Value("67108864"), "\"128MiB\"",
         "The size of each journal file. The journal makes writes to many partitions durable with one fsync, and each log directory keeps a few of its files."),
     property("log.retention.check.interval.ms", Storage, millis(100, 24 * HOUR_MS), Value("300000"), "\"5m\"",

@@ -1,0 +1,31 @@
+//! Copies the mirrored partitions that this broker leads from their sources (ADR 43).
+//!
+//! ```text
+//! partition task --lookup--> router    one per mirror: Metadata and ListOffsets
+//!        |       --fetch---> fetcher   one per source broker: a fetch session
+//!        +-------append----> shard
+//! ```
+//! A partition's task drives a [`vltava_mirror::Copier`]. It fetches again while its appends replicate, and after any
+//! error it starts over from the local log, which is the only checkpoint.
+
+mod budget;
+mod changes;
+mod fetcher;
+mod interruption;
+mod link;
+mod local_log;
+mod local_tail;
+mod metrics;
+mod mirrors;
+mod partition;
+mod progress;
+mod router;
+mod tasks;
+mod throttle;
+
+pub use changes::change;
+pub use metrics::samples;
+pub use mirrors::Mirrors;
+pub use progress::PartitionProgress;
+pub use tasks::run;
+pub use vltava_mirror::SourceOffsets;
