@@ -33,6 +33,7 @@ use vltava_broker_services::compaction;
 use vltava_broker_services::groups::topic::OFFSETS;
 use vltava_broker_services::groups::{GroupCoordinators, consumed, lag};
 use vltava_broker_services::queues;
+use vltava_broker_services::schema_registry::SchemaRegistry;
 use vltava_broker_services::services::Services;
 use vltava_broker_services::tiering;
 use vltava_broker_services::transactions::{TOPIC as TRANSACTIONS, open};
@@ -41,7 +42,7 @@ use vltava_proto::v1::DirectoryAssignment;
 use vltava_proto::v1::{AssignDirectoriesRequest, log_server};
 use vltava_storage::FilePoolMetrics;
 use vltava_threads::{JoinHandle, Notifier, queue};
-use vltava_transport::Listener;
+use vltava_transport::{ConnectionLimits, Listener};
 
 /// How long in-flight requests get to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -134,6 +135,7 @@ impl Broker {
         spawn(Box::pin(schedules.clone().keep_states()));
         spawn(Box::pin(vltava_broker_services::schedules::tasks::run(schedules)));
         spawn(Box::pin(vltava_broker_services::mirror::run(services.mirrors.clone())));
+        spawn(Box::pin(services.schema_registry.clone().run()));
         spawn(Box::pin(tiering::identity::run(state.clone())));
         spawn(Box::pin(tiering::tasks::run(state.clone())));
         spawn(Box::pin(tiering::upkeep::run(state.clone())));
@@ -338,6 +340,16 @@ impl BrokerHandle {
         self.tasks.spawn(kafka::serve(self.kafka.clone(), listener_access, listener, stop));
     }
 
+    pub fn schema_registry(&self) -> &Arc<SchemaRegistry> {
+        &self.services.schema_registry
+    }
+
+    /// The connection slots for another listener of clients. It shares those of the Kafka listeners, which leave
+    /// some for replication.
+    pub fn client_connection_limits(&self, listener: &str) -> ConnectionLimits {
+        connections::listener_limits(&self.kafka.connection_limits, listener)
+    }
+
     /// The readiness check. The error says why the broker is not ready.
     pub fn ready(&self) -> Result<(), String> {
         self.state.check_ready()
@@ -400,6 +412,7 @@ impl BrokerHandle {
         samples.extend(queues::metrics::samples(&self.services.queues));
         samples.extend(vltava_broker_services::schedules::status::samples(&self.services.schedules));
         samples.extend(vltava_broker_services::mirror::samples(&self.services.mirrors));
+        samples.extend(self.services.schema_registry.status.samples(&self.state));
         samples.extend(tiering::status::samples(&self.state));
         samples.extend(self.services.transactions.open.load().samples(self.state.clock.now_ms()));
         samples.extend(file_samples(&self.state.directories.file_metrics()));

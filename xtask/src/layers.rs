@@ -91,6 +91,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     (
         "server",
         &[
+            "registry-api",
             "console",
             "schemas",
             "client",
@@ -190,6 +191,7 @@ const GRAPH: &[(&str, &[&str])] = &[
 /// What every crate of the broker may depend on, in addition to its entry in the graph.
 const BELOW_BROKER: &[&str] = &[
     "access",
+    "registry",
     "kafka",
     "kafka-client",
     "coordinator",

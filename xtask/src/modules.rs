@@ -47,7 +47,7 @@ const LAYERS: &[&[&str]] = &[
     &["supervisor"],
     &["coordinators", "idempotent_append", "mirror"],
     &["groups"],
-    &["queues", "schedules", "tiering", "transactions"],
+    &["queues", "schedules", "schema_registry", "tiering", "transactions"],
     &["backup", "compaction"],
     &["services"],
     &["partition_growth"],

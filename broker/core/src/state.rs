@@ -4,6 +4,7 @@
 //! Only the reconciler writes the image and the partitions; everything else reads snapshots.
 
 pub mod consumed_offsets;
+pub mod schema_cache;
 pub mod verified_partitions;
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use consumed_offsets::ConsumedOffsets;
+use schema_cache::SchemaCache;
 use tokio::sync::watch;
 use verified_partitions::VerifiedPartitions;
 use vltava_access::Access;
@@ -70,6 +72,7 @@ pub struct BrokerState {
     pub verified_partitions: VerifiedPartitions,
     /// Offsets that retention waits for, as of its last run.
     pub consumed: ArcSwap<ConsumedOffsets>,
+    pub schemas: SchemaCache,
     /// Producer ids to assign.
     pub producer_ids: Arc<ProducerIds>,
     pub metrics: BrokerMetrics,
@@ -132,6 +135,7 @@ impl BrokerState {
             links,
             verified_partitions: VerifiedPartitions::default(),
             consumed: ArcSwap::default(),
+            schemas: SchemaCache::default(),
             metrics: BrokerMetrics::default(),
             topics: TopicMetrics::new(options.topic_metrics_max),
             damages: DamageTracker::default(),

@@ -28,6 +28,7 @@ const ALWAYS_SERVED: &[&str] = &[
     "/vltava.v1.GroupPeer/",
     "/vltava.v1.Replica/",
     "/vltava.v1.SchedulePeer/",
+    "/vltava.v1.SchemaRegistryPeer/",
     "/vltava.v1.TransactionPeer/",
     // `vltava support-bundle`
     "/vltava.v1.Diagnostics/",

@@ -38,6 +38,7 @@ pub mod produce;
 pub mod queue;
 pub mod quotas;
 pub mod schedule;
+pub mod schema_registry;
 pub mod search;
 pub mod share;
 pub mod store_admin;

@@ -27,6 +27,8 @@ use vltava_proto::v1::queue_server::QueueServer;
 use vltava_proto::v1::replica_server::ReplicaServer;
 use vltava_proto::v1::schedule_peer_server::SchedulePeerServer;
 use vltava_proto::v1::scheduled_delivery_server::ScheduledDeliveryServer;
+use vltava_proto::v1::schema_registry_peer_server::SchemaRegistryPeerServer;
+use vltava_proto::v1::schema_registry_server::SchemaRegistryServer;
 use vltava_proto::v1::share_group_server::ShareGroupServer;
 use vltava_proto::v1::store_admin_server::StoreAdminServer;
 use vltava_proto::v1::transaction_admin_server::TransactionAdminServer;
@@ -46,6 +48,7 @@ use crate::groups::GroupService;
 use crate::log::{LogService, ReplicaService};
 use crate::queue::QueueService;
 use crate::schedule::ScheduleService;
+use crate::schema_registry::SchemaRegistryService;
 use crate::share::ShareGroupService;
 use crate::store_admin::StoreAdminService;
 use crate::subscribe::ConsumerGroupService;
@@ -56,6 +59,9 @@ const STREAMS_MAX: u32 = 10_000;
 
 /// The allowance for other fields beside the largest batch in a client's message, in bytes.
 const MESSAGE_SLACK: usize = 1024 * 1024;
+
+/// Above the limit of the registry's REST API, which has the better error message.
+const SCHEMA_REQUEST_BYTES: usize = 8 << 20;
 
 /// Serves until `stop` completes.
 pub async fn serve(
@@ -113,6 +119,13 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let schedule_peer =
         SchedulePeerServer::new(ScheduleService(schedules)).max_decoding_message_size(client_limit);
+    let schemas = SchemaRegistryService(services.schema_registry.clone());
+    let schema_registry = SchemaRegistryServer::new(schemas.clone())
+        .max_decoding_message_size(SCHEMA_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let schema_peer = SchemaRegistryPeerServer::new(schemas)
+        .max_decoding_message_size(SCHEMA_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let group_peer =
         GroupPeerServer::new(GroupService::new(queues)).max_encoding_message_size(MAX_MESSAGE_BYTES);
     let transaction_peer = TransactionPeerServer::new(TransactionService::new(transactions.clone()))
@@ -160,6 +173,8 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .add_service(dead_letters)
         .add_service(scheduled_delivery)
         .add_service(schedule_peer)
+        .add_service(schema_registry)
+        .add_service(schema_peer)
         .add_service(WithResponseGuards(backup))
         .add_service(admin)
         .add_service(store_admin)

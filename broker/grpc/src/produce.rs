@@ -79,7 +79,7 @@ pub async fn append_once(
     let append = match prepare_append(transactions, caller, &request, payload.as_ref()).await {
         Ok(append) => {
             let encoded = |now_ms| encoded(payload, now_ms, append.transaction.is_some());
-            append::begin(state, caller, &append, encoded, now)
+            append::begin(state, caller, &append, encoded, now).await
         }
         Err(refusal) => append::refused(refusal),
     };

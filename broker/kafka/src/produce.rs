@@ -10,7 +10,7 @@ use vltava_broker_core::shard::command::Acks;
 use vltava_broker_services::transactions::admission;
 use vltava_coordinator::TransactionalId;
 use vltava_coordinator::transactions::Producer;
-use vltava_kafka::messages::produce_request::{PartitionProduceData, ProduceRequest};
+use vltava_kafka::messages::produce_request::ProduceRequest;
 use vltava_kafka::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, PartitionProduceResponse, ProduceResponse,
     TopicProduceResponse,
@@ -45,7 +45,7 @@ pub async fn begin(context: Context, request: ProduceRequest) -> PendingReply {
         Some(id) => Some(memberships(&context, &id.as_str().into(), &request).await),
         None => None,
     };
-    submit_all(context, request, memberships)
+    submit_all(context, request, memberships).await
 }
 
 /// Each partition's membership in the producer's transaction, in the order of the request.
@@ -107,7 +107,7 @@ fn to_topic_ref<'a>(context: &Context, id: &[u8; 16], name: &'a str) -> TopicRef
     TopicRef { id: TopicId::from_slice(id).filter(|_| context.version >= BY_ID), name }
 }
 
-fn submit_all(
+async fn submit_all(
     context: Context,
     request: ProduceRequest,
     memberships: Option<Result<Vec<Membership>, Refusal>>,
@@ -132,25 +132,25 @@ fn submit_all(
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for topic in request.topic_data {
         let requested = to_topic_ref(&context, &topic.topic_id, &topic.name);
-        let append = |data: PartitionProduceData| {
+        let mut partitions = Vec::with_capacity(topic.partition_data.len());
+        for data in topic.partition_data {
             let transaction = memberships.next();
             let pending = match &acks {
                 Ok(acks) => {
                     let how = (*acks, timeout, transaction);
                     let what = (data.index, data.records);
-                    submit(&context, requested, how, what, now)
+                    submit(&context, requested, how, what, now).await
                 }
                 Err(refusal) => append::refused(refusal.clone()),
             };
-            (data.index, pending)
-        };
-        let partitions = topic.partition_data.into_iter().map(append).collect();
+            partitions.push((data.index, pending));
+        }
         topics.push(TopicAppends { partitions, id: topic.topic_id, name: topic.name });
     }
     Box::pin(await_results(context, topics, is_acks_zero, now.elapsed()))
 }
 
-fn submit(
+async fn submit(
     context: &Context,
     topic: TopicRef<'_>,
     (acks, timeout, transaction): (Acks, Duration, Option<Membership>),
@@ -171,7 +171,7 @@ fn submit(
     };
     let encoded =
         |_| records.ok_or_else(|| Refusal::new(ErrorCode::InvalidRecord, "the request carries no records"));
-    append::begin(&context.state, &context.caller, &append, encoded, now)
+    append::begin(&context.state, &context.caller, &append, encoded, now).await
 }
 
 async fn await_results(

@@ -14,6 +14,7 @@
 //! | `backup` | exports for backups, and imports for restores |
 //! | [`mirror`] | copies mirrored partitions from their sources |
 //! | [`schedules`] | scheduled delivery |
+//! | [`schema_registry`] | reads and writes the schema registry's topic |
 //! | [`tiering`] | uploads to tiered storage, and remote retention |
 
 pub mod backup;
@@ -25,6 +26,7 @@ pub mod mirror;
 pub mod partition_growth;
 pub mod queues;
 pub mod schedules;
+pub mod schema_registry;
 pub mod services;
 mod supervisor;
 pub mod tiering;

@@ -8,6 +8,7 @@ use crate::groups::GroupCoordinators;
 use crate::mirror::Mirrors;
 use crate::queues::Queues;
 use crate::schedules::Schedules;
+use crate::schema_registry::SchemaRegistry;
 use crate::transactions::TransactionCoordinators;
 
 #[derive(Clone)]
@@ -17,6 +18,7 @@ pub struct Services {
     pub mirrors: Arc<Mirrors>,
     pub queues: Arc<Queues>,
     pub schedules: Arc<Schedules>,
+    pub schema_registry: Arc<SchemaRegistry>,
     pub transactions: Arc<TransactionCoordinators>,
 }
 
@@ -27,6 +29,7 @@ impl Services {
         let mirrors = Arc::new(Mirrors::new(state.clone()));
         let queues = Arc::new(Queues::new(groups.clone()));
         let schedules = Arc::new(Schedules::new(state.clone()));
-        Self { state, groups, mirrors, queues, schedules, transactions }
+        let schema_registry = Arc::new(SchemaRegistry::new(state.clone()));
+        Self { state, groups, mirrors, queues, schedules, schema_registry, transactions }
     }
 }

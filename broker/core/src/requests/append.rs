@@ -10,6 +10,7 @@ use vltava_model::configs::{CleanupPolicy, TopicConfig};
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 
 use super::membership::{self, Membership};
+use super::schema_ids::SchemaIdCheck;
 use super::validation::{self, InvalidBatch, RecordError};
 use super::{Caller, Operation, Resource, TopicRef, authorise, authorise_any_topic, may, target};
 use crate::cluster_time::HoldReason;
@@ -118,23 +119,25 @@ impl PendingAppend {
 }
 
 /// Validates a request and queues it at its shard; rejects it if the queue is full. Appends keep the order of
-/// the calls. `encoded` builds the batch once the partition is known to be here.
-pub fn begin(
+/// the calls. `encoded` builds the batch once the partition is known to be here. It waits only for the
+/// validation of an unknown schema id.
+pub async fn begin(
     state: &Arc<BrokerState>,
     caller: &Caller,
     append: &Append<'_>,
     encoded: impl FnOnce(i64) -> Result<Bytes, Refusal>,
     now: Instant,
 ) -> PendingAppend {
-    let queued =
-        prepare(state, caller, append, TopicLimits::Apply, encoded, now).and_then(|(queued, command)| {
+    let queued = prepare(state, caller, append, TopicLimits::Apply, encoded, now).await.and_then(
+        |(queued, command)| {
             queued.handle.send(command).map_err(|full| {
                 state.metrics.refused_full_queue.add(1);
                 let message = format!("{full}: nothing was written, send it again later");
                 Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)
             })?;
             Ok(queued)
-        });
+        },
+    );
     PendingAppend(queued.map_err(Box::new))
 }
 
@@ -146,14 +149,14 @@ pub async fn begin_with_backpressure(
     encoded: impl FnOnce(i64) -> Result<Bytes, Refusal>,
     now: Instant,
 ) -> PendingAppend {
-    queue(prepare(state, caller, append, TopicLimits::Apply, encoded, now)).await
+    queue(prepare(state, caller, append, TopicLimits::Apply, encoded, now).await).await
 }
 
 /// Like [`begin_with_backpressure`], for records that the broker copies. They were checked against the topic's limits
 /// when their step began: if a repeated one were refused, nobody could tell whether the first was appended.
 pub async fn begin_copies(state: &Arc<BrokerState>, append: &Append<'_>, batch: Bytes) -> PendingAppend {
     let (node, now) = (Caller::node(), Instant::now());
-    queue(prepare(state, &node, append, TopicLimits::Waived, |_| Ok(batch), now)).await
+    queue(prepare(state, &node, append, TopicLimits::Waived, |_| Ok(batch), now).await).await
 }
 
 /// Whether the topic's rules for sizes, keys and timestamps apply to a batch.
@@ -190,7 +193,7 @@ pub fn refused(refusal: Refusal) -> PendingAppend {
 }
 
 /// Validates a request, and builds the command for its shard.
-fn prepare(
+async fn prepare(
     state: &Arc<BrokerState>,
     caller: &Caller,
     append: &Append<'_>,
@@ -230,8 +233,20 @@ fn prepare(
         append.transaction.ok_or_else(no_transactional_id)?;
         membership::check_level(state)?;
     }
-    let validation::ValidatedBatch { batch, append_time_ms, warning } =
-        validation::validate(batch, &config, wall_ms, max)?;
+    // The broker's own appends are dead letters, or copies of records that were checked before.
+    let mut schema_ids = match caller.is_node() {
+        true => None,
+        false => SchemaIdCheck::for_topic(state, handle.partition().topic, &config),
+    };
+    let validation::ValidatedBatch { batch, append_time_ms, warning } = match &mut schema_ids {
+        Some(check) => {
+            validation::validate_and_visit(batch, &config, wall_ms, max, |record| check.visit(&record))?
+        }
+        None => validation::validate(batch, &config, wall_ms, max)?,
+    };
+    if let Some(check) = schema_ids {
+        check.finish(state, &batch, now.into()).await?;
+    }
     if config.delivery.is_some() {
         validation::check_schedule_level(&batch, state.image().level())?;
     }

@@ -7,6 +7,7 @@
 //! | [`append`], [`read`], [`offsets`] | produce, fetch, offset lookup |
 //! | [`read_routing`] | which replica serves a consumer that has a rack |
 //! | [`validation`] | a client's batch against the rules of its topic |
+//! | [`schema_ids`], [`schema_log`] | schema id validation; reads of the registry's topic at its leader |
 //! | [`membership`] | whether a partition is part of a producer's transaction |
 //! | [`markers`] | the markers that end transactions |
 //! | [`import`] | appends at given offsets, for restores and mirrors |
@@ -34,6 +35,8 @@ pub mod offsets;
 pub mod read;
 pub mod read_routing;
 pub mod remote;
+pub mod schema_ids;
+pub mod schema_log;
 pub mod search;
 pub mod target;
 mod unread;

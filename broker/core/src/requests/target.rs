@@ -9,6 +9,9 @@ use super::{Caller, Operation, Resource, authorise, may};
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 
+/// The controller refuses loops of `deliver.to`, and chains that are much shorter than this.
+const HOPS_MAX: usize = 1_000;
+
 /// How a request names a topic: by id, by name, or by both, which must then agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicRef<'a> {
@@ -144,6 +147,20 @@ pub fn any_partition(
     }
     let message = format!("topic '{}' has no partition {partition}", topic.name);
     Err(state.not_found_error(&image, ErrorCode::UnknownTopicOrPartition, message))
+}
+
+/// The topic, and those that its records reach through `deliver.to`.
+pub fn delivery_chain<'a>(
+    state: &'a BrokerState,
+    image: &'a Image,
+    first: &'a TopicImage,
+) -> impl Iterator<Item = &'a TopicImage> {
+    std::iter::successors(Some(first), move |topic| {
+        let config = state.topic_config(topic.id);
+        let next: &TopicImage = image.topic_named(&config.delivery.as_ref()?.target)?;
+        Some(next)
+    })
+    .take(HOPS_MAX)
 }
 
 /// The leader of a partition that the broker itself wants to use.

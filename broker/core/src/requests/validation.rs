@@ -50,13 +50,24 @@ pub fn validate(
     now_ms: i64,
     max: usize,
 ) -> Result<ValidatedBatch, InvalidBatch> {
+    validate_and_visit(batch, config, now_ms, max, |_| {})
+}
+
+/// As [`validate`], and calls `visit` for every record, so that the batch is decompressed only once.
+pub fn validate_and_visit(
+    batch: Batch,
+    config: &TopicConfig,
+    now_ms: i64,
+    max: usize,
+    visit: impl FnMut(RecordView<'_>),
+) -> Result<ValidatedBatch, InvalidBatch> {
     if let Some(delivery) = &config.delivery {
         let due_ms = now_ms.saturating_add_unsigned(delivery.delay_ms);
-        let (summary, warning) = validate_scheduled(&batch, now_ms, due_ms)?;
+        let (summary, warning) = validate_scheduled(&batch, now_ms, due_ms, visit)?;
         let batch = compress(batch.with_due_time(now_ms, due_ms), &summary, config, max)?;
         return Ok(ValidatedBatch { batch, append_time_ms: Some(now_ms), warning });
     }
-    let summary = batch.validate_records()?;
+    let summary = batch.validate_and_visit(visit)?;
     // Overrides whatever the client wrote into the header.
     let batch = batch.with_create_time(summary.newest_timestamp);
     let is_stamped = config.timestamp_type == TimestampType::LogAppendTime;
@@ -77,11 +88,13 @@ fn validate_scheduled(
     batch: &Batch,
     now_ms: i64,
     due_ms: i64,
+    mut visit: impl FnMut(RecordView<'_>),
 ) -> Result<(RecordsSummary, Option<String>), InvalidBatch> {
     let mut errors = RecordErrors::default();
     let mut warning: Option<String> = None;
-    let summary =
-        batch.validate_and_visit(|record: RecordView<'_>| match Timing::parse(&record, now_ms, due_ms) {
+    let summary = batch.validate_and_visit(|record: RecordView<'_>| {
+        visit(record);
+        match Timing::parse(&record, now_ms, due_ms) {
             Ok(timing) if warning.is_none() && !is_plausible_time(timing.due_ms) => {
                 warning = record.headers().find_map(|(name, value)| implausible_header_warning(name, value?));
             }
@@ -89,12 +102,9 @@ fn validate_scheduled(
             Err(error) => {
                 errors.add(record.offset.since(batch.header().base_offset) as u32, error.to_string())
             }
-        })?;
-    if errors.count == 0 {
-        Ok((summary, warning))
-    } else {
-        Err(errors.into_invalid_batch(ErrorCode::InvalidRecord))
-    }
+        }
+    })?;
+    errors.into_result().map(|()| (summary, warning))
 }
 
 /// Checks that every broker of a cluster at this level can read the due times of a validated batch.
@@ -108,21 +118,25 @@ pub fn check_schedule_level(batch: &Batch, level: Level) -> Result<(), InvalidBa
             errors.add(record.offset.since(batch.header().base_offset) as u32, error.to_string());
         }
     })?;
-    if errors.count == 0 { Ok(()) } else { Err(errors.into_invalid_batch(ErrorCode::InvalidRecord)) }
+    errors.into_result()
 }
 
 #[derive(Default)]
-struct RecordErrors {
+pub(super) struct RecordErrors {
     count: usize,
     first: Vec<RecordError>,
 }
 
 impl RecordErrors {
-    fn add(&mut self, index: u32, message: String) {
+    pub(super) fn add(&mut self, index: u32, message: String) {
         self.count += 1;
         if self.count <= RECORD_ERRORS_MAX {
             self.first.push(RecordError { index, message });
         }
+    }
+
+    pub(super) fn into_result(self) -> Result<(), InvalidBatch> {
+        if self.count == 0 { Ok(()) } else { Err(self.into_invalid_batch(ErrorCode::InvalidRecord)) }
     }
 
     fn into_invalid_batch(self, code: ErrorCode) -> InvalidBatch {

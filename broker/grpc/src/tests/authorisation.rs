@@ -287,6 +287,14 @@ fn backup_rows() -> Vec<Row> {
             [orders(Write)],
             ImportBatchesRequest { topic_id: topic_id(), ..Default::default() },
         ),
+        // Their permissions depend on the registry's contents: the scenario `registry_cluster` checks them.
+        row("SchemaRegistry/CallSchemaRegistry", [], CallSchemaRegistryRequest::default()),
+        row("SchemaRegistry/ExportSchemas", [], ExportSchemasRequest {}),
+        row(
+            "SchemaRegistry/ImportSchemas",
+            [cluster(Operation::Alter), (Write, ResourceType::Topic, "_schemas")],
+            ImportSchemasRequest { is_last: true, ..Default::default() },
+        ),
         row(
             "Backup/ImportSchedule",
             [orders(Write)],
@@ -394,6 +402,8 @@ fn peer_rows() -> Vec<Row> {
         row("SchedulePeer/LoadScheduleState", node(), LoadScheduleStateRequest::default()),
         row("SchedulePeer/StoreScheduleState", node(), StoreScheduleStateRequest::default()),
         row("SchedulePeer/AppendCopies", node(), AppendCopiesRequest::default()),
+        row("SchemaRegistryPeer/FetchSchemas", node(), FetchSchemasRequest::default()),
+        row("SchemaRegistryPeer/WriteSchemas", node(), WriteSchemasRequest::default()),
         row("TransactionPeer/EndTransaction", node(), EndTransactionRequest::default()),
         row("TransactionPeer/AnnouncePartitions", node(), AnnouncePartitionsRequest::default()),
         row("TransactionPeer/JoinTransaction", node(), JoinTransactionRequest::default()),

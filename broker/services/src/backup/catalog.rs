@@ -35,6 +35,10 @@ pub async fn export(
     if request.topics.is_empty() {
         catalog = cluster_settings(&image, caller, request.with_passwords)?;
         for topic in image.stored_topics().filter(|topic| !topic.is_internal) {
+            // Schemas are exported separately, so that a restore can merge them.
+            if image.schema_registry_owner(topic).is_some() {
+                continue;
+            }
             match topic.is_deleted() || is_restoring(topic) {
                 true => catalog.omitted_topic_ids.push(topic.id.to_bytes().to_vec().into()),
                 false => wanted.push(TopicRef::with_id(topic.id)),
@@ -47,6 +51,12 @@ pub async fn export(
         if topic.is_internal {
             return Err(invalid(format!(
                 "topic '{}' is internal: the positions of groups are saved with their topics",
+                topic.name
+            )));
+        }
+        if image.schema_registry_owner(topic).is_some() {
+            return Err(invalid(format!(
+                "topic '{}' stores the schema registry, which every backup includes: leave it out",
                 topic.name
             )));
         }

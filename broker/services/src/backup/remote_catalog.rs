@@ -20,6 +20,7 @@ use super::{catalog, groups};
 use crate::groups::GroupCoordinators;
 use crate::groups::topic::OFFSETS;
 use crate::schedules::Schedules;
+use crate::schema_registry::snapshots;
 use crate::tiering::error::TieringError;
 use crate::tiering::identity;
 
@@ -92,6 +93,7 @@ async fn save(
     for partition in 0..exported.group_partitions {
         catalog.groups.extend(groups_of(groups, partition).await?);
     }
+    catalog.schemas = snapshots::export(&groups.state, &Caller::node()).await?;
     if saved.as_ref() != Some(&catalog) {
         identity::check_writable(&groups.state, remote).await?;
         let summary = CatalogSummary {

@@ -55,7 +55,9 @@ impl InternalTopic {
     /// The topic, if it exists. One of that name that a client created under an earlier release does not
     /// count.
     pub fn find<'i>(&self, image: &'i Image) -> Option<&'i Arc<TopicImage>> {
-        image.topic_named(self.name).filter(|topic| topic.is_internal)
+        image
+            .topic_named(self.name)
+            .filter(|topic| topic.is_internal || image.schema_registry_owner(topic).is_some())
     }
 
     /// The partition of an id, if the topic exists.

@@ -1,10 +1,14 @@
 //! A redrive is a retry for one group, but a write for every reader of its destination. These rules refuse
 //! the records that would harm those readers.
 
+use std::sync::Arc;
+
+use vltava_broker_core::requests::schema_ids::SchemaIdCheck;
+use vltava_broker_core::requests::target::delivery_chain;
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::GroupId;
-use vltava_metadata::{Image, TopicImage};
-use vltava_model::batch::Record;
+use vltava_metadata::TopicImage;
+use vltava_model::batch::{BatchBuilder, Compression, Record};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, Refusal};
 
@@ -13,12 +17,9 @@ use super::headers::{Letter, TransactionState};
 use super::originals::Originals;
 use super::topic::is_dead_letter_topic_of;
 
-/// The controller refuses loops of `deliver.to`, and chains that are much shorter than this.
-const HOPS_MAX: usize = 1_000;
-
 /// `record` does not have the header `redriven-for` yet.
 pub async fn check_destination(
-    state: &BrokerState,
+    state: &Arc<BrokerState>,
     topic: &TopicImage,
     record: &Record,
 ) -> Result<(), Refusal> {
@@ -47,7 +48,12 @@ pub async fn check_destination(
         );
         return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
     }
-    Ok(())
+    let Some(mut check) = SchemaIdCheck::for_topic(state, topic.id, &config) else { return Ok(()) };
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.append(0, record.key.as_deref(), record.value.as_deref(), &record.headers)?;
+    let batch = builder.build_batch();
+    batch.visit(|record| check.visit(&record))?;
+    check.finish(state, &batch, tokio::time::Instant::now()).await.map_err(|invalid| invalid.refusal)
 }
 
 /// Looking for a newer record with the key would not be enough, because one can arrive before the append.
@@ -87,20 +93,6 @@ pub fn check_not_dead_letter_topic(
         own.name
     );
     Err(Refusal::new(ErrorCode::PolicyViolation, message))
-}
-
-/// The topic, and those that its records reach through `deliver.to`.
-fn delivery_chain<'a>(
-    state: &'a BrokerState,
-    image: &'a Image,
-    first: &'a TopicImage,
-) -> impl Iterator<Item = &'a TopicImage> {
-    std::iter::successors(Some(first), move |topic| {
-        let config = state.topic_config(topic.id);
-        let next: &TopicImage = image.topic_named(&config.delivery.as_ref()?.target)?;
-        Some(next)
-    })
-    .take(HOPS_MAX)
 }
 
 /// Why `read_committed` consumers must not see the record, if they must not.

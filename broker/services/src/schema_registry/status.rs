@@ -1,0 +1,106 @@
+//! The registry's metrics, and its warning for `vltava cluster health`.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vltava_broker_core::state::BrokerState;
+use vltava_node::metrics::{MetricValue, Sample};
+
+/// An election takes less.
+const WARNING_AFTER: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub struct RegistryStatus {
+    failure: Mutex<Option<ReadFailure>>,
+    /// By operation and HTTP status.
+    requests: Mutex<BTreeMap<(&'static str, u16), u64>>,
+}
+
+struct ReadFailure {
+    since: Instant,
+    cause: String,
+}
+
+impl RegistryStatus {
+    pub fn count_request(&self, operation: &'static str, status: u16) {
+        *lock(&self.requests).entry((operation, status)).or_default() += 1;
+    }
+
+    pub(super) fn note_success(&self) {
+        *lock(&self.failure) = None;
+    }
+
+    pub(super) fn note_failure(&self, cause: String) {
+        let mut failure = lock(&self.failure);
+        let since = failure.as_ref().map_or_else(Instant::now, |failure| failure.since);
+        *failure = Some(ReadFailure { since, cause });
+    }
+
+    /// Why this broker has been unable to read the registry's topic for a while.
+    pub fn error(&self) -> Option<String> {
+        lock(&self.failure)
+            .as_ref()
+            .filter(|it| it.since.elapsed() >= WARNING_AFTER)
+            .map(|it| it.cause.clone())
+    }
+
+    pub fn samples(&self, state: &BrokerState) -> Vec<Sample> {
+        let cache = &state.schemas;
+        let counts = cache.registry().unwrap_or_default().counts();
+        let skipped = cache.snapshot.borrow().as_ref().map_or(0, |snapshot| snapshot.skipped_records);
+        let stale = lock(&self.failure).as_ref().map_or(0.0, |failure| failure.since.elapsed().as_secs_f64());
+        let requests = lock(&self.requests)
+            .iter()
+            .map(|((operation, status), count)| {
+                (vec![(*operation).to_owned(), status.to_string()], *count as f64)
+            })
+            .collect();
+        let rejections = vec![
+            (vec!["invalid".to_owned()], cache.invalid_batches.get() as f64),
+            (vec!["unavailable".to_owned()], cache.unverified_batches.get() as f64),
+        ];
+        vec![
+            gauge(
+                "vltava_schema_registry_subjects",
+                "Subjects in the schema registry.",
+                counts.subjects as f64,
+            ),
+            gauge("vltava_schema_registry_versions", "Versions of all subjects.", counts.versions as f64),
+            gauge(
+                "vltava_schema_registry_schema_bytes",
+                "Size of the schema texts in memory.",
+                counts.schema_bytes as f64,
+            ),
+            gauge(
+                "vltava_schema_registry_skipped_records",
+                "Records of _schemas that could not be applied.",
+                skipped as f64,
+            ),
+            gauge(
+                "vltava_schema_registry_stale_seconds",
+                "How long this broker has been unable to read _schemas.",
+                stale,
+            ),
+            Sample {
+                name: "vltava_schema_registry_requests_total",
+                help: "Calls of the schema registry's REST API.",
+                value: MetricValue::Counters { labels: &["operation", "status"], values: requests },
+            },
+            Sample {
+                name: "vltava_schema_validation_rejected_batches_total",
+                help: "Batches rejected by schema id validation.",
+                value: MetricValue::Counters { labels: &["reason"], values: rejections },
+            },
+        ]
+    }
+}
+
+fn gauge(name: &'static str, help: &'static str, value: f64) -> Sample {
+    Sample { name, help, value: MetricValue::Gauge(value) }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
