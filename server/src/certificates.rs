@@ -64,7 +64,7 @@ impl Certificates {
             let Some(options) = listener.tls.clone() else { continue };
             let of = |source| CertificateError { of: name.to_string(), source };
             let tls = ServerTls::new(options).map_err(of)?;
-            let is_http = *name == ListenerName::Http;
+            let is_http = matches!(name, ListenerName::Http | ListenerName::SchemaRegistry);
             listeners.insert(name.clone(), if is_http { tls.without_http2() } else { tls });
         }
         let dialing = config.dialing.clone().map(ClientTls::new).transpose();

@@ -9,6 +9,7 @@ mod file_access;
 mod metrics;
 mod node;
 mod options;
+mod schema_registry;
 mod security;
 
 pub use node::{NodeHandle, StartError, run_node};

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -27,13 +27,12 @@ use vltava_node::shutdown::Stages;
 use vltava_node::watchdog::Watchdog;
 use vltava_remote_log::Store;
 use vltava_storage::{FilePool, RealStorage};
-use vltava_transport::Listener;
 
 use super::console_access::ConsoleAccess;
 use super::disk_metrics::{self, DiskMetrics};
 use super::file_access::{self, ForbiddenFiles};
 use super::security::{Security, SecurityError};
-use super::{diagnostics, metrics, options};
+use super::{diagnostics, metrics, options, schema_registry};
 
 /// The interval of readiness checks while a component is not ready.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,6 +43,8 @@ const CLOSE_BROKER_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOSE_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The limit for HTTP responses that are being sent.
 const CLOSE_HTTP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The schema registry may use one in this many of the broker's connections.
+const REGISTRY_CONNECTION_SHARE: usize = 4;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -102,6 +103,7 @@ pub struct NodeHandle {
     controller: SharedComponent<ControllerHandle>,
     broker: SharedComponent<BrokerHandle>,
     http: Option<HttpServer>,
+    schema_registry: Option<HttpServer>,
     hand_over_limit: Duration,
     /// Runs until it is dropped.
     _watchdog: Watchdog,
@@ -154,6 +156,15 @@ async fn start(
             opened => kafka.extend(opened?.map(|listener| (name, listener))),
         }
     }
+    let registry = match open(&mut config, &ListenerName::SchemaRegistry).await {
+        Err(error) if !config.needs_registry_port => {
+            tracing::warn!(node = %config.node_id, "starting without a schema registry: {error}");
+            config.listeners.remove(&ListenerName::SchemaRegistry);
+            config.advertised.remove(&ListenerName::SchemaRegistry);
+            None
+        }
+        opened => opened?,
+    };
     let control = open(&mut config, &ListenerName::Controller).await?;
     let health = Health::new();
     // Register all components before HTTP serves the health, so that the node is not ready before a slow one
@@ -177,7 +188,10 @@ async fn start(
     let console = console.transpose()?;
     let pages = Pages { health: health.clone(), metrics: metrics.clone(), metrics_check, console };
     let certificates = &security.certificates;
-    let http = http.map(|listener| serve_http(certificates.secure(&ListenerName::Http, listener), pages));
+    let http = http.map(|listener| {
+        let listener = certificates.secure(&ListenerName::Http, listener);
+        HttpServer::spawn(ListenerName::Http, |stop| http::serve(listener, pages, stop))
+    });
     let mut components = Vec::new();
     let mut watchers = Vec::new();
     metrics.source(move || metrics::access(&rules));
@@ -211,6 +225,7 @@ async fn start(
         metrics.source(move || counted.read(metrics::controller).unwrap_or_default());
     }
 
+    let mut registry_server = None;
     let broker = SharedComponent::new(match grpc {
         None => None,
         Some((listener, access)) => {
@@ -243,6 +258,16 @@ async fn start(
                     certificates.secure(&name, listener),
                 );
             }
+            let name = ListenerName::SchemaRegistry;
+            let api = schema_registry::install(&broker, security.listener_access(&name, &access));
+            registry_server = registry.map(|listener| {
+                let incoming = certificates
+                    .secure(&name, listener)
+                    .incoming(broker.client_connection_limits(name.as_str()));
+                let router = vltava_registry_api::router(api);
+                let connections_max = descriptors.connections / REGISTRY_CONNECTION_SHARE;
+                HttpServer::spawn(name, |stop| http::serve_router(incoming, connections_max, router, stop))
+            });
             Some(broker)
         }
     });
@@ -269,6 +294,7 @@ async fn start(
         controller,
         broker,
         http,
+        schema_registry: registry_server,
         hand_over_limit: config.broker.controlled_shutdown_timeout,
         _watchdog: watchdog,
     })
@@ -289,18 +315,27 @@ async fn open(config: &mut Config, name: &ListenerName) -> Result<Option<TcpList
     Ok(Some(listener))
 }
 
-fn serve_http(listener: Listener, pages: Pages) -> HttpServer {
-    let (stop, stopped) = oneshot::channel();
-    let task = tokio::spawn(async move {
-        let stopped = async {
-            // A dropped sender also means stop.
-            let _ = stopped.await;
-        };
-        if let Err(error) = http::serve(listener, pages, stopped).await {
-            tracing::error!(%error, "the HTTP listener failed");
-        }
-    });
-    HttpServer { stop, task }
+impl HttpServer {
+    /// `serve` gets a future that completes when the server is to stop.
+    fn spawn<F>(name: ListenerName, serve: impl FnOnce(BoxFuture<'static, ()>) -> F) -> Self
+    where
+        F: Future<Output = io::Result<()>> + Send + 'static,
+    {
+        let (stop, stopped) = oneshot::channel();
+        // A dropped sender also means stop.
+        let serving = serve(Box::pin(async { _ = stopped.await }));
+        let task = tokio::spawn(async move {
+            if let Err(error) = serving.await {
+                tracing::error!(%error, "the {name} listener failed");
+            }
+        });
+        Self { stop, task }
+    }
+
+    async fn close(self) {
+        let _ = self.stop.send(());
+        let _ = self.task.await;
+    }
 }
 
 /// Measures the broker's disks until the broker is stopped.
@@ -351,6 +386,9 @@ impl NodeHandle {
     pub async fn stop_broker(&mut self) {
         self.watchers.drain(..).for_each(|watcher| watcher.abort());
         self.components.iter().for_each(|component| component.not_ready("stopping"));
+        if let Some(server) = self.schema_registry.take() {
+            Stages::new().then("closing the schema registry", CLOSE_HTTP_TIMEOUT, server.close()).run().await;
+        }
         let Some(broker) = self.broker.take() else { return };
         let limit = self.hand_over_limit + CLOSE_BROKER_TIMEOUT;
         // The broker has logged whether all leaderships were handed over.
@@ -365,11 +403,8 @@ impl NodeHandle {
         if let Some(controller) = self.controller.take() {
             stages = stages.then("closing the controller", CLOSE_CONTROLLER_TIMEOUT, controller.shutdown());
         }
-        if let Some(HttpServer { stop, task }) = self.http.take() {
-            stages = stages.then("closing HTTP", CLOSE_HTTP_TIMEOUT, async {
-                let _ = stop.send(());
-                let _ = task.await;
-            });
+        if let Some(server) = self.http.take() {
+            stages = stages.then("closing HTTP", CLOSE_HTTP_TIMEOUT, server.close());
         }
         stages.run().await;
     }

@@ -195,7 +195,9 @@ pub fn broker(
 
 /// The endpoints for clients and other brokers, and the console's, to which other consoles link.
 fn advertised(config: &Config) -> Vec<AdvertisedEndpoint> {
-    let is_told = |listener: &&Listener| listener.name.is_kafka() || listener.name == ListenerName::Grpc;
+    let is_told = |listener: &&Listener| {
+        listener.name.is_kafka() || matches!(listener.name, ListenerName::Grpc | ListenerName::SchemaRegistry)
+    };
     let told = config.advertised.iter().filter(is_told).map(|listener| AdvertisedEndpoint {
         listener: listener.name.as_str().to_owned(),
         host: listener.address.host.clone(),

@@ -96,6 +96,10 @@ pub struct DevArgs {
     #[arg(long, value_name = "PORT", conflicts_with = "port_offset", value_parser = clap::value_parser!(u16).range(1..=65_500))]
     pub first_port: Option<u16>,
 
+    /// Port of the schema registry [default: 8081 plus the offset, if that is free; any free port with --first-port]
+    #[arg(long, value_name = "PORT")]
+    pub schema_registry_port: Option<u16>,
+
     /// Log format (VLTAVA_LOG sets the level; the default is warnings)
     #[arg(long, value_enum, default_value_t)]
     pub log_format: LogFormat,

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use vltava_commands::exit::{CliError, CliResult};
-use vltava_node::config::{Config, ConfigErrors, Environment, ListenerName, Setting};
+use vltava_node::config::{Address, Config, ConfigErrors, Environment, ListenerName, Setting};
 
 const FILE_NAME: &str = "dev.json";
 
@@ -32,6 +32,8 @@ const LISTENERS: [(ListenerName, u16); 4] = [
 
 /// Index of the controllers' listener in [`LISTENERS`].
 const CONTROLLER: usize = 2;
+
+const SCHEMA_REGISTRY_PORT: u16 = 8081;
 
 impl DevCluster {
     /// `listener` is an index in [`LISTENERS`], and `i` the index of the node.
@@ -86,6 +88,16 @@ pub fn configs(dir: &Path, cluster: DevCluster, memory: Option<u64>) -> Result<V
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
     let memory = memory.map(|memory| memory / u64::from(cluster.nodes));
     (0..cluster.nodes).map(|i| config(&dir, cluster, i, memory)).collect()
+}
+
+/// Adds a registry listener to a node. Only a port that the user has chosen must be free.
+pub fn add_schema_registry(config: &mut Config, cluster: DevCluster, port: Option<u16>) {
+    // The port after a consecutive range may be the first one of another cluster.
+    let default = if cluster.first_port.is_some() { 0 } else { SCHEMA_REGISTRY_PORT + cluster.port_offset };
+    let address = Address::new("127.0.0.1", port.unwrap_or(default));
+    config.listeners.set(ListenerName::SchemaRegistry, address.clone());
+    config.advertised.set(ListenerName::SchemaRegistry, address);
+    config.needs_registry_port = port.is_some();
 }
 
 fn config(dir: &Path, cluster: DevCluster, i: u16, memory: Option<u64>) -> Result<Config, ConfigErrors> {
@@ -152,6 +164,20 @@ mod tests {
         // As written by releases without `--first-port`.
         fs::write(dir.join(FILE_NAME), "{\"nodes\":3,\"port_offset\":0}\n").unwrap();
         claim(dir, CLUSTER).unwrap();
+    }
+
+    #[test]
+    fn the_registry_takes_no_port_of_another_cluster() {
+        let consecutive = DevCluster { first_port: Some(20_000), ..CLUSTER };
+        let shifted = DevCluster { port_offset: 100, ..CLUSTER };
+        for (cluster, chosen, expected) in
+            [(shifted, None, 8181), (consecutive, None, 0), (consecutive, Some(7), 7)]
+        {
+            let mut config = configs(Path::new("/base"), cluster, None).unwrap().remove(0);
+            add_schema_registry(&mut config, cluster, chosen);
+            assert_eq!(config.listeners.get(&ListenerName::SchemaRegistry).unwrap().port, expected);
+            assert_eq!(config.needs_registry_port, chosen.is_some());
+        }
     }
 
     #[test]

@@ -31,7 +31,11 @@ pub fn run(args: DevArgs) -> CliResult {
         first_port: args.first_port,
     };
     dev_cluster::claim(&args.data_dir, cluster)?;
-    let configs = dev_cluster::configs(&args.data_dir, cluster, memory::limit()).map_err(CliError::failed)?;
+    let mut configs =
+        dev_cluster::configs(&args.data_dir, cluster, memory::limit()).map_err(CliError::failed)?;
+    if let Some(first) = configs.first_mut() {
+        dev_cluster::add_schema_registry(first, cluster, args.schema_registry_port);
+    }
     limits::refuse_huge_pages();
     allocator::start_purging().map_err(server::thread_error)?;
     let descriptors = Descriptors::share(limits::raise_open_files(), configs.len());
@@ -121,9 +125,13 @@ fn introduction(args: &DevArgs, nodes: &[NodeHandle]) -> String {
     );
     let console = nodes.first().and_then(|node| node.listeners().get(&ListenerName::Http));
     let console = console.map(ToString::to_string).unwrap_or_default();
+    let registry = match nodes.first().and_then(|node| node.listeners().get(&ListenerName::SchemaRegistry)) {
+        Some(address) => format!("http://{address}"),
+        None => "off, because its port is in use; choose another with --schema-registry-port".to_owned(),
+    };
     format!(
-        "Vltava {version}: {count} {noun} in this process, data in {data}\n\n{table}\nSee it in a browser: http://{console}/\n\n\
-         Try in another terminal:\n\n{commands}\n",
+        "Vltava {version}: {count} {noun} in this process, data in {data}\n\n{table}\nSee it in a browser: http://{console}/\n\
+         Schema registry: {registry}\n\nTry in another terminal:\n\n{commands}\n",
         version = crate::VERSION,
         data = args.data_dir.display(),
     )

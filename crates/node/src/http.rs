@@ -14,10 +14,10 @@ use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use vltava_transport::Listener;
+use vltava_transport::{ConnectionLimits, Incoming, Listener};
 
-use self::connections::Connections;
 pub use self::connections::Peer;
+use self::connections::{CONNECTIONS_MAX, Connections};
 use crate::health::Health;
 use crate::metrics::Metrics;
 
@@ -73,8 +73,20 @@ pub async fn serve(
     pages: Pages,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    let service = router(pages).into_make_service_with_connect_info::<Peer>();
-    axum::serve(Connections::of(listener), service).with_graceful_shutdown(stop).await
+    let incoming = listener.incoming(ConnectionLimits::new(CONNECTIONS_MAX));
+    serve_router(incoming, CONNECTIONS_MAX, router(pages), stop).await
+}
+
+/// Serves any routes, which get a [`Peer`] as their `ConnectInfo`. At `connections_max`, a new connection replaces
+/// the one that has been idle the longest.
+pub async fn serve_router(
+    incoming: Incoming,
+    connections_max: usize,
+    router: Router,
+    stop: impl Future<Output = ()> + Send + 'static,
+) -> io::Result<()> {
+    let service = router.into_make_service_with_connect_info::<Peer>();
+    axum::serve(Connections::new(incoming, connections_max), service).with_graceful_shutdown(stop).await
 }
 
 fn router(mut pages: Pages) -> Router {

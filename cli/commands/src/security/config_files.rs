@@ -8,7 +8,7 @@ pub fn node(keystore: &str) -> String {
     format!(
         r#"# Put these lines at the top of the node's config file, and {AUTHORITY} and {keystore} beside it.
 # Nodes and administrators show certificates; users log in with passwords, and may do what `vltava acls` allows them.
-listener.security.protocol.map = ["KAFKA:SASL_SSL", "GRPC:SASL_SSL", "CONTROLLER:SSL", "HTTP:SSL"]
+listener.security.protocol.map = ["KAFKA:SASL_SSL", "GRPC:SASL_SSL", "CONTROLLER:SSL", "HTTP:SSL", "SCHEMA_REGISTRY:SASL_SSL"]
 ssl.keystore.location = "{keystore}"
 ssl.truststore.location = "{AUTHORITY}"
 ssl.client.auth = "required"

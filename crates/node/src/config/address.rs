@@ -23,6 +23,8 @@ pub enum ListenerName {
     Controller,
     /// Health, metrics and the console.
     Http,
+    /// The schema registry's REST API.
+    SchemaRegistry,
 }
 
 impl ListenerName {
@@ -30,7 +32,7 @@ impl ListenerName {
     pub const KAFKA: Self = Self::Kafka(Cow::Borrowed("KAFKA"));
 
     /// The predefined names, in the order in which they are shown.
-    pub const ALL: [Self; 4] = [Self::KAFKA, Self::Grpc, Self::Controller, Self::Http];
+    pub const ALL: [Self; 5] = [Self::KAFKA, Self::Grpc, Self::Controller, Self::Http, Self::SchemaRegistry];
 
     /// As written in `listeners`.
     pub fn as_str(&self) -> &str {
@@ -39,6 +41,7 @@ impl ListenerName {
             Self::Grpc => "GRPC",
             Self::Controller => "CONTROLLER",
             Self::Http => "HTTP",
+            Self::SchemaRegistry => vltava_model::schema_registry::LISTENER,
         }
     }
 

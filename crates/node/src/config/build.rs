@@ -233,6 +233,7 @@ impl ConfigBuilder {
             roles,
             cluster_id: self.text("cluster.id").and_then(|text| text.parse().ok()),
             rack: self.text("broker.rack").filter(|rack| !rack.is_empty()),
+            needs_registry_port: true,
             needs_kafka_port: self.values.contains_key("listeners"),
             listeners,
             advertised,

@@ -120,6 +120,8 @@ pub struct Config {
     /// Whether a taken port of a Kafka listener is fatal. If no listeners are configured, the node starts
     /// without KAFKA.
     pub needs_kafka_port: bool,
+    /// Whether a taken port of the SCHEMA_REGISTRY listener is fatal.
+    pub needs_registry_port: bool,
     /// The controllers that form the cluster at its first start; at least one.
     pub voters: Vec<Voter>,
     pub security: SecurityConfig,

@@ -43,6 +43,13 @@ impl ConfigBuilder {
                 _ => {}
             }
         }
+        if listeners.get(&ListenerName::SchemaRegistry).is_some() && !roles.broker() {
+            self.reject(
+                "listeners",
+                "names a SCHEMA_REGISTRY listener, and this node is not a broker",
+                "move it to the brokers' config files",
+            );
+        }
         let all: Vec<&Listener> = listeners.iter().collect();
         for (i, one) in all.iter().enumerate() {
             let conflict = all[..i].iter().find(|other| {
@@ -111,15 +118,16 @@ impl ConfigBuilder {
         let grpc = configured.get(&ListenerName::Grpc).or(listeners.get(&ListenerName::Grpc));
         for listener in listeners.iter() {
             let mut address = configured.get(&listener.name).unwrap_or(&listener.address).clone();
-            let is_only_kafka = only_kafka == Some(&listener.name);
-            if is_only_kafka
+            let has_grpc_host =
+                only_kafka == Some(&listener.name) || listener.name == ListenerName::SchemaRegistry;
+            if has_grpc_host
                 && address.is_wildcard()
                 && let Some(grpc) = grpc.filter(|grpc| !grpc.is_wildcard())
             {
                 address.host.clone_from(&grpc.host);
             }
             // The HTTP listener is not advertised.
-            let is_advertised = listener.name != ListenerName::Http && !is_only_kafka;
+            let is_advertised = listener.name != ListenerName::Http && !has_grpc_host;
             if is_advertised && configured.get(&listener.name).is_none() && address.is_wildcard() {
                 let problem = format!("{listener} means every interface: others need a name to connect to");
                 let advice =
@@ -240,6 +248,7 @@ const fn default_port(name: &ListenerName) -> u16 {
         ListenerName::Grpc => 7092,
         ListenerName::Controller => 7093,
         ListenerName::Http => 8092,
+        ListenerName::SchemaRegistry => 8081,
     }
 }
 

@@ -18,7 +18,7 @@ use vltava_security::principal::{Principal, super_users};
 use vltava_security::sasl::Mechanism;
 use vltava_security::sasl::token::TokenRules;
 use vltava_security::sasl::{MAX_NAME, MAX_PASSWORD};
-use vltava_transport::{ClientTlsOptions, Pem};
+use vltava_transport::{ClientAuth, ClientTlsOptions, Pem};
 use zeroize::Zeroizing;
 
 pub use self::listener::ListenerSecurity;
@@ -57,6 +57,27 @@ pub struct SecurityConfig {
     pub quota_window: Duration,
     /// A user that the first start of the cluster creates.
     pub first_user: Option<FirstUser>,
+}
+
+impl SecurityConfig {
+    fn schema_registry_warning(&self) -> Option<&'static str> {
+        let registry = self.listeners.get(&ListenerName::SchemaRegistry)?;
+        if registry.protocol.has_logins() {
+            let is_usable =
+                registry.mechanisms.iter().any(|it| matches!(it, Mechanism::Plain | Mechanism::OAuthBearer));
+            return (!is_usable).then_some(
+                "no password is accepted on SCHEMA_REGISTRY, because HTTP has no SCRAM: add PLAIN to \
+                 `listener.name.schema_registry.sasl.enabled.mechanisms`",
+            );
+        }
+        let has_certificates =
+            registry.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required);
+        let has_users = self.listeners.values().any(|listener| listener.protocol.has_logins());
+        (has_users && !has_certificates).then_some(
+            "SCHEMA_REGISTRY accepts clients without authentication, unlike other listeners: add \
+             \"SCHEMA_REGISTRY:SASL_SSL\" to `listener.security.protocol.map`",
+        )
+    }
 }
 
 /// `sasl.oauthbearer.*`.
@@ -121,6 +142,7 @@ impl ConfigBuilder {
             listeners: secured,
         };
         self.check_node_permissions(&config, warnings);
+        warnings.extend(config.schema_registry_warning().map(str::to_owned));
         if !config.metrics_open && http == Some(SecurityProtocol::Plaintext) {
             warnings.push(
                 "`/metrics` requires authentication, and HTTP accepts credentials without encryption: let \

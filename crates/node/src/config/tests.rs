@@ -324,3 +324,20 @@ fn the_printed_reference_is_up_to_date() {
         "docs/reference/configuration.md is out of date: run `cargo xtask docs`"
     );
 }
+
+#[test]
+fn the_schema_registry_needs_its_own_listener_on_a_broker() {
+    let name = ListenerName::SchemaRegistry;
+    assert_eq!(parse(MINIMAL).unwrap().listeners.get(&name), None);
+    let listeners = r#"listeners = ["KAFKA://h:1", "GRPC://h:2", "CONTROLLER://127.0.0.1:7093", "SCHEMA_REGISTRY://:8081"]"#;
+    let with = |lines: &str| parse(&format!("{MINIMAL}\n{listeners}\n{lines}"));
+    assert_eq!(with("").unwrap().advertised.get(&name).unwrap().to_string(), "h:8081");
+    let error = with("process.roles = [\"controller\"]").unwrap_err().to_string();
+    assert!(error.contains("SCHEMA_REGISTRY listener, and this node is not a broker"), "{error}");
+    for (secured, warning) in [("KAFKA", "without authentication"), ("SCHEMA_REGISTRY", "HTTP has no SCRAM")]
+    {
+        let map = format!("listener.security.protocol.map = [\"{secured}:SASL_PLAINTEXT\"]");
+        let warnings = with(&format!("{map}\nsasl.enabled.mechanisms = \"SCRAM-SHA-512\"")).unwrap().warnings;
+        assert!(warnings.concat().contains(warning), "{warnings:?}");
+    }
+}

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep};
 use tokio_stream::StreamExt;
-use vltava_transport::{Connection, ConnectionLimits, Incoming, Listener};
+use vltava_transport::{Connection, Incoming};
 
 /// Limited by the file descriptors that logs and clients leave.
 pub(super) const CONNECTIONS_MAX: usize = 100;
@@ -43,14 +43,14 @@ impl Connected<IncomingStream<'_, Connections>> for Peer {
 
 pub(super) struct Connections {
     incoming: Incoming,
+    max: usize,
     open: SharedSlots,
     handshakes: JoinSet<Option<(Connection, Slot)>>,
 }
 
 impl Connections {
-    pub fn of(listener: Listener) -> Self {
-        let incoming = listener.incoming(ConnectionLimits::new(CONNECTIONS_MAX));
-        Self { incoming, open: SharedSlots::default(), handshakes: JoinSet::new() }
+    pub fn new(incoming: Incoming, max: usize) -> Self {
+        Self { incoming, max: max.max(2), open: SharedSlots::default(), handshakes: JoinSet::new() }
     }
 }
 
@@ -87,10 +87,10 @@ impl SharedSlots {
 
     /// Adds a new connection, closing the idlest ones if need be. One slot always stays free for the next
     /// one.
-    fn acquire(&self) -> Slot {
+    fn acquire(&self, max: usize) -> Slot {
         let (evict, evicted) = oneshot::channel();
         let mut table = self.lock();
-        while table.open.len() + 1 >= CONNECTIONS_MAX {
+        while table.open.len() + 1 >= max {
             table.open.pop_first();
         }
         Slot { sequence: table.insert(evict), open: self.clone(), evicted: Some(evicted) }
@@ -128,7 +128,7 @@ impl axum::serve::Listener for Connections {
             tokio::select! {
                 next = self.incoming.next() => if let Some(Ok(mut connection)) = next {
                     // The cause of a failure was logged where it happened.
-                    let mut slot = self.open.acquire();
+                    let mut slot = self.open.acquire(self.max);
                     self.handshakes.spawn(async move {
                         tokio::select! {
                             done = connection.handshake() => done.ok()?,
