@@ -70,6 +70,7 @@
 //! | `security` | encryption, logins, ACLs and quotas; securing a running cluster |
 //! | `acls_from_kafka` | the script that turns the ACLs of a Kafka cluster into commands |
 //! | `console` | the browser console of a secured cluster |
+//! | `registry_cluster` | the schema registry under faults, its topic and copies of it; schema id validation |
 //! | `null_lists` | null and empty lists in requests of Kafka's protocol |
 //! | `malformed_messages` | random bytes and mutated messages on every listener |
 //! | `pipes` | records in pipes and files, commands ended by signals, unreadable partitions |
@@ -135,6 +136,7 @@ mod rack_aware_clients;
 mod racks;
 mod record_formats;
 mod redrive_safety;
+mod registry_cluster;
 mod released_data;
 mod replicas;
 mod requests;

@@ -48,6 +48,7 @@ impl CombinedHistory {
                         && self.deliveries_of(earlier.position).any(|it| it.received_ms > reset.sent_ms)
                 })
             }),
+            Feature::SchemaValidation => self.has_schema_refusal && observed.any(|job| !job.is_tombstone),
             Feature::FollowerReads => self.has_follower_reads,
             Feature::ConfigChanges | Feature::Undelete => {
                 self.operations.get(&feature).is_some_and(|at_ms| {

@@ -37,6 +37,7 @@ features! {
     OffsetReset "offset reset"
     Undelete "undelete"
     FollowerReads "follower reads"
+    SchemaValidation "schema id validation"
 }
 
 pub type Features = BTreeSet<Feature>;

@@ -12,7 +12,8 @@ pub const RACK: &str = "b";
 pub fn start_cluster(config: &str) -> Cluster {
     let nodes = vec![Role::Both, Role::Broker];
     let extra = format!("{PATIENT}\noffsets.topic.num.partitions = 1\n{config}");
-    let mut cluster = Cluster::prepare(ClusterOptions { nodes, extra, ..ClusterOptions::default() });
+    let mut cluster =
+        Cluster::prepare(ClusterOptions { nodes, extra, has_registry: true, ..ClusterOptions::default() });
     for (node, rack) in [(1, "a"), (NODE, RACK)] {
         cluster.configure(node, &format!("broker.rack = {rack:?}"));
         cluster.spawn(node);

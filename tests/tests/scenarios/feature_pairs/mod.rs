@@ -18,10 +18,10 @@ use tokio::time::Instant;
 use vltava_history::combined::{Feature, Features, Pair, Setup};
 use vltava_load::workload::combined::CombinedTopic;
 use vltava_load::{Endpoints, RealTimeHarness, Run};
-use vltava_tests::Cluster;
+use vltava_tests::{Cluster, ClusterOptions, Role};
 
 use self::table::{Attempt, REFUSALS, working_pairs};
-use crate::scheduled_delivery::single;
+use crate::registry_cluster::register;
 use crate::support::rng;
 use crate::tiered_storage::directory;
 
@@ -50,6 +50,20 @@ fn every_pair_works_or_is_refused() {
 #[test]
 fn every_feature_works_with_follower_reads() {
     check_pairs(follower::start_cluster, has_follower_reads);
+}
+
+fn single(config: &str) -> Cluster {
+    let extra = format!("offsets.topic.num.partitions = 1\n{config}");
+    Cluster::with(ClusterOptions {
+        nodes: vec![Role::Both],
+        extra,
+        has_registry: true,
+        ..ClusterOptions::default()
+    })
+}
+
+fn topic_name(pair: Pair) -> String {
+    format!("{:?}-{:?}", pair.first, pair.second)
 }
 
 fn has_follower_reads(pair: Pair) -> bool {
@@ -81,6 +95,9 @@ fn check_pairs(start_cluster: fn(&str) -> Cluster, is_selected: fn(Pair) -> bool
     let permits = Arc::new(Semaphore::new(CONCURRENT_PAIRS));
     let mut checks = JoinSet::new();
     for pair in pairs {
+        if [pair.first, pair.second].contains(&Feature::SchemaValidation) {
+            assert_eq!(register(&cluster, 1, &format!("{}-value", topic_name(pair)), "job"), 1);
+        }
         let permits = permits.clone();
         let servers = cluster.servers();
         let follower_http = has_follower_reads(pair).then(|| cluster.node(follower::NODE).http);
@@ -127,7 +144,7 @@ async fn check_workload(servers: String, follower_http: Option<u16>, seed: u64, 
         has_record_copies: !features.contains(&Feature::Tiering),
         ..Setup::default()
     };
-    let name = format!("{:?}-{:?}", pair.first, pair.second);
+    let name = topic_name(pair);
     let harness = RealTimeHarness::new(&name);
     let run = Run::new(harness.clone(), Endpoints { grpc: servers, ..Endpoints::default() }, seed);
     let topic = CombinedTopic::new(run.in_rack(follower_http.map(|_| follower::RACK)), name.clone(), setup);

@@ -26,6 +26,8 @@ const WORKING: &[(Feature, &[Feature])] = &[
         Redrive, AddedPartitions, ConfigChanges, OffsetReset]),
     (FollowerReads, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive,
         Schedules, Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete]),
+    (SchemaValidation, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive,
+        Schedules, Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete, FollowerReads]),
 ];
 
 pub struct Refusal {

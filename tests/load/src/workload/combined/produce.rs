@@ -10,6 +10,7 @@ use vltava_client::{
     TransactionalOptions, TransactionalProducer, Written,
 };
 use vltava_history::combined::{Feature, Job, JobId, WriteOutcome};
+use vltava_model::ErrorCode;
 
 use super::{CombinedTopic, JOB_HEADER, POLL_INTERVAL, REQUEST_TIMEOUT, TIME_TO_LIVE_MS};
 use crate::workload::{now_ms, pause};
@@ -19,6 +20,8 @@ const BURST_MAX: usize = 4;
 const DELAY_MAX_MS: i64 = 2_500;
 /// Few, so that compaction and key order have work to do.
 const SHARED_KEYS: u32 = 6;
+/// The header form of id 1, which the harness registers for the topic.
+const SCHEMA_ID: &[u8] = &[0, 0, 0, 0, 1];
 
 struct NewJob {
     id: JobId,
@@ -68,6 +71,9 @@ impl CombinedTopic {
         if !job.is_tombstone {
             record = record.value(value_of(id));
         }
+        if self.setup.has(Feature::SchemaValidation) && !job.is_tombstone {
+            record = record.header("__value_schema_id", SCHEMA_ID);
+        }
         if job.is_stale {
             record = record.timestamp_ms(sent_ms - 2 * TIME_TO_LIVE_MS);
         }
@@ -81,6 +87,9 @@ impl CombinedTopic {
         let client = self.run.grpc_client();
         let producer = Producer::new(client.clone(), producer_options());
         while self.wait_to_produce(&client).await {
+            if self.setup.has(Feature::SchemaValidation) {
+                self.produce_without_schema(&client, &mut random).await;
+            }
             let mut pending = Vec::new();
             for _ in 0..random.random_range(1..=BURST_MAX) {
                 let NewJob { id, record, is_cancellable } = self.draw_job(&mut random, false);
@@ -109,6 +118,18 @@ impl CombinedTopic {
                 let outcome = self.write_outcome(&result);
                 self.history().jobs[id].cancellation = Some(outcome);
             }
+        }
+    }
+
+    async fn produce_without_schema(&self, client: &Client, random: &mut StdRng) {
+        let is_scheduled = self.setup.has(Feature::Schedules) && random.random();
+        let topic = if is_scheduled { self.scheduled_topic() } else { self.name.clone() };
+        let producer = Producer::new(client.clone(), producer_options());
+        let record = Record::new(topic.clone()).key("invalid").value("no schema id");
+        let result: Result<Written, ClientError> = async { producer.send(record).await?.await }.await;
+        match result {
+            Ok(_) => self.run.report(format!("{topic} accepted a record without a schema id")),
+            Err(error) => self.history().has_schema_refusal |= error.code() == ErrorCode::InvalidRecord,
         }
     }
 

@@ -15,6 +15,8 @@ type Configs = Vec<(&'static str, String)>;
 pub fn draw_setup(random: &mut StdRng, has_store: bool) -> Setup {
     // Follower reads depend on the racks of the whole run.
     let candidates = Feature::ALL.iter().copied().filter(|feature| *feature != Feature::FollowerReads);
+    // The simulation has no registry.
+    let candidates = candidates.filter(|feature| *feature != Feature::SchemaValidation);
     let mut features: Features = candidates.filter(|_| random.random()).collect();
     if !has_store {
         features.remove(&Feature::Tiering);
@@ -51,6 +53,9 @@ impl CombinedTopic {
         }
         // A later entry replaces an earlier one with the same name.
         let mut configs = vec![min_insync.clone(), short_segments.clone(), no_retention];
+        if self.setup.has(Feature::SchemaValidation) {
+            configs.push(("confluent.value.schema.validation", "true".to_owned()));
+        }
         if !self.enables_storage_later() {
             configs.extend(self.storage_configs());
         }

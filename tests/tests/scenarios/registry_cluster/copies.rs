@@ -1,0 +1,64 @@
+//! Copies of a registry never assign an id that the original may have assigned.
+
+use serde_json::json;
+use vltava_tests::{Cluster, ClusterOptions, Role};
+
+use super::{TOPIC, assert_read_only, get, options, register, run, schema, single, write_external};
+use crate::support::create;
+
+const ID_SKIP: u32 = 100_000;
+
+#[test]
+fn ids_are_skipped_once_after_a_restore() {
+    let source = single();
+    create(&source, TOPIC, 1, 1, &["cleanup.policy=compact"]);
+    write_external(&source, "s", 7);
+    // The first backup has the topic of an external registry, and the second one a snapshot of the built-in one.
+    for (highest, nodes) in [(7, &[Role::Both][..]), (8, &[Role::Both, Role::Broker])] {
+        let store = source.scratch().join(format!("backup-{highest}"));
+        run(&source, &format!("backup create --to {}", store.display()));
+        assert_eq!(register(&source, 1, "s", &format!("f{}", highest + 1)), highest + 1);
+        let mut target = Cluster::with(options(nodes));
+        run(&target, &format!("backup restore --from {}", store.display()));
+        assert_eq!(
+            get(&target, 1, &format!("/schemas/ids/{highest}"))["schema"],
+            schema(&format!("f{highest}"))
+        );
+        assert_eq!(register(&target, 1, "s", "after"), highest + ID_SKIP + 1);
+        target.restart(1);
+        target.wait_ready();
+        assert_eq!(register(&target, 1, "s", "later"), highest + ID_SKIP + 2);
+    }
+}
+
+fn start_mirror(source: &Cluster) -> Cluster {
+    let properties = format!("bootstrap.servers=127.0.0.1:{}\n", source.node(1).kafka[0]);
+    std::fs::write(source.scratch().join("primary.properties"), properties).expect("the file can be written");
+    let options = options(&[Role::Both]);
+    let extra = format!("{}\nmirror.sources.dir = {:?}", options.extra, source.scratch());
+    let target = Cluster::with(ClusterOptions { extra, ..options });
+    run(&target, "mirror create primary --topics _schemas");
+    target
+}
+
+#[test]
+fn a_mirrored_registry_is_read_only_and_skips_ids_only_after_a_failover() {
+    let source = single();
+    register(&source, 1, "s", "a");
+    for (cutover, skip) in [("failover primary --yes", ID_SKIP), ("promote primary --quiet-period 1s", 0)] {
+        let mut target = start_mirror(&source);
+        register(&source, 1, "s", "b");
+        target.eventually("the schemas are mirrored", || match get(&target, 1, "/subjects/s/versions") {
+            versions if versions == json!([1, 2]) => Ok(()),
+            versions => Err(versions.to_string()),
+        });
+        assert_eq!(register(&target, 1, "s", "b"), 2);
+        assert_read_only(&target, "mirrored");
+        run(&target, &format!("mirror {cutover}"));
+        assert_eq!(register(&target, 1, "s", "c"), skip + 3);
+        run(&target, "mirror delete primary");
+        target.restart(1);
+        target.wait_ready();
+        assert_eq!(register(&target, 1, "s", "d"), skip + 4);
+    }
+}

@@ -1,0 +1,105 @@
+//! The topic `_schemas`: its creation and protection, and taking it over from another registry.
+
+use serde_json::json;
+use vltava_kafka::messages::find_coordinator_request::FindCoordinatorRequest;
+use vltava_kafka::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
+use vltava_kafka::messages::leave_group_request::LeaveGroupRequest;
+use vltava_tests::kafka::Connection;
+use vltava_tests::{Cluster, Role};
+
+use super::{
+    TOPIC, assert_read_only, assert_refused, delete_permanently, get, register, run, single, write_external,
+};
+use crate::support::create;
+
+const GROUP: &str = "schema-registry";
+
+#[test]
+fn the_topic_is_created_by_the_first_write_and_protected() {
+    let mut cluster = single();
+    assert_eq!(get(&cluster, 1, "/subjects"), json!([]));
+    assert!(!run(&cluster, "topics list").contains(TOPIC));
+    assert_eq!(register(&cluster, 1, "old", "a"), 1);
+    for change in ["--add-config cleanup.policy=delete", "--delete-config cleanup.policy"] {
+        assert_refused(
+            &cluster,
+            &format!("configs alter --topic _schemas {change}"),
+            "retention would delete schemas",
+        );
+    }
+    assert_refused(&cluster, "topics alter _schemas --partitions 2", "single partition");
+    assert_refused(&cluster, "topics delete _schemas --yes", "protected");
+
+    run(&cluster, "configs alter --topic _schemas --delete-config delete.protection");
+    run(&cluster, "topics delete _schemas --yes");
+    assert_eq!(get(&cluster, 1, "/subjects"), json!([]));
+    create(&cluster, TOPIC, 1, 1, &[]);
+    cluster.cli_with(&["produce", TOPIC], b"not a schema\n").ok();
+    assert_read_only(&cluster, "other records than schemas");
+    run(&cluster, "topics delete _schemas --yes --now");
+    run(&cluster, "topics undelete _schemas");
+    assert_eq!(get(&cluster, 1, "/subjects"), json!(["old"]));
+
+    cluster.kill(1);
+    cluster.move_node(1);
+    cluster.spawn(1);
+    cluster.wait_ready();
+    assert_eq!(register(&cluster, 1, "old", "b"), 2);
+    let added = cluster.add_node(Role::Broker);
+    cluster.spawn(added);
+    cluster.wait_isr(TOPIC, 0, 2);
+    assert_eq!(get(&cluster, added, "/subjects/old/versions"), json!([1, 2]));
+    cluster.assert_healthy();
+}
+
+/// Joins the group in which an external registry elects its leader, and returns the member id.
+fn join_as_registry(cluster: &Cluster, connection: &mut Connection) -> String {
+    let join = JoinGroupRequest {
+        group_id: GROUP.into(),
+        session_timeout_ms: 300_000,
+        rebalance_timeout_ms: 300_000,
+        protocol_type: "sr".into(),
+        protocols: vec![JoinGroupRequestProtocol { name: "v0".into(), metadata: "{}".into() }],
+        ..JoinGroupRequest::default()
+    };
+    let find = FindCoordinatorRequest { key: GROUP.into(), ..FindCoordinatorRequest::default() };
+    cluster.eventually("the registry joins its group", || {
+        connection.call(2, &find).map_err(|error| error.to_string())?;
+        let joined = connection.call(3, &join).map_err(|error| error.to_string())?;
+        if joined.error_code == 0 { Ok(joined.member_id) } else { Err(format!("{joined:?}")) }
+    })
+}
+
+#[test]
+fn another_registrys_topic_is_followed_and_then_taken_over() {
+    let mut cluster = single();
+    create(&cluster, TOPIC, 1, 1, &["segment.ms=1", "delete.retention.ms=0", "min.cleanable.dirty.ratio=0"]);
+    let mut connection = Connection::open(cluster.node(1).kafka[0]).unwrap();
+    let member_id = join_as_registry(&cluster, &mut connection);
+    write_external(&cluster, "kept", 7);
+    assert_eq!(register(&cluster, 1, "kept", "f7"), 7);
+    assert_read_only(&cluster, GROUP);
+    write_external(&cluster, "doomed", 40);
+    assert_eq!(get(&cluster, 1, "/subjects"), json!(["doomed", "kept"]));
+    cluster.eventually("compaction replaces retention", || {
+        let configs = run(&cluster, "configs describe --topic _schemas");
+        let is_compacted =
+            configs.lines().any(|line| line.contains("cleanup.policy") && line.contains("compact"));
+        is_compacted.then_some(()).ok_or(configs)
+    });
+
+    let leave = LeaveGroupRequest { group_id: GROUP.into(), member_id, ..LeaveGroupRequest::default() };
+    assert_eq!(connection.call(2, &leave).unwrap().error_code, 0);
+    delete_permanently(&cluster, "doomed");
+    cluster.eventually("compaction removes every trace of the subject", || {
+        // Another record seals the active segment.
+        write_external(&cluster, "kept", 7);
+        let records = run(&cluster, "consume _schemas --from-beginning --to-end --output json");
+        if records.contains("kept") && !records.contains("doomed") { Ok(()) } else { Err(records) }
+    });
+    cluster.restart(1);
+    cluster.wait_ready();
+    assert_eq!(get(&cluster, 1, "/subjects?deleted=true"), json!(["kept"]));
+    assert_eq!(register(&cluster, 1, "doomed", "new"), 41);
+    cluster.assert_healthy();
+}
