@@ -127,6 +127,24 @@ tests:
           - {labels: 'ALERTS{alertname="VltavaBrokerIsolated", alertstate="firing", instance="a", severity="critical"}', value: 1}
       - {eval_time: 6m, expr: 'ALERTS{alertstate="firing"}'}
 
+  - name: a schema registry that fails briefly on one broker, and for longer on another
+    interval: 1m
+    input_series:
+      - {series: 'vltava_schema_registry_stale_seconds{instance="a"}', values: "0+60x20"}
+      - {series: 'vltava_schema_registry_requests_total{instance="a", operation="register", status="503"}', values: "0+1x20"}
+      - {series: 'vltava_schema_validation_rejected_batches_total{instance="a", reason="invalid"}', values: "0+1x20"}
+      - {series: 'vltava_schema_registry_stale_seconds{instance="b"}', values: "0 3 0x18"}
+      - {series: 'vltava_schema_registry_requests_total{instance="b", operation="register", status="503"}', values: "0 5x19"}
+      - {series: 'vltava_schema_registry_requests_total{instance="b", operation="register", status="409"}', values: "0+1x20"}
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'ALERTS{alertstate="firing"}'}
+      - eval_time: 15m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaSchemaRegistryUnavailable", alertstate="firing", instance="a", severity="critical"}', value: 1}
+          - {labels: 'ALERTS{alertname="VltavaSchemaRegistryErrors", alertstate="firing", instance="a", severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertname="VltavaSchemaValidationRejects", alertstate="firing", instance="a", reason="invalid", severity="warning"}', value: 1}
+
   - name: a disk that fails
     interval: 1m
     input_series:

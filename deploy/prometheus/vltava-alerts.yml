@@ -95,6 +95,32 @@ groups:
             Check its network to the controllers and the other brokers, and whether those are running. It resumes by
             itself when it reaches them. See docs/operating/network-failures.md.
 
+      - alert: VltavaSchemaRegistryUnavailable
+        expr: vltava_schema_registry_stale_seconds > 60
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read the schema registry's topic"
+          description: >-
+            It serves and accepts only the schemas that it already knows. `vltava cluster health` shows the cause.
+
+      - alert: VltavaSchemaRegistryErrors
+        expr: sum without (operation, status) (rate(vltava_schema_registry_requests_total{status=~"5.."}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Schema registry requests keep failing on {{ $labels.instance }}"
+          description: >-
+            The responses name the cause. Check that `vltava topics describe _schemas` shows enough in-sync replicas.
+
+      - alert: VltavaSchemaValidationRejects
+        expr: rate(vltava_schema_validation_rejected_batches_total{reason="invalid"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps rejecting records without a valid schema id"
+          description: >-
+            Look for INVALID_RECORD in the producers' logs, and check their serializer and `schema.registry.url`.
+
       - alert: VltavaLogDirectoryFailed
         expr: vltava_broker_failed_directories > 0
         labels: {severity: critical}
