@@ -143,7 +143,7 @@ fn decoder_process() {
             Request::Compile { texts, .. } if String::from_utf8_lossy(texts).contains("!abort") => {
                 std::process::abort()
             }
-            Request::Compile { .. } => {}
+            Request::Compile { .. } | Request::Engine(_) => {}
             Request::Decode(items) => items.iter().for_each(|item| misbehave(item.payload.bytes)),
         }
         codecs.answer(request, response)

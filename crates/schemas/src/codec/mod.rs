@@ -1,12 +1,19 @@
-//! Compiles schemas and decodes payloads to JSON. The product calls this module only in the decoder process; it is public for
-//! the fuzz targets.
+//! Compiles and compares schemas, decodes payloads to JSON, and encodes JSON. The product calls the parsers in this module only
+//! in a child process; it is public for the fuzz targets.
 //!
 //! Payloads are transcoded directly instead of through a tree of values. That bounds the work by the size of the output, and
 //! confines a malformed field to its own place in the result.
 
+mod analysis;
 mod avro;
+mod compatibility;
 mod connect;
+mod decimal;
+mod encoder;
 mod json;
+mod json_schema;
+mod json_text;
+mod json_tree;
 mod json_writer;
 mod protobuf;
 #[cfg(test)]
@@ -15,8 +22,12 @@ mod window;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::analysis::{Analysis, Fingerprint, Rendering, Validation, analyze, render};
+pub use self::compatibility::{Direction, Incompatibility, Policy, check};
+pub use self::encoder::{ENCODED_BYTES_MAX, EncodeError, Encoder};
+pub use self::json_text::pretty_json;
 pub use self::json_writer::JsonWriter;
-pub(crate) use self::protobuf::imports;
+pub use self::protobuf::{imports, is_built_in_import};
 use self::window::Window;
 
 /// The deepest nesting of records, messages, arrays and maps.
@@ -36,7 +47,7 @@ pub enum SchemaKind {
     ConnectJson,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SchemaTexts {
     pub kind: SchemaKind,
     pub text: String,
@@ -46,7 +57,7 @@ pub struct SchemaTexts {
     pub message: Option<String>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NamedText {
     pub name: String,
     pub text: String,
@@ -97,6 +108,19 @@ enum Compiled {
 }
 
 impl SchemaKind {
+    pub fn from_registry_name(name: &str) -> Option<Self> {
+        [Self::Avro, Self::Protobuf, Self::JsonSchema].into_iter().find(|kind| kind.registry_name() == name)
+    }
+
+    /// The `schemaType` of the registry's API.
+    pub const fn registry_name(self) -> &'static str {
+        match self {
+            Self::Avro => "AVRO",
+            Self::Protobuf => "PROTOBUF",
+            Self::JsonSchema | Self::ConnectJson => "JSON",
+        }
+    }
+
     pub const fn name(self) -> &'static str {
         match self {
             Self::Avro => "avro",
@@ -126,7 +150,7 @@ impl InvalidSchema {
 impl Codec {
     pub fn compile(texts: &SchemaTexts) -> Result<Self, InvalidSchema> {
         Ok(Self(match texts.kind {
-            SchemaKind::Avro => Compiled::Avro(avro::Schema::parse(texts)?),
+            SchemaKind::Avro => Compiled::Avro(avro::Schema::new(&avro::Declarations::parse(texts)?)),
             SchemaKind::Protobuf => Compiled::Protobuf(protobuf::Schema::compile(texts)?),
             SchemaKind::JsonSchema => Compiled::JsonSchema(json::Shape::parse(&texts.text)?),
             SchemaKind::ConnectJson => Compiled::ConnectJson,

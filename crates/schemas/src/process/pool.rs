@@ -4,9 +4,10 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use super::protocol::{BATCH_OUTPUT_BYTES, Item, Outcome};
+use super::protocol::{BATCH_OUTPUT_BYTES, Item, Outcome, Request};
 use super::worker::{Worker, WorkerError};
 use super::{BACKGROUND_FLAG, COMMAND, Priority, SchemaSource};
 use crate::codec::Payload;
@@ -42,6 +43,11 @@ impl Pool {
         }
     }
 
+    /// Producers wait for registrations, so these processes must get CPU time on a saturated node.
+    pub fn for_engine() -> Self {
+        Self::with_arguments(&[COMMAND], NODE_WORKERS)
+    }
+
     pub fn with_arguments(arguments: &'static [&'static str], workers: usize) -> Self {
         Self { arguments, permits: Semaphore::new(workers), idle: Arc::default(), reaper: Once::new() }
     }
@@ -52,6 +58,17 @@ impl Pool {
         let worker = compile(self.take_worker().await?, schema).await;
         lock(&self.idle).extend(worker);
         Ok(())
+    }
+
+    /// Returns the response to a command of the engine.
+    pub async fn run(&self, command: &[u8]) -> Result<Result<Bytes, WorkerError>, StartError> {
+        let _permit = self.permits.acquire().await;
+        let mut worker = self.take_worker().await?;
+        let response = worker.call(&Request::Engine(command)).await;
+        if response.is_ok() {
+            lock(&self.idle).push(worker);
+        }
+        Ok(response)
     }
 
     /// Returns the outcomes of the first jobs, and at least of one.

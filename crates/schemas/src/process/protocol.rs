@@ -1,6 +1,8 @@
 //! The messages between a parent and its decoder process, each preceded by its length in four bytes. Both sides are the same
 //! binary, so there are no versions.
 
+use std::time::Duration;
+
 use bytes::{Buf, BufMut, Bytes};
 use vltava_model::value_types::ValueTypes;
 
@@ -10,9 +12,12 @@ use crate::codec::{Framing, JSON_BYTES_MAX, JsonWriter, Payload};
 pub const RESPONSE_BYTES_MAX: usize = 4 * JSON_BYTES_MAX;
 /// A child answers with the records that it has decoded once they reach this size.
 pub const BATCH_OUTPUT_BYTES: usize = 1 << 20;
+/// A batch ends early after this time, so that every record gets nearly the whole CPU limit and other callers get a turn.
+pub const BATCH_TIME: Duration = Duration::from_millis(100);
 
 const COMPILE: u8 = 0;
 const DECODE: u8 = 1;
+const ENGINE: u8 = 2;
 
 const PREFIX_FRAMING: u8 = 0;
 const HEADER_FRAMING: u8 = 1;
@@ -23,6 +28,8 @@ pub enum Request<'a> {
     Compile { handle: u64, texts: &'a [u8] },
     /// The response has an [`Outcome`] for each of the first items, and at least for one.
     Decode(Vec<Item<'a>>),
+    /// A command of `engine::service`, which also defines the response.
+    Engine(&'a [u8]),
 }
 
 pub struct Item<'a> {
@@ -46,6 +53,10 @@ impl<'a> Request<'a> {
                 out.put_u64(*handle);
                 out.extend_from_slice(texts);
             }
+            Self::Engine(command) => {
+                out.put_u8(ENGINE);
+                out.extend_from_slice(command);
+            }
             Self::Decode(items) => {
                 out.put_u8(DECODE);
                 items.iter().for_each(|item| item.encode(out));
@@ -57,6 +68,7 @@ impl<'a> Request<'a> {
         match input.try_get_u8().ok()? {
             COMPILE => Some(Self::Compile { handle: input.try_get_u64().ok()?, texts: input }),
             DECODE => parse_all(input, Item::take).map(Self::Decode),
+            ENGINE => Some(Self::Engine(input)),
             _ => None,
         }
     }

@@ -5,14 +5,12 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use super::protocol::{BATCH_OUTPUT_BYTES, Item, Outcome, Request, put_with_length};
+use super::protocol::{BATCH_OUTPUT_BYTES, BATCH_TIME, Item, Outcome, Request, put_with_length};
 use super::{BACKGROUND_FLAG, COMMAND, Priority, limits};
 use crate::codec::{Codec, JsonWriter};
-
-/// A batch ends early after this time, so that every record gets nearly the whole CPU limit and other callers get a turn.
-const BATCH_TIME: Duration = Duration::from_millis(100);
+use crate::engine::service::Service;
 
 /// Serves the parent and returns the exit code, if this process was started as a decoder process.
 pub fn run_if_decoder_process() -> Option<ExitCode> {
@@ -66,6 +64,7 @@ pub fn serve(
 pub struct Codecs {
     by_handle: BTreeMap<u64, Codec>,
     output: JsonWriter,
+    engine: Service,
 }
 
 impl Codecs {
@@ -79,6 +78,7 @@ impl Codecs {
                 Err(error) => write!(response, "{error}"),
             },
             Request::Decode(items) => self.decode(&items, response),
+            Request::Engine(command) => self.engine.answer(command, response),
         }
     }
 

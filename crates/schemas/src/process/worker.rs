@@ -37,6 +37,19 @@ pub enum WorkerError {
     Io(#[from] io::Error),
 }
 
+impl WorkerError {
+    /// Whether the same request would fail again, unlike after a signal from outside or on a stalled machine.
+    pub fn is_caused_by_input(&self) -> bool {
+        match self {
+            Self::CpuLimit => true,
+            Self::Crash(status) => {
+                matches!(status.signal(), None | Some(libc::SIGABRT | libc::SIGSEGV | libc::SIGBUS))
+            }
+            Self::Timeout | Self::Io(_) => false,
+        }
+    }
+}
+
 pub struct Worker {
     child: Child,
     socket: UnixStream,
@@ -90,7 +103,7 @@ impl Worker {
         outcomes.ok_or_else(|| WorkerError::Io(ErrorKind::InvalidData.into()))
     }
 
-    async fn call(&mut self, request: &Request<'_>) -> Result<Bytes, WorkerError> {
+    pub async fn call(&mut self, request: &Request<'_>) -> Result<Bytes, WorkerError> {
         let mut frame = Vec::new();
         put_with_length(&mut frame, |out| request.encode(out));
         self.last_used = Instant::now();

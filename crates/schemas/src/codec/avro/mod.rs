@@ -1,7 +1,15 @@
 //! Avro as JSON. A union is its value alone, bytes are base64, and decimals are strings.
 
+mod compatibility;
+mod declarations;
+mod encoder;
+mod normal_form;
 mod schema;
+mod validation;
 
+pub use self::declarations::Declarations;
+pub use self::encoder::Encoder;
+pub use self::normal_form::{analyze, resolved};
 pub use self::schema::Schema;
 use self::schema::{Binary, Record, Type};
 use super::json_writer::Member;

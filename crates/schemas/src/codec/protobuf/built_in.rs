@@ -1,5 +1,9 @@
 //! The files that schemas import without a reference, because registries know them. The compiler has `google/protobuf`.
 
+pub fn is_built_in_import(file: &str) -> bool {
+    file.starts_with("google/protobuf/") || text(file).is_some()
+}
+
 pub fn text(file: &str) -> Option<String> {
     let definitions = match file.strip_suffix(".proto")? {
         "confluent/meta" => {

@@ -7,10 +7,10 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use prost_reflect::FileDescriptor;
 use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FileDescriptorProto, UninterpretedOption,
 };
+use prost_reflect::{FieldDescriptor, FileDescriptor, Kind};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
 use super::{built_in, tokens};
@@ -18,16 +18,25 @@ use crate::codec::{InvalidSchema, SchemaTexts};
 
 const MAIN_FILE: &str = "<schema>";
 /// The parser recurses.
-const NESTING_MAX: usize = 64;
+pub const NESTING_MAX: usize = 64;
 
 /// What the texts say and the descriptors do not. Messages and fields are identified by their full names.
 #[derive(Default)]
 pub struct SourceFacts {
     /// The entry types of `map` fields, as opposed to entry types that the text declares.
     pub generated_messages: BTreeSet<String>,
-    /// Fields for which an edition's feature selects implicit presence.
-    pub implicit_fields: BTreeSet<String>,
-    missing_imports: Vec<String>,
+    features: BTreeMap<String, Features>,
+    pub missing_imports: Vec<String>,
+}
+
+/// How a field is encoded according to its options and to the features of an edition.
+#[derive(Clone, Copy, Default)]
+struct Features {
+    is_implicit: bool,
+    is_required: bool,
+    is_delimited: bool,
+    /// `None` leaves it to the syntax.
+    is_packed: Option<bool>,
 }
 
 pub struct Compilation {
@@ -75,27 +84,78 @@ impl FileResolver for Resolver {
             facts.missing_imports.push(name.to_owned());
             String::new()
         });
-        let text = tokens::with_extension_ranges(&tokens::edition_as_proto2(&text).unwrap_or(text));
-        let mut file = File::from_source(name, &text)?.file_descriptor_proto().clone();
-        facts.strip_file(&mut file);
+        let mut file = parse(name, &text)?;
+        facts.strip_file(
+            &mut file,
+            Features { is_packed: tokens::edition(&text).and(Some(true)), ..Features::default() },
+        );
         Ok(File::from_file_descriptor_proto(file))
     }
 }
 
+/// Neither resolves names nor interprets options. The nesting must have been checked.
+pub fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, protox::Error> {
+    let text = tokens::with_extension_ranges(tokens::edition_as_proto2(text).as_deref().unwrap_or(text));
+    Ok(FileDescriptorProto { source_code_info: None, ..File::from_source(name, &text)?.into() })
+}
+
+impl Features {
+    fn apply(&mut self, options: &[UninterpretedOption]) {
+        for option in options {
+            if let Some(presence) = feature(option, "field_presence") {
+                self.is_implicit = presence == "IMPLICIT";
+                self.is_required = presence == "LEGACY_REQUIRED";
+            }
+            if let Some(encoding) = feature(option, "message_encoding") {
+                self.is_delimited = encoding == "DELIMITED";
+            }
+            if let Some(encoding) = feature(option, "repeated_field_encoding") {
+                self.is_packed = Some(encoding == "PACKED");
+            } else if is_named(option, "packed") {
+                self.is_packed = Some(option.identifier_value() == "true");
+            }
+        }
+    }
+}
+
 impl SourceFacts {
-    fn strip_file(&mut self, file: &mut FileDescriptorProto) {
-        let is_implicit = file.options.take().and_then(|options| is_implicit(&options.uninterpreted_option));
+    pub fn has_presence(&self, field: &FieldDescriptor) -> bool {
+        let may_be_implicit = field.kind().as_message().is_none() && field.containing_oneof().is_none();
+        field.supports_presence() && !(may_be_implicit && self.features(field).is_implicit)
+    }
+
+    pub fn is_required(&self, field: &FieldDescriptor) -> bool {
+        field.is_required() || self.features(field).is_required
+    }
+
+    /// Whether a message is enclosed in tags, instead of being preceded by its length.
+    pub fn is_delimited(&self, field: &FieldDescriptor) -> bool {
+        let is_part_of_map = field.is_map() || field.parent_message().is_map_entry();
+        field.is_group()
+            || (self.features(field).is_delimited && field.kind().as_message().is_some() && !is_part_of_map)
+    }
+
+    pub fn is_packed(&self, field: &FieldDescriptor) -> bool {
+        !matches!(field.kind(), Kind::String | Kind::Bytes | Kind::Message(_))
+            && self.features(field).is_packed.unwrap_or(field.is_packed())
+    }
+
+    fn features(&self, field: &FieldDescriptor) -> Features {
+        self.features.get(field.full_name()).copied().unwrap_or_default()
+    }
+
+    fn strip_file(&mut self, file: &mut FileDescriptorProto, mut features: Features) {
+        features.apply(&file.options.take().unwrap_or_default().uninterpreted_option);
         let package = file.package().to_owned();
         file.service.clear();
-        file.source_code_info = None;
         file.extension.iter_mut().for_each(|field| field.options = None);
         file.enum_type.iter_mut().for_each(strip_enum);
         for message in &mut file.message_type {
-            self.strip_message(message, &package, is_implicit.unwrap_or(false));
+            self.strip_message(message, &package, features);
         }
     }
 
-    fn strip_message(&mut self, message: &mut DescriptorProto, scope: &str, is_file_implicit: bool) {
+    fn strip_message(&mut self, message: &mut DescriptorProto, scope: &str, file_features: Features) {
         let name =
             if scope.is_empty() { message.name().to_owned() } else { format!("{scope}.{}", message.name()) };
         if let Some(options) = &mut message.options {
@@ -108,11 +168,9 @@ impl SourceFacts {
             });
         }
         for field in &mut message.field {
-            let is_implicit =
-                field.options.take().and_then(|options| is_implicit(&options.uninterpreted_option));
-            if is_implicit.unwrap_or(is_file_implicit) {
-                self.implicit_fields.insert(format!("{name}.{}", field.name()));
-            }
+            let mut features = file_features;
+            features.apply(&field.options.take().unwrap_or_default().uninterpreted_option);
+            self.features.insert(format!("{name}.{}", field.name()), features);
             // The output has the declared names, so names that collide in camel case are harmless.
             field.json_name = field.name.clone();
         }
@@ -121,7 +179,7 @@ impl SourceFacts {
         message.oneof_decl.iter_mut().for_each(|oneof| oneof.options = None);
         message.enum_type.iter_mut().for_each(strip_enum);
         for nested in &mut message.nested_type {
-            self.strip_message(nested, &name, is_file_implicit);
+            self.strip_message(nested, &name, file_features);
         }
     }
 }
@@ -138,12 +196,11 @@ fn is_named(option: &UninterpretedOption, name: &str) -> bool {
         && option.name.iter().map(|part| part.name_part.as_str()).eq(name.split('.'))
 }
 
-/// Returns `None` if the options do not set the presence.
-fn is_implicit(options: &[UninterpretedOption]) -> Option<bool> {
-    options.iter().find_map(|option| {
-        if is_named(option, "features") && option.aggregate_value().contains("field_presence") {
-            return Some(option.aggregate_value().contains("IMPLICIT"));
-        }
-        is_named(option, "features.field_presence").then(|| option.identifier_value() == "IMPLICIT")
-    })
+/// The value that an option gives to a feature, as `features.name = VALUE` or as `features = { name: VALUE }`.
+fn feature<'a>(option: &'a UninterpretedOption, name: &str) -> Option<&'a str> {
+    if is_named(option, "features") {
+        // The parser separates all tokens by spaces.
+        return option.aggregate_value().split(' ').skip_while(|token| *token != name).nth(2);
+    }
+    is_named(option, &format!("features.{name}")).then(|| option.identifier_value())
 }

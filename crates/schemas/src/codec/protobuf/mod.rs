@@ -1,13 +1,24 @@
 //! Protobuf as JSON, with the field names of the schema, default values included, and 64-bit integers as numbers.
 
 mod built_in;
+mod compatibility;
 mod compiler;
+mod descriptor_types;
+mod encoder;
+mod forms;
+mod options;
+mod printer;
 mod schema;
 mod tokens;
 mod transcoder;
 mod well_known;
+mod well_known_input;
 mod wire;
 
+pub use self::built_in::is_built_in_import;
+pub use self::compiler::Compilation;
+pub use self::encoder::Encoder;
+pub use self::forms::{analyze, pretty, serialized};
 pub use self::schema::Schema;
 pub use self::tokens::imports;
 use self::transcoder::Transcoder;

@@ -49,20 +49,9 @@ impl Schema {
         schema.messages = descriptors.iter().map(|message| schema.message(message, &facts)).collect();
         let file = effective_file(file);
         schema.top_level = file.messages().filter_map(|message| schema.index(&message)).collect();
-        if let Some(name) = &texts.message {
-            schema.chosen = Some(schema.choose(name.trim_start_matches('.'), &file)?);
-        } else if schema.top_level.is_empty() {
-            return Err(InvalidSchema::new("it defines no message"));
-        }
+        let message = choose_message(&file, texts.message.as_deref())?;
+        schema.chosen = texts.message.as_ref().and(schema.index(&message));
         Ok(schema)
-    }
-
-    fn choose(&self, name: &str, file: &FileDescriptor) -> Result<usize, InvalidSchema> {
-        let index = self.by_name.get(&format!("{}.{name}", file.package_name())).or(self.by_name.get(name));
-        index.copied().ok_or_else(|| {
-            let names: Vec<_> = file.messages().map(|message| message.full_name().to_owned()).collect();
-            InvalidSchema::new(format!("it has no message `{name}`; choose from {}", names.join(", ")))
-        })
     }
 
     fn index(&self, message: &MessageDescriptor) -> Option<usize> {
@@ -95,8 +84,6 @@ impl Schema {
     fn field(&self, field: &FieldDescriptor, facts: &SourceFacts) -> Field {
         let message = field.kind().as_message().and_then(|message| self.index(message));
         let oneof = field.containing_oneof();
-        let is_implicit =
-            message.is_none() && oneof.is_none() && facts.implicit_fields.contains(field.full_name());
         Field {
             number: field.number(),
             label: member_label(field.name()),
@@ -104,7 +91,7 @@ impl Schema {
             message,
             is_list: field.is_list(),
             is_map: field.is_map(),
-            has_presence: field.supports_presence() && !is_implicit,
+            has_presence: facts.has_presence(field),
             oneof: oneof
                 .filter(|oneof| oneof.fields().len() > 1)
                 .and(field.field_descriptor_proto().oneof_index),
@@ -112,8 +99,22 @@ impl Schema {
     }
 }
 
+/// The message with a name that may omit the package, or else the first one.
+pub fn choose_message(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescriptor, InvalidSchema> {
+    let Some(name) = name.map(|name| name.trim_start_matches('.')) else {
+        return file.messages().next().ok_or_else(|| InvalidSchema::new("it defines no message"));
+    };
+    let pool = file.parent_pool();
+    pool.get_message_by_name(&format!("{}.{name}", file.package_name()))
+        .or(pool.get_message_by_name(name))
+        .ok_or_else(|| {
+            let names: Vec<_> = file.messages().map(|message| message.full_name().to_owned()).collect();
+            InvalidSchema::new(format!("it has no message `{name}`; choose from {}", names.join(", ")))
+        })
+}
+
 /// A file without messages that publicly imports one other file stands for that file.
-fn effective_file(mut file: FileDescriptor) -> FileDescriptor {
+pub fn effective_file(mut file: FileDescriptor) -> FileDescriptor {
     loop {
         let imports: Vec<_> = file.public_dependencies().collect();
         match &imports[..] {

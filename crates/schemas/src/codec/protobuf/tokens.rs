@@ -1,5 +1,7 @@
 //! Token-level passes over `.proto` text, for what must happen before it is parsed.
 
+use crate::codec::json_text::string_length;
+
 /// Splits text into words, strings and punctuation, without comments. The tokens are subslices of `text`.
 fn tokens(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = text;
@@ -28,12 +30,11 @@ fn is_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_' || c == '.'
 }
 
-fn string_length(text: &[u8]) -> usize {
-    let mut index = 1;
-    while index < text.len() && text[index] != text[0] {
-        index += if text[index] == b'\\' { 2 } else { 1 };
-    }
-    text.len().min(index + 1)
+/// The edition that a file declares instead of a syntax.
+pub fn edition(text: &str) -> Option<&str> {
+    let mut tokens = tokens(text);
+    tokens.next().filter(|first| *first == "edition")?;
+    Some(tokens.nth(1)?.trim_matches(['"', '\'']))
 }
 
 pub fn nesting(text: &str) -> usize {
@@ -71,9 +72,7 @@ pub fn with_extension_ranges(text: &str) -> String {
 /// Rewrites a file that declares an edition as proto2, because the parser does not know editions. Both have explicit presence
 /// by default, and the transcoder accepts every encoding that a feature can select. Line numbers are preserved.
 pub fn edition_as_proto2(text: &str) -> Option<String> {
-    if tokens(text).next()? != "edition" {
-        return None;
-    }
+    edition(text)?;
     let mut rewritten = String::new();
     let mut copied = 0;
     // The keywords of the enclosing blocks, and the first token of the current statement.
