@@ -141,7 +141,11 @@ impl Api {
         else {
             return Err(outage);
         };
-        match self.handler(&registry, request).run().await {
+        let handler = self.handler(&registry, request);
+        if handler.has_uncertain_context() {
+            return Err(outage);
+        }
+        match handler.run().await {
             Ok(Outcome::Response(body)) => Ok(body),
             Ok(Outcome::Write(_)) | Err(_) => Err(outage),
         }

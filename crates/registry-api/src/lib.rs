@@ -27,6 +27,8 @@ mod permissions;
 mod query;
 mod registration;
 mod route;
+#[cfg(test)]
+mod tests;
 mod views;
 
 pub use api::{Api, ApiResponse, ClusterIdSource, Observer};

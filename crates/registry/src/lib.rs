@@ -22,6 +22,8 @@ mod schema;
 mod state;
 mod store;
 mod subject;
+#[cfg(test)]
+mod tests;
 
 pub use config::{CompatibilityLevel, Config, Mode};
 pub use contract::{Contract, Metadata, RuleSet};

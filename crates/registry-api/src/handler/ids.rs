@@ -36,6 +36,14 @@ impl<'a> Handler<'a> {
         Some(SchemaView::of_schema(self.registry, version, self.dialect).to_json())
     }
 
+    /// Whether a lagging copy might answer with the schema that has the same id in another context.
+    pub fn has_uncertain_context(self) -> bool {
+        let Route::Schema(id, _) = self.target.route else { return false };
+        let hint = self.subject_hint();
+        let is_searched = !hint.is_context() && !hint.is_qualified() && self.registry.contexts().count() > 1;
+        is_searched && self.registry.version_with_id(&hint, id).is_none()
+    }
+
     /// The parameter `subject`, which selects the context of an id.
     fn subject_hint(self) -> Subject {
         self.registry
