@@ -125,6 +125,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "broker-grpc",
             "broker-services",
             "coordinator",
+            "registry",
             "schedule",
             "schemas",
             "security",

@@ -80,6 +80,7 @@ replays!(
     messages,
     metadata,
     raft,
+    registry,
     schedules,
     schemas_avro,
     schemas_json,

@@ -18,6 +18,8 @@ mod metadata;
 #[cfg(feature = "cluster")]
 mod raft;
 #[cfg(feature = "cluster")]
+mod registry;
+#[cfg(feature = "cluster")]
 mod schedules;
 #[cfg(feature = "cluster")]
 mod schemas;
@@ -112,6 +114,14 @@ pub const TARGETS: &[Target] = &[
     },
     #[cfg(feature = "cluster")]
     Target { name: "raft", run: raft::run, seeds: raft::seeds, fixture_bytes: 0, growth: PROTOBUF_GROWTH },
+    #[cfg(feature = "cluster")]
+    Target {
+        name: "registry",
+        run: registry::run,
+        seeds: registry::seeds,
+        fixture_bytes: 16 << 10,
+        growth: JSON_GROWTH,
+    },
     #[cfg(feature = "cluster")]
     Target {
         name: "schedules",
