@@ -11,6 +11,7 @@ use vltava_registry::{Error, ErrorCode, Registry, Store};
 use vltava_schemas::SchemaEngine;
 
 use crate::BODY_BYTES_MAX;
+use crate::command::Command;
 use crate::handler::{Handler, Outcome, Request, Workers};
 use crate::route::{Info, Route, Target};
 use crate::views::{self, Dialect};
@@ -19,6 +20,8 @@ use crate::views::{self, Dialect};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(50);
 /// Requests that wait for the leader or for a worker.
 const WAITING_REQUESTS_MAX: usize = 4096;
+/// For the commands that wait for the leader, which can outlive their requests.
+const WRITE_MEMORY_BYTES: usize = 32 << 20;
 
 /// Returns `None` until the node has joined its cluster.
 pub type ClusterIdSource = Arc<dyn Fn() -> Option<String> + Send + Sync>;
@@ -32,6 +35,7 @@ pub struct Api {
     cluster_id: ClusterIdSource,
     observer: Observer,
     waiting: Semaphore,
+    write_memory: Arc<Semaphore>,
 }
 
 #[derive(Clone, Debug)]
@@ -53,6 +57,7 @@ impl Api {
             cluster_id,
             observer,
             waiting: Semaphore::new(WAITING_REQUESTS_MAX),
+            write_memory: Arc::new(Semaphore::new(WRITE_MEMORY_BYTES)),
         }
     }
 
@@ -122,15 +127,22 @@ impl Api {
                 outcome = self.handler(&confirmed, request).run().await;
             }
         }
-        let command = match outcome? {
-            Outcome::Response(body) => return Ok(body),
-            Outcome::Write(command) => command,
-        };
+        match outcome? {
+            Outcome::Response(body) => Ok(body),
+            Outcome::Write(command) => self.write(request.caller.clone(), command).await,
+        }
+    }
+
+    async fn write(&self, caller: Caller, command: Box<Command>) -> Result<Bytes, Error> {
+        let encoded = views::json(&command);
+        let cost = encoded.len().max(WRITE_MEMORY_BYTES / WAITING_REQUESTS_MAX);
+        let memory =
+            self.write_memory.clone().try_acquire_many_owned(cost as u32).map_err(|_| overloaded())?;
         let store = self.store.clone();
-        let caller = request.caller.clone();
-        // A task, so that a change is audited even if its client disconnects. The store bounds the writes.
+        // A task, so that a change is audited even if its client disconnects.
         let write = tokio::spawn(async move {
-            store.write(views::json(&command)).await.inspect(|response| command.audit(&caller, response))
+            let _memory = memory;
+            store.write(encoded).await.inspect(|response| command.audit(&caller, response))
         });
         vltava_threads::joined(write).await
     }
