@@ -23,6 +23,8 @@ mod metadata;
 mod offsets;
 mod sasl;
 mod source;
+#[cfg(test)]
+mod tests;
 
 pub use cluster::Cluster;
 pub use configs::{ConfigValue, Configs};
