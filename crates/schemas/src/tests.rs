@@ -3,19 +3,23 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use rustix::process::{Signal, getpid, kill_process};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use vltava_model::batch::RecordHeader;
 
+use crate::engine::service::{Command, Operation};
 use crate::process::Pool;
 use crate::process::protocol::Request;
 use crate::process::server::{Codecs, serve};
 use crate::{DecodedParts, Decoder, EncodedRecord, FailureKind, Format, Priority, RegistryOptions};
 
 /// Makes the test binary run [`decoder_process`].
-const CHILD_ARGUMENTS: &[&str] = &["--exact", "tests::decoder_process", "--ignored"];
+pub const CHILD_ARGUMENTS: &[&str] = &["--exact", "tests::decoder_process", "--ignored"];
 
 const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","fields":[
     {"name":"id","type":"long"},{"name":"note","type":["null","string"]},{"name":"buyer","type":"people.Customer"},
@@ -143,7 +147,16 @@ fn decoder_process() {
             Request::Compile { texts, .. } if String::from_utf8_lossy(texts).contains("!abort") => {
                 std::process::abort()
             }
-            Request::Compile { .. } | Request::Engine(_) => {}
+            Request::Compile { .. } => {}
+            Request::Engine(command) => {
+                let Command { schema, operation } = serde_json::from_slice(command).unwrap();
+                misbehave(schema.text.as_bytes());
+                if let Operation::Encode { documents, .. } = operation {
+                    documents
+                        .iter()
+                        .for_each(|document| misbehave(&BASE64_STANDARD.decode(document).unwrap()));
+                }
+            }
             Request::Decode(items) => items.iter().for_each(|item| misbehave(item.payload.bytes)),
         }
         codecs.answer(request, response)
@@ -155,6 +168,7 @@ fn misbehave(payload: &[u8]) {
     match payload {
         b"!abort" => std::process::abort(),
         b"!allocate" => drop(std::hint::black_box(vec![0_u8; 600 << 20])),
+        b"!kill" => kill_process(getpid(), Signal::KILL).unwrap(),
         b"!spin" => loop {
             std::hint::spin_loop();
         },

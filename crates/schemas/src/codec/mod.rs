@@ -17,6 +17,8 @@ mod json_tree;
 mod json_writer;
 mod protobuf;
 #[cfg(test)]
+mod testing;
+#[cfg(test)]
 mod tests;
 mod window;
 

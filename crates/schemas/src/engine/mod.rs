@@ -2,6 +2,8 @@
 //! child processes, under their limits of memory and CPU time.
 
 pub mod service;
+#[cfg(test)]
+mod tests;
 
 use std::borrow::Cow;
 

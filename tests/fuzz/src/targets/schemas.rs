@@ -5,7 +5,10 @@
 use std::sync::LazyLock;
 
 use serde_json::value::RawValue;
-use vltava_schemas::codec::{Codec, Framing, JSON_BYTES_MAX, JsonWriter, Payload, SchemaKind, SchemaTexts};
+use vltava_schemas::codec::{
+    self, Codec, Direction, Encoder, Framing, JSON_BYTES_MAX, JsonWriter, Payload, Policy, SchemaKind,
+    SchemaTexts, Validation,
+};
 
 /// A few bytes may legitimately expand up to the output limit.
 pub(super) const OUTPUT_BYTES: usize = JSON_BYTES_MAX;
@@ -72,12 +75,23 @@ fn run(kind: SchemaKind, fixture: &Codec, input: &[u8]) {
     if text.is_empty() {
         return check(fixture, payload);
     }
-    match Codec::compile(&SchemaTexts::new(kind, text.into_owned())) {
+    let schema = SchemaTexts::new(kind, text.into_owned());
+    check_registration(&schema, payload);
+    match Codec::compile(&schema) {
         Ok(codec) => check(&codec, payload),
         Err(error) => {
             assert!(!error.to_string().is_empty(), "an empty reason would mean success to the parent")
         }
     }
+}
+
+fn check_registration(schema: &SchemaTexts, document: &[u8]) {
+    let Ok(analysis) = codec::analyze(schema, Validation::Strict) else { return };
+    let stored = SchemaTexts::new(schema.kind, analysis.text.clone());
+    assert_eq!(codec::analyze(&stored, Validation::Lenient), Ok(analysis), "a stored schema is found again");
+    // These may refuse their input, but must not panic.
+    let _ = codec::check(schema, &stored, Direction::Backward, Policy::Strict);
+    let _ = Encoder::compile(schema).map(|encoder| encoder.encode(Some(1), document));
 }
 
 fn check(codec: &Codec, bytes: &[u8]) {

@@ -5,6 +5,8 @@ mod declarations;
 mod encoder;
 mod normal_form;
 mod schema;
+#[cfg(test)]
+mod tests;
 mod validation;
 
 pub use self::declarations::Declarations;

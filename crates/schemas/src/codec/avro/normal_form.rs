@@ -17,8 +17,8 @@ const FIELD_KEYWORDS: &[&str] = &["doc", "default", "order", "aliases"];
 struct Style {
     has_empty_docs: bool,
     has_references_inlined: bool,
-    /// Clients turn `1.0` into `1` and the reverse.
-    has_canonical_numbers: bool,
+    /// Also evens out what clients change when they print a schema, such as `1.0` to `1`.
+    is_for_fingerprint: bool,
 }
 
 struct Printer<'a> {
@@ -33,7 +33,7 @@ pub fn analyze(texts: &SchemaTexts, validation: Validation) -> Result<Analysis, 
     if validation == Validation::Strict {
         validate(&schema)?;
     }
-    let style = Style { has_canonical_numbers: true, ..Style::default() };
+    let style = Style { is_for_fingerprint: true, ..Style::default() };
     let hash = |style| print(&schema, style).map(|form| Fingerprint::of(SchemaKind::Avro, &form));
     let normalized_fingerprint = hash(style)?;
     Ok(Analysis {
@@ -50,7 +50,7 @@ pub fn analyze(texts: &SchemaTexts, validation: Validation) -> Result<Analysis, 
 }
 
 pub fn resolved(texts: &SchemaTexts) -> Result<String, InvalidSchema> {
-    let style = Style { has_empty_docs: true, has_references_inlined: true, has_canonical_numbers: false };
+    let style = Style { has_empty_docs: true, has_references_inlined: true, is_for_fingerprint: false };
     print(&Declarations::parse(texts)?, style)
 }
 
@@ -133,9 +133,16 @@ impl Printer<'_> {
             Kind::Fixed(_) => self.print_member("size", &attributes["size"]),
             _ => self.print_member("symbols", &attributes["symbols"]),
         }
-        self.print_aliases(declared.aliases.iter().map(|alias| {
-            if alias.contains('.') || namespace.is_empty() { alias.clone() } else { format!(".{alias}") }
-        }));
+        // Java prints an alias without a namespace as if it were in the namespace of its type.
+        let prefix = if self.style.is_for_fingerprint { namespace } else { "" };
+        let aliases = declared.aliases.iter().map(|alias| {
+            if alias.contains('.') || namespace.is_empty() {
+                alias.clone()
+            } else {
+                format!("{prefix}.{alias}")
+            }
+        });
+        self.print_aliases(aliases.collect::<BTreeSet<_>>().into_iter());
         self.close_object(attributes, TYPE_KEYWORDS);
         Ok(())
     }
@@ -163,7 +170,7 @@ impl Printer<'_> {
         let (Json::Number(text) | Json::String(text)) = default else { return None };
         let is_float = matches!(self.schema.types[field.index].kind, Kind::Float | Kind::Double);
         let number: f64 = text.parse().ok()?;
-        (self.style.has_canonical_numbers && is_float && number.is_finite())
+        (self.style.is_for_fingerprint && is_float && number.is_finite())
             .then(|| Json::Number(format!("{number:e}")))
     }
 
@@ -194,7 +201,7 @@ impl Printer<'_> {
     }
 
     fn print_member(&mut self, name: &str, value: &Json) {
-        let value = if self.style.has_canonical_numbers { &value.canonical() } else { value };
+        let value = if self.style.is_for_fingerprint { &value.canonical() } else { value };
         self.out += &format!(",{}:{value}", quote(name));
     }
 

@@ -104,6 +104,13 @@ pub struct Limit {
     pub is_exclusive: bool,
 }
 
+impl Node {
+    pub fn needs_contained_item(&self) -> bool {
+        self.contains.is_some()
+            && self.limits.iter().all(|limit| limit.keyword != "minContains" || limit.bound.is_positive())
+    }
+}
+
 impl Type {
     pub const ALL: [Self; 7] =
         [Self::Null, Self::Boolean, Self::Integer, Self::Number, Self::String, Self::Array, Self::Object];

@@ -66,9 +66,7 @@ pub fn assertions(
                 report.add("PATTERN_CHANGED", "pattern", &read.text, written.cloned());
             }
         }
-        Type::Array if reader.node.has_unique_items && !writer.node.has_unique_items => {
-            report.add("UNIQUE_ITEMS_ADDED", "uniqueItems", "true", None);
-        }
+        Type::Array => report.compare_arrays(reader.node, writer.node),
         Type::Object => report.compare_requirements(reader, writer.node),
         _ => {}
     }
@@ -105,6 +103,15 @@ impl Report<'_> {
         });
         if !is_void && !is_implied {
             self.add("LIMIT_NARROWED", read.keyword, &describe(read), counterparts.next().map(describe));
+        }
+    }
+
+    fn compare_arrays(&mut self, reader: &Node, writer: &Node) {
+        if reader.has_unique_items && !writer.has_unique_items {
+            self.add("UNIQUE_ITEMS_ADDED", "uniqueItems", "true", None);
+        }
+        if reader.needs_contained_item() && !writer.needs_contained_item() {
+            self.add("CONTAINS_ADDED", "contains", "a schema", None);
         }
     }
 

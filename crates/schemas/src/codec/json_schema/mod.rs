@@ -9,6 +9,8 @@ mod keyword_changes;
 mod loader;
 mod resources;
 mod terms;
+#[cfg(test)]
+mod tests;
 mod validator;
 
 pub use self::graph::Graph;

@@ -109,7 +109,7 @@ impl Validator<'_> {
         }
         if node.contains.is_none() {
             Ok(())
-        } else if contained == 0 && node.limits.iter().all(|limit| limit.keyword != "minContains") {
+        } else if contained == 0 && node.needs_contained_item() {
             Err(EncodeError::new("no item matches the schema in `contains`"))
         } else {
             check_count(node, Measure::ContainedItems, contained)

@@ -12,30 +12,6 @@ use crate::codec::InvalidSchema;
 const DESCRIPTOR_FILE: &str = "google/protobuf/descriptor.proto";
 const META_FILE: &str = "confluent/meta.proto";
 
-/// The compiler's `descriptor.proto` predates editions. These messages are merged into it.
-const ADDITIONS: &str = "
-    message FileDescriptorProto { optional int32 edition = 14; }
-    message FileOptions { optional FeatureSet features = 50; }
-    message MessageOptions { optional FeatureSet features = 12; }
-    message FieldOptions { optional bool debug_redact = 16; optional FeatureSet features = 21; }
-    message OneofOptions { optional FeatureSet features = 1; }
-    message EnumOptions { optional FeatureSet features = 7; }
-    message EnumValueOptions { optional FeatureSet features = 2; }
-    message FeatureSet {
-      enum Presence { EXPLICIT = 1; IMPLICIT = 2; LEGACY_REQUIRED = 3; }
-      enum Openness { OPEN = 1; CLOSED = 2; }
-      enum Packing { PACKED = 1; EXPANDED = 2; }
-      enum Utf8 { VERIFY = 2; NONE = 3; }
-      enum Framing { LENGTH_PREFIXED = 1; DELIMITED = 2; }
-      enum Json { ALLOW = 1; LEGACY_BEST_EFFORT = 2; }
-      enum Naming { STYLE2024 = 1; STYLE_LEGACY = 2; }
-      optional Presence field_presence = 1; optional Openness enum_type = 2;
-      optional Packing repeated_field_encoding = 3; optional Utf8 utf8_validation = 4;
-      optional Framing message_encoding = 5; optional Json json_format = 6;
-      optional Naming enforce_naming_style = 7;
-      extensions 1000 to 10000;
-    }";
-
 /// Connect's converter uses these without importing them.
 const META_OPTIONS: &str = "
     import 'google/protobuf/descriptor.proto';
@@ -62,23 +38,20 @@ pub fn file_type(schema: &DescriptorPool) -> Result<MessageDescriptor, InvalidSc
 }
 
 fn base_pool() -> Result<DescriptorPool, InvalidSchema> {
-    let original = GoogleFileResolver::new().open_file(DESCRIPTOR_FILE).map_err(InvalidSchema::new)?;
-    let mut descriptor = original.file_descriptor_proto().clone();
-    for addition in parse(DESCRIPTOR_FILE, ADDITIONS)?.message_type {
-        match descriptor.message_type.iter_mut().find(|message| message.name == addition.name) {
-            Some(message) => {
-                message.field.retain(|old| addition.field.iter().all(|new| new.name != old.name));
-                message.field.extend(addition.field);
-            }
-            None => descriptor.message_type.push(addition),
-        }
-    }
-    let meta = parse(META_FILE, &(built_in::text(META_FILE).unwrap_or_default() + META_OPTIONS))?;
+    let descriptor = GoogleFileResolver::new().open_file(DESCRIPTOR_FILE).map_err(InvalidSchema::new)?;
+    let mut descriptor = FileDescriptorProto::from(descriptor);
+    renumber_utf8_validation(&mut descriptor);
+    let meta = built_in::text(META_FILE).unwrap_or_default() + META_OPTIONS;
+    let meta = File::from_source(META_FILE, &meta).map_err(InvalidSchema::new)?;
     let mut pool = DescriptorPool::new();
-    pool.add_file_descriptor_protos([descriptor, meta]).map_err(InvalidSchema::new)?;
+    pool.add_file_descriptor_protos([descriptor, meta.into()]).map_err(InvalidSchema::new)?;
     Ok(pool)
 }
 
-fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, InvalidSchema> {
-    Ok(File::from_source(name, text).map_err(InvalidSchema::new)?.file_descriptor_proto().clone())
+/// The compiler's copy predates the release of editions, which gave `utf8_validation = NONE` another number.
+fn renumber_utf8_validation(descriptor: &mut FileDescriptorProto) {
+    let enums = descriptor.message_type.iter_mut().flat_map(|message| &mut message.enum_type);
+    let values =
+        enums.filter(|declared| declared.name() == "Utf8Validation").flat_map(|declared| &mut declared.value);
+    values.filter(|value| value.name() == "NONE").for_each(|value| value.number = Some(3));
 }

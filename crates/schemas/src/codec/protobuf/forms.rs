@@ -95,7 +95,7 @@ fn describe(texts: &SchemaTexts, missing_imports: MissingImports) -> Result<Dyna
             InvalidSchema::new(format!("the edition `{edition}` is unknown; use 2023 or 2024"))
         })?;
         set(&mut file, "syntax", Value::String("editions".to_owned()))?;
-        set(&mut file, "edition", Value::I32(year - EDITION_OFFSET))?;
+        set(&mut file, "edition", Value::EnumNumber(year - EDITION_OFFSET))?;
     }
     visit(&mut file, parsed.package(), &|element, scope| match element.descriptor().name() {
         "FieldDescriptorProto" => {
@@ -151,7 +151,7 @@ fn printable(mut file: DynamicMessage) -> Result<FileDescriptorProto, InvalidSch
         }
     })?;
     let mut plain: FileDescriptorProto = file.transcode_to().map_err(InvalidSchema::new)?;
-    if let Some(Value::I32(edition)) = file.take_field_by_name("edition")
+    if let Some(Value::EnumNumber(edition)) = file.take_field_by_name("edition")
         && plain.syntax() == "editions"
     {
         plain.syntax = Some(edition.saturating_add(EDITION_OFFSET).to_string());

@@ -9,6 +9,8 @@ mod forms;
 mod options;
 mod printer;
 mod schema;
+#[cfg(test)]
+mod tests;
 mod tokens;
 mod transcoder;
 mod well_known;
