@@ -132,6 +132,7 @@ impl Broker {
         spawn(Box::pin(queues::dead_letters::monitor::run(groups.clone())));
         spawn(Box::pin(lag::run(groups)));
         spawn(Box::pin(queues::host::run_all(queues)));
+        spawn(Box::pin(vltava_broker_services::mirror_control::rounds::run(services.mirror_control.clone())));
         spawn(Box::pin(schedules.clone().keep_states()));
         spawn(Box::pin(vltava_broker_services::schedules::tasks::run(schedules)));
         spawn(Box::pin(vltava_broker_services::mirror::run(services.mirrors.clone())));
@@ -410,6 +411,9 @@ impl BrokerHandle {
         samples.extend(self.services.groups.lags.load().samples(self.state.clock.now_ms()));
         samples.extend(self.services.groups.open_dead_letters.load().samples(&self.state));
         samples.extend(queues::metrics::samples(&self.services.queues));
+        samples.extend(vltava_broker_services::mirror_control::local_status::samples(
+            &self.services.mirror_control,
+        ));
         samples.extend(vltava_broker_services::schedules::status::samples(&self.services.schedules));
         samples.extend(vltava_broker_services::mirror::samples(&self.services.mirrors));
         samples.extend(self.services.schema_registry.status.samples(&self.state));

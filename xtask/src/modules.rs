@@ -49,6 +49,7 @@ const LAYERS: &[&[&str]] = &[
     &["groups"],
     &["queues", "schedules", "schema_registry", "tiering", "transactions"],
     &["backup", "compaction"],
+    &["mirror_control"],
     &["services"],
     &["partition_growth"],
 ];

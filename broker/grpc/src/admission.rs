@@ -26,6 +26,7 @@ const ALWAYS_SERVED: &[&str] = &[
     "/grpc.health.",
     "/grpc.reflection.",
     "/vltava.v1.GroupPeer/",
+    "/vltava.v1.MirrorPeer/",
     "/vltava.v1.Replica/",
     "/vltava.v1.SchedulePeer/",
     "/vltava.v1.SchemaRegistryPeer/",

@@ -8,6 +8,7 @@ use vltava_access::ThrottledClient;
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, may};
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_services::mirror_control::local_status;
 use vltava_broker_services::queues::status;
 use vltava_broker_services::schedules;
 use vltava_broker_services::services::Services;
@@ -73,6 +74,7 @@ async fn describe(
         let may_describe = |resource: Resource<'_>| may(caller, Operation::Describe, &resource);
         broker.abandoned_groups.retain(|it| may_describe(Resource::Group(&it.group_id)));
         broker.delivery_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
+        broker.mirror_problems.retain(|it| local_status::is_visible(caller, it));
         broker.tiering_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
         broker.expiring_dead_letters.retain(|it| {
             may_describe(Resource::Group(&it.group_id)) && may_describe(Resource::Topic(&it.topic))
@@ -138,13 +140,13 @@ fn describe_local(services: &Services) -> BrokerCondition {
         retention_hold: state.clock.certain_ms().err().map(|hold| hold.to_string()),
         certificates: (state.options.certificates)().into_iter().map(certificate_expiry).collect(),
         filling_directories: disks::filling(state).into_iter().map(filling_directory).collect(),
-        abandoned_groups: services.groups.lags.load().abandoned(now_ms),
+        abandoned_groups: services.groups.lags.load().abandoned(now_ms, state.image().mirrors()),
         overdue_transactions: services.transactions.open.load().overdue(now_ms),
         throttled_clients: state.access().throttled_clients().into_iter().map(throttled_client).collect(),
         unwritten_dead_letters: status::unwritten_dead_letters(&services.queues),
         expiring_dead_letters: services.groups.open_dead_letters.load().expiring(state),
         delivery_problems: schedules::status::problems(&services.schedules),
-        mirror_problems: Vec::new(),
+        mirror_problems: local_status::all_problems(&services.mirror_control),
         tiering_problems: tiering::status::problems(state),
         remote_requests: tiering::status::requests(state),
         catalog_error: tiering::status::catalog_error(state).unwrap_or_default(),

@@ -32,6 +32,7 @@ pub mod listener;
 pub mod log;
 pub mod login;
 pub mod metadata;
+pub mod mirrors;
 pub mod offsets;
 pub mod plain;
 pub mod produce;

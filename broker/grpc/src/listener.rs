@@ -23,6 +23,8 @@ use vltava_proto::v1::diagnostics_server::DiagnosticsServer;
 use vltava_proto::v1::group_admin_server::GroupAdminServer;
 use vltava_proto::v1::group_peer_server::GroupPeerServer;
 use vltava_proto::v1::log_server::LogServer;
+use vltava_proto::v1::mirror_admin_server::MirrorAdminServer;
+use vltava_proto::v1::mirror_peer_server::MirrorPeerServer;
 use vltava_proto::v1::queue_server::QueueServer;
 use vltava_proto::v1::replica_server::ReplicaServer;
 use vltava_proto::v1::schedule_peer_server::SchedulePeerServer;
@@ -46,6 +48,7 @@ use crate::dead_letters::DeadLetterService;
 use crate::diagnostics::DiagnosticsService;
 use crate::groups::GroupService;
 use crate::log::{LogService, ReplicaService};
+use crate::mirrors::MirrorService;
 use crate::queue::QueueService;
 use crate::schedule::ScheduleService;
 use crate::schema_registry::SchemaRegistryService;
@@ -150,6 +153,12 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
     let condition = ConditionServer::new(ConditionService::new(services.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let mirror_admin = MirrorAdminServer::new(MirrorService(services.mirror_control.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let mirror_peer = MirrorPeerServer::new(MirrorService(services.mirror_control.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let store_admin = StoreAdminServer::new(StoreAdminService(state.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -178,6 +187,8 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .add_service(WithResponseGuards(backup))
         .add_service(admin)
         .add_service(store_admin)
+        .add_service(mirror_admin)
+        .add_service(mirror_peer)
         .add_service(access)
         .add_service(activity)
         .add_service(condition)

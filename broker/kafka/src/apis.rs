@@ -65,6 +65,7 @@ macro_rules! with_apis {
             DescribeShareGroupOffsets => share::offsets::describe,
             AlterShareGroupOffsets => share::offsets::alter,
             DeleteShareGroupOffsets => share::offsets::delete,
+            VltavaExport => mirror_export::handle,
         }
     };
 }

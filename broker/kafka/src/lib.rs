@@ -42,6 +42,7 @@ pub mod handled_errors;
 pub mod known_topics;
 pub mod login;
 pub mod metadata;
+pub mod mirror_export;
 pub mod offsets;
 pub mod produce;
 pub mod quorum;

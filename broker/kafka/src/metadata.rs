@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, admin, may, target};
+use vltava_broker_services::mirror_control::view::TopicFilter;
 use vltava_kafka::ApiKey;
 use vltava_kafka::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use vltava_kafka::messages::describe_topic_partitions_response::{
@@ -144,8 +145,12 @@ async fn create_missing(context: &Context, requested: &[MetadataRequestTopic]) -
             // The clients of a topic that was deleted by mistake would take its name at once.
             && !image.deleted_topics_named(name).any(|(_, deletion)| deletion.holds_name(state.clock.now_ms()))
     });
-    let topics: Vec<_> =
+    let mut topics: Vec<_> =
         missing.map(|name| NewTopic { name: name.to_owned(), ..NewTopic::default() }).collect();
+    if !topics.is_empty() {
+        let mirrors = TopicFilter::reserved(&image);
+        topics.retain(|topic| !mirrors.iter().any(|mirror| mirror.matches(&topic.name)));
+    }
     if topics.is_empty() {
         return forbidden;
     }

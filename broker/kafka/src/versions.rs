@@ -10,7 +10,7 @@ use vltava_model::{ClusterId, ErrorCode, Level, NodeId};
 use super::apis::with_apis;
 use super::context::{Context, PendingReply, Reply};
 use super::errors::NONE;
-use super::fields;
+use super::{fields, mirror_export};
 
 /// Kafka's features, at the levels of a new Kafka 4.4 cluster; unrelated to our feature levels. That of
 /// streams groups is absent, which means level 0.
@@ -92,7 +92,10 @@ pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersio
         features(image.level()).filter(|(_, min, _)| *min > 0 || context.version >= KNOWS_LEVEL_0);
     ApiVersionsResponse {
         error_code: NONE,
-        api_keys: apis(image.level()).map(advertised).collect(),
+        api_keys: apis(image.level())
+            .filter(|key| *key != ApiKey::VltavaExport || mirror_export::is_advertised_to(&context.caller))
+            .map(advertised)
+            .collect(),
         supported_features: supported
             .map(|(name, min, max)| SupportedFeatureKey {
                 name: (*name).to_owned(),
@@ -233,7 +236,8 @@ mod tests {
 79 ShareAcknowledge 1-2
 90 DescribeShareGroupOffsets 0-1
 91 AlterShareGroupOffsets 0-0
-92 DeleteShareGroupOffsets 0-0";
+92 DeleteShareGroupOffsets 0-0
+22000 VltavaExport 0-0";
         assert_eq!(all.join("\n"), expected);
     }
 

@@ -13,6 +13,7 @@
 //! | [`compaction`] | log compaction |
 //! | `backup` | exports for backups, and imports for restores |
 //! | [`mirror`] | copies mirrored partitions from their sources |
+//! | [`mirror_control`] | a mirror's topics, configs, groups, status and cutover |
 //! | [`schedules`] | scheduled delivery |
 //! | [`schema_registry`] | reads and writes the schema registry's topic |
 //! | [`tiering`] | uploads to tiered storage, and remote retention |
@@ -23,6 +24,7 @@ pub mod coordinators;
 pub mod groups;
 pub mod idempotent_append;
 pub mod mirror;
+pub mod mirror_control;
 pub mod partition_growth;
 pub mod queues;
 pub mod schedules;

@@ -6,6 +6,7 @@ use vltava_broker_core::state::BrokerState;
 
 use crate::groups::GroupCoordinators;
 use crate::mirror::Mirrors;
+use crate::mirror_control::MirrorControl;
 use crate::queues::Queues;
 use crate::schedules::Schedules;
 use crate::schema_registry::SchemaRegistry;
@@ -16,6 +17,7 @@ pub struct Services {
     pub state: Arc<BrokerState>,
     pub groups: Arc<GroupCoordinators>,
     pub mirrors: Arc<Mirrors>,
+    pub mirror_control: Arc<MirrorControl>,
     pub queues: Arc<Queues>,
     pub schedules: Arc<Schedules>,
     pub schema_registry: Arc<SchemaRegistry>,
@@ -30,6 +32,7 @@ impl Services {
         let queues = Arc::new(Queues::new(groups.clone()));
         let schedules = Arc::new(Schedules::new(state.clone()));
         let schema_registry = Arc::new(SchemaRegistry::new(state.clone()));
-        Self { state, groups, mirrors, queues, schedules, schema_registry, transactions }
+        let mirror_control = Arc::new(MirrorControl::new(groups.clone(), schedules.clone(), mirrors.clone()));
+        Self { state, mirror_control, groups, mirrors, queues, schedules, schema_registry, transactions }
     }
 }

@@ -8,14 +8,18 @@
 //! | `source_batches` | parses the source's batches and checks their limits |
 //! | `aborted` | finds the batches of aborted transactions |
 //! | `lag` | how long the oldest record that is not copied has waited |
+//! | [`configs`] | which topic configs are copied |
+//! | [`deferred`] | when the copied state of a queue or schedule may be stored |
 //! | `selection` | the patterns of topics and groups |
 //!
 //! The caller appends the batches in order, and makes a new [`Copier`] from the local log after any error.
 
 mod aborted;
 mod comparison;
+pub mod configs;
 mod conversion;
 mod copier;
+pub mod deferred;
 mod error;
 mod lag;
 mod selection;

@@ -56,7 +56,7 @@ pub async fn export(
     Ok(ExportGroupsResponse { groups: found })
 }
 
-fn describe(
+pub(crate) fn describe(
     groups: &Coordinator,
     image: &Image,
     id: &GroupId,

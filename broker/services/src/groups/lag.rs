@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use vltava_access::ThrottledClient;
 use vltava_broker_core::requests::backlog::{self, Backlog, Query};
 use vltava_coordinator::{Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Position};
+use vltava_metadata::MirrorsImage;
 use vltava_model::{Offset, TopicPartition};
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_proto::v1::{AbandonedGroup, GroupRates, LagReason};
@@ -244,9 +245,14 @@ impl Lags {
     }
 
     /// Groups without members that have old unread records, the one with the oldest record first.
-    pub fn abandoned(&self, now_ms: i64) -> Vec<AbandonedGroup> {
+    /// The consumers of a mirrored topic are expected to run at its source.
+    pub fn abandoned(&self, now_ms: i64, mirrors: &MirrorsImage) -> Vec<AbandonedGroup> {
         let mut groups: BTreeMap<&GroupId, AbandonedGroup> = BTreeMap::new();
-        for lag in self.all.iter().filter(|lag| lag.reader == Reader::NoMembers) {
+        for lag in self
+            .all
+            .iter()
+            .filter(|lag| lag.reader == Reader::NoMembers && !mirrors.is_read_only(lag.partition.topic))
+        {
             let group_lag = groups.entry(&lag.group).or_default();
             group_lag.lag += lag.records();
             group_lag.lag_ms = group_lag.lag_ms.max(lag.backlog.age_ms(lag.offset, now_ms).unwrap_or(0));
@@ -316,9 +322,9 @@ mod tests {
         assert!(!active.is_lag_time_unknown);
         let ageless = Lags { all: vec![lag(1, 10, None), lag(2, 9, None)], ..Lags::default() };
         assert!(ageless.active_groups(3_500)[0].is_lag_time_unknown);
-        assert_eq!(lags.abandoned(3_500), [], "it may only have restarted");
+        assert_eq!(lags.abandoned(3_500, &MirrorsImage::default()), [], "it may only have restarted");
         let group = AbandonedGroup { group_id: "g\"".into(), lag: 7, lag_ms: 600_000 };
-        assert_eq!(lags.abandoned(601_000), [group]);
+        assert_eq!(lags.abandoned(601_000, &MirrorsImage::default()), [group]);
         let samples = lags.samples(3_500);
         let figures = |at: usize| match &samples[at].value {
             MetricValue::Gauges { labels, values } => {

@@ -105,7 +105,8 @@ pub async fn acquire(
             return Ok(None);
         }
         let topic = state.topic_config(shared.partition().topic);
-        let lacks_producers = topic.cleanup.compact || topic.restore_source.is_some();
+        let lacks_producers =
+            topic.cleanup.compact || topic.restore_source.is_some() || topic.mirror.is_some();
         let redriven = RedrivenFilter { group: &queue.group, topic: &shared.topic_name(), lacks_producers };
         let config = queue.config.load_full();
         let expiry = Expiry::of(&config, &state.clock);

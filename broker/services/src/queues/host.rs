@@ -54,7 +54,9 @@ async fn follow_metadata(state: &BrokerState, queue: &Queue) -> Refusal {
     loop {
         published.borrow_and_update();
         match queue.check_leader(state) {
-            Ok(epoch) if epoch != queue.epoch() => queue.wake_host(),
+            Ok(epoch) if epoch != queue.epoch() || check_not_mirrored(state, queue).is_err() => {
+                queue.wake_host()
+            }
             Ok(_) => {}
             Err(why) => return why,
         }
@@ -78,6 +80,7 @@ async fn serve(queues: &Queues, queue: &Arc<Queue>) -> Result<(), Refusal> {
     };
     let mut sequence = 0;
     loop {
+        check_not_mirrored(&queues.state, queue)?;
         let epoch = queue.check_leader(&queues.state)?;
         if epoch != queue.epoch() {
             match reload(queues, queue, epoch, &loaded).await {
@@ -112,6 +115,15 @@ async fn serve(queues: &Queues, queue: &Arc<Queue>) -> Result<(), Refusal> {
     }
 }
 
+/// Until promotion, the jobs of a mirrored topic belong to the source's workers, and the mirror writes the queue's state.
+fn check_not_mirrored(state: &BrokerState, queue: &Queue) -> Result<(), Refusal> {
+    if state.image().mirrors().is_read_only(queue.handle.partition().topic) {
+        let message = "the topic is mirrored, and share groups get its records after promotion";
+        return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message));
+    }
+    Ok(())
+}
+
 /// Fails if the error is final for this queue.
 async fn wait_to_retry(queue: &Queue, refusal: Refusal) -> Result<(), Refusal> {
     let is_fenced = matches!(refusal.code, ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch);
@@ -127,6 +139,7 @@ async fn wait_to_retry(queue: &Queue, refusal: Refusal) -> Result<(), Refusal> {
 async fn load(queues: &Queues, queue: &Queue) -> Result<LoadedShareState, Refusal> {
     let state = &queues.state;
     queue.set_epoch(queue.check_leader(state)?);
+    check_not_mirrored(state, queue)?;
     let loaded =
         share_requests::load_state(&queues.groups, &queue.group, queue.handle.partition(), queue.epoch())
             .await?;

@@ -13,8 +13,9 @@ use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::shard::shared::Isolation;
 use vltava_broker_core::state::BrokerState;
 use vltava_commitlog::log::Log;
+use vltava_metadata::Image;
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{Backoff, ErrorCode, LeaderEpoch, Offset, Refusal};
+use vltava_model::{Backoff, ErrorCode, LeaderEpoch, Offset, Refusal, TopicId};
 use vltava_schedule::{
     IndexError, IndexFiles, LeaderLog, MergedRun, Schedule, ScheduleError, ScheduleLog, ScheduleState,
     StepBatches,
@@ -81,6 +82,11 @@ impl From<ScheduleError<LogError>> for Interruption {
     }
 }
 
+/// A mirror writes the progress of its topics until promotion. A stopped primary still finishes its open step.
+pub fn owns_progress(image: &Image, topic: TopicId) -> bool {
+    image.mirrors().topic(topic).is_none_or(|mirrored| !mirrored.state.is_read_only() || mirrored.is_demoted)
+}
+
 impl Leadership {
     /// Returns when this broker no longer leads in the epoch, or the topic has no `deliver.to`.
     pub async fn run(self) {
@@ -123,6 +129,7 @@ impl Leadership {
         let led = image.topic(partition.topic).and_then(|topic| topic.partition(partition.partition));
         led.is_some_and(|led| (led.leader, led.leader_epoch) == (Some(state.node_id), self.epoch))
             && state.topic_config(partition.topic).delivery.is_some()
+            && owns_progress(&image, partition.topic)
             && state.partition(partition).is_some_and(|now| Arc::ptr_eq(now.shared(), self.handle.shared()))
     }
 

@@ -18,6 +18,9 @@ pub fn resolve(state: &BrokerState, source: TopicId) -> Result<Target, String> {
     let (Some(source), Some(delivery)) = (image.topic(source), &config.delivery) else {
         return Err("the topic has no deliver.to any more".to_owned());
     };
+    if image.mirrors().is_read_only(source.id) {
+        return Err("the topic is stopped for a cutover: see `vltava mirror status`".to_owned());
+    }
     let name = &delivery.target;
     if author(state, delivery).is_none_or(|author| !may(&author, Operation::Write, &Resource::Topic(name))) {
         return Err(format!(

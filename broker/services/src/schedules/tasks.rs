@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use vltava_model::TopicPartition;
 
 use super::Schedules;
-use super::delivery::Leadership;
+use super::delivery::{Leadership, owns_progress};
 use crate::supervisor::partitions::{LedPartition, TopicSelection, led_partitions};
 use crate::supervisor::{self, Handover, Service};
 
@@ -30,7 +30,11 @@ impl Service for DeliveryService {
 
     fn duties(&mut self) -> BTreeMap<TopicPartition, LedPartition> {
         let state = &self.schedules.state;
-        led_partitions(state, self.topics.current(state).keys().copied())
+        let image = state.image();
+        led_partitions(
+            state,
+            self.topics.current(state).keys().copied().filter(|topic| owns_progress(&image, *topic)),
+        )
     }
 
     fn start(&mut self, led: &LedPartition) -> BoxFuture<'static, ()> {

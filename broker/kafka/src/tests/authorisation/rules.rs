@@ -277,6 +277,14 @@ fn group_rules() -> Vec<Rule> {
             [group(&[(Describe, WORKERS)])],
         ),
         rule(
+            0,
+            // The protobuf of a request for share group `idle`.
+            message!(vltava_export_request::VltavaExportRequest {
+                body: Bytes::from_static(b"\x12\x04idle")
+            }),
+            [group(&[(Describe, IDLE)])],
+        ),
+        rule(
             2,
             message!(delete_groups_request::DeleteGroupsRequest { groups_names: vec!["gone".to_owned()] }),
             [group(&[(Delete, Resource::Group("gone"))])],

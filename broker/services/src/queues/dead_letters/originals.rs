@@ -113,12 +113,15 @@ impl<'a> Originals<'a> {
         Ok(Some(if is_visible { TransactionState::Committed } else { TransactionState::Aborted }))
     }
 
-    /// The source topic, or the topic that was restored from its backup.
+    /// The source topic, or the topic that was restored from its backup or mirrored from it.
     fn topic_of(&self, source: &Source) -> Option<Arc<TopicImage>> {
         let image = self.state.image();
         let id = source.topic_id?;
         let topic = image.topic(id).or_else(|| {
             let topic = image.topic_named(&source.topic)?;
+            if image.mirrors().topic(topic.id).is_some_and(|it| it.other_ids().any(|other| other == id)) {
+                return Some(topic);
+            }
             let config = self.state.topic_config(topic.id);
             config.restore_source.as_ref()?.topic_ids.contains(&id).then_some(topic)
         });

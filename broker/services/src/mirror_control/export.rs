@@ -1,0 +1,88 @@
+//! What this cluster tells a mirror that copies from it, beyond what the Kafka protocol can express.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message;
+use vltava_broker_core::requests::{Caller, Operation, Resource, may};
+use vltava_coordinator::GroupId;
+use vltava_model::{ErrorCode, Refusal};
+use vltava_proto::v1::mirror_export_request::Subject;
+use vltava_proto::v1::{
+    CatalogGroup, MirrorDescription, MirrorExportRequest, MirrorExportResponse, MirrorRecord,
+    MirrorTopicStatus,
+};
+
+use super::MirrorControl;
+use crate::backup;
+use crate::groups::requests;
+
+/// Decoded, a request can be many times larger.
+const REQUEST_BYTES_MAX: usize = 64 << 10;
+
+/// Takes an encoded `MirrorExportRequest`, and returns an encoded `MirrorExportResponse`.
+pub async fn export(control: &MirrorControl, caller: &Caller, body: Bytes) -> Result<Bytes, Refusal> {
+    let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
+    if body.len() > REQUEST_BYTES_MAX {
+        return Err(invalid(format!("an export request can have at most {REQUEST_BYTES_MAX} bytes")));
+    }
+    let request = MirrorExportRequest::decode(body).map_err(|error| invalid(error.to_string()))?;
+    let mut response = MirrorExportResponse::default();
+    match request.subject {
+        Some(Subject::Catalog(request)) => {
+            response.catalog = backup::catalog::export(&control.schedules, caller, request).await?.catalog;
+        }
+        Some(Subject::ShareGroup(id)) => {
+            response.share_group = Some(share_group(control, caller, id.into()).await?)
+        }
+        None => response.mirrors = mirrored_topics(control, caller).await?,
+    }
+    Ok(response.encode_to_vec().into())
+}
+
+async fn share_group(control: &MirrorControl, caller: &Caller, id: GroupId) -> Result<CatalogGroup, Refusal> {
+    let state = control.state.clone();
+    let requester = caller.clone();
+    let group = id.clone();
+    requests::ask(&control.groups, caller, Operation::Describe, &id, move |turn| {
+        let image = state.image();
+        backup::groups::describe(turn.groups, &image, &group, |topic| {
+            image
+                .topic(topic)
+                .is_some_and(|it| may(&requester, Operation::Describe, &Resource::Topic(&it.name)))
+        })
+    })
+    .await
+}
+
+async fn mirrored_topics(
+    control: &MirrorControl,
+    caller: &Caller,
+) -> Result<Vec<MirrorDescription>, Refusal> {
+    let state = &control.state;
+    // The other cluster decides by this response which of the two is the primary.
+    if !state.read_index.catch_up().await {
+        return Err(Refusal::new(ErrorCode::NotController, "the broker has no contact with its controller"));
+    }
+    let image = state.image();
+    let mut by_origin: BTreeMap<&str, Vec<MirrorTopicStatus>> = BTreeMap::new();
+    for record in image.mirrors().topics() {
+        let Some(topic) = image.topic(record.id) else { continue };
+        if may(caller, Operation::Describe, &Resource::Topic(&topic.name)) {
+            let mirror = record.mirror.as_deref().and_then(|name| image.mirrors().get(name));
+            by_origin.entry(mirror.map_or("", |it| &*it.source_cluster_id)).or_default().push(
+                MirrorTopicStatus {
+                    name: topic.name.to_string(),
+                    record: Some(record.to_record()),
+                    ..MirrorTopicStatus::default()
+                },
+            );
+        }
+    }
+    let mirrors = by_origin.into_iter().map(|(origin, topics)| MirrorDescription {
+        settings: Some(MirrorRecord { source_cluster_id: origin.to_owned(), ..MirrorRecord::default() }),
+        topics,
+        ..MirrorDescription::default()
+    });
+    Ok(mirrors.collect())
+}

@@ -1,0 +1,178 @@
+//! The mirrored partitions that this broker leads, and the problems that it knows of.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use vltava_broker_core::requests::{Caller, Operation, Resource, may};
+use vltava_metadata::{Image, TopicImage};
+use vltava_model::{LeaderEpoch, MirrorState, TopicId, TopicPartition};
+use vltava_node::metrics::{MetricValue, Sample};
+use vltava_proto::v1::MirrorProblemKind as Kind;
+use vltava_proto::v1::{MirrorPartitionStatus, MirrorProblem};
+
+use super::MirrorControl;
+use super::view::{LocalTopic, MirrorView, id_bytes};
+
+const PROBLEMS_MAX: usize = 100;
+/// An election at the source is not a problem.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
+/// A cutover that has stopped a topic for longer was probably interrupted.
+const STOPPED_MAX_MS: i64 = 60_000;
+
+const KIND_LABELS: [(Kind, &str); 6] = [
+    (Kind::Stalled, "stalled"),
+    (Kind::Failed, "failed"),
+    (Kind::NotCopied, "not-copied"),
+    (Kind::MissedOffsets, "missed-offsets"),
+    (Kind::LateWrites, "late-writes"),
+    (Kind::Stopped, "stopped"),
+];
+
+/// The partitions of these topics that this broker leads in `image`.
+pub(super) fn partitions(
+    control: &MirrorControl,
+    image: &Image,
+    topics: &BTreeSet<TopicId>,
+) -> Vec<MirrorPartitionStatus> {
+    let mut statuses = Vec::new();
+    for topic in topics.iter().filter_map(|id| image.topic(*id)) {
+        for (index, led) in topic.partitions().filter(|(_, it)| it.leader == Some(control.state.node_id)) {
+            statuses.extend(partition_status(control, topic.topic_partition(index), led.leader_epoch));
+        }
+    }
+    statuses
+}
+
+fn partition_status(
+    control: &MirrorControl,
+    partition: TopicPartition,
+    epoch: LeaderEpoch,
+) -> Option<MirrorPartitionStatus> {
+    let handle = control.state.partition(partition)?;
+    let shared = handle.shared();
+    // Once the shard has this epoch, it accepts no append of an earlier mirror state.
+    let (_, epoch_start, _) = shared.check_leader(Some(epoch)).ok()?;
+    let end = shared.high_watermark();
+    let mut status = MirrorPartitionStatus {
+        topic_id: id_bytes(partition.topic),
+        partition: partition.partition.get(),
+        // A new leader's high watermark may be below its predecessor's.
+        end_offset: (end >= epoch_start).then_some(end.get()),
+        is_settled: shared.last_stable() == end && shared.log_end() == end,
+        ..MirrorPartitionStatus::default()
+    };
+    if let Some(progress) = control.mirrors.progress(partition) {
+        let current = progress.source.as_ref().filter(|_| progress.lag.is_some());
+        status.source_end_offset = current.map(|source| source.high_watermark.get());
+        status.source_stable_offset = current.map(|source| source.last_stable.get());
+        status.last_source_end_offset = progress.source.as_ref().map(|source| source.high_watermark.get());
+        status.last_contact_ms = progress.last_contact.map(|ago| ago.as_millis() as u64);
+        status.lag_ms = progress.lag_ms;
+        status.error = progress.error.unwrap_or_default();
+    }
+    Some(status)
+}
+
+/// For `cluster health`.
+pub fn all_problems(control: &MirrorControl) -> Vec<MirrorProblem> {
+    let image = control.state.image();
+    let views = image.mirrors().iter().map(|mirror| MirrorView::of(image.clone(), mirror.clone()));
+    views.flat_map(|view| problems(control, &view)).collect()
+}
+
+pub fn is_visible(caller: &Caller, problem: &MirrorProblem) -> bool {
+    (problem.topic.is_empty() || may(caller, Operation::Describe, &Resource::Topic(&problem.topic)))
+        && (problem.group_id.is_empty()
+            || may(caller, Operation::Describe, &Resource::Group(&problem.group_id)))
+}
+
+pub(super) fn problems(control: &MirrorControl, view: &MirrorView) -> Vec<MirrorProblem> {
+    let mut problems = {
+        let memory = control.memories.of(&view.mirror.name);
+        let contents = memory.contents();
+        [&contents.topic_problems[..], &contents.state_problems[..]].concat()
+    };
+    for topic in view.topics.values().filter(|topic| topic.record.state.is_read_only()) {
+        problems.extend(state_problem(view, topic, control.state.clock.now_ms()));
+        problems.extend(missed_offsets(view, topic));
+        if topic.record.state == MirrorState::Following {
+            problems.extend(fetch_problem(control, view, &topic.image));
+        }
+    }
+    problems.sort_by_key(|problem| problem.kind() == Kind::Warning);
+    problems.truncate(PROBLEMS_MAX);
+    problems
+}
+
+fn state_problem(view: &MirrorView, topic: &LocalTopic, now_ms: i64) -> Option<MirrorProblem> {
+    let record = &topic.record;
+    match record.state {
+        MirrorState::Failed => Some(view.problem(Kind::Failed, topic.name(), &record.reason)),
+        MirrorState::Paused => Some(view.problem(Kind::Warning, topic.name(), "the copy is paused")),
+        MirrorState::Stopped
+            if record.time_ms.is_none_or(|at| now_ms.saturating_sub(at) > STOPPED_MAX_MS) =>
+        {
+            Some(view.problem(Kind::Stopped, topic.name(), &record.reason))
+        }
+        MirrorState::Following | MirrorState::Stopped | MirrorState::Promoted => None,
+    }
+}
+
+fn missed_offsets(view: &MirrorView, topic: &LocalTopic) -> Option<MirrorProblem> {
+    let last = topic.record.missed.last()?;
+    let count: u64 = topic.record.missed.iter().map(|range| range.end.since(range.start)).sum();
+    let cause = format!(
+        "the source deleted {count} offsets before they were copied, most recently {} to {} of partition {}",
+        last.start,
+        last.end.get().saturating_sub(1),
+        last.partition
+    );
+    Some(view.problem(Kind::MissedOffsets, topic.name(), cause))
+}
+
+/// The most serious problem among the partitions that this broker leads.
+fn fetch_problem(control: &MirrorControl, view: &MirrorView, topic: &TopicImage) -> Option<MirrorProblem> {
+    let mut warning = None;
+    for (index, _) in topic.partitions().filter(|(_, it)| it.leader == Some(control.state.node_id)) {
+        let Some(progress) = control.mirrors.progress(topic.topic_partition(index)) else { continue };
+        let is_overdue = progress.last_contact.map(|ago| ago > STALLED_AFTER);
+        match progress.error {
+            // With a known lag the source responds, and the error is local, such as a full disk.
+            Some(error) if is_overdue != Some(false) || progress.lag.is_some() => {
+                return Some(view.problem(Kind::Stalled, &topic.name, error));
+            }
+            None if is_overdue == Some(true) && progress.lag.is_none() => {
+                return Some(view.problem(Kind::Stalled, &topic.name, "the source does not respond"));
+            }
+            _ if progress.may_lack_tombstones => {
+                warning = Some(
+                    "the lag exceeded delete.retention.ms, so tombstones may be missing: run `vltava mirror verify`",
+                );
+            }
+            _ if progress.is_uncompared => {
+                warning =
+                    warning.or(Some("the last record was not compared, because the source no longer has it"));
+            }
+            _ => {}
+        }
+    }
+    warning.map(|cause| view.problem(Kind::Warning, &topic.name, cause))
+}
+
+/// The samples for `/metrics`. Every broker reports the problems that are in the metadata.
+pub fn samples(control: &MirrorControl) -> Vec<Sample> {
+    let image = control.state.image();
+    let mut series = Vec::new();
+    for mirror in image.mirrors().iter() {
+        let problems = problems(control, &MirrorView::of(image.clone(), mirror.clone()));
+        for (kind, label) in KIND_LABELS {
+            let count = problems.iter().filter(|problem| problem.kind() == kind).count();
+            series.push((vec![mirror.name.to_string(), label.to_owned()], count as f64));
+        }
+    }
+    vec![Sample {
+        name: "vltava_mirror_problems",
+        help: "Problems of a mirror that this broker knows of, up to 100. `vltava mirror status` lists them.",
+        value: MetricValue::Gauges { labels: &["mirror", "kind"], values: series },
+    }]
+}

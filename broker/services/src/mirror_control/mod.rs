@@ -1,0 +1,57 @@
+//! Everything that a mirror does besides copying records, which [`mirror`](crate::mirror) does.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`settings`] | creates, alters, pauses, resumes and deletes mirrors |
+//! | [`describe`] | collects a mirror's status from all brokers |
+//! | [`promotion`] | `promote` and `failover` |
+//! | [`demotion`], [`resync`] | turn a primary's topics into a mirror's |
+//! | [`export`], `export_limits` | what a Vltava source tells its mirror, and how much of it a mirror accepts |
+//! | [`rounds`], [`peer_tasks`] | the periodic rounds, and the tasks that other brokers request |
+//! | `topic_sync` | copies topics, partitions and configs; finds writes after a promotion |
+//! | `state_sync` | copies the state of consumer groups, share groups and schedules |
+//! | [`local_status`] | this broker's partitions and problems |
+//! | `transitions`, `brokers`, `source` | requests to the controller, to all local brokers, and to the source |
+//! | [`view`] | a mirror and its topics in one metadata image |
+//! | `memory` | what a broker keeps between rounds |
+
+mod brokers;
+pub mod demotion;
+pub mod describe;
+pub mod export;
+mod export_limits;
+pub mod local_status;
+mod memory;
+pub mod peer_tasks;
+pub mod promotion;
+pub mod resync;
+pub mod rounds;
+pub mod settings;
+mod source;
+mod state_sync;
+mod topic_sync;
+mod transitions;
+pub mod view;
+
+use std::sync::Arc;
+
+use vltava_broker_core::state::BrokerState;
+
+use self::memory::Memories;
+use crate::groups::GroupCoordinators;
+use crate::mirror::Mirrors;
+use crate::schedules::Schedules;
+
+pub struct MirrorControl {
+    state: Arc<BrokerState>,
+    groups: Arc<GroupCoordinators>,
+    schedules: Arc<Schedules>,
+    mirrors: Arc<Mirrors>,
+    memories: Memories,
+}
+
+impl MirrorControl {
+    pub fn new(groups: Arc<GroupCoordinators>, schedules: Arc<Schedules>, mirrors: Arc<Mirrors>) -> Self {
+        Self { state: groups.state.clone(), groups, schedules, mirrors, memories: Memories::default() }
+    }
+}

@@ -1,0 +1,289 @@
+//! Makes topics follow the source again. A former primary's topic continues from its end if that is where its standby
+//! was promoted. Any other topic is deleted and copied again, because committed logs are never truncated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use vltava_broker_core::configs;
+use vltava_broker_core::requests::{Caller, Operation, Resource, admin, authorise};
+use vltava_metadata::{ConfigTarget, TopicImage};
+use vltava_model::configs::table::DELETE_PROTECTION;
+use vltava_model::{MirrorState, Refusal};
+use vltava_proto::v1::change_mirror_request::Change;
+use vltava_proto::v1::{
+    self, AlterConfigsRequest, ConfigResource, DeleteTopicsRequest, MirrorChange, MirrorProblemKind,
+    MirrorTask, MirrorTopicChange, MirrorTopicsRequest, MirroredTopicRecord,
+};
+
+use super::MirrorControl;
+use super::brokers::{self, Reports};
+use super::demotion::attachment;
+use super::source::{self, Lineage, source_error};
+use super::topic_sync::TopicSync;
+use super::transitions::{self, audit, topic_change, transition};
+use super::view::{MirrorView, TopicFilter, blocked, id_bytes, images, surplus};
+use crate::mirror;
+
+struct Candidate {
+    name: String,
+    /// `None` if the topic was deleted here.
+    local: Option<Arc<TopicImage>>,
+    /// The source's record of the cutover, if this cluster was the topic's primary.
+    cutover: Option<MirroredTopicRecord>,
+}
+
+struct Resync<'a> {
+    control: &'a MirrorControl,
+    caller: &'a Caller,
+    request: &'a MirrorTopicsRequest,
+    view: MirrorView,
+    change: MirrorChange,
+}
+
+pub async fn resync(
+    control: &MirrorControl,
+    caller: &Caller,
+    request: MirrorTopicsRequest,
+) -> Result<MirrorChange, Refusal> {
+    let view = MirrorView::for_request(&control.state, caller, Operation::Alter, &request.name).await?;
+    let mut resync = Resync { control, caller, request: &request, view, change: MirrorChange::default() };
+    let mut candidates = resync.find_candidates().await?;
+    resync.plan(&mut candidates).await;
+    if !request.dry_run {
+        resync.stop_primaries(&candidates).await?;
+        // Only now are the ends final.
+        resync.plan(&mut candidates).await;
+        resync.follow().await?;
+        Box::pin(resync.replace(&candidates)).await?;
+    }
+    let keeps_deleted =
+        configs::cluster(&resync.view.image, &control.state.options).deleted_topic_retention_ms > 0;
+    if !keeps_deleted && resync.change.topics.iter().any(|topic| topic.is_replaced) {
+        let warning = "deleted.topic.retention.ms is 0, so the replaced topics can't be undeleted";
+        resync.change.warnings.push(warning.to_owned());
+    }
+    audit(caller, "resync_mirror", &request, &resync.change);
+    Ok(resync.change)
+}
+
+impl Resync<'_> {
+    fn is_explicit(&self) -> bool {
+        !self.request.topics.is_empty()
+    }
+
+    async fn find_candidates(&mut self) -> Result<Vec<Candidate>, Refusal> {
+        let source = self.control.mirrors.cluster(&self.view.mirror)?;
+        let metadata = source.metadata(None).await.map_err(source_error)?;
+        let lineages = source::lineages(&source).await?.unwrap_or_default();
+        let filter = TopicFilter::of(&self.view.mirror)?;
+        let mut names: BTreeSet<String> =
+            self.request.topics.iter().map(|topic| topic.name.clone()).collect();
+        if names.is_empty() {
+            names.extend(self.view.topics.keys().map(ToString::to_string));
+            names.extend(lineages.keys().filter(|name| filter.matches(name)).cloned());
+        }
+        let mut candidates = Vec::new();
+        for name in names {
+            let is_selected = filter.matches(&name)
+                || self.view.mirror.deleted_topics.contains(&name)
+                || self.view.topics.contains_key(name.as_str());
+            match (self.candidate(&name, &lineages), metadata.topic(&name)) {
+                _ if !is_selected => self.block(&name, "the mirror's patterns do not select it"),
+                (Ok(None), _) => {}
+                (Ok(Some(candidate)), Ok(_)) => candidates.push(candidate),
+                // The local topic may be the last copy.
+                (Ok(Some(_)), Err(error)) => self.block(&name, &source_error(error).message),
+                (Err(reason), _) => self.block(&name, reason),
+            }
+        }
+        Ok(candidates)
+    }
+
+    fn block(&mut self, topic: &str, reason: &str) {
+        self.change.blockers.push(format!("topic {topic}: {reason}"));
+    }
+
+    /// `None` if the topic needs no resync.
+    fn candidate(
+        &self,
+        name: &str,
+        lineages: &BTreeMap<String, Lineage>,
+    ) -> Result<Option<Candidate>, &'static str> {
+        let local = self.view.image.topic_named(name);
+        let candidate = Candidate { name: name.to_owned(), local: local.cloned(), cutover: None };
+        let Some(local) = local else { return Ok(self.is_explicit().then_some(candidate)) };
+        let refuse = |reason| if self.is_explicit() { Err(reason) } else { Ok(None) };
+        let record = self.view.image.mirrors().topic(local.id);
+        if let Some(record) = record.filter(|record| record.state.is_read_only()) {
+            if !record.belongs_to(self.view.name()) {
+                return refuse("it belongs to another mirror");
+            }
+            if !record.is_demoted {
+                return Ok((record.state == MirrorState::Failed).then_some(candidate));
+            }
+        }
+        let copy =
+            lineages.get(name).map(|it| &it.record).filter(|it| it.source_topic_id == id_bytes(local.id));
+        // The later of two promotions names the primary. Their ends order them even if the clocks disagree.
+        let is_primary = record.is_some_and(|record| {
+            let total: u64 = record.ends.iter().map(|end| end.get()).sum();
+            record.state == MirrorState::Promoted
+                && (record.belongs_to(self.view.name())
+                    || copy.is_some_and(|copy| {
+                        record.source_topic_id.is_some_and(|id| id_bytes(id) == copy.topic_id)
+                    }))
+                && copy.is_none_or(|copy| {
+                    let copy_total = copy.ends.iter().copied().fold(0, u64::saturating_add);
+                    (total, record.time_ms) > (copy_total, copy.time_ms)
+                })
+        });
+        match copy {
+            _ if is_primary => {
+                refuse("it was promoted here, so resync it in the other cluster, or delete it first")
+            }
+            Some(copy) if copy.state() != v1::MirrorState::Promoted => {
+                refuse("the other cluster still mirrors it from here")
+            }
+            Some(copy) => Ok(Some(Candidate { cutover: Some(copy.clone()), ..candidate })),
+            None => Ok(self.is_explicit().then_some(candidate)),
+        }
+    }
+
+    /// Decides what happens to each topic, and drops those that are blocked.
+    async fn plan(&mut self, candidates: &mut Vec<Candidate>) {
+        let state = &self.control.state;
+        let image = state.image();
+        for local in candidates.iter_mut().filter_map(|it| it.local.as_mut()) {
+            // It may have got partitions before it was stopped.
+            if let Some(current) = image.topic(local.id) {
+                *local = current.clone();
+            }
+        }
+        let topics: Vec<_> = candidates.iter().filter_map(|it| it.local.clone()).collect();
+        let reports = brokers::read_settled(state, &self.request.name, &topics).await;
+        self.change.topics.clear();
+        candidates.retain(|candidate| {
+            let plan = self.plan_topic(candidate, &reports);
+            match &plan {
+                Ok(plan) => self.change.topics.push(plan.clone()),
+                Err(refusal) => self.block(&candidate.name, &refusal.message),
+            }
+            plan.is_ok()
+        });
+    }
+
+    fn plan_topic(&self, candidate: &Candidate, reports: &Reports) -> Result<MirrorTopicChange, Refusal> {
+        let mut plan = MirrorTopicChange { is_replaced: true, ..topic_change(&candidate.name, Vec::new()) };
+        let Some(local) = &candidate.local else { return Ok(plan) };
+        plan.ends = reports.ends(local)?;
+        if let Some(cutover) = &candidate.cutover {
+            if plan.ends == cutover.ends {
+                return Ok(topic_change(&candidate.name, reports.settled_ends(local)?));
+            }
+            plan.surplus = surplus(&plan.ends, &cutover.ends);
+        }
+        if !self.request.allow_deletion {
+            return Err(blocked("it differs from the source: replace it with `vltava mirror resync`"));
+        }
+        authorise(self.caller, Operation::Delete, &Resource::Topic(&candidate.name))?;
+        if self.is_protected(local) && !self.is_explicit() {
+            return Err(blocked("it has delete.protection: name it with --topic to replace it anyway"));
+        }
+        Ok(plan)
+    }
+
+    fn is_protected(&self, topic: &TopicImage) -> bool {
+        let target = ConfigTarget::Topic(topic.name.clone());
+        let value = self.view.image.configs().value(&target, DELETE_PROTECTION.name());
+        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    }
+
+    async fn stop_primaries(&mut self, candidates: &[Candidate]) -> Result<(), Refusal> {
+        let mut attachments = Vec::new();
+        for candidate in candidates {
+            if let (Some(local), Some(cutover)) = (&candidate.local, &candidate.cutover)
+                && !self.view.image.mirrors().is_read_only(local.id)
+            {
+                attachments.push(attachment(local, cutover));
+            }
+        }
+        self.view = transitions::apply(&self.control.state, &self.request.name, attachments).await?;
+        Ok(())
+    }
+
+    fn planned(&self, is_replaced: bool) -> BTreeSet<String> {
+        self.change
+            .topics
+            .iter()
+            .filter(|it| it.is_replaced == is_replaced)
+            .map(|it| it.name.clone())
+            .collect()
+    }
+
+    async fn follow(&self) -> Result<(), Refusal> {
+        let state = &self.control.state;
+        let names = self.planned(false);
+        let topics = self.view.filter(|topic| names.contains(topic.name()));
+        if topics.is_empty() {
+            return Ok(());
+        }
+        brokers::run(state, self.view.name(), MirrorTask::MarkOffsets, &images(&topics))
+            .await
+            .check_groups(state)?;
+        let changes = topics.iter().map(|topic| transition(topic, v1::MirrorState::Following)).collect();
+        transitions::apply(state, self.view.name(), changes).await.map(drop)
+    }
+
+    async fn replace(&mut self, candidates: &[Candidate]) -> Result<(), Refusal> {
+        let control = self.control;
+        let mut names = self.planned(true);
+        for candidate in candidates {
+            if let Some(local) = &candidate.local
+                && names.contains(&candidate.name)
+                && let Err(refusal) = self.delete(local).await
+            {
+                names.remove(&candidate.name);
+                self.change.topics.retain(|topic| topic.name != candidate.name);
+                self.block(&candidate.name, &refusal.message);
+            }
+        }
+        if names.is_empty() {
+            return Ok(());
+        }
+        // A deletion excludes the topic's name from its mirror.
+        let mut settings = MirrorView::find(&control.state, &self.request.name)?.mirror.to_record();
+        settings.deleted_topics.retain(|name| !names.contains(name));
+        mirror::change(&control.state, &self.request.name, Change::Put(settings)).await?;
+        let view = MirrorView::find(&control.state, &self.request.name)?;
+        let source = control.mirrors.cluster(&view.mirror)?;
+        let mut sync = TopicSync::begin(control, &view, &source).await?;
+        sync.copy(&Vec::from_iter(names)).await?;
+        for problem in sync.problems.iter().filter(|problem| problem.kind() != MirrorProblemKind::Warning) {
+            self.block(&problem.topic, &problem.cause);
+        }
+        Ok(())
+    }
+
+    async fn delete(&self, topic: &TopicImage) -> Result<(), Refusal> {
+        let state = &self.control.state;
+        if self.is_protected(topic) {
+            let request = AlterConfigsRequest {
+                target: Some(v1::ConfigTarget {
+                    resource: ConfigResource::Topic.into(),
+                    name: topic.name.to_string(),
+                }),
+                set: [(DELETE_PROTECTION.name().to_owned(), "false".to_owned())].into(),
+                ..AlterConfigsRequest::default()
+            };
+            admin::alter_configs(state, self.caller, request).await?;
+        }
+        let request =
+            DeleteTopicsRequest { topic_ids: vec![id_bytes(topic.id)], ..DeleteTopicsRequest::default() };
+        let response = admin::delete_topics(state, self.caller, request).await?;
+        response
+            .topics
+            .into_iter()
+            .find_map(|topic| topic.error)
+            .map_or(Ok(()), |error| Err(blocked(error.message)))
+    }
+}

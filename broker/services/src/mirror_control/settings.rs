@@ -1,0 +1,196 @@
+//! Creates, alters, pauses, resumes and deletes mirrors.
+
+use std::sync::Arc;
+
+use vltava_broker_core::configs::check_store;
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
+use vltava_metadata::Mirror;
+use vltava_mirror::Selection;
+use vltava_mirror::configs::check_overrides;
+use vltava_model::{ErrorCode, Level, MirrorState, Refusal};
+use vltava_proto::v1::change_mirror_request::Change;
+use vltava_proto::v1::{
+    DeleteMirrorRequest, MirrorChange, MirrorProblemKind, MirrorRecord, MirrorTask, MirrorTopicsRequest,
+    MirrorTransition, PutMirrorRequest,
+};
+
+use super::topic_sync::TopicSync;
+use super::transitions::{self, audit, topic_change, transition};
+use super::view::{MirrorView, blocked};
+use super::{MirrorControl, brokers};
+use crate::groups::topic::OFFSETS;
+use crate::mirror;
+
+/// The response lists the topics of the mirror. Its blockers name those that can't be copied.
+pub async fn put(
+    control: &MirrorControl,
+    caller: &Caller,
+    request: PutMirrorRequest,
+) -> Result<MirrorChange, Refusal> {
+    authorise(caller, Operation::Alter, &Resource::Cluster)?;
+    let state = &control.state;
+    let mirror = check(control, Mirror::from_record(&request.settings.unwrap_or_default())).await?;
+    let name = mirror.name.clone();
+    let view = if request.dry_run {
+        MirrorView::of(state.image(), Arc::new(mirror))
+    } else {
+        OFFSETS.ensure(state).await?;
+        mirror::change(state, &name, Change::Put(mirror.to_record())).await?;
+        let change = format!("copies topics {:?} and groups {:?}", mirror.topics, mirror.groups);
+        caller.log_change("put_mirror", &format!("mirror {name}"), &change);
+        MirrorView::find(state, &name)?
+    };
+    let mut change = MirrorChange::default();
+    if let Err(refusal) = copy_topics(control, &view, request.dry_run, &mut change).await {
+        change.blockers.push(refusal.message);
+    }
+    if !request.dry_run {
+        // Clients that start next find the topics at every broker that responds.
+        brokers::run(state, &name, MirrorTask::ReadPartitions, &[]).await;
+    }
+    Ok(change)
+}
+
+/// Validates the settings, and fills in the source's cluster id.
+async fn check(control: &MirrorControl, mut mirror: Mirror) -> Result<Mirror, Refusal> {
+    let state = &control.state;
+    if mirror.topics.is_empty() {
+        return Err(Refusal::new(ErrorCode::InvalidRequest, "a mirror needs at least one topic pattern"));
+    }
+    let topics = Selection::new(&mirror.topics, &mirror.exclude_topics)?;
+    Selection::new(&mirror.groups, &mirror.exclude_groups)?;
+    mirror.deleted_topics.retain(|name| topics.matches_topic(name));
+    check_overrides(&mirror.configs)?;
+    check_store(&state.options, &mirror.configs.clone().into_iter().collect())?;
+    state.read_index.catch_up_once().await;
+    let image = state.image();
+    if image.level() < Level::MIRRORS {
+        return Err(blocked(format!(
+            "mirroring needs feature level {}: run `vltava upgrade finalize`",
+            Level::MIRRORS
+        )));
+    }
+    let broker_count = image.brokers().count();
+    if mirror.replication_factor as usize > broker_count {
+        let message =
+            format!("the replication factor exceeds the number of brokers, which is {broker_count}");
+        return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
+    }
+    // An existing mirror can be altered while its source is down.
+    if mirror.version > 0 && image.mirrors().get(&mirror.name).is_some_and(|old| old.source == mirror.source)
+    {
+        return Ok(mirror);
+    }
+    let id = brokers::check_source(state, &mirror.source).await?;
+    let file = format!("{}.properties", mirror.source);
+    if id == state.cluster_id().to_string() {
+        return Err(blocked(format!("{file} leads to this cluster itself: correct its bootstrap.servers")));
+    }
+    if !mirror.source_cluster_id.is_empty() && *mirror.source_cluster_id != id {
+        let expected = &mirror.source_cluster_id;
+        return Err(blocked(format!(
+            "{file} leads to cluster {id:?}, not {expected:?}: correct its bootstrap.servers"
+        )));
+    }
+    Ok(Mirror { source_cluster_id: id.into(), ..mirror })
+}
+
+async fn copy_topics(
+    control: &MirrorControl,
+    view: &MirrorView,
+    is_dry_run: bool,
+    change: &mut MirrorChange,
+) -> Result<(), Refusal> {
+    let source =
+        control.mirrors.source(&view.mirror.source)?.expecting_cluster_id(&view.mirror.source_cluster_id);
+    let mut sync = TopicSync::begin(control, view, &source).await?;
+    sync.is_dry_run = is_dry_run;
+    sync.copy_all().await?;
+    let mut names = sync.new_topics;
+    names.extend(view.topics.keys().map(ToString::to_string));
+    names.sort();
+    names.dedup();
+    change.topics = names.iter().map(|name| topic_change(name, Vec::new())).collect();
+    for problem in sync.problems {
+        let text = format!("topic {}: {}", problem.topic, problem.cause);
+        match problem.kind() {
+            MirrorProblemKind::Warning => change.warnings.push(text),
+            _ => change.blockers.push(text),
+        }
+    }
+    Ok(())
+}
+
+pub async fn delete(
+    control: &MirrorControl,
+    caller: &Caller,
+    request: DeleteMirrorRequest,
+) -> Result<MirrorChange, Refusal> {
+    authorise(caller, Operation::Alter, &Resource::Cluster)?;
+    mirror::change(&control.state, &request.name, Change::Delete(true)).await?;
+    caller.log_change("delete_mirror", &format!("mirror {}", request.name), "deleted");
+    Ok(MirrorChange::default())
+}
+
+pub async fn pause(
+    control: &MirrorControl,
+    caller: &Caller,
+    request: MirrorTopicsRequest,
+) -> Result<MirrorChange, Refusal> {
+    let change = set_state(control, caller, &request, MirrorState::Paused).await?;
+    audit(caller, "pause_mirror", &request, &change);
+    Ok(change)
+}
+
+pub async fn resume(
+    control: &MirrorControl,
+    caller: &Caller,
+    request: MirrorTopicsRequest,
+) -> Result<MirrorChange, Refusal> {
+    let change = set_state(control, caller, &request, MirrorState::Following).await?;
+    audit(caller, "resume_mirror", &request, &change);
+    Ok(change)
+}
+
+async fn set_state(
+    control: &MirrorControl,
+    caller: &Caller,
+    request: &MirrorTopicsRequest,
+    target: MirrorState,
+) -> Result<MirrorChange, Refusal> {
+    let state = &control.state;
+    let mut view = MirrorView::for_request(state, caller, Operation::Alter, &request.name).await?;
+    let is_pause = target == MirrorState::Paused;
+    if request.topics.is_empty() && !request.dry_run {
+        // First, so that a topic that is created meanwhile gets the new state too.
+        let record = MirrorRecord { paused: is_pause, ..view.mirror.to_record() };
+        mirror::change(state, &request.name, Change::Put(record)).await?;
+        view = MirrorView::find(state, &request.name)?;
+    }
+    let mut change = MirrorChange::default();
+    let mut changes = Vec::new();
+    for topic in view.requested(&request.topics)? {
+        let name = topic.name();
+        let current = topic.record.state;
+        if topic.record.is_demoted {
+            change.blockers.push(format!(
+                "topic {name} was stopped as a primary: repeat `vltava mirror reverse` or `resync`, or reopen it with \
+                 `vltava mirror failover`"
+            ));
+        } else if current == MirrorState::Promoted || (is_pause && current == MirrorState::Failed) {
+            if !request.topics.is_empty() {
+                change.blockers.push(format!("topic {name} is {current}"));
+            }
+        } else {
+            changes.push(MirrorTransition { clear_missed: !is_pause, ..transition(&topic, target.into()) });
+            change.topics.push(topic_change(name, Vec::new()));
+        }
+    }
+    if !request.dry_run {
+        transitions::apply(state, &request.name, changes).await?;
+        // Nothing is copied once `pause` has returned.
+        let reports = brokers::run(state, &request.name, MirrorTask::ReadPartitions, &[]).await;
+        change.warnings.extend(reports.errors.into_iter().map(|error| error.message));
+    }
+    Ok(change)
+}

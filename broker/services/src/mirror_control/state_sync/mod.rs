@@ -1,0 +1,186 @@
+//! One round of copying progress: the groups that this broker coordinates, and the schedules that it leads.
+//!
+//! Each kind of state is read before the log ends that it is compared with. So these ends include every record that
+//! the state refers to, and every result of the work that it calls done.
+
+mod consumer_groups;
+mod schedules;
+mod share_groups;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vltava_broker_core::state::BrokerState;
+use vltava_kafka_client::{Cluster, Group, GroupKind, OffsetKind, TopicPartition as SourcePartition};
+use vltava_mirror::Selection;
+use vltava_model::{ErrorClass, ErrorCode, Offset, Refusal, TopicId};
+use vltava_proto::v1::{MirrorGroupState, MirrorGroupStatus, MirrorProblem, MirrorProblemKind, MirrorTask};
+
+use super::memory::Memory;
+use super::source::{SourceEnds, source_error, source_partition};
+use super::view::{LocalTopic, MirrorView, TopicFilter, blocked, images, names};
+use super::{MirrorControl, brokers};
+use crate::groups::topic::OFFSETS;
+
+/// How many groups are read or stored at once. Each read may need its own connection.
+const CONCURRENT_REQUESTS: usize = 8;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RoundKind {
+    Periodic,
+    /// The last one before a promotion: whatever is not stored is a problem.
+    Final,
+}
+
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub groups: Vec<MirrorGroupStatus>,
+    pub problems: Vec<MirrorProblem>,
+}
+
+struct Round<'a> {
+    control: &'a MirrorControl,
+    view: &'a MirrorView,
+    memory: &'a Memory,
+    kind: RoundKind,
+    source: Cluster,
+    filter: TopicFilter,
+    /// The topics whose state is copied, by name.
+    topics: BTreeMap<String, LocalTopic>,
+}
+
+/// The high watermarks of both clusters.
+struct LogEnds {
+    source: SourceEnds,
+    local: BTreeMap<SourcePartition, Offset>,
+}
+
+/// The caller holds the mirror's `state_turn`, and took `view` after acquiring it.
+pub(super) async fn run(
+    control: &MirrorControl,
+    view: &MirrorView,
+    topics: Vec<LocalTopic>,
+    kind: RoundKind,
+) -> Result<Outcome, Refusal> {
+    let source = control.mirrors.cluster(&view.mirror)?;
+    let metadata = source.metadata(Some(&names(&topics))).await.map_err(source_error)?;
+    let memory = control.memories.of(&view.mirror.name);
+    let filter = TopicFilter::of(&view.mirror)?;
+    let mut round = Round { control, view, memory: &memory, kind, source, filter, topics: BTreeMap::new() };
+    for topic in topics {
+        if metadata.topic(topic.name()).is_ok_and(|source| topic.has_source(source)) {
+            round.topics.insert(topic.name().to_owned(), topic);
+        } else if kind == RoundKind::Final {
+            return Err(blocked(format!("topic {} is not available at the source", topic.name())));
+        }
+    }
+    let mut outcome = Outcome::default();
+    schedules::copy(&round, &mut outcome).await;
+    if view.mirror.groups.is_empty() {
+        return Ok(outcome);
+    }
+    let selection = Selection::new(&view.mirror.groups, &view.mirror.exclude_groups)?;
+    let mut groups = round.source.list_groups(&metadata).await.map_err(source_error)?;
+    let node = Some(control.state.node_id);
+    groups
+        .retain(|group| OFFSETS.coordinator(&view.image, &group.id) == node && selection.matches(&group.id));
+    if kind == RoundKind::Periodic {
+        let ids: BTreeSet<&String> = groups.iter().map(|group| &group.id).collect();
+        let mut contents = memory.contents();
+        contents.last_commits.retain(|id, _| ids.contains(id));
+        contents.share_groups.retain(|id, _| ids.contains(id));
+    }
+    let (shares, consumers): (Vec<_>, Vec<_>) =
+        groups.into_iter().partition(|it| it.kind == GroupKind::Share);
+    consumer_groups::copy(&round, &consumers, &mut outcome).await?;
+    share_groups::copy(&round, &shares, &mut outcome).await?;
+    Ok(outcome)
+}
+
+impl Round<'_> {
+    /// Whether the mirror copies this topic, or is going to.
+    fn awaits(&self, topic: &str) -> bool {
+        match self.view.topics.get(topic) {
+            Some(local) => local.record.state.is_read_only(),
+            None => self.filter.matches(topic),
+        }
+    }
+
+    async fn read_ends(&self, mut topics: BTreeSet<String>) -> Result<LogEnds, Refusal> {
+        topics.retain(|name| self.awaits(name));
+        let local_topics = images(&self.view.filter(|topic| topics.contains(topic.name())));
+        let source =
+            SourceEnds::read(&self.source, &Vec::from_iter(topics), OffsetKind::HighWatermark).await?;
+        let state = &self.control.state;
+        let reports = brokers::run(state, self.view.name(), MirrorTask::ReadPartitions, &local_topics).await;
+        let mut local = BTreeMap::new();
+        for (partition, status) in reports.partitions {
+            if let Some((topic, end)) = self.view.image.topic(partition.topic).zip(status.end_offset) {
+                local.insert(source_partition(&topic.name, status.partition), Offset::new(end));
+            }
+        }
+        Ok(LogEnds { source, local })
+    }
+
+    /// The ends that the local logs must reach before a state that involves these topics is stored. `None` while one
+    /// of them is unknown, or its topic does not exist here yet.
+    fn required_ends(
+        &self,
+        topics: &BTreeSet<String>,
+        ends: &LogEnds,
+    ) -> Option<Vec<(SourcePartition, Offset)>> {
+        let mut required = Vec::new();
+        for name in topics.iter().filter(|name| self.awaits(name) && !ends.source.is_absent(name)) {
+            let source_ends = ends.source.of(self.view.topics.get(name.as_str())?).ok()?;
+            required.extend(
+                (0..).zip(source_ends).map(|(index, end)| (source_partition(name, index), Offset::new(end))),
+            );
+        }
+        Some(required)
+    }
+
+    /// Records a group's result. An error that the next round may not have is a problem only in the final one.
+    fn report(&self, outcome: &mut Outcome, group: &Group, result: Result<Verdict, Refusal>) {
+        let verdict = result.unwrap_or_else(|refusal| {
+            if self.kind == RoundKind::Final || refusal.code.class() == ErrorClass::GiveUp {
+                let problem = self.view.problem(MirrorProblemKind::NotCopied, "", &refusal.message);
+                outcome.problems.push(MirrorProblem { group_id: group.id.clone(), ..problem });
+            }
+            Verdict::new(MirrorGroupState::Unspecified, refusal.message)
+        });
+        outcome.groups.push(MirrorGroupStatus {
+            group_id: group.id.clone(),
+            state: verdict.state.into(),
+            reason: verdict.reason,
+            has_source_members: group.has_members,
+        });
+    }
+}
+
+/// Whether a group can move.
+struct Verdict {
+    state: MirrorGroupState,
+    reason: String,
+}
+
+impl Verdict {
+    fn new(state: MirrorGroupState, reason: impl Into<String>) -> Self {
+        Self { state, reason: reason.into() }
+    }
+}
+
+/// Keeps whether the error is retriable, for [`Round::report`].
+fn group_error(error: vltava_kafka_client::Error) -> Refusal {
+    match error.is_retriable() {
+        true => Refusal { code: ErrorCode::CoordinatorNotAvailable, ..source_error(error) },
+        false => source_error(error),
+    }
+}
+
+/// Called in the coordinator's turn, so that a slow round writes nothing after a cutover.
+fn check_current(state: &BrokerState, topics: &BTreeMap<TopicId, LocalTopic>) -> Result<(), Refusal> {
+    let image = state.image();
+    if topics.values().all(|topic| topic.is_current(&image)) {
+        return Ok(());
+    }
+    Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, "the state of its topics has just changed"))
+}

@@ -1,0 +1,281 @@
+//! Copies the source's topics, partitions and configs, and finds writes at the source after a promotion.
+
+use std::collections::BTreeMap;
+
+use vltava_broker_core::requests::{Caller, admin};
+use vltava_kafka_client::{Cluster, Configs, Metadata, OffsetKind, Topic};
+use vltava_metadata::ConfigTarget;
+use vltava_mirror::configs::{CopiedConfigs, copied_configs};
+use vltava_model::configs::RestoreSource;
+use vltava_model::configs::table::{DELIVER_SET_BY, DELIVER_TO, RESTORE_IN_PROGRESS, RESTORE_SOURCE};
+use vltava_model::{MirrorState, Refusal};
+use vltava_proto::v1::change_mirror_request::Change;
+use vltava_proto::v1::{
+    self, AlterConfigsRequest, ConfigResource, MirrorProblem, MirrorProblemKind as Kind, NewMirroredTopic,
+    NewMirroredTopics, NewTopic,
+};
+
+use super::MirrorControl;
+use super::source::{self, Lineage, SourceEnds, source_error};
+use super::view::{LocalTopic, MirrorView, TopicFilter, blocked, id_bytes, names, surplus};
+use crate::mirror;
+
+/// Bounds the memory of configs.
+const TOPICS_PER_STEP: usize = 200;
+/// In one request to the controller, unless one topic has more.
+const PARTITIONS_PER_REQUEST: u32 = 500;
+
+pub(super) struct TopicSync<'a> {
+    control: &'a MirrorControl,
+    view: &'a MirrorView,
+    source: &'a Cluster,
+    filter: TopicFilter,
+    metadata: Metadata,
+    /// `None` if the source can't export its state.
+    lineages: Option<BTreeMap<String, Lineage>>,
+    pub is_dry_run: bool,
+    pub new_topics: Vec<String>,
+    pub problems: Vec<MirrorProblem>,
+}
+
+impl<'a> TopicSync<'a> {
+    pub async fn begin(
+        control: &'a MirrorControl,
+        view: &'a MirrorView,
+        source: &'a Cluster,
+    ) -> Result<Self, Refusal> {
+        let metadata = source.metadata(None).await.map_err(source_error)?;
+        // After the metadata, so that no listed topic lacks its lineage.
+        let lineages = source::lineages(source).await?;
+        Ok(Self {
+            control,
+            view,
+            source,
+            filter: TopicFilter::of(&view.mirror)?,
+            metadata,
+            lineages,
+            is_dry_run: false,
+            new_topics: Vec::new(),
+            problems: Vec::new(),
+        })
+    }
+
+    /// Creates the selected topics and updates those that follow.
+    pub async fn copy_all(&mut self) -> Result<(), Refusal> {
+        let is_wanted = |name: &&String| match self.view.topics.get(name.as_str()) {
+            Some(topic) => topic.record.state == MirrorState::Following,
+            None => {
+                !self.view.mirror.is_paused && self.filter.matches(name) && !self.follows_this_cluster(name)
+            }
+        };
+        let names: Vec<String> = self.metadata.topics.keys().filter(is_wanted).cloned().collect();
+        self.copy(&names).await
+    }
+
+    pub async fn copy(&mut self, names: &[String]) -> Result<(), Refusal> {
+        for names in names.chunks(TOPICS_PER_STEP) {
+            let mut requests = Vec::new();
+            let mut partitions = 0;
+            for (name, configs) in self.source.topic_configs(names).await.map_err(source_error)? {
+                let request = match configs {
+                    Ok(configs) => self.copy_one(&name, &configs).await,
+                    Err(error) => Err(source_error(error)),
+                };
+                match request {
+                    Ok(Some(request)) => {
+                        let count = request.topic.as_ref().map_or(0, |topic| topic.partition_count);
+                        if partitions + count > PARTITIONS_PER_REQUEST {
+                            self.create(std::mem::take(&mut requests)).await?;
+                            partitions = 0;
+                        }
+                        partitions += count;
+                        requests.push(request);
+                    }
+                    Ok(None) => {}
+                    Err(refusal) => self.report(Kind::NotCopied, &name, refusal.message),
+                }
+            }
+            self.create(requests).await?;
+        }
+        Ok(())
+    }
+
+    fn report(&mut self, kind: Kind, topic: &str, cause: String) {
+        self.problems.push(self.view.problem(kind, topic, cause));
+    }
+
+    fn lineage(&self, name: &str) -> Option<&Lineage> {
+        self.lineages.as_ref()?.get(name)
+    }
+
+    /// Mirrors in both directions must not copy a topic back to its origin.
+    fn follows_this_cluster(&self, name: &str) -> bool {
+        self.lineage(name).is_some_and(|lineage| {
+            lineage.record.state() != v1::MirrorState::Promoted
+                && *lineage.origin_cluster_id == self.control.state.cluster_id().to_string()
+        })
+    }
+
+    /// Updates a topic's configs. Returns a request if the topic or some of its partitions are missing.
+    async fn copy_one(&mut self, name: &str, configs: &Configs) -> Result<Option<NewMirroredTopic>, Refusal> {
+        let source = self.metadata.topic(name).map_err(source_error)?.clone();
+        let view = self.view;
+        let local = view.topics.get(name);
+        match local {
+            // Its fetcher fails the topic.
+            Some(local) if !local.has_source(&source) => return Ok(None),
+            None if view.image.topic_named(name).is_some() => {
+                return Err(blocked(
+                    "a topic of this name exists here: exclude it, or replace it with `vltava mirror resync`",
+                ));
+            }
+            _ => {}
+        }
+        let copy = self.convert_configs(name, configs)?;
+        if let Some(local) = local {
+            if let Err(refusal) = self.update_configs(local, &copy).await {
+                self.report(Kind::NotCopied, name, refusal.message);
+            }
+            if local.image.partition_count() as usize >= source.partitions.len() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(self.new_topic(name, &source, configs, copy)))
+    }
+
+    fn convert_configs(&mut self, name: &str, configs: &Configs) -> Result<CopiedConfigs, Refusal> {
+        if configs.get(RESTORE_IN_PROGRESS.name()).is_some_and(|config| config.value == "true") {
+            return Err(blocked("its restore at the source has not finished"));
+        }
+        let copy =
+            copied_configs(|name| configs.get(name).map(|it| it.value.as_str()), &self.view.mirror.configs);
+        for refused in &copy.refused {
+            let cause =
+                format!("{}; set {} with `vltava mirror alter --config`", refused.reason, refused.name);
+            if refused.is_blocker {
+                return Err(blocked(cause));
+            }
+            self.report(Kind::Warning, name, cause);
+        }
+        if let Some(target) = copy.values.get(DELIVER_TO.name()) {
+            if self.lineages.is_none() {
+                return Err(blocked("a scheduled topic needs Vltava 0.4.0 or later at the source"));
+            }
+            // Otherwise the source's users could have records written to any topic of this cluster.
+            let will_be_mirrored =
+                self.filter.matches(target) && self.view.image.topic_named(target).is_none();
+            if !will_be_mirrored && !self.view.topics.contains_key(target.as_str()) {
+                return Err(blocked(
+                    "its deliver.to topic is not part of the mirror: include both or neither",
+                ));
+            }
+        }
+        Ok(copy)
+    }
+
+    fn new_topic(
+        &self,
+        name: &str,
+        source: &Topic,
+        configs: &Configs,
+        copy: CopiedConfigs,
+    ) -> NewMirroredTopic {
+        let mut former_topic_ids = Vec::new();
+        if let Some(Lineage { record, .. }) = self.lineage(name) {
+            former_topic_ids.push(record.source_topic_id.clone());
+            former_topic_ids.extend_from_slice(&record.former_topic_ids);
+            former_topic_ids.retain(|id| !id.is_empty());
+        }
+        if let Some(restore) =
+            configs.get(RESTORE_SOURCE.name()).and_then(|it| RestoreSource::parse(&it.value))
+        {
+            former_topic_ids.extend(restore.topic_ids.iter().copied().map(id_bytes));
+        }
+        let topic = NewTopic {
+            name: name.to_owned(),
+            partition_count: source.partitions.len() as u32,
+            replication_factor: self.view.mirror.replication_factor,
+            configs: copy.values.into_iter().collect(),
+            assignments: Vec::new(),
+        };
+        let source_topic_id = source.id.map(id_bytes).unwrap_or_default();
+        NewMirroredTopic { topic: Some(topic), source_topic_id, former_topic_ids }
+    }
+
+    async fn update_configs(&self, topic: &LocalTopic, copy: &CopiedConfigs) -> Result<(), Refusal> {
+        let state = &self.control.state;
+        let image = state.image();
+        let target = ConfigTarget::Topic(topic.image.name.clone());
+        let mut set = copy.values.clone();
+        // Only the controller changes the author of an existing topic's deliver.to.
+        set.remove(DELIVER_SET_BY.name());
+        set.retain(|name, value| image.configs().value(&target, name) != Some(value.as_str()));
+        let mut clear = copy.unset.clone();
+        clear.retain(|name| image.configs().value(&target, name).is_some());
+        if (set.is_empty() && clear.is_empty()) || !topic.is_current(&image) {
+            return Ok(());
+        }
+        let request = AlterConfigsRequest {
+            target: Some(v1::ConfigTarget {
+                resource: ConfigResource::Topic.into(),
+                name: topic.name().to_owned(),
+            }),
+            set: set.into_iter().collect(),
+            clear,
+            validate_only: self.is_dry_run,
+        };
+        admin::alter_configs(state, &Caller::node(), request).await.map(drop)
+    }
+
+    async fn create(&mut self, topics: Vec<NewMirroredTopic>) -> Result<(), Refusal> {
+        if self.is_dry_run || topics.is_empty() {
+            self.new_topics.extend(topics.into_iter().filter_map(|it| it.topic).map(|topic| topic.name));
+            return Ok(());
+        }
+        let change = Change::CreateTopics(NewMirroredTopics { topics });
+        for topic in mirror::change(&self.control.state, self.view.name(), change).await?.topics {
+            match topic.error {
+                Some(error) => self.report(Kind::NotCopied, &topic.name, error.message),
+                None => self.new_topics.push(topic.name),
+            }
+        }
+        Ok(())
+    }
+
+    /// Kafka is not fenced, so a forgotten producer keeps writing where nobody reads.
+    pub async fn find_late_writes(&mut self) -> Result<(), Refusal> {
+        let promoted = self.view.filter(|topic| {
+            topic.record.state == MirrorState::Promoted
+                && self.metadata.topics.contains_key(topic.name())
+                && !self.follows_this_cluster(topic.name())
+        });
+        if promoted.is_empty() {
+            return Ok(());
+        }
+        let source_ends = SourceEnds::read(self.source, &names(&promoted), OffsetKind::HighWatermark).await?;
+        for topic in &promoted {
+            match source_ends.of(topic).map(|ends| late_writes(topic, &ends)) {
+                Ok(Some(cause)) => self.report(Kind::LateWrites, topic.name(), cause),
+                Ok(None) => {}
+                Err(refusal) => self.report(Kind::Warning, topic.name(), refusal.message),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn late_writes(topic: &LocalTopic, source_ends: &[u64]) -> Option<String> {
+    let recorded: Vec<u64> = topic.record.ends.iter().map(|end| end.get()).collect();
+    let ranges = surplus(source_ends, &recorded);
+    let first = ranges.first()?;
+    let others = match ranges.len() - 1 {
+        0 => String::new(),
+        count => format!(" (more partitions: {count})"),
+    };
+    Some(format!(
+        "the source has offsets {} to {} of partition {}{others}, which were not copied before the cutover",
+        first.start,
+        first.end - 1,
+        first.partition
+    ))
+}
