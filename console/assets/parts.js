@@ -22,6 +22,7 @@ export const moving = (replicas) => (replicas ? h("a", { class: "quiet", href: l
 const LEVELS = {
   active: "good", Stable: "good", leader: "good", fenced: "bad", Dead: "bad", stopping: "warn", PreparingRebalance: "warn",
   CompletingRebalance: "warn", Assigning: "warn", Reconciling: "warn", PrepareCommit: "warn", PrepareAbort: "warn",
+  following: "good", paused: "warn", stopped: "warn", failed: "bad",
 };
 /** A state with its colour. @param {string} text */
 export const state = (text) => h("span", { class: `state ${LEVELS[text] ?? "plain"}` }, text);

@@ -280,6 +280,13 @@ interface MoveRow {
 }
 interface MovesAbout { left_bytes: number; held_up: number }
 
+interface MirroredTopicRow {
+  mirror: string; name: string; state: string; reason: string;
+  lag: number | null; lag_ms: number | null; last_contact_ms: number | null;
+}
+interface MirroredGroupRow { mirror: string; name: string; state: string; reason: string; can_move: boolean }
+interface MirrorsAbout { problems: string[]; warnings: string[] }
+
 interface ControllerRow { id: number; role: string; directory: string; log_end_offset: number | null; lag: number | null; address: string; silence: string | null }
 interface QuorumAbout { leader: number | null; epoch: number; high_watermark: number }
 

@@ -47,6 +47,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/dead-letters.js",
     "pages/groups.js",
     "pages/index.js",
+    "pages/mirrors.js",
     "pages/moves.js",
     "pages/overview.js",
     "pages/records.js",

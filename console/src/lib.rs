@@ -8,7 +8,7 @@
 //! | `assets` | the pages themselves: HTML, CSS and JavaScript without a build step |
 //! | `query`, `list`, `response` | a request's parameters; filtered, sorted and paginated lists; data and errors as JSON |
 //! | `node`, `cluster` | the data for the head of every page |
-//! | `topics`, `deleted_topics`, `configs`, `groups`, `dead_letters`, `brokers`, `moves`, `controllers`, `transactions` | the data of one page each |
+//! | `topics`, `deleted_topics`, `configs`, `groups`, `dead_letters`, `brokers`, `moves`, `mirrors`, `controllers`, `transactions` | the data of one page each |
 //! | `activity` | the overview's data, and rates for the rows of lists |
 //! | `changes` | changes with their previews; the command lines that do the same |
 //! | `records` | the records of a topic, read from either end |
@@ -32,6 +32,7 @@ mod deleted_topics;
 mod disks;
 mod groups;
 mod list;
+mod mirrors;
 mod moves;
 mod node;
 mod origin_check;
@@ -119,6 +120,8 @@ pub fn router(options: Options) -> std::io::Result<Router> {
         .route("/api/dead-letter", get(dead_letters::show))
         .route("/api/brokers", get(brokers::list))
         .route("/api/broker", get(brokers::describe))
+        .route("/api/mirrored-topics", get(mirrors::topics))
+        .route("/api/mirrored-groups", get(mirrors::groups))
         .route("/api/moves", get(moves::list))
         .route("/api/controllers", get(controllers::list))
         .route("/api/transactions", get(transactions::list))

@@ -27,7 +27,7 @@ export const TOPIC = {
 };
 
 /** @returns {Tab[]} */
-const topicsTabs = () => [["topics", "In use"], ["deleted", "Deleted"]];
+export const topicsTabs = () => [["topics", "In use"], ["deleted", "Deleted"], ["mirrored-topics", "Mirrored"], ["mirrored-groups", "Mirrored groups"]];
 
 /** @param {number | null} at */
 const moment = (at) => (at === null ? none() : h("time", { title: inBothZones(at) }, local(at).slice(0, 19)));

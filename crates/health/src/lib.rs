@@ -13,12 +13,14 @@
 //! | `restores` | which topics are closed by an unfinished restore |
 //! | `warnings` | what will become a problem |
 //! | [`stop`] | whether some nodes may stop now |
+//! | [`mirrors`] | how far mirrors are behind, and what stops them |
 //! | [`moves`] | which replicas are being reassigned |
 //! | [`overview`] | what is busy, lags or is running out |
 //! | [`permissions`], [`shell`] | what the user may see; the commands that remedies suggest |
 
 mod brokers;
 mod links;
+pub mod mirrors;
 pub mod moves;
 pub mod overview;
 mod partitions;
@@ -191,6 +193,9 @@ impl Health {
                 .flat_map(|partitions| partitions.problems(&unavailable, out_of_sync_remedy.as_deref())),
         );
         others.extend(snapshot.topics.as_ref().ok().and_then(|topics| restores::problem(topics)));
+        let mirrors =
+            mirrors::MirrorFindings::of(snapshot.conditions.iter().flat_map(|it| &it.mirror_problems));
+        others.extend(mirrors.problems);
         // Without an active controller other requests fail as well: its absence is reported already.
         problems.extend(others.into_iter().filter(|it| active_controller.is_some() || it.kind != UNKNOWN));
         let tolerance = quorum.as_ref().zip(partitions.as_ref()).map(|(quorum, partitions)| {
@@ -213,7 +218,7 @@ impl Health {
             moving_partitions: snapshot.moves.iter().count(),
             log_directories: directories,
             problems,
-            warnings: warnings::warnings(snapshot),
+            warnings: [warnings::warnings(snapshot), mirrors.warnings].concat(),
         }
     }
 

@@ -17,6 +17,8 @@ const allPages = ({ topic, group, transaction }) => [
   ["brokers", {}, /^\d+ brokers?$/],
   ["broker", { id: 1 }, /^[\d,]+ replicas?$/],
   ["broker-configs", { id: 1 }, "node.id"],
+  ["mirrored-topics", {}, /^\d+ topics?$/],
+  ["mirrored-groups", {}, /^\d+ groups?$/],
   ["moves", {}, /^\d+ partitions?$/],
   ["controllers", {}, /^\d+ controllers?$/],
   ["transactions", {}, /^\d+ transactional ids?$/],

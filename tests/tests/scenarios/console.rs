@@ -75,6 +75,8 @@ fn the_console_requires_a_login_and_shows_only_what_acls_allow() {
         "/api/brokers",
         "/api/records?topic=orders",
         "/api/moves",
+        "/api/mirrored-topics",
+        "/api/mirrored-groups",
     ];
     for path in ["/"].into_iter().chain(data) {
         assert_response(&cluster, path, "", 401, &["www-authenticate: Basic "], HIDDEN);
