@@ -10,7 +10,7 @@ use crate::{
     acls, brokers, cluster, completions, configs, connections, consume, groups, inspect, node_args, perf,
     produce, quorum, quotas, rebalance, security, top, topics, transactions, upgrade, users,
 };
-use crate::{aliases, backup, contexts, dead_letters, find, query, store, support_bundle, work};
+use crate::{aliases, backup, contexts, dead_letters, find, mirror, query, store, support_bundle, work};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -85,6 +85,8 @@ pub enum Command {
     Transactions(transactions::TransactionsArgs),
     /// Back up and restore topics or a whole cluster
     Backup(backup::BackupArgs),
+    /// Migrate from Kafka with the same offsets, or run a standby cluster
+    Mirror(mirror::MirrorArgs),
     /// Check or adopt the remote store, and recover tiered partitions from it
     Store(store::StoreArgs),
     /// List, drain and decommission brokers

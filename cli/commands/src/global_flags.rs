@@ -60,7 +60,8 @@ pub struct GlobalFlags {
 }
 
 /// Commands that change nothing. All others name their context before they begin.
-const READ_ONLY: [&str; 12] = [
+const READ_ONLY: [&str; 13] = [
+    "status",
     "list",
     "describe",
     "show",

@@ -32,6 +32,7 @@ mod groups;
 mod health;
 mod home;
 mod inspect;
+mod mirror;
 mod moves;
 pub mod node_args;
 pub mod output;
@@ -236,6 +237,12 @@ fn dispatch(program: &Program, cli: Cli, context: &Context, on_wait: impl FnMut(
             context,
             Response,
             exit_on_signal(cluster::run(args, context)),
+            on_wait,
+        )),
+        Command::Mirror(args) => block_on(run_with_timeout(
+            &context.without_timeout(),
+            Stream,
+            exit_on_signal(Box::pin(mirror::run(args, context))),
             on_wait,
         )),
         Command::Store(args) => {

@@ -38,7 +38,7 @@ pub struct RateArgs {
     pub rate: Option<NonZeroU64>,
 }
 
-fn parse_rate(text: &str) -> Result<NonZeroU64, String> {
+pub fn parse_rate(text: &str) -> Result<NonZeroU64, String> {
     let rate = parse_size(text.strip_suffix("/s").unwrap_or(text))?;
     NonZeroU64::new(rate)
         .filter(|_| rate >= RATE_MIN)

@@ -15,6 +15,7 @@ mod verify;
 
 use clap::{Args, Subcommand};
 
+pub use self::job::parse_rate;
 use crate::context::Context;
 use crate::exit::CliResult;
 use crate::signals::exit_on_signal;

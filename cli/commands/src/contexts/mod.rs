@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use self::file::{Connection, Contexts, parse_name};
 use self::selection::name_in_force;
-pub use self::selection::select;
+pub use self::selection::{connection_named, select};
 use crate::exit::{CliError, CliResult, Failure};
 use crate::global_flags::{GlobalFlags, Invocation, Origin, read_command_config};
 use crate::home::Home;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use super::file::{Connection, Contexts};
 use crate::exit::CliResult;
 use crate::global_flags::{GlobalFlags, Origin};
+use crate::home::Home;
 
 /// The cluster of a command.
 #[derive(PartialEq, Eq, Debug)]
@@ -28,6 +29,11 @@ pub fn select(flags: &GlobalFlags) -> CliResult<Selection> {
         true => select_among(flags, &Contexts::read(&flags.invocation.home)?),
         false => select_among(flags, &Contexts::default()),
     }
+}
+
+/// For a command that also uses a second cluster.
+pub fn connection_named(home: &Home, name: &str) -> CliResult<Connection> {
+    Contexts::read(home)?.get(name).cloned()
 }
 
 fn select_among(flags: &GlobalFlags, contexts: &Contexts) -> CliResult<Selection> {

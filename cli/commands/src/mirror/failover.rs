@@ -1,0 +1,132 @@
+//! `vltava mirror failover`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use serde::Serialize;
+use vltava_health::duration_text;
+use vltava_proto::v1::{MirrorChange, MirrorDescription, MirrorTopicsRequest};
+
+use super::report::{Report, confirm};
+use super::selection::{TopicArgs, uncopied_topics};
+use super::waiting::Waiting;
+use super::{Refresh, Session};
+use crate::context::Context;
+use crate::exit::CliResult;
+use crate::output::{self, grouped};
+use crate::table::Rows;
+
+/// Long enough for a local leader election.
+const RETRY_TIME: Duration = Duration::from_secs(30);
+const LOSS: &str = "\
+Records that were not copied, and all written after the last contact, are lost here, and their offsets are used again.
+Transactions over several partitions may be incomplete, and a consumer group may be past input whose output is lost.
+Recent jobs and scheduled records may be delivered again.
+";
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  vltava mirror failover east --dry-run
+  vltava mirror failover east --yes
+
+It does not contact or stop the source. If the source still runs, `vltava mirror reverse` and `vltava mirror promote` lose \
+nothing.")]
+pub struct FailoverArgs {
+    #[command(flatten)]
+    selection: TopicArgs,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+}
+
+#[derive(Serialize)]
+struct FailoverView<'a> {
+    #[serde(flatten)]
+    report: &'a Report<'a>,
+    partitions: Vec<PartitionLoss<'a>>,
+}
+
+#[derive(Serialize)]
+struct PartitionLoss<'a> {
+    topic: &'a str,
+    partition: u32,
+    end_offset: u64,
+    /// The offsets that the source is known to have had beyond `end_offset`. Unknown if the leader has had no contact.
+    last_known_lag: Option<u64>,
+    last_contact_ms: Option<u64>,
+}
+
+pub async fn run(args: FailoverArgs, context: &Context) -> CliResult {
+    let session = Session::open(context).await?;
+    let selection = &args.selection;
+    let mut mirror = session.describe(&selection.name, Refresh::Nothing).await?;
+    let request = selection.request(&selection.for_cutover(&mirror)?);
+    if !args.yes && !selection.dry_run {
+        let plan =
+            session.admin.fail_over_mirror(MirrorTopicsRequest { dry_run: true, ..request.clone() }).await?;
+        confirm(&render(&losses(&mirror, &plan)), "Fail over?").await?;
+        mirror = session.describe(&selection.name, Refresh::Nothing).await?;
+    }
+    let mut waiting = Waiting::new(if selection.dry_run { Duration::ZERO } else { RETRY_TIME });
+    let mut change = loop {
+        match session.admin.fail_over_mirror(request.clone()).await {
+            // The topics that were opened are reported even if others remain blocked.
+            Ok(change) => {
+                if change.blockers.is_empty() || waiting.blocked_by(&change.blockers).await.is_err() {
+                    break change;
+                }
+            }
+            error => _ = waiting.check(error).await?,
+        }
+    };
+    drop(waiting);
+    change.warnings.extend(uncopied_topics(&mirror));
+    if mirror.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.source_end_offset.is_some()) {
+        change
+            .warnings
+            .push("the source has responded recently: make sure that no client still uses it".to_owned());
+    }
+    let report = Report::new(&selection.name, selection.dry_run, &change);
+    let view = FailoverView { report: &report, partitions: losses(&mirror, &change) };
+    output::print(context.format, &view, |view| {
+        render(&view.partitions) + &report.summary("opened for writes")
+    })?;
+    report.finish()
+}
+
+fn losses<'a>(before: &MirrorDescription, change: &'a MirrorChange) -> Vec<PartitionLoss<'a>> {
+    let statuses: BTreeMap<_, _> =
+        before.topics.iter().map(|topic| (&topic.name, &topic.partitions)).collect();
+    let mut losses = Vec::new();
+    for topic in &change.topics {
+        for (partition, end) in (0_u32..).zip(&topic.ends) {
+            let status = statuses.get(&topic.name).and_then(|statuses| statuses.get(partition as usize));
+            losses.push(PartitionLoss {
+                topic: &topic.name,
+                partition,
+                end_offset: *end,
+                last_known_lag: status
+                    .and_then(|status| Some(status.last_source_end_offset?.saturating_sub(*end))),
+                last_contact_ms: status.and_then(|status| status.last_contact_ms),
+            });
+        }
+    }
+    losses
+}
+
+fn render(losses: &[PartitionLoss<'_>]) -> String {
+    let mut rows = Rows::new(&["topic", "offsets not copied", "last contact"]);
+    for partitions in losses.chunk_by(|a, b| a.topic == b.topic) {
+        let lag = partitions.iter().try_fold(0, |sum: u64, it| Some(sum.saturating_add(it.last_known_lag?)));
+        let contact_ms =
+            partitions.iter().try_fold(0, |oldest: u64, it| Some(oldest.max(it.last_contact_ms?)));
+        rows.add([
+            partitions[0].topic.to_owned(),
+            lag.map_or_else(|| "unknown".to_owned(), |lag| format!("{} or more", grouped(lag))),
+            contact_ms.map_or_else(|| "unknown".to_owned(), |ms| format!("{} ago", duration_text(ms / 1000))),
+        ]);
+    }
+    format!("{}\n{LOSS}\n", rows.render())
+}

@@ -1,0 +1,226 @@
+//! `vltava mirror create`, `alter`, `list`, `pause`, `resume` and `delete`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use indicatif::BinaryBytes;
+use serde::Serialize;
+use vltava_health::mirrors::state_of;
+use vltava_health::shell::CommandLine;
+use vltava_proto::v1::{DeleteMirrorRequest, KeptConfig, MirrorDescription, MirrorRecord, PutMirrorRequest};
+
+use super::Session;
+use super::report::Report;
+use super::selection::TopicArgs;
+use crate::context::Context;
+use crate::exit::{CliError, CliResult, Failure};
+use crate::table::Rows;
+use crate::text::{self, one_line};
+use crate::{backup, output};
+
+#[derive(Args, Debug)]
+pub struct SettingsArgs {
+    /// The mirror
+    name: String,
+    /// Topics to copy, including future ones; can be repeated
+    #[arg(long, value_name = "REGEX")]
+    topics: Vec<String>,
+    /// Topics to leave out; can be repeated
+    #[arg(long, value_name = "REGEX")]
+    exclude: Vec<String>,
+    /// Groups whose offsets are copied, or '' for none; can be repeated [default: all]
+    #[arg(long, value_name = "REGEX")]
+    groups: Vec<String>,
+    /// Groups to leave out; can be repeated
+    #[arg(long, value_name = "REGEX")]
+    exclude_groups: Vec<String>,
+    /// Maximum bytes per second for all brokers together, such as 50MiB [default: unlimited]
+    #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
+    rate: Option<Rate>,
+    /// A topic config that takes precedence over the source's; can be repeated
+    #[arg(long = "config", value_name = "NAME=VALUE", value_parser = text::config)]
+    configs: Vec<(String, String)>,
+    /// Replicas of new topics [default: the cluster's]
+    #[arg(long, value_name = "N")]
+    replication_factor: Option<u32>,
+    /// Connect with SOURCE.properties in the brokers' mirror.sources.dir [default: the mirror's name]
+    #[arg(long)]
+    source: Option<String>,
+    /// Show which topics would be copied, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct AlterArgs {
+    #[command(flatten)]
+    settings: SettingsArgs,
+    /// Remove a --config override; can be repeated
+    #[arg(long, value_name = "NAME")]
+    delete_config: Vec<String>,
+}
+
+/// Bytes per second; `None` is unlimited.
+#[derive(Clone, Copy, Debug)]
+struct Rate(Option<u64>);
+
+fn parse_rate(text: &str) -> Result<Rate, String> {
+    match text {
+        "unlimited" => Ok(Rate(None)),
+        _ => backup::parse_rate(text).map(|rate| Rate(Some(rate.get()))),
+    }
+}
+
+impl SettingsArgs {
+    fn applied_to(&self, old: MirrorRecord) -> MirrorRecord {
+        let mut configs = configs_of(&old);
+        configs.extend(self.configs.iter().cloned());
+        MirrorRecord {
+            source: self.source.clone().unwrap_or(old.source),
+            topics: replaced(old.topics, &self.topics),
+            exclude_topics: replaced(old.exclude_topics, &self.exclude),
+            groups: replaced(old.groups, &self.groups),
+            exclude_groups: replaced(old.exclude_groups, &self.exclude_groups),
+            rate_bytes_per_second: self.rate.map_or(old.rate_bytes_per_second, |rate| rate.0),
+            configs: configs.into_iter().map(|(name, value)| KeptConfig { name, value }).collect(),
+            replication_factor: self.replication_factor.unwrap_or(old.replication_factor),
+            ..old
+        }
+    }
+}
+
+fn replaced(old: Vec<String>, flags: &[String]) -> Vec<String> {
+    if flags.is_empty() { old } else { flags.iter().filter(|pattern| !pattern.is_empty()).cloned().collect() }
+}
+
+fn configs_of(settings: &MirrorRecord) -> BTreeMap<String, String> {
+    settings.configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect()
+}
+
+pub async fn create(args: SettingsArgs, context: &Context) -> CliResult {
+    let session = Session::open(context).await?;
+    let name = &args.name;
+    if session.settings(name).is_ok() {
+        let message = format!("mirror {name} exists already: change it with `vltava mirror alter`");
+        return Err(CliError::new(Failure::Exists, message));
+    }
+    let defaults = MirrorRecord {
+        name: name.clone(),
+        source: name.clone(),
+        groups: vec![".*".to_owned()],
+        ..MirrorRecord::default()
+    };
+    put(&session, &args, defaults, context).await
+}
+
+pub async fn alter(args: AlterArgs, context: &Context) -> CliResult {
+    let session = Session::open(context).await?;
+    let mut old = session.settings(&args.settings.name)?;
+    old.configs.retain(|config| !args.delete_config.contains(&config.name));
+    put(&session, &args.settings, old, context).await
+}
+
+async fn put(session: &Session, args: &SettingsArgs, old: MirrorRecord, context: &Context) -> CliResult {
+    let request = PutMirrorRequest { settings: Some(args.applied_to(old)), dry_run: args.dry_run };
+    let mut change = session.admin.put_mirror(request).await?;
+    if change.topics.is_empty() && change.blockers.is_empty() {
+        let warning = "no topic matches yet: patterns match whole names, and the source's user needs Describe on its topics";
+        change.warnings.push(warning.to_owned());
+    }
+    if !args.dry_run {
+        // The settings are stored. The mirror keeps trying these topics, and health reports them until then.
+        change.warnings.extend(change.blockers.drain(..).map(|blocker| format!("not copied yet: {blocker}")));
+    }
+    let advice =
+        format!("Follow the progress with `{}`.\n", CommandLine::new("mirror status").operand(&args.name));
+    Report::new(&args.name, args.dry_run, &change).print(context, "mirrored", &advice)
+}
+
+#[derive(Serialize)]
+struct MirrorView {
+    name: String,
+    source: String,
+    source_cluster_id: String,
+    topics: Vec<String>,
+    exclude: Vec<String>,
+    groups: Vec<String>,
+    exclude_groups: Vec<String>,
+    deleted_topics: Vec<String>,
+    rate: Option<u64>,
+    configs: BTreeMap<String, String>,
+    replication_factor: Option<u32>,
+    paused: bool,
+    /// How many topics are in each state.
+    states: BTreeMap<&'static str, usize>,
+}
+
+impl MirrorView {
+    fn of(mirror: MirrorDescription) -> Self {
+        let settings = mirror.settings.unwrap_or_default();
+        let mut states = BTreeMap::new();
+        for topic in &mirror.topics {
+            *states.entry(state_of(topic).name()).or_default() += 1;
+        }
+        Self {
+            configs: configs_of(&settings),
+            name: settings.name,
+            source: settings.source,
+            source_cluster_id: settings.source_cluster_id,
+            topics: settings.topics,
+            exclude: settings.exclude_topics,
+            groups: settings.groups,
+            exclude_groups: settings.exclude_groups,
+            deleted_topics: settings.deleted_topics,
+            rate: settings.rate_bytes_per_second,
+            replication_factor: Some(settings.replication_factor).filter(|factor| *factor > 0),
+            paused: settings.paused,
+            states,
+        }
+    }
+}
+
+fn patterns(included: &[String], excluded: &[String]) -> String {
+    let except = if excluded.is_empty() { "" } else { " except " };
+    one_line(&format!("{}{except}{}", included.join(" "), excluded.join(" ")))
+}
+
+pub async fn list(context: &Context) -> CliResult {
+    let mirrors: Vec<_> = Session::open(context).await?.mirrors.into_iter().map(MirrorView::of).collect();
+    output::print(context.format, &mirrors, |mirrors| {
+        if mirrors.is_empty() {
+            return "There are no mirrors. Start one with `vltava mirror create`.\n".to_owned();
+        }
+        let mut rows = Rows::new(&["mirror", "source cluster", "topics", "groups", "rate", "states"]);
+        for mirror in mirrors {
+            let states: Vec<_> =
+                mirror.states.iter().map(|(state, count)| format!("{count} {state}")).collect();
+            rows.add([
+                mirror.name.clone(),
+                one_line(&mirror.source_cluster_id),
+                patterns(&mirror.topics, &mirror.exclude),
+                patterns(&mirror.groups, &mirror.exclude_groups),
+                mirror.rate.map_or_else(|| "unlimited".to_owned(), |rate| format!("{}/s", BinaryBytes(rate))),
+                states.join(", "),
+            ]);
+        }
+        rows.render()
+    })
+}
+
+pub async fn pause(args: TopicArgs, context: &Context) -> CliResult {
+    let change = Session::open(context).await?.admin.pause_mirror(args.request(&args.topics)).await?;
+    let advice = "Resume before the source's retention deletes records that are not copied.\n";
+    Report::new(&args.name, args.dry_run, &change).print(context, "paused", advice)
+}
+
+pub async fn resume(args: TopicArgs, context: &Context) -> CliResult {
+    let change = Session::open(context).await?.admin.resume_mirror(args.request(&args.topics)).await?;
+    Report::new(&args.name, args.dry_run, &change).print(context, "resumed", "")
+}
+
+pub async fn delete(name: String, context: &Context) -> CliResult {
+    let session = Session::open(context).await?;
+    session.settings(&name)?;
+    session.admin.delete_mirror(DeleteMirrorRequest { name: name.clone() }).await?;
+    output::print_deleted(context.format, "mirror", vec![name])
+}
