@@ -9,6 +9,7 @@ mod deleted_topics;
 mod elections;
 mod isr;
 mod levels;
+mod mirrors;
 mod racks;
 mod reachability;
 mod reassignments;

@@ -20,7 +20,7 @@ fn id_bytes(id: TopicId) -> bytes::Bytes {
 
 impl Cluster {
     /// Deletes topics at time 0, and returns whether each is kept.
-    fn delete(&mut self, names: &[&str]) -> Vec<bool> {
+    pub(super) fn delete(&mut self, names: &[&str]) -> Vec<bool> {
         self.delete_with(names, DeleteTopicsRequest { time_ms: Some(0), ..Default::default() })
     }
 
@@ -33,7 +33,12 @@ impl Cluster {
         response.topics.iter().map(|topic| topic.restorable_ms.is_some()).collect()
     }
 
-    fn undelete(&mut self, name: &str, id: Option<TopicId>, new_name: &str) -> Result<TopicId, ErrorCode> {
+    pub(super) fn undelete(
+        &mut self,
+        name: &str,
+        id: Option<TopicId>,
+        new_name: &str,
+    ) -> Result<TopicId, ErrorCode> {
         let topic_id = id.map(id_bytes).unwrap_or_default();
         let request = UndeleteTopicRequest { name: name.into(), topic_id, new_name: new_name.into() };
         let decision = undelete_topic::decide(&self.view(), &request).map_err(|refusal| refusal.code)?;
