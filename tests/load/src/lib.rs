@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`workload`] | producers, consumers and administrators, by gRPC and by the Kafka protocol; queues; scheduled delivery; combined features |
 //! | [`moves`] | the administrator that reassigns partitions |
+//! | [`model_source`] | a Kafka broker in memory, as the source of a mirror |
 //! | `run` | what workloads share: addresses, topics, progress, the history |
 //! | `memory_history` | a history in memory, and its check |
 //! | [`connection`] | one Kafka connection with pipelined requests |
@@ -28,6 +29,7 @@ pub mod connection;
 pub mod consumer;
 pub mod member;
 mod memory_history;
+pub mod model_source;
 pub mod moves;
 mod page;
 pub mod producer;

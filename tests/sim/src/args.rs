@@ -4,10 +4,11 @@ use crate::run::Plan;
 use crate::search::Search;
 
 pub const HELP: &str = "\
-vltava-sim --seed S [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1] [--zones 0|1] [--trace]
-                                              runs one seed
+vltava-sim --seed S [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1] [--zones 0|1]
+           [--mirror 0|1] [--trace]           runs one seed
 vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1]
-           [--zones 0|1] [--limit S]          runs many, each in a process of its own
+           [--zones 0|1] [--mirror 0|1] [--limit S]
+                                              runs many, each in a process of its own
 
   --seed S      the seed; everything follows from it
   --seconds N   how long faults are injected, in simulated seconds; by default drawn from the seed
@@ -18,6 +19,8 @@ vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers
                 from the seed, or 0 with --queues
   --zones 0|1   whether machines are in three zones, with link delays, zone faults and follower reads;
                 by default drawn from the seed, or 0 with --queues, --tiers or --combined
+  --mirror 0|1  whether a model of a Kafka cluster is mirrored; by default drawn from the seed, or 0
+                with any of the four options above
   --trace       print every event
   --seeds N     how many seeds
   --from S      the first of them (1)
@@ -39,6 +42,7 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
         has_tiers: None,
         is_combined: None,
         has_zones: None,
+        has_mirror: None,
         trace: false,
     };
     let mut search = Search { seeds: 0, from: 1, jobs: 1, limit: 300, run_args: Vec::new() };
@@ -73,6 +77,10 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
             }
             "--zones" => {
                 plan.has_zones = Some(number != 0);
+                search.run_args.extend([arg, value]);
+            }
+            "--mirror" => {
+                plan.has_mirror = Some(number != 0);
                 search.run_args.extend([arg, value]);
             }
             "--seeds" => search.seeds = number,

@@ -64,6 +64,7 @@ pub struct LoadOptions {
     /// Share groups and scheduled delivery.
     pub has_queues: bool,
     pub has_tiers: bool,
+    pub has_mirror: bool,
     /// Topics that combine features replace all other workloads, except for moves.
     pub is_combined: bool,
 }
@@ -185,6 +186,9 @@ impl Load {
     pub fn worker(&self, number: u32) -> Program {
         let load = self.clone();
         Box::pin(async move {
+            if load.options.has_mirror && number == crate::mirror::WORKER {
+                load.spawn(crate::mirror::run(load.run.clone()));
+            }
             if load.options.is_combined {
                 for topic in &load.combined {
                     let topic = topic.clone();

@@ -12,6 +12,7 @@ mod invariants;
 mod load;
 mod log;
 mod machine;
+mod mirror;
 mod nemesis;
 mod net;
 mod programs;

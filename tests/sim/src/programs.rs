@@ -263,7 +263,7 @@ fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, sto
                 bytes_per_second: COMPACTION_RATE,
             },
             topic_metrics_max: 100,
-            mirror_sources: None,
+            mirror_sources: Some(crate::mirror::sources()),
             min_free_bytes: 0,
             tail_bytes: 64 << 20,
             shutdown_timeout: Duration::from_secs(10),

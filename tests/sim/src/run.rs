@@ -31,6 +31,9 @@ const COMBINED_ODDS: u32 = 4;
 /// One in this many of the remaining seeds runs in availability zones.
 const ZONES_ODDS: u32 = 4;
 
+/// One in this many seeds also mirrors a model source.
+const MIRROR_ODDS: u32 = 5;
+
 /// How often the logs of all replicas are compared.
 const COMPARE_INTERVAL: Millis = 20_000;
 
@@ -56,6 +59,8 @@ pub struct Plan {
     pub is_combined: Option<bool>,
     /// Whether machines are spread over availability zones; by default drawn from the seed.
     pub has_zones: Option<bool>,
+    /// Whether a model source is mirrored; by default drawn from the seed.
+    pub has_mirror: Option<bool>,
     /// Whether every event is printed.
     pub trace: bool,
 }
@@ -105,6 +110,13 @@ pub fn run(plan: Plan) -> Outcome {
     let has_zones = plan.has_zones.unwrap_or_else(|| {
         is_workload_drawn && !is_combined && random::stream(plan.seed, "zones").random_ratio(1, ZONES_ODDS)
     });
+    let has_mirror = plan.has_mirror.unwrap_or_else(|| {
+        is_workload_drawn
+            && plan.has_zones.is_none()
+            && random::stream(plan.seed, "mirror").random_ratio(1, MIRROR_ODDS)
+    });
+    // A mirror's changes of state raise leader epochs, which must stay the same if only clocks are wrong.
+    let has_only_clock_faults = has_only_clock_faults && !has_mirror;
     let zones = has_zones.then(|| crate::zones::enable(plan.seed, moves.is_some()));
     let brokers =
         zones.map(|zones| zones.brokers).or(moves.map(|moves| moves.brokers)).unwrap_or(programs::BROKERS);
@@ -121,6 +133,7 @@ pub fn run(plan: Plan) -> Outcome {
         moves,
         has_queues,
         has_tiers,
+        has_mirror,
         is_combined,
     };
     if has_tiers {
@@ -152,6 +165,9 @@ pub fn run(plan: Plan) -> Outcome {
     }
     if let Some(store) = crate::tiers::summary() {
         verdict = format!("{verdict}; {store}");
+    }
+    if let Some(mirror) = crate::mirror::summary() {
+        verdict = format!("{verdict}; {mirror}");
     }
     if let Some(zones) = zones {
         verdict = format!("{verdict}; {zones:?}; {} records read from followers", load.run.follower_reads());

@@ -42,6 +42,14 @@ fn the_same_seed_reads_the_same_records_from_followers() {
 }
 
 #[test]
+fn the_same_seed_mirrors_the_same_records() {
+    let args = ["--seed", "3", "--seconds", "3", "--queues", "0", "--tiers", "0", "--mirror", "1"];
+    let output = run(&args);
+    assert!(output.contains("offsets at the mirror's source"), "{output}");
+    assert_eq!(output, run(&args));
+}
+
+#[test]
 fn another_seed_gives_another_trace() {
     let last = |seed: &str| {
         run(&["--seed", seed, "--seconds", "1", "--queues", "0"]).lines().last().map(str::to_owned)

@@ -6,6 +6,7 @@
 pub mod combined;
 pub mod grpc;
 pub mod kafka;
+pub mod mirror;
 pub mod queues;
 pub mod schedules;
 
