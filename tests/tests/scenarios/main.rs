@@ -20,6 +20,7 @@
 //! | `backups` | backups and restores under load and kills; a cluster that is rebuilt from its remote store |
 //! | `backup_consistency` | backups during open transactions and deletions, after a rollback, and with other defaults |
 //! | `backup_omissions` | partial and interrupted backups and restores; stores that refuse requests |
+//! | `mirror_records` | mirrors of a model source: log shapes, log starts, faults of the source, kills, tiering |
 //! | `point_in_time` | `vltava backup restore --until` |
 //! | `disaster_recovery` | restores from tiered storage that is shared, incomplete, or combined with a backup |
 //! | `compaction` | a topic that keeps the last record of each key |
@@ -121,6 +122,7 @@ mod long_links;
 mod machine_warnings;
 mod malformed_messages;
 mod members;
+mod mirror_records;
 mod move_commands;
 mod moves;
 mod network_failures;

@@ -1,0 +1,239 @@
+//! The records of a mirror, copied from a model source. Comments name the bugs of other products that a step covers.
+
+mod fixture;
+
+use vltava_model::batch::TransactionResult;
+
+use self::fixture::Fixture;
+use crate::support::{assert_replicas_agree, wait_in_sync};
+use crate::tiered_storage::directory;
+
+#[test]
+fn every_shape_of_log_is_copied_and_read_only_until_a_failover() {
+    let mut fixture = Fixture::start(1, false, "");
+    let topics = ["orders", "transactions", "late-start", "large", "compacted"];
+    fixture.create_topics(&topics[..4]);
+    {
+        let mut state = fixture.source.state();
+        let log = state.log("transactions", 0);
+        for result in [TransactionResult::Abort, TransactionResult::Commit] {
+            log.produce_in_transaction(3);
+            log.produce(1);
+            log.end_transaction(result);
+        }
+        log.produce_in_transaction(2);
+        let log = state.log("late-start", 0);
+        log.end = 1 << 33;
+        log.start = log.end + 2;
+        log.produce(5);
+        // strimzi-kafka-operator#11037: above max.message.bytes, the size of a fetch, and the memory budget.
+        state.log("large", 0).produce_bytes(33 << 20);
+        state.create("compacted", 1, &[("cleanup.policy", "compact")]);
+        let log = state.log("compacted", 0);
+        (0..20).for_each(|_| log.produce(2));
+        // redpanda#2316.
+        log.end += 1 << 32;
+        log.produce(3);
+        log.compact();
+    }
+    fixture.run("mirror create old --topics .*");
+    fixture.wait_for_metric("lag_offsets", Some(2));
+    topics.iter().for_each(|topic| fixture.wait_until_equal(topic));
+    fixture.wait_for_metric("missed_offsets_total", Some(0));
+    fixture.source.state().log("transactions", 0).end_transaction(TransactionResult::Abort);
+    fixture.wait_until_equal("transactions");
+
+    fixture.assert_refused("produce orders", "vltava mirror promote old");
+    fixture.assert_refused("topics delete-records orders --partition 0 --before-offset 1", "read-only");
+    fixture.assert_refused("topics alter orders --partitions 2", "add the partitions at the source");
+
+    let store = fixture.cluster.scratch().join("backups");
+    std::fs::create_dir(&store).unwrap();
+    fixture.run(&format!("backup create --to {} --topic transactions", store.display()));
+    fixture.run(&format!("backup restore --from {} --topic transactions --as restored", store.display()));
+    let restored = fixture.read("restored", 0);
+    fixture.source.state().log("transactions", 0).check_complete(&restored, false).unwrap();
+    fixture.run("produce restored");
+
+    fixture.run("topics delete orders --yes");
+    fixture.run("topics undelete orders");
+    fixture.wait_for_state("orders", "paused", "restored");
+    fixture.run("mirror resume old");
+    fixture.source.state().log("orders", 0).produce(1);
+    fixture.wait_until_equal("orders");
+
+    fixture.run("mirror failover old --yes");
+    fixture.source.state().log("orders", 0).produce(5);
+    fixture.run("produce orders");
+    assert_eq!(fixture.read("orders", 0).offsets, 0..12);
+    fixture.cluster.assert_healthy();
+}
+
+#[test]
+fn the_log_start_follows_the_source_and_missed_offsets_are_reported() {
+    let mut fixture = Fixture::start(1, false, "log.retention.check.interval.ms = 100");
+    fixture.create_topics(&["orders", "new-producer"]);
+    fixture.source.state().create(
+        "compacted",
+        1,
+        &[("cleanup.policy", "compact"), ("delete.retention.ms", "1000")],
+    );
+    fixture.source.state().log("compacted", 0).produce(5);
+    fixture.run("mirror create old --topics .* --config retention.ms=1 --config segment.ms=100");
+    for topic in ["orders", "compacted"] {
+        fixture.wait_until_equal(topic);
+        // redpanda#30996: the partition is idle.
+        fixture.source.state().log(topic, 0).start = 3;
+        fixture.wait_until_equal(topic);
+    }
+
+    fixture.run("mirror pause old");
+    {
+        let mut state = fixture.source.state();
+        state.log("orders", 0).produce(10);
+        state.log("orders", 0).start = 17;
+        state.log("compacted", 0).produce(20);
+        state.log("compacted", 0).compact();
+    }
+    fixture.run("mirror resume old");
+    // kafka#23091.
+    fixture.wait_until_equal("orders");
+    fixture.wait_for_metric("missed_offsets_total", Some(7));
+    fixture.wait_for_problem("10 to 16");
+    fixture.wait_for_problem("tombstones");
+
+    // redpanda#31659: the cluster's first producer gets the id and the sequence of the last mirrored batch.
+    fixture.source.state().log("new-producer", 0).produce(1);
+    fixture.wait_until_equal("new-producer");
+    fixture.run("mirror failover old --topic new-producer --yes");
+    fixture.run("produce new-producer");
+    assert_eq!(fixture.read("new-producer", 0).offsets.end, 12);
+    fixture.cluster.wait_partition("new-producer", 0, "retention applies", |partition| {
+        (partition["log_start_offset"].as_u64()? > 0).then_some(())
+    });
+    fixture.wait_until_equal("orders");
+    fixture.cluster.assert_healthy();
+}
+
+#[test]
+fn a_changed_source_fails_only_the_affected_topics() {
+    check_source_faults(false, "another id");
+}
+
+#[test]
+fn a_changed_source_is_detected_without_topic_ids_and_leader_epochs() {
+    check_source_faults(true, "differs from the copy at offset 9");
+}
+
+fn check_source_faults(is_legacy: bool, reason_if_recreated: &str) {
+    let mut fixture = Fixture::start(1, is_legacy, "");
+    let failures = [
+        ("rewritten", "differs from the copy at offset 9"),
+        ("shortened", "ends at offset 5 and the copy at 10"),
+        ("deleted", "deleted at the source"),
+        ("old-format", "format 1 at offset 10"),
+        ("oversized", "bytes"),
+        ("too-high", "only offsets up to"),
+        // kafka#23091.
+        ("recreated", reason_if_recreated),
+    ];
+    fixture.create_topics(&failures.map(|(topic, _)| topic));
+    fixture.create_topics(&["intact"]);
+    fixture.run("mirror create old --topics .*");
+    fixture.wait_for_metric("copied_records_total", Some(80));
+    {
+        // No connection breaks, so that only the leader epoch reveals this.
+        let mut state = fixture.source.state();
+        state.log("rewritten", 0).truncate(5);
+        (0..2).for_each(|_| state.log("rewritten", 0).produce(5));
+    }
+    fixture.wait_for_state("rewritten", "failed", "");
+    {
+        let mut state = fixture.source.state();
+        state.log("shortened", 0).truncate(5);
+        state.topics.remove("deleted");
+        state.log("old-format", 0).trailing_bytes =
+            [&10_i64.to_be_bytes()[..], &22_i32.to_be_bytes(), &[0, 0, 0, 0, 1], &[0; 17]].concat();
+        state.oversized_topic = Some("oversized");
+        state.log("too-high", 0).end = 1 << 50;
+        state.log("too-high", 0).produce(1);
+        state.recreate("recreated");
+        state.log("recreated", 0).produce(30);
+        state.log("recreated", 0).start = 4;
+    }
+    for (topic, reason) in failures {
+        fixture.wait_for_state(topic, "failed", reason);
+        assert_eq!(fixture.read(topic, 0).offsets, 0..10, "{topic} keeps its records");
+    }
+
+    fixture.wait_for_metric("lag_offsets", Some(0));
+    fixture.source.state().is_down = true;
+    fixture.wait_for_metric("lag_offsets", None);
+    fixture.wait_for_metric("stalled_partitions", Some(1));
+    fixture.wait_for_problem("unreachable");
+    fixture.source.state().is_down = false;
+    fixture.source.state().log("intact", 0).produce(1);
+    fixture.wait_until_equal("intact");
+
+    fixture.source.state().cluster_id = "another";
+    fixture.source.state().disconnect();
+    fixture.wait_for_state("intact", "failed", "different cluster");
+    fixture.cluster.assert_healthy();
+}
+
+#[test]
+fn the_copy_continues_at_a_new_leader_without_repeats_or_gaps() {
+    let mut fixture = Fixture::start(3, false, "");
+    fixture.source.state().create("orders", 3, &[]);
+    for round in 0..600 {
+        let mut state = fixture.source.state();
+        let log = state.log("orders", round % 3);
+        log.produce_in_transaction(4);
+        log.produce_bytes(10_000);
+        log.end_transaction([TransactionResult::Commit, TransactionResult::Abort][round % 2]);
+        // redpanda#30785: a new leader must keep this start.
+        log.start = 2;
+    }
+    fixture.run("mirror create old --topics orders --replication-factor 3 --rate 64KiB");
+    let mut copied = 2;
+    for _ in 0..2 {
+        copied = fixture.cluster.wait_partition("orders", 0, "the copy advances", |partition| {
+            partition["high_watermark"].as_u64().filter(|end| *end > copied)
+        });
+        let leader = fixture.cluster.leader("orders", 0);
+        fixture.cluster.restart(leader);
+        fixture.cluster.wait_ready();
+        wait_in_sync(&fixture.cluster, "orders", 3, 3);
+    }
+    assert!(copied < 1_200, "the rate limit keeps the copy running during the kills");
+    fixture.run("mirror alter old --rate 1GiB");
+    fixture.wait_until_equal("orders");
+    assert_replicas_agree(&mut fixture.cluster, "mirror", "orders", 3);
+}
+
+#[test]
+fn a_tiered_copy_uploads_and_waits_for_disk_space() {
+    let (_store, config) = directory();
+    let mut fixture = Fixture::start(1, false, &config);
+    fixture.source.state().create("orders", 1, &[("segment.bytes", "1048576"), ("segment.ms", "500")]);
+    (0..40).for_each(|_| fixture.source.state().log("orders", 0).produce_bytes(100_000));
+    fixture.source.state().log("orders", 0).start = 5;
+    fixture.run("mirror create old --topics orders --config remote.storage.enable=true --config local.retention.ms=100");
+    fixture.cluster.wait_partition("orders", 0, "only the store has the records", |partition| {
+        (partition["remote"]["local_log_start_offset"] == 40).then_some(())
+    });
+
+    fixture.cluster.configure(1, "log.dir.free.bytes.min = 1000000000000000");
+    fixture.cluster.restart(1);
+    fixture.source.state().log("orders", 0).produce(1);
+    fixture.cluster.wait_ready();
+    fixture.wait_for_problem("fetching is paused");
+
+    // The comparison has to read its record from the store.
+    fixture.cluster.configure(1, "");
+    fixture.cluster.restart(1);
+    fixture.source.state().log("orders", 0).start = 20;
+    fixture.cluster.wait_ready();
+    fixture.wait_until_equal("orders");
+    fixture.cluster.assert_healthy();
+}
