@@ -49,6 +49,7 @@ impl CombinedHistory {
                 })
             }),
             Feature::SchemaValidation => self.has_schema_refusal && observed.any(|job| !job.is_tombstone),
+            Feature::Mirroring => self.has_mirror,
             Feature::FollowerReads => self.has_follower_reads,
             Feature::ConfigChanges | Feature::Undelete => {
                 self.operations.get(&feature).is_some_and(|at_ms| {

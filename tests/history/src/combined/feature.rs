@@ -38,6 +38,7 @@ features! {
     Undelete "undelete"
     FollowerReads "follower reads"
     SchemaValidation "schema id validation"
+    Mirroring "mirroring"
 }
 
 pub type Features = BTreeSet<Feature>;

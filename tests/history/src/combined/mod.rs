@@ -75,6 +75,8 @@ pub struct CombinedHistory {
     pub operations: BTreeMap<Feature, i64>,
     /// Whether a follower has served records of the topic.
     pub has_follower_reads: bool,
+    /// Whether a standby cluster has served records of the topic.
+    pub has_mirror: bool,
     /// Whether a record without a schema id was refused.
     pub has_schema_refusal: bool,
     /// `None` if the final read did not complete. Nothing can then be called missing.

@@ -6,6 +6,7 @@
 
 mod follower;
 mod manual;
+mod standby;
 mod table;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use vltava_load::workload::combined::CombinedTopic;
 use vltava_load::{Endpoints, RealTimeHarness, Run};
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
+use self::standby::{PairMirror, Standby};
 use self::table::{Attempt, REFUSALS, working_pairs};
 use crate::registry_cluster::register;
 use crate::support::rng;
@@ -75,6 +77,7 @@ fn check_pairs(start_cluster: fn(&str) -> Cluster, is_selected: fn(Pair) -> bool
     let mut cluster = start_cluster(&format!(
         "{config}\nlog.cleaner.backoff.ms = 200\ntransaction.state.log.num.partitions = 1"
     ));
+    let mut standby = Standby::start(start_cluster);
     let filter = std::env::var("VLTAVA_PAIR").unwrap_or_default();
     let mut pairs = Pair::all();
     pairs.retain(|pair| pair.to_string().contains(&filter));
@@ -101,15 +104,17 @@ fn check_pairs(start_cluster: fn(&str) -> Cluster, is_selected: fn(Pair) -> bool
         let permits = permits.clone();
         let servers = cluster.servers();
         let follower_http = has_follower_reads(pair).then(|| cluster.node(follower::NODE).http);
+        let mirror = standby.mirror_for(&cluster, pair);
         let check = async move {
             let _permit = permits.acquire().await;
-            Box::pin(check_workload(servers, follower_http, seed, pair)).await
+            Box::pin(check_workload(servers, follower_http, mirror, seed, pair)).await
         };
         checks.spawn_on(check, runtime.handle());
     }
     problems.extend(runtime.block_on(checks.join_all()).concat());
     assert!(problems.is_empty(), "{}", problems.join("\n\n"));
     cluster.assert_healthy();
+    standby.cluster.assert_healthy();
 }
 
 /// Runs commands, and returns the last one's error if it fails.
@@ -127,7 +132,13 @@ fn last_error(cluster: &Cluster, name: &str, commands: &[&str]) -> Option<String
 }
 
 /// Returns the problems.
-async fn check_workload(servers: String, follower_http: Option<u16>, seed: u64, pair: Pair) -> Vec<String> {
+async fn check_workload(
+    servers: String,
+    follower_http: Option<u16>,
+    mirror: Option<PairMirror>,
+    seed: u64,
+    pair: Pair,
+) -> Vec<String> {
     let refusal = REFUSALS.iter().find(|it| it.pair() == pair && matches!(it.attempt, Attempt::Workload));
     let is_working = working_pairs().contains(&pair);
     if !is_working && refusal.is_none() {
@@ -154,6 +165,12 @@ async fn check_workload(servers: String, follower_http: Option<u16>, seed: u64, 
         failed => return vec![format!("{pair} cannot be set up: {failed:?}")],
     }
     let supervise = async {
+        if let Some(mirror) = &mirror
+            && let Err(problem) = Box::pin(mirror.follow(&topic)).await
+        {
+            run.report(problem);
+            return run.stop();
+        }
         // The group starts late, so that it reads compacted or remote segments.
         let storage = &features & &Features::from([Feature::Compaction, Feature::Tiering]);
         let hold = topic.hold_members();
@@ -182,6 +199,11 @@ async fn check_workload(servers: String, follower_http: Option<u16>, seed: u64, 
         return vec![format!("the clients of {pair} do not end: {}", topic.last_errors())];
     }
     topic.finish(Instant::now() + TIMEOUT).await;
+    if let Some(mirror) = &mirror
+        && let Err(problem) = Box::pin(mirror.promote_and_check(&topic)).await
+    {
+        run.report(problem);
+    }
     println!("{} in {}", topic.summary(), run.now());
     harness.history.reported()
 }

@@ -28,6 +28,8 @@ const WORKING: &[(Feature, &[Feature])] = &[
         Schedules, Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete]),
     (SchemaValidation, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive,
         Schedules, Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete, FollowerReads]),
+    (Mirroring, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive, Schedules,
+        Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete, FollowerReads, SchemaValidation]),
 ];
 
 pub struct Refusal {

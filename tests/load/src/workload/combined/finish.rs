@@ -34,6 +34,22 @@ impl CombinedTopic {
         }
     }
 
+    /// Reads the topic from a cluster that mirrors it.
+    pub async fn scan_mirror(&self, standby: &Admin) {
+        let scans = self.note_error("mirror", self.scan(standby).await).unwrap_or_default();
+        self.history().has_mirror |= scans.iter().any(|scan| !scan.offsets.is_empty());
+    }
+
+    /// After [`Self::finish`] and a promotion: checks the same history against the standby's final state.
+    pub async fn check_standby(&self, standby: &Admin) -> Result<(), ClientError> {
+        let end = Box::pin(self.read_final_state(standby)).await?;
+        self.history().end = Some(end);
+        if let Some(violation) = self.history().check().first() {
+            self.run.report(format!("{} on the standby: {violation}", self.name));
+        }
+        Ok(())
+    }
+
     async fn settle(&self) {
         let admin = self.admin();
         let mut reads = 0;
