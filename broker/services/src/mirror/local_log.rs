@@ -29,7 +29,7 @@ pub(super) struct LocalLog {
     state: Arc<BrokerState>,
     link: Arc<Link>,
     pub handle: PartitionHandle,
-    epoch: LeaderEpoch,
+    pub epoch: LeaderEpoch,
     /// Each waits for replication, and holds its part of the budget until then.
     appends: JoinSet<Result<(), Refusal>>,
     /// At most one task. It may wait for the remote store, which must not hold up the copy.

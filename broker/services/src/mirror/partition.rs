@@ -251,6 +251,7 @@ impl PartitionTask {
         let report = MissedOffsetsReport {
             topic_id: self.topic.id.to_bytes().to_vec().into(),
             offsets: Some(missed.to_proto()),
+            leader_epoch: self.log.epoch.get(),
         };
         self.send(Change::Missed(report)).await?;
         self.link.missed_offsets.fetch_add(missed.end.since(missed.start), Ordering::Relaxed);

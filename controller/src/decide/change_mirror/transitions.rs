@@ -150,8 +150,16 @@ pub(super) fn record_missed(
     mirror: &Mirror,
     report: &MissedOffsetsReport,
 ) -> Result<Vec<MetadataRecord>, Refusal> {
-    let before = find_state(view, mirror, find_topic(view, &report.topic_id)?)?;
+    let topic = find_topic(view, &report.topic_id)?;
+    let before = find_state(view, mirror, topic)?;
     let range = MissedRange::from_proto(&report.offsets.unwrap_or_default()).map_err(invalid)?;
+    // Its successor may have copied what a former leader lacks.
+    if topic
+        .partition(range.partition)
+        .is_none_or(|partition| partition.leader_epoch.get() != report.leader_epoch)
+    {
+        return Err(Refusal::new(ErrorCode::FencedLeaderEpoch, "the broker no longer leads the partition"));
+    }
     let mut after = before.clone();
     let adjacent = after.missed.iter_mut().find(|other| {
         other.partition == range.partition && other.start <= range.end && range.start <= other.end

@@ -184,15 +184,18 @@ fn a_deleted_topic_is_excluded_and_comes_back_paused_or_as_an_ordinary_topic() {
 #[test]
 fn missed_ranges_are_merged_and_bounded_and_stay_until_they_are_cleared() {
     let (mut cluster, orders) = following();
+    let report = |start| {
+        Change::Missed(MissedOffsetsReport {
+            topic_id: orders.to_bytes().to_vec().into(),
+            offsets: Some(MissedOffsets { partition: 0, start, end: start + 5 }),
+            leader_epoch: 0,
+        })
+    };
     for start in (0..100).map(|number| number * 10).chain([990, 995]) {
-        let offsets = Some(MissedOffsets { partition: 0, start, end: start + 5 });
-        change(
-            &mut cluster,
-            Change::Missed(MissedOffsetsReport { topic_id: orders.to_bytes().to_vec().into(), offsets }),
-        )
-        .unwrap();
+        change(&mut cluster, report(start)).unwrap();
     }
     change(&mut cluster, only(transition(orders, Paused))).unwrap();
+    assert_eq!(change(&mut cluster, report(2_000)), Err(ErrorCode::FencedLeaderEpoch));
     let missed = &mirrored(&cluster, orders).missed;
     assert_eq!((missed.len(), missed[63].start.get(), missed[63].end.get()), (64, 990, 1_000));
     change(&mut cluster, only(MirrorTransition { clear_missed: true, ..transition(orders, Paused) }))
