@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use vltava_client::security::read_properties;
 use vltava_schemas::RegistryOptions;
-use vltava_transport::{Pem, WebAddress};
+use vltava_transport::{ClientTls, ClientTlsOptions, Pem, StorePasswords, WebAddress};
 
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
@@ -68,29 +68,37 @@ impl RegistryProperties {
             self.0.clear();
         }
         let directory = context.command_config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
-        let store = |name: &str| self.get(name).map(|path| Pem::File(directory.join(path)));
         let user_info = self.get("schema.registry.basic.auth.user.info").or(self.get("basic.auth.user.info"));
         RegistryOptions {
             urls: urls.0,
             user_info: std::env::var(USER_INFO).ok().or(user_info.map(str::to_owned)),
-            truststore: store("schema.registry.ssl.truststore.location")
-                .filter(|_| self.is_pem("truststore")),
-            keystore: store("schema.registry.ssl.keystore.location").filter(|_| self.is_pem("keystore")),
+            truststore: self.store("truststore", directory),
+            keystore: self.store("keystore", directory),
         }
     }
 
-    /// A file that is shared with Java's tools may name stores that only those can read, which always have a password.
-    fn is_pem(&self, store: &str) -> bool {
-        let has_password = self.get(&format!("schema.registry.ssl.{store}.password")).is_some();
-        let is_pem = self
-            .get(&format!("schema.registry.ssl.{store}.type"))
-            .map_or(!has_password, |kind| kind.eq_ignore_ascii_case("PEM"));
-        if !is_pem {
-            eprintln!(
-                "vltava: ignoring schema.registry.ssl.{store}.location in --command-config: only PEM files are supported"
-            );
+    /// A file that is shared with Java's tools may name a store that only those can open. It is ignored with a warning.
+    fn store(&self, kind: &str, directory: &Path) -> Option<Pem> {
+        let property = |name: &str| self.get(&format!("schema.registry.ssl.{kind}.{name}"));
+        let path = directory.join(property("location")?);
+        if property("type")
+            .map_or(property("password").is_none(), |format| format.eq_ignore_ascii_case("PEM"))
+        {
+            return Some(Pem::File(path));
         }
-        is_pem
+        let passwords = StorePasswords {
+            store: property("password").map(str::to_owned),
+            key: self.get("schema.registry.ssl.key.password").map(str::to_owned),
+        };
+        let store = Pem::file(path, passwords);
+        let keystore = (kind == "keystore").then(|| store.clone());
+        if let Err(error) =
+            ClientTls::new(ClientTlsOptions { keystore, truststore: Some(store.clone()), check_name: true })
+        {
+            eprintln!("vltava: ignoring schema.registry.ssl.{kind}.location in --command-config: {error}");
+            return None;
+        }
+        Some(store)
     }
 
     fn get(&self, name: &str) -> Option<&str> {

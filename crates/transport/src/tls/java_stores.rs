@@ -181,3 +181,92 @@ impl<'a> JksFields<'a> {
         self.bytes()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::{Path, PathBuf};
+
+    use super::*;
+    use crate::{
+        ClientAuth, ClientTls, ClientTlsOptions, Pem, ServerTls, ServerTlsOptions, TlsError, test_handshake,
+    };
+
+    const PASSWORD: Option<&str> = Some("changeit");
+    const KEY_PASSWORD: Option<&str> = Some("key-secret");
+
+    fn path(name: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tls/testdata/stores").join(name)
+    }
+
+    fn passwords(store: Option<&str>, key: Option<&str>) -> StorePasswords {
+        StorePasswords { store: store.map(str::to_owned), key: key.map(str::to_owned) }
+    }
+
+    fn server(keystore: Pem) -> Result<ServerTls, TlsError> {
+        let truststore = Some(Pem::File(path("trust.jks")));
+        ServerTls::new(ServerTlsOptions {
+            keystore,
+            truststore,
+            client_auth: ClientAuth::Required,
+            plaintext_too: false,
+        })
+    }
+
+    #[test]
+    fn stores_of_keytool_and_openssl_work_on_both_sides_and_are_reloaded() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("any-name.jks");
+        let keystore = Pem::file(file.clone(), passwords(PASSWORD, KEY_PASSWORD));
+        assert!(!format!("{keystore:?}").contains("changeit"));
+        std::fs::copy(path("keytool.jks"), &file).unwrap();
+        let server = server(keystore.clone()).unwrap();
+        for (keys, trust) in [
+            ("openssl.p12", "trust.jks"),
+            ("legacy.p12", "legacy.p12"),
+            ("keytool.p12", "trust.jks"),
+            ("keytool.jks", "trust.p12"),
+        ] {
+            std::fs::copy(path(keys), &file).unwrap();
+            assert!(server.refresh().unwrap(), "{keys}");
+            let truststore = Some(Pem::file(path(trust), passwords(PASSWORD, None)));
+            let client = ClientTls::new(ClientTlsOptions {
+                keystore: Some(keystore.clone()),
+                truststore,
+                check_name: true,
+            });
+            assert_eq!(test_handshake(&client.unwrap(), &server, "localhost:1"), Ok(()), "{keys}, {trust}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_file_and_the_remedy_but_no_password() {
+        for (name, store, key, remedy) in [
+            ("openssl.p12", None, None, "needs its password"),
+            ("keytool.jks", None, KEY_PASSWORD, "needs its password"),
+            ("openssl.p12", Some("hush"), None, "the password is wrong"),
+            ("keytool.jks", Some("hush"), KEY_PASSWORD, "the password is wrong"),
+            ("keytool.jks", PASSWORD, None, "ssl.key.password"),
+            ("trust.jks", PASSWORD, None, "swapped"),
+            ("two-keys.jks", PASSWORD, KEY_PASSWORD, "-srcalias"),
+        ] {
+            let error = server(Pem::file(path(name), passwords(store, key))).unwrap_err().to_string();
+            assert!(error.contains(name) && error.contains(remedy) && !error.contains("hush"), "{error}");
+        }
+    }
+
+    #[test]
+    fn truncated_and_corrupted_stores_are_errors() {
+        let passwords = passwords(PASSWORD, KEY_PASSWORD);
+        let jks = std::fs::read(path("keytool.jks")).unwrap();
+        let pkcs12 = std::fs::read(path("keytool.p12")).unwrap();
+        for length in 0..pkcs12.len() {
+            assert!(Format::Pkcs12.key_entry(&pkcs12[..length], &passwords).is_err());
+        }
+        for index in 0..jks.len() {
+            assert!(Format::Jks.trusted_certificates(&jks[..index], &StorePasswords::default()).is_err());
+            let mut corrupted = jks.clone();
+            corrupted[index] ^= 0xff;
+            assert!(Format::Jks.key_entry(&corrupted, &passwords).is_err(), "byte {index}");
+        }
+    }
+}
