@@ -71,6 +71,8 @@ const GRAPH: &[(&str, &[&str])] = &[
             "schemas",
             "filter",
             "planner",
+            "mirror",
+            "kafka",
             "kafka-client",
             "remote-log",
             "client",

@@ -32,6 +32,7 @@ mod groups;
 mod health;
 mod home;
 mod inspect;
+mod migration;
 mod mirror;
 mod moves;
 pub mod node_args;

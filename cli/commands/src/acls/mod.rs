@@ -11,6 +11,7 @@ mod remove;
 use clap::{Args, Subcommand};
 
 pub use self::entries::{Entry, table};
+pub use self::open_resources::is_open;
 use crate::context::Context;
 use crate::exit::CliResult;
 

@@ -60,7 +60,7 @@ async fn without_entry(admin: &Admin, wanted: &Acl) -> Result<BTreeSet<String>, 
 }
 
 /// Whether everybody may use a resource without entries.
-async fn is_open(admin: &Admin, resource: ResourceType, name: &str) -> Result<bool, ClientError> {
+pub async fn is_open(admin: &Admin, resource: ResourceType, name: &str) -> Result<bool, ClientError> {
     let request = CheckAccessRequest {
         principal: UNKNOWN_USER.into(),
         host: String::new(),

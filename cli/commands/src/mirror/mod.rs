@@ -21,6 +21,7 @@ use self::selection::TopicArgs;
 use crate::client;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
+use crate::migration::{self, MigrationCommand};
 
 /// A broker may wait for the source and for all other brokers before it responds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -28,6 +29,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
+  vltava mirror check kafka.properties
   vltava mirror create kafka --topics '.*'
   vltava mirror status kafka
   vltava mirror promote kafka
@@ -90,6 +92,8 @@ The topics stay. Later writes to the source are no longer reported.")]
         /// The mirror
         name: String,
     },
+    #[command(flatten)]
+    Migration(MigrationCommand),
 }
 
 pub async fn run(args: MirrorArgs, context: &Context) -> CliResult {
@@ -105,6 +109,7 @@ pub async fn run(args: MirrorArgs, context: &Context) -> CliResult {
         MirrorCommand::Reverse(args) => reverse::run(args, context).await,
         MirrorCommand::Resync(args) => resync::run(args, context).await,
         MirrorCommand::Delete { name } => settings::delete(name, context).await,
+        MirrorCommand::Migration(command) => migration::run(command, context).await,
     }
 }
 

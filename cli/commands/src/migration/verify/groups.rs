@@ -1,0 +1,101 @@
+//! Compares committed offsets. The source's are read before and after the mirror copies them, so a group that
+//! commits in the meantime causes no false difference.
+
+use std::collections::BTreeMap;
+
+use vltava_kafka_client::{CommittedOffset, Error, GroupKind, TopicPartition};
+use vltava_mirror::Selection;
+use vltava_model::ErrorCode;
+use vltava_proto::v1::{DescribeMirrorRequest, GroupPartition, MirrorGroupState, MirrorRecord};
+
+use super::reader::Clusters;
+use super::report::{Findings, Report};
+use crate::exit::{CliError, CliResult};
+use crate::migration::source::SourceCluster;
+
+type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
+
+pub async fn compare(
+    clusters: &Clusters,
+    mirror: &MirrorRecord,
+    topics: &[&str],
+    report: &mut Report,
+) -> CliResult {
+    let Clusters { source, admin, .. } = clusters;
+    let selection = Selection::new(&mirror.groups, &mirror.exclude_groups).map_err(CliError::failed)?;
+    let before = source.retry(async || source_offsets(source, &selection, topics).await).await?;
+    let request =
+        DescribeMirrorRequest { name: mirror.name.clone(), refresh_groups: true, ..Default::default() };
+    let statuses = admin.describe_mirror(request).await?.groups;
+    let states: BTreeMap<_, _> = statuses.iter().map(|group| (&group.group_id, group.state())).collect();
+    let mut copies = Vec::new();
+    for group in before.keys() {
+        copies.push(match admin.describe_group(group).await {
+            Err(error) if error.code() == ErrorCode::GroupIdNotFound => Vec::new(),
+            result => result?.partitions,
+        });
+    }
+    let after = source.retry(async || source_offsets(source, &selection, topics).await).await?;
+    for ((group, offsets), copy) in before.iter().zip(copies) {
+        let state = states.get(group).copied();
+        if state == Some(MirrorGroupState::Moved) {
+            report.notes.push(format!("group {group} has moved, so its offsets are no longer copied"));
+            continue;
+        }
+        let findings = compare_offsets(group, offsets, &copy);
+        let is_committing = after.get(group) != Some(offsets);
+        if is_committing && findings.records < offsets.len() as u64 {
+            report
+                .notes
+                .push(format!("group {group} is committing at the source; stop it to compare its offsets"));
+        } else {
+            report.groups.entry(group.clone()).or_default().merge(findings);
+        }
+    }
+    Ok(())
+}
+
+/// Share groups have no committed offsets.
+async fn source_offsets(
+    source: &SourceCluster,
+    selection: &Selection,
+    topics: &[&str],
+) -> Result<BTreeMap<String, Offsets>, Error> {
+    let metadata = source.cluster.metadata(Some(&[])).await?;
+    let mut groups = BTreeMap::new();
+    for group in source.cluster.list_groups(&metadata).await? {
+        if group.kind != GroupKind::Share && selection.matches(&group.id) {
+            let mut offsets = source.cluster.group_offsets(&group, false).await?;
+            offsets.retain(|partition, _| topics.contains(&partition.topic.as_str()));
+            if !offsets.is_empty() {
+                groups.insert(group.id, offsets);
+            }
+        }
+    }
+    Ok(groups)
+}
+
+fn compare_offsets(group: &str, source: &Offsets, copy: &[GroupPartition]) -> Findings {
+    let copy: BTreeMap<_, _> =
+        copy.iter().map(|it| ((it.topic.as_str(), it.partition.cast_signed()), it)).collect();
+    let mut findings = Findings::default();
+    for (partition, committed) in source {
+        let offset = committed.offset.get();
+        let subject = format!("group {group} is at offset {offset} of {partition} in the source");
+        let local = copy.get(&(partition.topic.as_str(), partition.partition));
+        match local.and_then(|local| Some((local.committed_offset?, local))) {
+            Some((found, local)) if found == offset && local.metadata == committed.metadata => {
+                findings.records += 1
+            }
+            Some((found, _)) if found == offset => {
+                findings.differences.push(format!("{subject}, with different metadata"))
+            }
+            Some((_, local)) if local.log_end_offset.is_some_and(|end| end < offset) => {
+                findings.not_compared.push(format!("{subject}, which the mirror has not reached"));
+            }
+            Some((found, _)) => findings.differences.push(format!("{subject}, and at {found} in the mirror")),
+            None => findings.differences.push(format!("{subject}, and has no offset in the mirror")),
+        }
+    }
+    findings
+}
