@@ -1,243 +1,203 @@
-"""Moves from Apache Kafka to Vltava while both are in use: migrate.py BOOTSTRAP DIR.
+"""migrate.py BOOTSTRAP DIR [PART_OF_SCENARIO_NAME...]: migrates from real Kafka brokers with the built-in mirror."""
 
-MirrorMaker copies topics, configs and the offsets of groups, with the very configuration that docs/operating/migrate.md shows. One program
-writes all the time, and another reads. The reader changes over first, then the writer, and the reader must miss nothing.
-"""
 import json
+import shutil
+import subprocess
 import sys
-import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
-from typing import Any
 
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
-from confluent_kafka.admin import (AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ConfigSource, NewTopic,
-                                   ResourceType)
+import exactly_once
+import matrix
+from brokers import LATEST, PASSWORD, PLAINTEXT, STORE_PASSWORD, Kafka, create_stores
+from guide import CONNECT_URL, Guide
+from logs import Log
+from programs import HERE, PATIENCE, TARGET, Program, ask, cluster, equal, soon, suite, vltava
+from records import consume, log_end, producer, read, send, write_all
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
-from programs import PORT, TARGET, Program, equal, shown, soon, suite, version, vltava  # noqa: E402
-
-VLTAVA, FOLDER = sys.argv[1], Path(sys.argv[2])
-BROKER, CONNECT = TARGET / "java/4.4.0/jars", TARGET / "connect/jars"
-KAFKA = f"127.0.0.1:{PORT}"
-TOPIC, PARTITIONS = "orders", 4
-GROUPS = {"billing": "classic", "shipping": "consumer"}  # and the protocol of each
-PRICES, TIME = [("a", "1"), ("b", "2"), ("a", "3"), ("b", None)], 1234567890123
-# Seconds instead of minutes between two looks at the source.
-HURRY = """
-refresh.topics.interval.seconds = 2
-refresh.groups.interval.seconds = 2
-sync.topic.configs.interval.seconds = 2
-emit.checkpoints.interval.seconds = 1
-sync.group.offsets.interval.seconds = 1
-offset.flush.interval.ms = 1000
-"""
+VLTAVA = sys.argv[1]
+DIRECTORY = Path(sys.argv[2]).resolve()
+VERSIONS = [LATEST, "3.9.1", "2.8.2", "2.0.1"]
+SOURCE = DIRECTORY / "kafka.properties"
+GUIDE = Guide(DIRECTORY, VLTAVA)
+WAIT = ["--wait", f"{PATIENCE}s"]
 
 
-def kafka() -> Program:
-    """One broker of Apache Kafka, which is its own controller."""
-    config = FOLDER / "kafka.properties"
-    config.write_text(f"""process.roles=broker,controller
-node.id=1
-log.dirs={FOLDER}/kafka
-controller.quorum.voters=1@127.0.0.1:{PORT + 1}
-listeners=PLAINTEXT://{KAFKA},CONTROLLER://127.0.0.1:{PORT + 1}
-controller.listener.names=CONTROLLER
-offsets.topic.replication.factor=1
-offsets.topic.num.partitions=5
-group.initial.rebalance.delay.ms=0
-""")
-    format_ = Program.java(FOLDER / "format.log", BROKER, "kafka.tools.StorageTool", "format", "--cluster-id", "AAAAAAAAQACAAAAAAAAAAA",
-                           "--config", config)
-    with format_:
-        equal("exit status of Kafka's format command", format_.process.wait(60), 0)
-    return Program.java(FOLDER / "kafka.log", BROKER, "kafka.Kafka", config)
+def prepare():
+    create_stores(DIRECTORY)
+    SOURCE.write_text(GUIDE.text("security.protocol=SASL_SSL"))
+    (DIRECTORY / "admin.properties").touch()
+    GUIDE.run("sudo install")
+    for node in "123":
+        with (DIRECTORY / f"node{node}.toml").open("a") as config:
+            # The copied ACLs would lock out the tests' anonymous clients.
+            config.write(GUIDE.text("mirror.sources.dir") + 'super.users = ["User:ANONYMOUS"]\n')
+    cluster("restart", DIRECTORY, *"123")
 
 
-def mirror() -> Program:
-    """MirrorMaker with the file that the page shows, for these clusters."""
-    here = {"kafka.bootstrap.servers": KAFKA, "vltava.bootstrap.servers": VLTAVA}
-    config = FOLDER / "mirror.properties"
-    config.write_text(shown("operating/migrate.md", "clusters = kafka, vltava", here) + HURRY)
-    return Program.java(FOLDER / "mirror.log", CONNECT, "org.apache.kafka.connect.mirror.MirrorMaker", config)
+def report(*arguments):
+    """The JSON output and the exit status of a command that may fail."""
+    ran = subprocess.run([HERE / "cluster", "vltava", *arguments, "--output", "json"], stdout=subprocess.PIPE)
+    return json.loads(ran.stdout), ran.returncode
 
 
-class Writer:
-    """Writes numbers all the time, each in the partition of its key."""
-
-    def __init__(self) -> None:
-        self.sent, self.failed = 0, []
-
-    def begin(self, bootstrap: str) -> None:
-        self.done = threading.Event()
-        self.thread = threading.Thread(target=self.write, args=[bootstrap])
-        self.thread.start()
-
-    def write(self, bootstrap: str) -> None:
-        producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
-        while not self.done.is_set():
-            for _ in range(10):
-                number = self.sent
-                producer.produce(TOPIC, str(number), str(number % 100), number % PARTITIONS,
-                                 on_delivery=lambda error, _: self.failed.append(error) if error else None)
-                self.sent += 1
-            producer.poll(0)
-            time.sleep(0.01)
-        if left := producer.flush(30):
-            self.failed.append(f"{left} records are not acknowledged")
-
-    def end(self) -> None:
-        self.done.set()
-        self.thread.join()
-        equal("what the writer met", self.failed, [])
+def blockers(*flags, source=SOURCE):
+    found, status = report("mirror", "check", source, *flags)
+    names = sorted(finding["check"] for finding in found["findings"] if finding["severity"] == "blocker")
+    equal(f"exit status with the blockers {names}", status, int(bool(names)))
+    return names
 
 
-class Reader:
-    """A member of a group, as programs write it: it reads, does its work, commits."""
-
-    def __init__(self, group: str) -> None:
-        self.group, self.seen, self.failed = group, [], []
-
-    def begin(self, bootstrap: str, without_offset: str) -> None:
-        self.done = threading.Event()
-        self.thread = threading.Thread(target=self.read, args=[bootstrap, without_offset])
-        self.thread.start()
-
-    def read(self, bootstrap: str, without_offset: str) -> None:
-        consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": self.group, "group.protocol": GROUPS[self.group],
-                             "enable.auto.commit": False, "auto.offset.reset": without_offset})
-        consumer.subscribe([TOPIC])
-        try:
-            while not self.done.is_set():
-                messages = consumer.consume(500, 0.1)
-                for message in messages:
-                    if message.error():
-                        raise AssertionError(f"at {bootstrap}: {message.error()}")
-                    self.seen.append(int(message.value()))
-                if messages:
-                    consumer.commit(asynchronous=False)
-        except Exception as error:  # told where somebody waits
-            self.failed.append(error)
-        finally:
-            consumer.close()
-
-    def up_to(self, number: int) -> None:
-        """Waits until it has read a number that is at least as high."""
-        soon(f"the last numbers that {self.group} has read", lambda: self.failed or sorted(self.seen[-1000:])[-3:],
-             lambda found: self.failed or found[-1:] >= [number])
-        equal("what the reader met", self.failed, [])
-
-    def end(self) -> None:
-        self.done.set()
-        self.thread.join()
-        equal("what the reader met", self.failed, [])
+def assert_contains(text, *parts):
+    equal(f"missing from {text}", [part for part in parts if part not in text], [])
 
 
-def results(futures: dict[Any, Any]) -> list[Any]:
-    """Those of an administrator's requests."""
-    return [future.result() for future in futures.values()]
+def assert_same_records(topics):
+    for topic in topics:
+        equal(f"records of {topic}", read(VLTAVA, topic), read(PLAINTEXT, topic))
+        equal(f"end of {topic}", log_end(VLTAVA, topic), log_end(PLAINTEXT, topic))
 
 
-def configs(cluster: AdminClient, topic: str) -> dict[str, str]:
-    """Those that were set for the topic."""
-    [all_] = results(cluster.describe_configs([ConfigResource(ResourceType.TOPIC, topic)]))
-    return {name: entry.value for name, entry in all_.items() if entry.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value}
+def read_with_every_client(topics):
+    logs = []
+    for topic in topics:
+        records = {record.offset: record.value for record in read(PLAINTEXT, topic)}
+        logs.append(Log(topic, records, log_end(PLAINTEXT, topic), has_transactions=topic == "payments"))
+    with ThreadPoolExecutor(3) as pool:
+        results = pool.map(lambda client: matrix.result(client, VLTAVA.split(",")[0], logs), matrix.CLIENTS)
+    outcomes = zip(matrix.CLIENTS, results, strict=True)
+    equal("clients that fail", [(client.name, text) for client, text in outcomes if not text.startswith("ok")], [])
 
 
-def committed(cluster: AdminClient, group: str) -> list[int]:
-    """The partitions in which the group has an offset."""
-    [found] = results(cluster.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)]))
-    return sorted(at.partition for at in found.topic_partitions if at.offset >= 0)
+def roll_back():
+    config = DIRECTORY / "connect.properties"
+    config.write_text(f"""
+        bootstrap.servers={PLAINTEXT}
+        listeners={CONNECT_URL}
+        key.converter=org.apache.kafka.connect.json.JsonConverter
+        value.converter=org.apache.kafka.connect.json.JsonConverter
+        offset.storage.file.filename={DIRECTORY}/connect.offsets
+        plugin.discovery=service_load
+    """)
+    worker = "org.apache.kafka.connect.cli.ConnectStandalone"
+    with Program.java(DIRECTORY / "connect.log", TARGET / "connect/jars", worker, config) as connect:
+        soon("Kafka Connect", lambda: connect.running() or ask("GET", f"{CONNECT_URL}/connectors"), [])
+        GUIDE.run("mirror rollback-plan")
+        GUIDE.run("CONNECT_URL=")
+        soon("the records in Kafka", lambda: read(PLAINTEXT, "orders"), read(VLTAVA, "orders"))
 
 
-def ends() -> dict[int, int]:
-    """The last offset of each partition in Kafka."""
-    consumer = Consumer({"bootstrap.servers": KAFKA, "group.id": "nobody"})
-    try:
-        return {partition: consumer.get_watermark_offsets(TopicPartition(TOPIC, partition), 10)[1] - 1 for partition in range(PARTITIONS)}
-    finally:
-        consumer.close()
+def follow_guide():
+    with Kafka(DIRECTORY / "guide", LATEST) as kafka:
+        kafka.start()
+        topics = write_all(kafka)
+        consume(PLAINTEXT, "billing", "orders", 50, reset="earliest")
+        quota = ["--alter", "--entity-type", "users", "--entity-name", "bob", "--add-config", "producer_byte_rate=999"]
+        kafka.tool("org.apache.kafka.tools.ConfigCommand", "--bootstrap-server", PLAINTEXT, *quota)
+        equal("blockers without ACLs", blockers(), ["no_topics"])
+        GUIDE.run("kafka-acls.sh")
+        assert_contains(GUIDE.run("mirror check"), "unclean elections", "users to create", "No blockers")
+        GUIDE.run("mirror create")
+        assert_contains(GUIDE.run("mirror sync-access"), "locks out all other clients")
+        assert_contains(vltava("acls", "list") + vltava("quotas", "list"), "User:mirror", "bob", "999")
+        GUIDE.run("mirror verify")
+        assert_same_records(topics)
+        # kafkajs has no codec except gzip, so it cannot read `orders` from Kafka either.
+        read_with_every_client(["payments", "prices"])
+        GUIDE.run("--group billing")
+        equal("offsets after the move", consume(VLTAVA, "billing", "orders", 125), list(range(75, 200)))
+        send(producer(PLAINTEXT), "orders", range(200, 210))
+        GUIDE.run("mirror promote")
+        send(producer(VLTAVA, {"enable.idempotence": True}), "orders", range(210, 220))
+        equal("offsets after the promotion", consume(VLTAVA, "billing", "orders", 20), list(range(200, 220)))
+        equal("Kafka's own commit", consume(PLAINTEXT, "billing", "orders", 1), [75])
+        roll_back()
+        GUIDE.run("mirror delete")
+    equal("blocks of the guide that did not run", GUIDE.unused, set())
 
 
-def noted() -> dict[int, int]:
-    """Up to which offsets in Kafka MirrorMaker has copied, as it notes it."""
-    found = {}
-    for line in vltava("consume", "mm2-offsets.kafka.internal", "--from-beginning", "--to-end", "--print-key").splitlines():
-        key, value = (json.loads(part) for part in line.split("\t"))
-        if key[0] == "MirrorSourceConnector" and key[1]["topic"] == TOPIC:
-            found[key[1]["partition"]] = value["offset"]
-    return found
+def grant_access(kafka):
+    kafka.allow("TOPIC", "*", "READ", "DESCRIBE_CONFIGS")
+    kafka.allow("GROUP", "*", "DESCRIBE")
+    # This client has one enum for the resources of configs and ACLs, in which the cluster is BROKER.
+    kafka.allow("BROKER", "kafka-cluster", "DESCRIBE", "DESCRIBE_CONFIGS")
 
 
-def copied(source: AdminClient, target: AdminClient) -> None:
-    """Topics are the same on both sides: partitions, configs, also those that change, and records with all that they have."""
-    soon("the topics", lambda: {"prices", TOPIC} <= set(target.list_topics(timeout=10).topics))
-    equal("partitions", len(target.list_topics(timeout=10).topics[TOPIC].partitions), PARTITIONS)
-    longer = ConfigEntry("retention.ms", "172800000", incremental_operation=AlterConfigOpType.SET)
-    results(source.incremental_alter_configs([ConfigResource(ResourceType.TOPIC, TOPIC, incremental_configs=[longer])]))
-    soon("configs of prices", lambda: configs(target, "prices"), {"cleanup.policy": "compact"})
-    soon(f"configs of {TOPIC}", lambda: configs(target, TOPIC), {"max.message.bytes": "2000000", "retention.ms": "172800000"})
-    shown = ["--print-key", "--print-timestamp", "--print-headers"]
-    soon("records of prices", lambda: vltava("consume", "prices", "--from-beginning", "--to-end", *shown).splitlines(),
-         [f"CreateTime:{TIME + at}\tfrom:kafka\t{key}\t{value or 'null'}" for at, (key, value) in enumerate(PRICES)])
+def move_exactly_once():
+    shutil.copy(SOURCE, DIRECTORY / "mirrors/pipeline.properties")
+    with Kafka(DIRECTORY / "pipeline", LATEST, size=2) as kafka:
+        kafka.start()
+        grant_access(kafka)
+        exactly_once.move(kafka, VLTAVA, DIRECTORY)
 
 
-def missed(reader: Reader, sent: int) -> None:
-    """That it has missed nothing, and read little twice."""
-    equal(f"numbers that {reader.group} missed", sorted(set(range(sent)) - set(reader.seen))[:10], [])
-    for partition in range(PARTITIONS):
-        first_seen = list(dict.fromkeys(number for number in reader.seen if number % PARTITIONS == partition))
-        equal(f"order in partition {partition}", first_seen == sorted(first_seen), True)
-    again = len(reader.seen) - sent
-    print(f"{reader.group}: {sent} records, {again} of them read twice", file=sys.stderr)
-    equal("only the last ones before the change are read twice", again < 500 * PARTITIONS, True)
+def check_blockers(kafka):
+    wrong = DIRECTORY / "wrong.properties"
+    wrong.write_text(SOURCE.read_text().replace(PASSWORD, "wrong"))
+    equal("blockers with a wrong password", blockers(source=wrong), ["authentication"])
+    if kafka.has_zookeeper:
+        kafka.create("legacy", configs={"message.format.version": "0.10.2"})
+        send(producer(PLAINTEXT), "legacy", [1], headers=None)
+        found, _ = report("mirror", "check", SOURCE, "--topics", "legacy")
+        assert_contains(str(found["findings"][0]), "blocker", "record_format", "legacy-0: ")
+    kafka.create("hanging")
+    client = producer(PLAINTEXT, {"transactional.id": "hanging"})
+    client.init_transactions(PATIENCE)
+    client.begin_transaction()
+    send(client, "hanging", [1], timestamp=int(time.time() - 1800) * 1000)
+    found, _ = report("mirror", "check", SOURCE, "--topics", "hanging")
+    assert_contains(str(found), "of unknown age" if kafka.version == "2.0.1" else "hanging_transactions")
+    client.abort_transaction(PATIENCE)
 
 
-def move() -> None:
-    writer, readers = Writer(), [Reader(group) for group in GROUPS]
-
-    def up_to(number: int) -> None:
-        for reader in readers:
-            reader.up_to(number)
-
-    with kafka() as broker:
-        soon("Kafka's broker", lambda: broker.running() or "Kafka Server started" in broker.log.read_text())
-        source, target = (AdminClient({"bootstrap.servers": servers, "log_level": 0}) for servers in (KAFKA, VLTAVA))
-        results(source.create_topics([
-            NewTopic(TOPIC, PARTITIONS, 1, config={"retention.ms": "86400000", "max.message.bytes": "2000000"}),
-            NewTopic("prices", 1, 1, config={"cleanup.policy": "compact"}),
-        ]))
-        producer = Producer({"bootstrap.servers": KAFKA})
-        for at, (key, value) in enumerate(PRICES):
-            producer.produce("prices", value, key, headers={"from": b"kafka"}, timestamp=TIME + at)
-        equal("records that are not acknowledged", producer.flush(30), 0)
-        writer.begin(KAFKA)
-        for reader in readers:
-            reader.begin(KAFKA, "earliest")
-        up_to(1000)
-        # From now on a record has another offset in Vltava than in Kafka.
-        results(source.delete_records([TopicPartition(TOPIC, partition, 100 + partition) for partition in range(PARTITIONS)]))
-        with mirror():
-            copied(source, target)
-            up_to(writer.sent)
-            for reader in readers:
-                reader.end()
-            soon("partitions in which the groups have an offset", lambda: [committed(target, group) for group in GROUPS],
-                 [list(range(PARTITIONS))] * len(GROUPS))
-            time.sleep(3)  # whoever does not wait for MirrorMaker's last look reads more records once more
-            for reader in readers:
-                reader.begin(VLTAVA, "error")
-            up_to(writer.sent)
-            writer.end()
-            soon("up to where MirrorMaker has copied", noted, ends())
-            writer.begin(VLTAVA)
-            up_to(writer.sent)
-    up_to(writer.sent)
-    writer.end()
-    up_to(writer.sent - 1)
-    for reader in readers:
-        reader.end()
-        missed(reader, writer.sent)
+def migrate_from(version):
+    name = "v" + version.replace(".", "")
+    selection = ["--topics", f"{name}-.*"]
+    shutil.copy(SOURCE, DIRECTORY / f"mirrors/{name}.properties")
+    with Kafka(DIRECTORY / name, version) as kafka:
+        kafka.start()
+        kafka.allow("TOPIC", "*", "DESCRIBE")
+        topics = write_all(kafka, f"{name}-")
+        orders = topics[0]
+        consume(PLAINTEXT, name, orders, 50, reset="earliest")
+        equal("blockers without Read", blockers(*selection), ["permissions"])
+        grant_access(kafka)
+        soon("blockers", lambda: blockers(*selection, "--target"), [])
+        check_blockers(kafka)
+        vltava("mirror", "create", name, *selection)
+        send(producer(PLAINTEXT), orders, range(200, 210))
+        vltava("mirror", "sync-access", SOURCE)
+        vltava("mirror", "status", name, *WAIT)
+        found, status = report("mirror", "verify", SOURCE)
+        equal(f"exit status with {found}", status, 0)
+        equal("verified records", [found["topics"][topic]["identical"] for topic in topics], [185, 50, 12])
+        assert_same_records(topics)
+        vltava("mirror", "status", name, "--group", name, *WAIT)
+        vltava("mirror", "promote", name, "--quiet-period", "1s", *WAIT)
+        send(producer(VLTAVA, {"enable.idempotence": True}), orders, range(210, 220))
+        equal("offsets after the move", consume(VLTAVA, name, orders, 145), list(range(75, 220)))
+        send(producer(PLAINTEXT), orders, [-1])
+        found, status = report("mirror", "verify", SOURCE)
+        equal("a late write", (status, len(found["topics"][orders]["differences"])), (1, 1))
+        vltava("mirror", "delete", name)
+    for log in DIRECTORY.glob("node?.log"):
+        equal(f"secrets in {log.name}", [each for each in (PASSWORD, STORE_PASSWORD) if each in log.read_text()], [])
 
 
-suite("migrate", f"MirrorMaker {version(CONNECT, 'connect-mirror')}", {f"from Kafka {version(BROKER, 'kafka_2.13')}, with clients on both clusters": move})
+def main():
+    prepare()
+    scenarios = {}
+    for version in VERSIONS:
+        if version == LATEST:
+            scenarios[f"from Kafka {version}: the guide, every client library, and the way back"] = follow_guide
+            scenarios[f"from Kafka {version}: exactly-once while brokers of both clusters die"] = move_exactly_once
+        else:
+            scenarios[f"from Kafka {version}: compacted and transactional topics"] = partial(migrate_from, version)
+    selected = {name: run for name, run in scenarios.items() if any(part in name for part in sys.argv[3:] or [""])}
+    suite("migrate", "`vltava mirror` with TLS and SCRAM", selected)
+
+
+if __name__ == "__main__":
+    main()
