@@ -122,6 +122,7 @@ mod long_links;
 mod machine_warnings;
 mod malformed_messages;
 mod members;
+mod migration_commands;
 mod mirror_records;
 mod move_commands;
 mod moves;

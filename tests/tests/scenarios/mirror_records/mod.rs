@@ -1,6 +1,6 @@
 //! The records of a mirror, copied from a model source. Comments name the bugs of other products that a step covers.
 
-mod fixture;
+pub mod fixture;
 
 use vltava_model::batch::TransactionResult;
 

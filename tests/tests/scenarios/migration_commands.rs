@@ -1,0 +1,212 @@
+//! `vltava mirror check`, `verify`, `sync-access` and `rollback-plan`. `tests/clients/migrate` runs them against Kafka.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use vltava_model::batch::TransactionResult;
+use vltava_tests::cli::CommandOutput;
+use vltava_tests::{Cluster, ClusterOptions, Role};
+
+use crate::mirror_records::fixture::Fixture;
+
+const PASSWORD: &str = "mirror-Sazava-225";
+const STORE_PASSWORD: &str = "changeit";
+const KEY_PASSWORD: &str = "key-secret";
+
+fn run(cluster: &Cluster, command: &str) -> CommandOutput {
+    cluster.cli_with(&Vec::from_iter(command.split(' ')), b"a\nb\nc\n")
+}
+
+/// Waits until a command has this exit code and prints each of the texts.
+fn expect(cluster: &Cluster, command: &str, code: i32, texts: &[&str]) {
+    cluster.eventually(&format!("`{command}` exits with {code} and prints {texts:?}"), || {
+        let output = run(cluster, command);
+        let text = output.out + &output.err;
+        assert!(!text.contains(PASSWORD), "{text}");
+        let is_expected = output.code == Some(code) && texts.iter().all(|part| text.contains(part));
+        if is_expected { Ok(()) } else { Err(format!("exit code {:?}: {text}", output.code)) }
+    });
+}
+
+#[test]
+fn verify_finds_every_kind_of_difference_and_accepts_compaction() {
+    let fixture = Fixture::start(1, false, "");
+    let Fixture { cluster, source, .. } = &fixture;
+    fixture.create_topics(&["orders", "rewritten", "shortened", "recreated"]);
+    for result in [TransactionResult::Abort, TransactionResult::Commit] {
+        source.state().log("orders", 0).produce_in_transaction(3);
+        source.state().log("orders", 0).end_transaction(result);
+    }
+    source.state().create("prices", 2, &[("cleanup.policy", "compact")]);
+    (0..20).for_each(|_| source.state().log("prices", 0).produce(2));
+    let file = cluster.scratch().join("old.properties");
+    fs::write(&file, format!("bootstrap.servers={}", source.address())).unwrap();
+    let verify = format!("mirror verify {}", file.display());
+    expect(cluster, &verify, 3, &["no mirror copies"]);
+    fixture.run("mirror create old --topics .* --groups none");
+    assert_eq!(run(cluster, &format!("{verify} --output json")).json()["topics"]["orders"]["identical"], 13);
+    expect(cluster, &format!("{verify} --topic typo"), 3, &["not mirrored"]);
+
+    source.state().log("prices", 0).compact();
+    expect(cluster, &verify, 0, &["matches the source"]);
+    fixture.run("mirror pause old");
+    source.state().log("orders", 0).produce(2);
+    expect(cluster, &verify, 1, &["offsets 18 to 19 are not copied yet", "incomplete"]);
+    {
+        let mut state = source.state();
+        state.log("rewritten", 0).truncate(5);
+        state.log("rewritten", 0).produce(5);
+        state.log("shortened", 0).truncate(5);
+        state.recreate("recreated");
+        state.create("new", 1, &[]);
+        state.topics.get_mut("orders").unwrap().configs.insert("retention.ms", "123456789");
+    }
+    let differences = [
+        "rewritten-0: 5 differences, the first at offset 5",
+        "the source ends at 5",
+        "recreated: the source's topic was re-created",
+        "new: the topic matches",
+        "instead of 123456789",
+    ];
+    expect(cluster, &verify, 1, &differences);
+
+    expect(cluster, "mirror rollback-plan old", 0, &["nothing has to be copied back"]);
+    fixture.run("mirror failover old --topic orders --topic prices --yes");
+    fixture.run("produce orders");
+    expect(
+        cluster,
+        &format!("{verify} --topic orders"),
+        1,
+        &["18 to 19 were not copied before the promotion"],
+    );
+    let plan = run(cluster, "mirror rollback-plan old --output json").json();
+    assert_eq!(plan["connector"]["config"]["topics"], "orders,prices");
+    let offsets =
+        plan["offsets"]["offsets"].as_array().unwrap().iter().map(|entry| entry["offset"]["offset"].clone());
+    assert_eq!(Value::from_iter(offsets), json!([17, 39]), "an empty partition has no offset");
+
+    source.state().is_down = true;
+    expect(cluster, &format!("{verify} --timeout 2s"), 5, &["unreachable"]);
+    expect(cluster, &format!("mirror check {} --timeout 2s", file.display()), 1, &["BLOCKER: connection"]);
+}
+
+fn secured_cluster(config: &str) -> Cluster {
+    let mut cluster =
+        Cluster::prepare(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
+    let security = cluster.certify();
+    cluster.configure(1, &format!("{security}\noffsets.topic.num.partitions = 1\n{config}"));
+    cluster.spawn(1);
+    cluster.command_as(Some("admin.properties"));
+    cluster.wait_ready();
+    cluster
+}
+
+#[test]
+fn a_secured_source_is_checked_and_its_access_is_copied_without_leaking_secrets() {
+    let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/transport/src/tls/testdata/stores");
+    let source = secured_cluster(&format!(
+        "listener.name.kafka.ssl.keystore.location = {:?}\nlistener.name.kafka.ssl.keystore.type = \"JKS\"\n\
+         listener.name.kafka.ssl.keystore.password = {STORE_PASSWORD:?}\nssl.key.password = {KEY_PASSWORD:?}",
+        stores.join("keytool.jks")
+    ));
+    let target = secured_cluster(&format!("mirror.sources.dir = {:?}", source.scratch()));
+    let path = source.scratch().join("primary.properties");
+    let file = path.display().to_string();
+    let check = format!("mirror check {file}");
+    expect(&target, &check, 2, &["primary.properties"]);
+    let servers = format!("bootstrap.servers=127.0.0.1:{}\n", source.node(1).kafka[0]);
+    fs::write(&path, &servers).unwrap();
+    expect(&target, &check, 1, &["BLOCKER: connection", "security.protocol"]);
+    let security = format!(
+        "security.protocol=SASL_SSL\nssl.truststore.location={}\nssl.truststore.password={STORE_PASSWORD}\n\
+         sasl.mechanism=SCRAM-SHA-512\nsasl.username=mirror\nsasl.password={PASSWORD}\n",
+        stores.join("trust.jks").display()
+    );
+    fs::write(&path, servers + &security).unwrap();
+    expect(&target, &check, 1, &["BLOCKER: authentication"]);
+
+    source.cli_with(&["users", "create", "mirror"], PASSWORD.as_bytes()).ok();
+    for command in [
+        "topics create orders --partitions 1",
+        "topics create taken.name",
+        "produce orders",
+        "consume orders --group billing --from-beginning --max-messages 2",
+        "acls add --allow mirror --operation describe --topic * --group *",
+        "acls add --allow mirror --operation describe-configs --topic *",
+        "acls add --deny eve --operation read --topic ord --prefixed",
+        "quotas set --user alice producer_byte_rate=1000",
+    ] {
+        run(&source, command).ok();
+    }
+    expect(&target, &check, 1, &["BLOCKER: permissions", "orders-0", "unknown sizes"]);
+    expect(&target, &format!("mirror sync-access {file} --prune --yes"), 1, &["nothing was changed"]);
+    run(&source, "acls add --allow mirror --operation all --topic * --group * --cluster").ok();
+    run(&target, "topics create taken_name").ok();
+    expect(&target, &check, 0, &["Found 1 group", "users to create", "No blockers"]);
+    expect(
+        &target,
+        &format!("{check} --target --replication-factor 3"),
+        1,
+        &["name clashes", "topic creation"],
+    );
+    expect(&target, &format!("{check} --target --exclude taken.*"), 0, &[]);
+
+    run(&target, "mirror create primary --topics orders").ok();
+    expect(&target, &format!("mirror verify {file}"), 0, &["billing", "matches the source"]);
+    run(&target, "mirror pause primary").ok();
+    run(&source, "produce orders").ok();
+    run(&source, "consume orders --group billing --max-messages 3").ok();
+    expect(&target, &format!("mirror verify {file}"), 1, &["group billing is at offset 5"]);
+    copy_access(&source, &target, &file);
+    assert_no_secrets(&source);
+    assert_no_secrets(&target);
+}
+
+fn copy_access(source: &Cluster, target: &Cluster, file: &str) {
+    let access = |cluster| run(cluster, "acls list").ok() + &run(cluster, "quotas list").ok();
+    let sync = format!("mirror sync-access {file}");
+    run(target, "acls add --allow surplus --operation read --topic orders").ok();
+    run(target, "quotas set --user alice producer_byte_rate=500 consumer_byte_rate=600").ok();
+    let before = access(target);
+    expect(
+        target,
+        &format!("{sync} --prune --dry-run"),
+        0,
+        &["Would copy", "User:eve", "Would remove", "surplus"],
+    );
+    expect(target, &format!("{sync} --prune"), 2, &["--yes"]);
+    assert_eq!(access(target), before);
+    expect(target, &sync, 0, &["Copied these ACLs", "`vltava users create`: mirror"]);
+    let merged = access(target);
+    assert!(["User:eve", "surplus", "1000", "600"].iter().all(|part| merged.contains(part)), "{merged}");
+    expect(target, &format!("{sync} --prune --yes --with-passwords"), 0, &["Copied these users: mirror"]);
+    assert_eq!(access(target), access(source));
+    target.cli_as(Some(&target.login("mirror", PASSWORD)), &["topics", "describe", "orders"], b"").ok();
+    expect(target, &format!("{sync} --prune --with-passwords"), 0, &["nothing to change"]);
+    expect(
+        target,
+        &format!("{sync} --with-passwords --replace-password mirror"),
+        0,
+        &["these users: mirror"],
+    );
+}
+
+/// Searches the data and metadata, the log, a backup and a support bundle.
+fn assert_no_secrets(cluster: &Cluster) {
+    let exports = cluster.scratch().join("exports");
+    fs::create_dir(&exports).expect("the directory is new");
+    run(cluster, &format!("backup create --with-passwords --to {}", exports.display())).ok();
+    run(cluster, &format!("support-bundle --file {}/bundle.tar.gz", exports.display())).ok();
+    assert!(
+        Command::new("gunzip").arg(exports.join("bundle.tar.gz")).status().expect("gunzip runs").success()
+    );
+    fs::write(exports.join("node.log"), cluster.log(1)).expect("the directory is writable");
+    let mut grep = Command::new("grep");
+    grep.args(["-rlF", "-e", PASSWORD, "-e", STORE_PASSWORD, "-e", KEY_PASSWORD])
+        .arg(exports)
+        .arg(cluster.data(1));
+    let found = grep.output().expect("grep runs");
+    assert_eq!(String::from_utf8_lossy(&found.stdout), "");
+}
