@@ -9,11 +9,12 @@ use tokio::time::Instant;
 use vltava_model::batch::RecordHeader;
 use vltava_model::value_types::ValueTypes;
 
+use crate::client::{RegistryClient, RegistryOptions};
 use crate::codec::{Framing, Payload, SchemaKind, SchemaTexts};
 use crate::decoding::{Decoded, FailureKind};
 use crate::format::{Format, FormatError, Formats};
 use crate::process::{Job, Pool, Priority, SchemaSource};
-use crate::registry::{FetchError, Registry, RegistryOptions};
+use crate::registry::FetchError;
 use crate::schema_cache::{Lookup, SchemaCache};
 use crate::wire::{self, Encoded, Part, SchemaId};
 
@@ -29,11 +30,11 @@ const DEADLINE_PASSED: &str = "the time limit of the request was reached";
 #[derive(Clone)]
 pub struct Decoder {
     shared: Arc<Shared>,
+    schemas: Option<Arc<SchemaCache>>,
     formats: Formats,
 }
 
 struct Shared {
-    schemas: Option<SchemaCache>,
     pool: Pool,
     connect_json: Arc<SchemaSource>,
 }
@@ -78,10 +79,22 @@ impl Decoder {
     }
 
     pub(crate) fn with_pool(registry: Option<RegistryOptions>, pool: Pool) -> Self {
-        let schemas = registry.map(Registry::new).map(SchemaCache::new);
+        let schemas =
+            registry.map(|options| Arc::new(SchemaCache::new(RegistryClient::http(options), false)));
         let connect_json =
             Arc::new(SchemaSource::new(SchemaTexts::new(SchemaKind::ConnectJson, String::new())));
-        Self { shared: Arc::new(Shared { schemas, pool, connect_json }), formats: Formats::default() }
+        Self { shared: Arc::new(Shared { pool, connect_json }), schemas, formats: Formats::default() }
+    }
+
+    /// Uses the cluster's own registry, with a separate cache because permissions differ between users. Nobody asked for this
+    /// decoding, so binary data that only appears to start with an id stays as it is stored.
+    #[must_use]
+    pub fn with_built_in_registry(&self, registry: RegistryClient) -> Self {
+        Self { schemas: Some(Arc::new(SchemaCache::new(registry, true))), ..self.clone() }
+    }
+
+    pub fn registry(&self) -> Option<&RegistryClient> {
+        self.schemas.as_ref().map(|schemas| &schemas.registry)
     }
 
     /// Compiles local schemas, so that an invalid one is reported before any record is read.
@@ -99,11 +112,11 @@ impl Decoder {
                 _ => {}
             }
         }
-        Ok(Self { shared: self.shared.clone(), formats })
+        Ok(Self { formats, ..self.clone() })
     }
 
     pub fn has_registry(&self) -> bool {
-        self.shared.schemas.is_some()
+        self.schemas.is_some()
     }
 
     pub const fn formats(&self) -> &Formats {
@@ -168,13 +181,12 @@ impl Decoder {
             }
             _ => return Some(format.convert(raw)),
         };
+        let schemas = self.schemas.as_ref()?;
         let lookup = match batch.lookups.get(&(id, part, record.topic)) {
             Some(lookup) => lookup.clone(),
             None => {
                 // Boxing keeps the large state of an HTTP request out of the future that is created for every record.
-                let lookup =
-                    before(deadline, Box::pin(self.shared.schemas.as_ref()?.get(record.topic, part, id)))
-                        .await;
+                let lookup = before(deadline, Box::pin(schemas.get(record.topic, part, id))).await;
                 let lookup = lookup.unwrap_or_else(|| Err(FetchError::Unusable(DEADLINE_PASSED.to_owned())));
                 batch.schema_bytes += lookup.as_ref().map_or(0, |schema| schema.texts.size());
                 batch.lookups.insert((id, part, record.topic), lookup.clone());
@@ -190,6 +202,11 @@ impl Decoder {
                     && matches!(format, Format::Auto)
                     && may_be_long_or_uuid(raw)
                     && batch.lookups.values().any(Result::is_ok) =>
+            {
+                return None;
+            }
+            Err(FetchError::Missing | FetchError::Skipped(_))
+                if schemas.is_built_in && matches!(format, Format::Auto) =>
             {
                 return None;
             }
@@ -265,7 +282,7 @@ impl<'a> Batch<'a> {
 fn without_schema(id: SchemaId, raw: &Bytes, error: &FetchError) -> Decoded {
     let kind = match error {
         FetchError::Unavailable(_) | FetchError::Refused(_) => FailureKind::RegistryUnavailable,
-        FetchError::Missing | FetchError::Unusable(_) => FailureKind::Payload,
+        FetchError::Missing | FetchError::Unusable(_) | FetchError::Skipped(_) => FailureKind::Payload,
     };
     let mut decoded = Decoded::new(Format::Registry.name(), Some(id), raw);
     decoded.fail(kind, &error.to_string());

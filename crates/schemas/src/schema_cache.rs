@@ -10,8 +10,9 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
+use crate::client::RegistryClient;
 use crate::process::SchemaSource;
-use crate::registry::{FetchError, Registry};
+use crate::registry::{self, FetchError};
 use crate::wire::{Part, SchemaId};
 
 const ENTRIES_MAX: usize = 4_000;
@@ -26,7 +27,9 @@ const LIKELY_ID_MAX: u32 = 1 << 24;
 pub type Lookup = Result<Arc<SchemaSource>, FetchError>;
 
 pub struct SchemaCache {
-    registry: Registry,
+    pub registry: RegistryClient,
+    /// Whether the registry was discovered, and not named by the user.
+    pub is_built_in: bool,
     state: Mutex<State>,
 }
 
@@ -58,8 +61,8 @@ struct State {
 }
 
 impl SchemaCache {
-    pub fn new(registry: Registry) -> Self {
-        Self { registry, state: Mutex::default() }
+    pub fn new(registry: RegistryClient, is_built_in: bool) -> Self {
+        Self { registry, is_built_in, state: Mutex::default() }
     }
 
     pub async fn get(&self, topic: &str, part: Part, id: SchemaId) -> Lookup {
@@ -72,7 +75,7 @@ impl SchemaCache {
     }
 
     async fn fetch(&self, scope: Scope, id: SchemaId) -> Fetch {
-        let result = self.registry.fetch(id, &scope.subject).await;
+        let result = registry::fetch(&self.registry, id, &scope.subject).await;
         let time = Instant::now();
         match &result {
             Ok(texts) => self.state().cached_bytes += texts.size(),
@@ -105,7 +108,7 @@ impl State {
             Some(Failures { outage: Some(error), .. }) => return Err(error.clone()),
             Some(Failures { misses: MISSES_MAX.., .. }) => {
                 let subject = &scope.subject;
-                return Err(FetchError::Unusable(format!(
+                return Err(FetchError::Skipped(format!(
                     "it was not requested, because the registry lacks {MISSES_MAX} other ids of {subject}"
                 )));
             }
@@ -133,7 +136,7 @@ impl State {
                 failures.since = now;
                 failures.outage = Some(error.clone());
             }
-            FetchError::Unusable(_) => {}
+            FetchError::Unusable(_) | FetchError::Skipped(_) => {}
         }
     }
 }

@@ -7,10 +7,12 @@
 //! | `merge` | the order of hits, and which partition is asked next; no I/O |
 //! | `request` | one request with its retries |
 //! | `decoded_records` | decodes records in batches |
+//! | `cluster_registry` | the connection to the built-in schema registry |
 //! | `candidates` | applies the filter to the records that brokers cannot decide |
 //! | `search` | runs the requests, and counts |
 
 mod candidates;
+mod cluster_registry;
 mod decoded_records;
 mod merge;
 mod older_brokers;
@@ -18,6 +20,7 @@ mod ranges;
 mod request;
 mod search;
 
+pub use cluster_registry::ClusterRegistry;
 pub use decoded_records::{DecodedRecord, DecodedRecords};
 pub use merge::Order;
 pub use ranges::{InvalidRanges, PartitionRange, Ranges};
