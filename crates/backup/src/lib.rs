@@ -9,6 +9,7 @@
 //! | [`backup`] | finds and opens backups |
 //! | `lock` | keeps `prune` from deleting what `create` relies on |
 //! | `positions` | compares the positions of groups from different times |
+//! | `schemas` | exports and merges the built-in schema registry |
 //! | `job` | retries, the rate limit and progress of one command |
 
 pub mod backup;
@@ -19,6 +20,7 @@ mod lock;
 mod positions;
 pub mod prune;
 pub mod restore;
+mod schemas;
 #[cfg(test)]
 mod tests;
 pub mod verify;

@@ -22,7 +22,7 @@ Examples:
   vltava backup create --to s3://backups/vltava --with-passwords
   vltava backup create --to ./backups --topic orders,payments --rate 20MiB
 
-A backup contains topics with their configs, committed records and group offsets. A backup of the whole cluster also \
+A backup contains topics with their configs, committed records and group offsets, and all schemas. A backup of the whole cluster also \
 contains cluster configs, ACLs and quotas. To include every record committed before the offsets were read, the command \
 waits for open transactions until --timeout expires (two minutes by default). If it is interrupted or fails, run it \
 again to resume.")]
@@ -46,6 +46,10 @@ pub struct CreateArgs {
     /// Include password hashes
     #[arg(long, conflicts_with = "topics")]
     with_passwords: bool,
+
+    /// Omit the built-in schema registry, which requires the permission to read the topic _schemas
+    #[arg(long)]
+    without_schemas: bool,
 
     /// Create a full backup instead of an incremental one
     #[arg(long)]
@@ -74,6 +78,7 @@ pub async fn run(args: CreateArgs, context: &Context) -> CliResult {
     let options = CreateOptions {
         topics: args.topics,
         with_passwords: args.with_passwords,
+        without_schemas: args.without_schemas,
         is_full: args.full,
         excluded_topics: args.excluded_topics.into_iter().collect(),
         allows_partial: args.allow_partial,
@@ -92,6 +97,9 @@ fn text(report: &CreateReport, url: &StoreUrl) -> String {
         DecimalBytes(report.bytes),
         DecimalBytes(report.copied_bytes)
     );
+    if report.schema_versions > 0 {
+        text += &format!("It includes {}.\n", counted(report.schema_versions, "schema version"));
+    }
     if report.users_without_password > 0 {
         text += &format!(
             "It has no passwords: --with-passwords saves those of {}.\n",

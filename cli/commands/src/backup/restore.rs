@@ -96,6 +96,8 @@ enum Skipped {
     Users,
     Acls,
     Quotas,
+    /// The built-in schema registry
+    Schemas,
 }
 
 impl From<Skipped> for Part {
@@ -107,6 +109,7 @@ impl From<Skipped> for Part {
             Skipped::Users => Self::Users,
             Skipped::Acls => Self::Acls,
             Skipped::Quotas => Self::Quotas,
+            Skipped::Schemas => Self::Schemas,
         }
     }
 }
@@ -179,6 +182,7 @@ fn report_text(report: &RestoreReport, options: &RestoreOptions) -> String {
     let settings = &report.settings;
     let added = [
         (report.groups, "group"),
+        (report.schema_versions, "schema version"),
         (settings.configs, "config"),
         (settings.users, "user"),
         (settings.acls, "ACL"),

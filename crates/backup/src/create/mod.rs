@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use prost::Message;
 use serde::Serialize;
 use vltava_client::Admin;
+use vltava_model::schema_registry;
 use vltava_proto::v1::Catalog;
 use vltava_remote_log::catalog::{CatalogSummary, Catalogs, Omissions};
 use vltava_remote_log::layout::BACKUP_CONDITIONS_CHECK;
@@ -28,7 +29,7 @@ use crate::backup::BackupId;
 use crate::error::some_of;
 use crate::lock::{Lock, LockKind};
 use crate::positions::{self, first_unfinished};
-use crate::{BackupError, Job};
+use crate::{BackupError, Job, schemas};
 
 /// Each pass is incremental, and so shorter than the one before.
 const PASSES_MAX: usize = 8;
@@ -38,6 +39,7 @@ pub struct CreateOptions {
     /// None for the whole cluster.
     pub topics: Vec<String>,
     pub with_passwords: bool,
+    pub without_schemas: bool,
     /// Whether records are copied again that earlier backups have.
     pub is_full: bool,
     pub excluded_topics: BTreeSet<String>,
@@ -58,6 +60,7 @@ pub struct CreateReport {
     pub topics: u64,
     pub partitions: u64,
     pub groups: u64,
+    pub schema_versions: u64,
     /// Of all its records.
     pub bytes: u64,
     /// Of those that this run has read from the cluster.
@@ -81,7 +84,13 @@ pub async fn create(job: &Job, admin: &Admin, options: &CreateOptions) -> Result
             notes.extend(unknown.map(|name| format!("the excluded topic {name} does not exist")));
         }
         let (snapshot, copied) = Box::pin(copy_cluster(job, admin, options.clone(), &mut notes)).await?;
-        let Snapshot { cluster_id, created_ms, catalog, omissions } = snapshot;
+        let Snapshot { cluster_id, created_ms, mut catalog, mut omissions } = snapshot;
+        if !options.without_schemas && !options.excluded_topics.contains(schema_registry::TOPIC) {
+            match schemas::export(job, admin).await {
+                Err(error) if options.tolerates(&error) => omissions.gaps.push(error.to_string()),
+                exported => catalog.schemas = exported?,
+            }
+        }
         let bytes = copied.values().map(|it| it.bytes).sum();
         let selection = BTreeSet::from_iter(options.topics.iter().cloned()).into_iter().collect();
         let (topics, groups) = (catalog.topics.len() as u64, catalog.groups.len() as u64);
@@ -101,6 +110,7 @@ pub async fn create(job: &Job, admin: &Admin, options: &CreateOptions) -> Result
             partitions: catalog.topics.iter().map(|it| it.partitions.len() as u64).sum(),
             groups,
             bytes,
+            schema_versions: schemas::count_versions(&catalog.schemas),
             copied_bytes: job.progress().bytes_saved,
             users_without_password: if options.with_passwords { 0 } else { catalog.users.len() as u64 },
             omissions: summary.omissions,

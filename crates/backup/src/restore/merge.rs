@@ -6,6 +6,7 @@ use vltava_proto::v1::{CatalogPartition, CatalogTopic};
 
 use super::RestoreOptions;
 use crate::backup::{Backup, id_of};
+use crate::schemas;
 
 /// The newer catalog decides which topics, groups and users exist, and their configs. With `--until` the backup's does,
 /// because the tier's catalog may already reflect the accident.
@@ -17,6 +18,14 @@ pub(super) fn merge(backup: &mut Backup, tier: &Backup, options: &RestoreOptions
         backup.catalog = tier.catalog.clone();
     }
     let catalog = &mut backup.catalog;
+    // Records come from both sources, so the schemas of both are needed.
+    let mut by_age = [&tier.catalog.schemas, &saved.schemas];
+    if tier.summary.created_ms < backup.summary.created_ms {
+        by_age.reverse();
+    }
+    let [newer, older] = by_age;
+    catalog.schemas.clone_from(newer);
+    schemas::add_deleted(&mut catalog.schemas, older);
     if catalog.credentials.is_empty() {
         catalog.credentials =
             saved.credentials.iter().filter(|it| catalog.users.contains(&it.name)).cloned().collect();

@@ -45,7 +45,7 @@ use self::targets::{Target, unless_fatal};
 use crate::backup::{BackupId, is_tiered};
 use crate::error::some_of;
 use crate::job::{PARTITIONS_AT_ONCE, REQUESTS_AT_ONCE, try_each};
-use crate::{BackupError, Job};
+use crate::{BackupError, Job, schemas};
 
 #[derive(Clone, Default, Debug)]
 pub struct RestoreOptions {
@@ -80,6 +80,7 @@ pub enum Part {
     Users,
     Acls,
     Quotas,
+    Schemas,
 }
 
 #[derive(Serialize, Debug)]
@@ -89,6 +90,8 @@ pub struct RestoreReport {
     pub dry_run: bool,
     pub topics: Vec<RestoredTopic>,
     pub groups: u64,
+    /// Those that the cluster's registry lacked.
+    pub schema_versions: u64,
     pub moved_positions: Vec<MovedPosition>,
     /// The groups that may have processed input whose results are not restored.
     pub unverified_groups: BTreeSet<String>,
@@ -147,12 +150,21 @@ pub async fn restore(
     notes.extend(defaults.note(&backup.catalog));
     let planned =
         plan::plan(backup, &source.label(options.until_ms), &defaults, options, &existing, &mut notes)?;
+    let saved_schemas =
+        if options.skipped.contains(&Part::Schemas) { &[][..] } else { &backup.catalog.schemas };
+    if !saved_schemas.is_empty() && !job.retry(async || admin.has_schema_registry().await).await? {
+        notes.push(
+            "clients can read the restored schemas only after a broker gets a SCHEMA_REGISTRY listener"
+                .to_owned(),
+        );
+    }
     let mut report = RestoreReport {
         backup: backup.id,
         created_ms: backup.summary.created_ms,
         dry_run: options.is_dry_run,
         topics: Vec::new(),
         groups: 0,
+        schema_versions: schemas::merge(job, admin, saved_schemas, true).await?,
         moved_positions: Vec::new(),
         unverified_groups: BTreeSet::new(),
         gaps: source.gaps(options),
@@ -195,6 +207,8 @@ pub async fn restore(
     missing.set_configs(job, admin, ConfigResource::Cluster, true).await?;
     topics::validate(job, admin, &mut targets, &defaults.restored).await?;
     if !options.is_dry_run {
+        // Before any topic opens, so that its records can be decoded.
+        schemas::merge(job, admin, saved_schemas, false).await?;
         missing.set_configs(job, admin, ConfigResource::Cluster, false).await?;
         topics::create(job, admin, &mut targets).await?;
         // First, so that members who join meanwhile find their positions.

@@ -12,7 +12,7 @@ use super::{RestoreOptions, merge, until};
 use crate::backup::{self, Backup, BackupId, ListedBackup, id_of};
 use crate::error::some_of;
 use crate::verify::READER_BYTES;
-use crate::{BackupError, Job};
+use crate::{BackupError, Job, schemas};
 
 pub(super) struct Source {
     /// With `tier`, its catalog combines both.
@@ -80,6 +80,9 @@ impl Source {
         let tier = open_tier(job, &backup, options).await?;
         if let Some(tier) = &tier {
             merge::merge(&mut backup, &tier.backup, options, notes);
+        }
+        if let Some(earlier) = &earlier {
+            schemas::add_deleted(&mut backup.catalog.schemas, &earlier.catalog.schemas);
         }
         check_topics(job, &backup, options, &listed).await?;
         Ok(Self { backup, reader, tier, earlier, consistent_groups, saved_topics })

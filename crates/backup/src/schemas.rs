@@ -1,0 +1,84 @@
+//! The built-in schema registry in a backup. It is saved whole, also with single topics, because any record can carry any id.
+
+use std::collections::BTreeSet;
+
+use vltava_client::Admin;
+use vltava_model::ErrorCode;
+use vltava_proto::v1::SchemaRecord;
+
+use crate::error::some_of;
+use crate::{BackupError, Job};
+
+/// Call this after the records are copied: a schema is registered before its first record is written.
+pub async fn export(job: &Job, admin: &Admin) -> Result<Vec<SchemaRecord>, BackupError> {
+    match job.retry(async || admin.export_schemas().await).await {
+        // The cluster runs a release without a registry.
+        Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => Ok(Vec::new()),
+        result => {
+            result.map_err(|error| error.within("the schemas cannot be read (--without-schemas omits them)"))
+        }
+    }
+}
+
+/// Returns the number of versions that the cluster lacked.
+pub async fn merge(
+    job: &Job,
+    admin: &Admin,
+    records: &[SchemaRecord],
+    validate_only: bool,
+) -> Result<u64, BackupError> {
+    let result = job.retry(async || admin.import_schemas(records, validate_only).await).await;
+    let response =
+        result.map_err(|error| error.within("the schemas cannot be restored (--skip schemas omits them)"))?;
+    if response.conflicts.is_empty() {
+        return Ok(response.added);
+    }
+    Err(BackupError::Exists(format!(
+        "nothing was restored, because the backup's schemas conflict with those of this cluster: {}. Restore into a cluster \
+         that has not used these ids, or use --skip schemas if the restored records do not need the backup's schemas",
+        some_of(response.conflicts)
+    )))
+}
+
+/// Adds the versions that were permanently deleted between two snapshots of one registry. The newer one keeps its settings
+/// and its highest ids, unless it was taken without schemas.
+pub fn add_deleted(newer: &mut Vec<SchemaRecord>, older: &[SchemaRecord]) {
+    let keys = BTreeSet::from_iter(newer.iter().map(|record| &record.key[..]));
+    let deleted = older
+        .iter()
+        .filter(|record| keys.is_empty() || (is_version(record) && !keys.contains(&record.key[..])));
+    let deleted = Vec::from_iter(deleted.cloned());
+    newer.splice(..0, deleted);
+}
+
+pub fn count_versions(records: &[SchemaRecord]) -> u64 {
+    records.iter().filter(|record| is_version(record)).count() as u64
+}
+
+/// An export has all keys in their canonical form.
+fn is_version(record: &SchemaRecord) -> bool {
+    record.key.starts_with(br#"{"keytype":"SCHEMA""#)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(kind: &str, subject: &str, value: &'static str) -> SchemaRecord {
+        SchemaRecord {
+            key: format!(r#"{{"keytype":"{kind}","subject":"{subject}"}}"#).into(),
+            value: value.into(),
+        }
+    }
+
+    #[test]
+    fn an_older_snapshot_contributes_only_deleted_versions() {
+        let older = [record("SCHEMA", "a", "old"), record("SCHEMA", "b", "old"), record("MODE", "a", "old")];
+        let mut newer = vec![record("SCHEMA", "a", "new")];
+        add_deleted(&mut newer, &older);
+        assert_eq!(newer, [record("SCHEMA", "b", "old"), record("SCHEMA", "a", "new")]);
+        let mut empty = Vec::new();
+        add_deleted(&mut empty, &older);
+        assert_eq!(empty, older);
+    }
+}
