@@ -17,6 +17,7 @@ const NOUNS: Aliases = &[
     ("dead-letters", &["dlq", "dead-letter"]),
     ("groups", &["group", "consumer-groups", "consumer-group"]),
     ("quotas", &["quota"]),
+    ("schemas", &["schema"]),
     ("topics", &["topic"]),
     ("transactions", &["transaction", "txn"]),
     ("users", &["user"]),

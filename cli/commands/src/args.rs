@@ -10,7 +10,9 @@ use crate::{
     acls, brokers, cluster, completions, configs, connections, consume, groups, inspect, node_args, perf,
     produce, quorum, quotas, rebalance, security, top, topics, transactions, upgrade, users,
 };
-use crate::{aliases, backup, contexts, dead_letters, find, mirror, query, store, support_bundle, work};
+use crate::{
+    aliases, backup, contexts, dead_letters, find, mirror, query, schemas, store, support_bundle, work,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -75,6 +77,8 @@ pub enum Command {
     Find(find::FindArgs),
     /// Run SQL queries over topics
     Query(query::QueryArgs),
+    /// Register, check, compare and import schemas
+    Schemas(schemas::SchemasArgs),
     /// Run a program for each record of a queue
     Work(work::WorkArgs),
     /// Inspect consumer groups and their lag, reset offsets, delete groups

@@ -1,22 +1,29 @@
 //! The flags that choose how `consume`, `find` and `query` decode keys and values.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
+use std::time::Duration;
 
+use bytes::Bytes;
 use clap::Args;
 use tokio::runtime::Handle;
+use vltava_schemas::client::{RegistryClient, RegistryError, Request, Transport};
 use vltava_schemas::{Decoder, Format, FormatError, Formats, LocalSchema, Priority};
+use vltava_search::ClusterRegistry;
 
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
-use crate::files;
 use crate::schema_registry::{RegistryProperties, RegistryUrls};
 use crate::text::one_line;
+use crate::{client, files};
+
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
 pub struct DecodingArgs {
     /// Decode Avro, Protobuf and JSON Schema using this schema registry (comma-separated URLs). Set credentials in
-    /// VLTAVA_SCHEMA_REGISTRY_USER_INFO as USER:PASSWORD. Default: that of the context or of --command-config
+    /// VLTAVA_SCHEMA_REGISTRY_USER_INFO as USER:PASSWORD. Default: that of the context or of --command-config, or
+    /// else the cluster's own
     #[arg(long, value_name = "URL")]
     schema_registry: Option<RegistryUrls>,
 
@@ -36,6 +43,25 @@ pub enum DefaultOutput {
     Decoded,
     /// A script may be copying a topic, so a registry that merely appears in a shared properties file must not change the bytes.
     StoredBytes,
+    /// As `StoredBytes`, except that the built-in registry is used: conditions would otherwise silently match nothing.
+    SearchResults,
+}
+
+/// Tells the user once that piped records are not the stored bytes.
+struct AnnouncingRegistry {
+    registry: ClusterRegistry,
+    note: Once,
+}
+
+#[async_trait::async_trait]
+impl Transport for AnnouncingRegistry {
+    async fn send(&self, request: &Request) -> Result<Bytes, RegistryError> {
+        let schema = self.registry.send(request).await?;
+        self.note.call_once(|| {
+            eprintln!("vltava: decoding with the cluster's schema registry; for the stored bytes, add --key-format string --value-format string");
+        });
+        Ok(schema)
+    }
 }
 
 impl DecodingArgs {
@@ -62,11 +88,42 @@ impl DecodingArgs {
         };
         let properties = RegistryProperties::read(context)?;
         let urls = self.registry_urls(context, &properties, default_output)?;
+        let has_outside_registry = urls.is_some() || properties.has_urls();
         let mut decoder = Decoder::new(urls.map(|urls| properties.options(urls, context)), Priority::Normal);
+        if !has_outside_registry && let Some(registry) = self.built_in_registry(context, default_output)? {
+            decoder = decoder.with_built_in_registry(registry);
+        }
         if !formats.is_automatic() {
             decoder = wait_for(decoder.with_formats(formats))?;
         }
         Ok((!decoder.is_passthrough()).then(|| Arc::new(decoder)))
+    }
+
+    fn built_in_registry(
+        &self,
+        context: &Context,
+        default_output: DefaultOutput,
+    ) -> CliResult<Option<RegistryClient>> {
+        let mut flags = self.key_format.iter().chain(&self.value_format);
+        let is_requested = flags.any(|flag| matches!(flag.parse(), Ok(Format::Auto | Format::Registry)));
+        if default_output == DefaultOutput::StoredBytes && !is_requested {
+            return Ok(None);
+        }
+        let client = client::connect(context)?;
+        let admin = client::admin_of(client.clone(), context);
+        // Without an answer, the first lookup of a schema finds out. The command's own requests report an outage.
+        if matches!(
+            wait_for(tokio::time::timeout(DISCOVERY_TIMEOUT, admin.has_schema_registry())),
+            Ok(Ok(false))
+        ) {
+            return Ok(None);
+        }
+        let registry = ClusterRegistry(client);
+        Ok(Some(if default_output == DefaultOutput::SearchResults && !is_requested {
+            RegistryClient::new(AnnouncingRegistry { registry, note: Once::new() })
+        } else {
+            RegistryClient::new(registry)
+        }))
     }
 
     fn registry_urls(
@@ -78,7 +135,7 @@ impl DecodingArgs {
         if self.schema_registry.is_some() {
             return Ok(self.schema_registry.clone());
         }
-        let expects_bytes = default_output == DefaultOutput::StoredBytes
+        let expects_bytes = default_output != DefaultOutput::Decoded
             && self.key_format.is_none()
             && self.value_format.is_none();
         if let Some(urls) = &context.schema_registry {
@@ -112,7 +169,7 @@ pub fn wait_for<T>(work: impl Future<Output = T>) -> T {
     tokio::task::block_in_place(|| Handle::current().block_on(work))
 }
 
-fn read_format(flag: Option<&str>) -> CliResult<Format> {
+pub fn read_format(flag: Option<&str>) -> CliResult<Format> {
     let Some(flag) = flag else { return Ok(Format::Auto) };
     let (file, message) = match flag.rsplit_once(['#', ':']) {
         Some((file, message)) if LocalSchema::kind(file).is_some() => (file, Some(message.to_owned())),
@@ -126,7 +183,7 @@ fn read_format(flag: Option<&str>) -> CliResult<Format> {
 }
 
 /// Imports are relative to the root of the source tree, which is one of the directories above the main file.
-fn read_import(main_file: &Path, name: &str) -> Result<Option<String>, String> {
+pub fn read_import(main_file: &Path, name: &str) -> Result<Option<String>, String> {
     let mut candidates = main_file.ancestors().skip(1).map(|directory| directory.join(name));
     let found = candidates.find(|path| name.ends_with(".proto") && path.is_file());
     found.map(|path| files::read(&path).map_err(|error| error.to_string())).transpose()

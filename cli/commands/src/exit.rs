@@ -41,7 +41,7 @@ Exit codes:
   0   success
   1   failed; the message says why
   2   invalid arguments or config file
-  3   a topic, partition, group, broker, voter or context that was named does not exist
+  3   a topic, partition, group, subject, broker, voter or context that was named does not exist
   4   the resource already exists
   5   no server could be reached, or none answered in time
   6   `vltava acls can-i` found that the operation is denied

@@ -60,13 +60,14 @@ pub struct GlobalFlags {
 }
 
 /// Commands that change nothing. All others name their context before they begin.
-const READ_ONLY: [&str; 13] = [
+const READ_ONLY: &[&str] = &[
     "status",
     "list",
     "describe",
     "show",
     "health",
     "check",
+    "diff",
     "can-i",
     "consume",
     "find",

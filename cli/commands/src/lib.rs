@@ -47,6 +47,7 @@ mod quotas;
 mod rebalance;
 mod schedule_warnings;
 mod schema_registry;
+mod schemas;
 mod searching;
 mod security;
 mod signals;
@@ -214,6 +215,13 @@ fn dispatch(program: &Program, cli: Cli, context: &Context, on_wait: impl FnMut(
             // It may wait for a confirmation, which `--timeout` does not limit.
             block_on(run_with_timeout(context, Stream, exit_on_signal(acls::run(args, context)), on_wait))
         }
+        // `--timeout` limits each request, so that an import can always restore the registry's mode.
+        Command::Schemas(args) => block_on(run_with_timeout(
+            &context.without_timeout(),
+            Stream,
+            Box::pin(schemas::run(args, context)),
+            on_wait,
+        )),
         Command::Quotas(args) => {
             block_on(run_with_timeout(context, Response, exit_on_signal(quotas::run(args, context)), on_wait))
         }

@@ -1,21 +1,27 @@
-//! Finds the schema registry of a command: in its flags, its context or its `--command-config` file.
+//! Finds the schema registry of a command: in its flags, its context, its `--command-config` file, or else in the cluster.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
+use std::time::Duration;
 
 use vltava_client::security::read_properties;
 use vltava_schemas::RegistryOptions;
+use vltava_schemas::client::{RegistryClient, RegistryError};
+use vltava_search::ClusterRegistry;
 use vltava_transport::{ClientTls, ClientTlsOptions, Pem, StorePasswords, WebAddress};
 
 use crate::context::Context;
-use crate::exit::{CliError, CliResult};
-use crate::files;
+use crate::exit::{CliError, CliResult, Failure};
+use crate::text::one_line;
+use crate::{client, files};
 
 /// Not a flag, since other users can read command lines.
 const USER_INFO: &str = "VLTAVA_SCHEMA_REGISTRY_USER_INFO";
 const URL_PROPERTY: &str = "schema.registry.url";
+/// Without `--timeout`: long enough for a new leader of `_schemas` to take over.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug)]
 pub struct RegistryUrls(Vec<WebAddress>);
@@ -23,6 +29,48 @@ pub struct RegistryUrls(Vec<WebAddress>);
 /// The properties of a `--command-config` file, with the names that Confluent's clients use.
 #[derive(Default)]
 pub struct RegistryProperties(BTreeMap<String, String>);
+
+/// The registry for commands that cannot work without one.
+pub async fn connect(flag: Option<&RegistryUrls>, context: &Context) -> CliResult<RegistryClient> {
+    let properties = RegistryProperties::read(context)?;
+    // An invalid address is an error here: falling back would write to another registry than the user means.
+    let urls = match (flag, context.schema_registry.as_deref().or(properties.get(URL_PROPERTY))) {
+        (Some(urls), _) => urls.clone(),
+        (None, Some(text)) => {
+            text.parse().map_err(|error| CliError::usage(format!("{URL_PROPERTY}: {error}")))?
+        }
+        (None, None) => return connect_built_in(context).await,
+    };
+    Ok(connect_http(properties.options(urls, context), context))
+}
+
+pub fn connect_http(options: RegistryOptions, context: &Context) -> RegistryClient {
+    RegistryClient::http(options).with_timeout(context.timeout.unwrap_or(TIMEOUT))
+}
+
+pub async fn connect_built_in(context: &Context) -> CliResult<RegistryClient> {
+    let client = client::connect(context)?;
+    // This also reports a wrong address or password at once.
+    if !client::admin_of(client.clone(), context).has_schema_registry().await? {
+        return Err(RegistryError::NotConfigured.into());
+    }
+    Ok(RegistryClient::new(ClusterRegistry(client)).with_timeout(context.timeout.unwrap_or(TIMEOUT)))
+}
+
+impl From<RegistryError> for CliError {
+    fn from(error: RegistryError) -> Self {
+        let message = one_line(&error.to_string());
+        match error {
+            RegistryError::NotConfigured => Self::failed(format!("{message}, or use --schema-registry URL")),
+            RegistryError::Unavailable(_) => Self::new(Failure::Unavailable, message),
+            RegistryError::Rejected { code: 40401..=40499, .. } => Self::new(Failure::NotFound, message),
+            RegistryError::Rejected { status: 401, .. } => {
+                Self::failed(format!("{message}\n  set {USER_INFO} to USER:PASSWORD"))
+            }
+            RegistryError::Rejected { .. } | RegistryError::Unusable(_) => Self::failed(message),
+        }
+    }
+}
 
 impl FromStr for RegistryUrls {
     type Err = String;
@@ -45,6 +93,10 @@ impl RegistryProperties {
         let Some(file) = context.command_config.as_ref().filter(|file| file.is_file()) else {
             return Ok(Self::default());
         };
+        Self::of_file(file)
+    }
+
+    pub fn of_file(file: &Path) -> CliResult<Self> {
         read_properties(&files::read(file)?)
             .map(Self)
             .map_err(|error| CliError::usage(format!("{}: {error}", file.display())))
@@ -57,7 +109,16 @@ impl RegistryProperties {
             .ok()
     }
 
-    pub fn options(mut self, urls: RegistryUrls, context: &Context) -> RegistryOptions {
+    pub fn has_urls(&self) -> bool {
+        self.get(URL_PROPERTY).is_some_and(|text| text.parse::<RegistryUrls>().is_ok())
+    }
+
+    pub fn options(self, urls: RegistryUrls, context: &Context) -> RegistryOptions {
+        self.options_of_file(urls, context.command_config.as_deref())
+    }
+
+    /// Paths are relative to `file`.
+    pub fn options_of_file(mut self, urls: RegistryUrls, file: Option<&Path>) -> RegistryOptions {
         // The file's credentials must not go to a registry other than the one that it names.
         let is_covered = |own: RegistryUrls| {
             urls.0.iter().all(|url| {
@@ -67,7 +128,7 @@ impl RegistryProperties {
         if self.get(URL_PROPERTY).is_some_and(|own| !own.parse().is_ok_and(is_covered)) {
             self.0.clear();
         }
-        let directory = context.command_config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
+        let directory = file.and_then(Path::parent).unwrap_or(Path::new(""));
         let user_info = self.get("schema.registry.basic.auth.user.info").or(self.get("basic.auth.user.info"));
         RegistryOptions {
             urls: urls.0,

@@ -8,6 +8,7 @@ mod line_format;
 mod line_reader;
 mod producer_args;
 mod record_parts;
+mod serialization;
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -26,6 +27,7 @@ use self::line_format::LineFormat;
 use self::line_reader::{LineKind, LineReader};
 pub use self::producer_args::{Acks, ProducerArgs};
 use self::record_parts::RecordParts;
+use self::serialization::{SerializationArgs, Serializer};
 use crate::client;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
@@ -52,6 +54,9 @@ Examples:
   vltava produce orders --key customer7  <<< 'two pairs of boots'
   vltava produce orders --headers-separator '\\t' --key-separator :  <<< $'trace:42\\tkey:value'
   vltava produce orders --partition 0 --acks 1 --compression zstd --batch-size 256KiB --linger-ms 20 --file lines.txt
+
+  JSON as Avro or Protobuf, with the latest schema of the subject orders-value:
+  vltava produce orders --value-format registry < orders.jsonl
 
   a tombstone, which deletes the key in a compacted topic:
   vltava produce orders --key customer7 --null-marker NULL  <<< NULL
@@ -105,6 +110,9 @@ pub struct ProduceArgs {
 
     #[command(flatten)]
     batching: ProducerArgs,
+
+    #[command(flatten)]
+    serialization: Box<SerializationArgs>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
@@ -180,6 +188,10 @@ pub async fn run(args: ProduceArgs, context: &Context) -> CliResult {
         // Nothing was read yet.
         signal = signals.first() => signal.exit(),
     }
+    let serializers = tokio::select! {
+        serializers = Box::pin(args.serialization.serializers(&args.topic, context)) => serializers?,
+        signal = signals.first() => signal.exit(),
+    };
     schedule_warnings::ignored_headers(
         &client::admin_of(client.clone(), context),
         &args.topic,
@@ -200,7 +212,7 @@ pub async fn run(args: ProduceArgs, context: &Context) -> CliResult {
     let input = LineReader::start(file, kind);
     let counter = Arc::new(DeliveryCounter::new(length));
     let all = async {
-        let ended = send_all(&args, &producer, input, &counter, &signals).await;
+        let ended = send_all(&args, &serializers, &producer, input, &counter, &signals).await;
         producer.flush().await;
         ended
     };
@@ -226,6 +238,7 @@ pub async fn run(args: ProduceArgs, context: &Context) -> CliResult {
 /// Sends every line. Ends early when a record fails; after a signal it still sends the lines that were read.
 async fn send_all(
     args: &ProduceArgs,
+    serializers: &[Serializer],
     producer: &Producer,
     mut input: LineReader,
     counter: &Arc<DeliveryCounter>,
@@ -251,7 +264,14 @@ async fn send_all(
         if let Some(note) = &block.note {
             counter.print(note);
         }
-        for line in block.lines {
+        let mut records = Vec::from_iter(block.lines.iter().map(|line| format.parse(line)));
+        for serializer in serializers {
+            serializer
+                .apply(&mut records)
+                .await
+                .map_err(|error| error.context(format!("nothing after line {number} was sent")))?;
+        }
+        for (line, record) in block.lines.iter().zip(records) {
             number += 1;
             if number == 1 && args.input != InputKind::Whole && matches!(line.trim_ascii(), b"{" | b"[") {
                 counter.print(
@@ -259,7 +279,7 @@ async fn send_all(
                      as one record, and `jq -c '.[]'` gives a line for each item of an array",
                 );
             }
-            let parts = format.parse(&line).map_err(|problem| {
+            let parts = record.map_err(|problem| {
                 CliError::failed(format!("line {number} {problem}; nothing after it was sent"))
             })?;
             let Some(parts) = parts else {

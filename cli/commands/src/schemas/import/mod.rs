@@ -1,0 +1,179 @@
+//! `vltava schemas import`: reads both registries, writes what the target lacks, and reads the target again to verify it.
+
+mod plan;
+mod snapshot;
+mod writer;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use clap::Args;
+use serde::Serialize;
+use vltava_schemas::client::{RegistryClient, context_prefix};
+
+use self::plan::{Plan, Step};
+use self::snapshot::Snapshot;
+use super::check::problem_lines;
+use crate::context::Context;
+use crate::exit::{CliError, CliResult};
+use crate::output::{self, counted, grouped};
+use crate::schema_registry::{self, RegistryProperties, RegistryUrls};
+use crate::signals::Signals;
+use crate::text::one_line;
+
+/// `--output json` lists all problems.
+const LISTED_MAX: usize = 20;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  vltava schemas import --from http://old-registry:8081 --dry-run
+  vltava schemas import --from https://old-registry:8081 --from-config old.properties
+
+The command copies all versions with their ids, including soft-deleted ones, and the compatibility settings. The target is \
+always the cluster's built-in registry, which refuses other new schemas during the import. If an id or a version has a \
+different schema there, nothing is written. Run the command again to resume it, or to copy newer versions.")]
+pub struct ImportArgs {
+    /// The registry to copy (comma-separated URLs). Set its credentials in VLTAVA_SCHEMA_REGISTRY_USER_INFO as USER:PASSWORD
+    #[arg(long, value_name = "URL")]
+    from: RegistryUrls,
+
+    /// Properties file for that registry, with basic.auth.user.info and schema.registry.ssl.* settings
+    #[arg(long, value_name = "FILE")]
+    from_config: Option<PathBuf>,
+
+    /// Report what would be copied, and any conflicts, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Serialize)]
+struct ImportReport {
+    dry_run: bool,
+    /// The totals of the source.
+    subjects: usize,
+    versions: usize,
+    imported_versions: usize,
+    /// Deletions, configurations and id reservations that the target lacked.
+    other_changes: usize,
+    conflicts: Vec<String>,
+    failures: Vec<String>,
+    notes: Vec<String>,
+}
+
+pub async fn run(args: ImportArgs, urls: Option<&RegistryUrls>, context: &Context) -> CliResult {
+    if urls.is_some() {
+        return Err(CliError::usage(
+            "an import writes to the registry of the cluster at --server: remove --schema-registry",
+        ));
+    }
+    let file = args.from_config.as_deref();
+    let properties = file.map(RegistryProperties::of_file).transpose()?.unwrap_or_default();
+    let source = schema_registry::connect_http(properties.options_of_file(args.from, file), context);
+    let signals = Signals::handle()?;
+    let target = tokio::select! {
+        target = schema_registry::connect_built_in(context) => target?,
+        signal = signals.first() => signal.exit(),
+    };
+    let report = tokio::select! {
+        report = import(&source, &target, args.dry_run, &signals) => report?,
+        signal = signals.second() => signal.exit(),
+    };
+    output::print(context.format, &report, report_text)?;
+    if !report.conflicts.is_empty() {
+        return Err(CliError::failed(format!(
+            "nothing was imported, because of {}: import into a registry that has not used these ids and versions",
+            counted(report.conflicts.len() as u64, "conflict")
+        )));
+    }
+    match report.failures.len() as u64 {
+        0 => Ok(()),
+        count => Err(CliError::failed(format!(
+            "the import is incomplete, because {} failed",
+            counted(count, "change")
+        ))),
+    }
+}
+
+async fn import(
+    source: &RegistryClient,
+    target: &RegistryClient,
+    dry_run: bool,
+    signals: &Signals,
+) -> CliResult<ImportReport> {
+    let source = read(source, "reading the source", signals).await?;
+    let plan = Plan::new(&source, &read(target, "reading the target", signals).await?);
+    let mut report = ImportReport {
+        dry_run,
+        subjects: source.subjects().len(),
+        versions: source.versions.len(),
+        imported_versions: plan.registrations(),
+        other_changes: plan.steps.len() - plan.registrations(),
+        conflicts: plan.conflicts,
+        failures: Vec::new(),
+        notes: plan.notes,
+    };
+    if !report.conflicts.is_empty() {
+        return Ok(ImportReport { imported_versions: 0, other_changes: 0, ..report });
+    }
+    if !dry_run && !plan.steps.is_empty() {
+        report.failures = writer::apply(target, &plan.steps, signals).await?;
+        report.verify(Plan::new(&source, &read(target, "verifying the target", signals).await?));
+    }
+    // An earlier run that was killed could not restore the mode.
+    for context in BTreeSet::from_iter(source.subjects().into_iter().map(context_prefix)) {
+        if target.own_mode(context).await?.as_deref() == Some(writer::IMPORT) {
+            report.notes.push(writer::mode_warning(context));
+        }
+    }
+    Ok(report)
+}
+
+async fn read(registry: &RegistryClient, action: &str, signals: &Signals) -> CliResult<Snapshot> {
+    tokio::select! {
+        snapshot = Snapshot::read(registry, action) => snapshot.map_err(|error| CliError::from(error).context(action)),
+        signal = signals.first() => signal.exit(),
+    }
+}
+
+impl ImportReport {
+    /// `rest` is what still differs after the import.
+    fn verify(&mut self, rest: Plan<'_>) {
+        self.imported_versions = self.imported_versions.saturating_sub(rest.registrations());
+        self.other_changes = self.other_changes.saturating_sub(rest.steps.len() - rest.registrations());
+        if self.failures.is_empty() {
+            for step in rest.steps {
+                match step {
+                    Step::Configure { config, .. } => self.notes.push(format!(
+                        "the request to {step} had settings that the target ignores: {}",
+                        serde_json::json!(config)
+                    )),
+                    _ => self.failures.push(format!("the request to {step} had no effect")),
+                }
+            }
+        }
+        self.failures.extend(rest.conflicts);
+    }
+}
+
+fn report_text(report: &ImportReport) -> String {
+    let mut text = format!(
+        "{} {} of the source's {} in {}, with {}.\n",
+        if report.dry_run { "Would import" } else { "Imported" },
+        grouped(report.imported_versions as u64),
+        counted(report.versions as u64, "version"),
+        counted(report.subjects as u64, "subject"),
+        counted(report.other_changes as u64, "other change")
+    );
+    if report.conflicts.is_empty() && report.failures.is_empty() && !report.dry_run {
+        text += "The cluster has every version with its original id.\n";
+    }
+    for problems in [&report.conflicts, &report.failures] {
+        text += &problem_lines(&problems[..problems.len().min(LISTED_MAX)]);
+        if problems.len() > LISTED_MAX {
+            text += &format!("- and {} more, which --output json lists\n", problems.len() - LISTED_MAX);
+        }
+    }
+    text.extend(report.notes.iter().map(|note| format!("Note: {}\n", one_line(note))));
+    text
+}

@@ -1,0 +1,247 @@
+//! Compares two registries, and orders the writes that make the target contain the source. Does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use vltava_schemas::client::{Config, SubjectVersion, VersionKey, context_prefix};
+
+use super::snapshot::{GLOBAL_CONTEXT, Snapshot};
+
+#[derive(Default, Debug)]
+pub struct Plan<'a> {
+    pub steps: Vec<Step<'a>>,
+    /// Nothing may be written if there are any.
+    pub conflicts: Vec<String>,
+    pub notes: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Step<'a> {
+    Register(&'a SubjectVersion),
+    SoftDelete(&'a VersionKey),
+    /// Keeps the target from allocating the ids of permanently deleted schemas, which records may still carry.
+    ReserveIds {
+        context: &'a str,
+        highest: u32,
+    },
+    Configure {
+        scope: &'a str,
+        config: &'a Config,
+    },
+}
+
+impl<'a> Plan<'a> {
+    pub fn new(source: &'a Snapshot, target: &Snapshot) -> Self {
+        let mut plan = Self { conflicts: conflicts(source, target), ..Self::default() };
+        let order = dependency_order(source);
+        let missing = order.iter().filter(|key| !target.versions.contains_key(key));
+        plan.steps.extend(missing.map(|key| Step::Register(&source.versions[key])));
+        // A version can only be deleted after those that refer to it.
+        let deleted = order
+            .into_iter()
+            .rev()
+            .filter(|key| source.deleted.contains(key) && !target.deleted.contains(key));
+        plan.steps.extend(deleted.map(Step::SoftDelete));
+        for (context, &highest) in &source.highest_ids {
+            let ids =
+                source.versions.values().filter(|it| context_prefix(&it.subject) == context).map(|it| it.id);
+            if ids.chain(target.highest_ids.get(context).copied()).all(|id| id < highest) {
+                plan.steps.push(Step::ReserveIds { context, highest });
+            }
+        }
+        // Last, because deleting a subject's last version removes its configuration.
+        plan.add_configs(source, target);
+        plan
+    }
+
+    fn add_configs(&mut self, source: &'a Snapshot, target: &Snapshot) {
+        let own_subjects = &target.subjects() - &source.subjects();
+        let own_contexts = BTreeSet::from_iter(own_subjects.into_iter().map(context_prefix));
+        for (scope, config) in &source.configs {
+            if target.configs.get(scope).is_some_and(|current| includes(current, config)) {
+                continue;
+            }
+            if own_contexts.contains(scope.as_str()) || (scope == GLOBAL_CONTEXT && !own_contexts.is_empty())
+            {
+                self.notes.push(format!(
+                    "the configuration of {} was not copied, because it also applies to the target's own subjects; the source has {}",
+                    scope_name(scope),
+                    serde_json::json!(config)
+                ));
+            } else {
+                self.steps.push(Step::Configure { scope, config });
+            }
+        }
+    }
+
+    pub fn registrations(&self) -> usize {
+        self.steps.iter().filter(|step| matches!(step, Step::Register(_))).count()
+    }
+}
+
+impl<'a> Step<'a> {
+    /// The subject or context that the step changes.
+    pub fn scope(self) -> &'a str {
+        match self {
+            Self::Register(version) => &version.subject,
+            Self::SoftDelete(key) => &key.subject,
+            Self::ReserveIds { context: scope, .. } | Self::Configure { scope, .. } => scope,
+        }
+    }
+}
+
+impl fmt::Display for Step<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Register(version) => write!(out, "register {} with id {}", version.key(), version.id),
+            Self::SoftDelete(key) => write!(out, "soft-delete {key}"),
+            Self::ReserveIds { context, highest } => {
+                write!(out, "reserve the ids up to {highest} in {}", scope_name(context))
+            }
+            Self::Configure { scope, .. } => write!(out, "configure {}", scope_name(scope)),
+        }
+    }
+}
+
+pub const fn scope_name(scope: &str) -> &str {
+    if scope.is_empty() { "the registry" } else { scope }
+}
+
+/// An update merges settings, so the target may have more of them.
+fn includes(current: &Config, wanted: &Config) -> bool {
+    (wanted.compatibility.is_none() || current.compatibility == wanted.compatibility)
+        && wanted
+            .others
+            .iter()
+            .all(|(name, value)| value.is_null() || current.others.get(name) == Some(value))
+}
+
+fn conflicts(source: &Snapshot, target: &Snapshot) -> Vec<String> {
+    let by_id =
+        BTreeMap::from_iter(target.versions.values().map(|it| ((context_prefix(&it.subject), it.id), it)));
+    let mut conflicts = Vec::new();
+    for (key, version) in &source.versions {
+        let id = version.id;
+        if let Some(other) = target.versions.get(key).filter(|other| other.id != id) {
+            conflicts.push(format!("{key} has id {id} in the source, but id {} in the target", other.id));
+        } else if let Some(other) =
+            by_id.get(&(context_prefix(&key.subject), id)).filter(|other| !is_same_schema(version, other))
+        {
+            conflicts.push(format!(
+                "id {id} is {key} in the source, but a different schema in the target ({})",
+                other.key()
+            ));
+        }
+    }
+    conflicts
+}
+
+/// Registries differ in how they print metadata and rules, which do not affect the encoding.
+fn is_same_schema(left: &SubjectVersion, right: &SubjectVersion) -> bool {
+    left.definition.type_name() == right.definition.type_name()
+        && referenced_keys(left).eq(referenced_keys(right))
+        && (left.definition.schema == right.definition.schema
+            || left.definition.pretty_text() == right.definition.pretty_text())
+}
+
+fn referenced_keys(version: &SubjectVersion) -> impl Iterator<Item = VersionKey> {
+    version.definition.references().iter().map(|reference| {
+        let subject = reference.qualified_subject(&version.subject);
+        VersionKey {
+            subject: subject.strip_prefix(":.:").unwrap_or(&subject).to_owned(),
+            version: u32::try_from(reference.version).unwrap_or(u32::MAX),
+        }
+    })
+}
+
+/// Puts each version after its references and its subject's earlier versions. Chains can be long, so it does not recurse.
+fn dependency_order(source: &Snapshot) -> Vec<&VersionKey> {
+    let mut order = Vec::new();
+    let mut visited = BTreeSet::new();
+    for root in source.versions.keys() {
+        let mut path = Vec::from_iter(visited.insert(root).then_some(root));
+        while let Some(&key) = path.last() {
+            let previous = VersionKey { version: key.version.saturating_sub(1), ..key.clone() };
+            let mut dependencies =
+                referenced_keys(&source.versions[key]).chain([previous]).filter_map(|bound| {
+                    source
+                        .versions
+                        .range(..=&bound)
+                        .next_back()
+                        .map(|(key, _)| key)
+                        .filter(|key| key.subject == bound.subject)
+                });
+            match dependencies.find(|dependency| visited.insert(*dependency)) {
+                Some(dependency) => path.push(dependency),
+                None => order.extend(path.pop()),
+            }
+        }
+    }
+    order
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_schemas::client::{Definition, Reference};
+
+    use super::*;
+
+    fn version(subject: &str, version: u32, id: u32, schema: &str) -> SubjectVersion {
+        let definition = Definition { schema: schema.to_owned(), ..Definition::default() };
+        SubjectVersion { subject: subject.to_owned(), version, id, definition }
+    }
+
+    fn snapshot(versions: impl IntoIterator<Item = SubjectVersion>) -> Snapshot {
+        Snapshot { versions: versions.into_iter().map(|it| (it.key(), it)).collect(), ..Snapshot::default() }
+    }
+
+    #[test]
+    fn references_are_registered_first_and_deleted_last() {
+        let mut referrer = version(":.c:a", 1, 1, "1");
+        referrer.definition.references =
+            Some(vec![Reference { name: "Z".into(), subject: "z".into(), version: 4 }]);
+        let referred = version(":.c:z", 4, 7, "2");
+        let deleted = [referrer.key(), referred.key()].into();
+        let highest_ids = [(":.c:".to_owned(), 20)].into();
+        let source =
+            Snapshot { deleted, highest_ids, ..snapshot([referrer, referred, version(":.c:z", 2, 9, "3")]) };
+        assert_eq!(
+            Vec::from_iter(Plan::new(&source, &Snapshot::default()).steps.iter().map(Step::to_string)),
+            [
+                "register version 2 of :.c:z with id 9",
+                "register version 4 of :.c:z with id 7",
+                "register version 1 of :.c:a with id 1",
+                "soft-delete version 1 of :.c:a",
+                "soft-delete version 4 of :.c:z",
+                "reserve the ids up to 20 in :.c:",
+            ]
+        );
+        assert!(Plan::new(&source, &source).steps.is_empty());
+    }
+
+    #[test]
+    fn an_id_or_a_version_with_another_meaning_is_a_conflict() {
+        let source = snapshot([version("a", 1, 1, r#"["int"]"#)]);
+        for (existing, count) in [
+            (version("a", 1, 2, r#"["int"]"#), 1),
+            (version("b", 1, 1, r#"["long"]"#), 1),
+            (version("b", 1, 1, r#"[ "int" ]"#), 0),
+            (version(":.c:a", 1, 1, r#"["long"]"#), 0),
+        ] {
+            assert_eq!(
+                Plan::new(&source, &snapshot([existing.clone()])).conflicts.len(),
+                count,
+                "{existing:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_global_level_is_kept_for_the_targets_own_subjects() {
+        let config = Config { compatibility: Some("NONE".into()), ..Config::default() };
+        let source = Snapshot { configs: [(String::new(), config)].into(), ..Snapshot::default() };
+        assert_eq!(Plan::new(&source, &Snapshot::default()).steps.len(), 1);
+        let plan = Plan::new(&source, &snapshot([version("own", 1, 1, "1")]));
+        assert!(plan.steps.is_empty() && plan.notes[0].contains("NONE"), "{plan:?}");
+    }
+}

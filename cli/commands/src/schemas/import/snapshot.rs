@@ -1,0 +1,97 @@
+//! Reads everything from a registry that an import copies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use futures_util::{StreamExt, stream};
+use vltava_schemas::client::{
+    Config, Deleted, RegistryClient, RegistryError, SubjectVersion, Version, VersionKey, context_prefix,
+};
+
+use crate::progress_line::ProgressLine;
+use crate::schemas::list::CONCURRENT_REQUESTS;
+
+/// Its configuration is the default for all contexts.
+pub const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
+/// A snapshot is held in memory.
+const SCHEMA_BYTES_MAX: usize = 2 << 30;
+
+#[derive(Clone, Default, Debug)]
+pub struct Snapshot {
+    pub versions: BTreeMap<VersionKey, SubjectVersion>,
+    /// The soft-deleted ones among `versions`.
+    pub deleted: BTreeSet<VersionKey>,
+    /// By subject or context prefix.
+    pub configs: BTreeMap<String, Config>,
+    /// By context prefix. It exceeds the ids in `versions` after a permanent deletion.
+    pub highest_ids: BTreeMap<String, u32>,
+}
+
+impl Snapshot {
+    /// `action` starts the progress message.
+    pub async fn read(registry: &RegistryClient, action: &str) -> Result<Self, RegistryError> {
+        let start = Instant::now();
+        let mut progress = ProgressLine::new();
+        let subjects = registry.subjects(Deleted::Include).await?;
+        let mut parts = stream::iter(&subjects)
+            .map(|subject| Self::read_subject(registry, subject))
+            .buffer_unordered(CONCURRENT_REQUESTS)
+            .enumerate();
+        let mut snapshot = Self::default();
+        let mut bytes = 0;
+        while let Some((index, part)) = parts.next().await {
+            let part = part?;
+            bytes += part.versions.values().map(|it| it.definition.schema.len()).sum::<usize>();
+            if bytes > SCHEMA_BYTES_MAX {
+                return Err(RegistryError::Unusable(format!(
+                    "its schemas exceed {} GiB",
+                    SCHEMA_BYTES_MAX >> 30
+                )));
+            }
+            snapshot.versions.extend(part.versions);
+            snapshot.deleted.extend(part.deleted);
+            snapshot.configs.extend(part.configs);
+            progress
+                .show(start.elapsed(), &format!("{action}: {} of {} subjects", index + 1, subjects.len()));
+        }
+        let samples =
+            BTreeMap::from_iter(snapshot.versions.values().map(|it| (context_prefix(&it.subject), it)));
+        for (context, sample) in &samples {
+            snapshot
+                .highest_ids
+                .extend(registry.highest_id(sample).await?.map(|id| ((*context).to_owned(), id)));
+        }
+        for context in BTreeSet::from_iter(samples.into_keys().chain(["", GLOBAL_CONTEXT])) {
+            let config = match registry.own_config(context).await {
+                // Older registries reject the name.
+                Err(RegistryError::Rejected { status: 400 | 404 | 422, .. }) if context == GLOBAL_CONTEXT => {
+                    None
+                }
+                result => result?,
+            };
+            snapshot.configs.extend(config.map(|config| (context.to_owned(), config)));
+        }
+        Ok(snapshot)
+    }
+
+    async fn read_subject(registry: &RegistryClient, subject: &str) -> Result<Self, RegistryError> {
+        let mut part = Self::default();
+        // In this order, a version that is registered meanwhile is not mistaken for a deleted one.
+        let all = registry.versions(subject, Deleted::Include).await?;
+        let live = registry.versions(subject, Deleted::Exclude).await?;
+        for number in all {
+            let found = registry.version(subject, Version::Number(number), Deleted::Include).await?;
+            let version = SubjectVersion { subject: subject.to_owned(), ..found };
+            if !live.contains(&number) {
+                part.deleted.insert(version.key());
+            }
+            part.versions.insert(version.key(), version);
+        }
+        part.configs.extend(registry.own_config(subject).await?.map(|config| (subject.to_owned(), config)));
+        Ok(part)
+    }
+
+    pub fn subjects(&self) -> BTreeSet<&str> {
+        self.versions.keys().map(|key| key.subject.as_str()).collect()
+    }
+}

@@ -1,0 +1,111 @@
+//! Applies the steps of an import. Meanwhile the target is in the mode `IMPORT`, so no producer can take one of the ids.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use futures_util::FutureExt;
+use vltava_schemas::client::{Definition, RegistryClient, RegistryError, SubjectVersion, context_prefix};
+
+use super::plan::{Step, scope_name};
+use super::snapshot::GLOBAL_CONTEXT;
+use crate::client::FirstError;
+use crate::exit::{CliError, CliResult};
+use crate::progress_line::ProgressLine;
+use crate::signals::Signals;
+use crate::text::{one_line, shell_word};
+
+pub const IMPORT: &str = "IMPORT";
+/// The API raises the highest id only by a registration, so this subject exists for a moment.
+const RESERVATION_SUBJECT: &str = "vltava-import-reserved-id";
+
+struct Writer<'a> {
+    target: &'a RegistryClient,
+    signals: &'a Signals,
+    /// The own modes to restore, by scope.
+    earlier_modes: BTreeMap<&'a str, Option<String>>,
+    refusals: Vec<String>,
+}
+
+/// Returns the steps that the target refused, with the reasons: one invalid schema does not hold up the others.
+pub async fn apply(target: &RegistryClient, steps: &[Step<'_>], signals: &Signals) -> CliResult<Vec<String>> {
+    let mut writer = Writer { target, signals, earlier_modes: BTreeMap::new(), refusals: Vec::new() };
+    let mut errors = FirstError::default();
+    if let Err(error) = writer.write(steps).await {
+        errors.add(error.context("the import is incomplete, and resumes when you run it again"));
+    }
+    for (scope, mode) in &writer.earlier_modes {
+        if let Err(error) = target.set_mode(scope, mode.as_deref()).await {
+            errors.add(CliError::from(error).context(mode_warning(scope)));
+        }
+    }
+    errors.into_result().map(|()| writer.refusals)
+}
+
+pub fn mode_warning(scope: &str) -> String {
+    let operand = if scope.is_empty() { String::new() } else { format!(" {}", shell_word(scope)) };
+    format!(
+        "{} is still in the mode IMPORT, and refuses new schemas until you run `vltava schemas config{operand} --mode READWRITE`",
+        one_line(scope_name(scope))
+    )
+}
+
+impl<'a> Writer<'a> {
+    async fn write(&mut self, steps: &[Step<'a>]) -> CliResult {
+        let start = Instant::now();
+        let mut progress = ProgressLine::new();
+        let mut prepared = BTreeSet::new();
+        for (index, &step) in steps.iter().enumerate() {
+            if let Some(signal) = self.signals.first().now_or_never() {
+                return Err(CliError::failed(format!("interrupted by {}", signal.name())));
+            }
+            for scope in [context_prefix(step.scope()), step.scope()] {
+                if prepared.insert(scope) {
+                    self.enter_import_mode(scope).await?;
+                }
+            }
+            match self.run(step).await {
+                Err(error) if error.status().is_some() => {
+                    self.refusals.push(format!("cannot {step}: {error}"))
+                }
+                result => result?,
+            }
+            progress.show(start.elapsed(), &format!("importing: {} of {} changes", index + 1, steps.len()));
+        }
+        Ok(())
+    }
+
+    async fn enter_import_mode(&mut self, scope: &'a str) -> Result<(), RegistryError> {
+        if self.target.effective_mode(scope).await? == IMPORT {
+            return Ok(());
+        }
+        let earlier = self.target.own_mode(scope).await?;
+        // The default context reports READWRITE also if it has no mode. Storing that would override a later global mode.
+        let inherits = scope.is_empty() && earlier == Some(self.target.effective_mode(GLOBAL_CONTEXT).await?);
+        let earlier = earlier.filter(|_| !inherits);
+        let result = self.target.set_mode(scope, Some(IMPORT)).await;
+        // After a timeout the mode may have changed all the same.
+        if !matches!(result, Err(RegistryError::Rejected { .. })) {
+            self.earlier_modes.insert(scope, earlier);
+        }
+        result
+    }
+
+    async fn run(&self, step: Step<'_>) -> Result<(), RegistryError> {
+        match step {
+            Step::Register(version) => self.target.import(version).await,
+            Step::SoftDelete(key) => self.target.delete(&key.subject, Some(key.version), false).await,
+            Step::Configure { scope, config } => self.target.set_config(scope, Some(config)).await,
+            Step::ReserveIds { context, highest } => {
+                let schema = r#"{"type":"fixed","name":"vltava.ReservedId","size":1}"#.to_owned();
+                let placeholder = SubjectVersion {
+                    subject: format!("{context}{RESERVATION_SUBJECT}"),
+                    version: 1,
+                    id: highest,
+                    definition: Definition { schema, ..Definition::default() },
+                };
+                self.target.import(&placeholder).await?;
+                self.target.delete(&placeholder.subject, None, true).await
+            }
+        }
+    }
+}

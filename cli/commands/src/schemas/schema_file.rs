@@ -1,0 +1,227 @@
+//! Reads a schema file, and turns the imports of a Protobuf file into references.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use vltava_schemas::client::{
+    Definition, Deleted, Reference, RegistryClient, Version, context_prefix, optional,
+};
+use vltava_schemas::{REFERENCES_MAX, is_built_in_import, protobuf_imports};
+
+use crate::decoding::read_import;
+use crate::exit::{CliError, CliResult};
+use crate::files;
+use crate::text::{one_line, shell_word};
+
+/// Indentation can make a file larger than the schema that the registry stores.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+const IMPORT_DEPTH_MAX: usize = 64;
+const PROTOBUF: &str = "PROTOBUF";
+
+#[derive(Args, Debug)]
+pub struct SchemaFileArgs {
+    /// Subject, such as orders-value for the values of the topic orders
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub subject: String,
+
+    /// Schema file, or - for standard input
+    file: PathBuf,
+
+    /// Schema type [default: avro for .avsc, protobuf for .proto, json for .json]
+    #[arg(long = "type", value_name = "TYPE", value_parser = ["avro", "protobuf", "json"], ignore_case = true)]
+    schema_type: Option<String>,
+
+    /// Resolve an Avro type name, a Protobuf import or a JSON $ref with another subject (repeatable)
+    #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
+    references: Vec<ReferenceFlag>,
+
+    /// Normalize the schema, so that equivalent spellings get the same id
+    #[arg(long)]
+    pub normalize: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct ReferenceFlag {
+    name: String,
+    subject: String,
+    version: Version,
+}
+
+/// What to do with an imported file that the registry lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum NewImports {
+    Register,
+    Refuse,
+}
+
+struct ImportResolver<'a> {
+    args: &'a SchemaFileArgs,
+    registry: &'a RegistryClient,
+    new_imports: NewImports,
+    /// By name. An import that is still being resolved has `None`.
+    references: BTreeMap<String, Option<Reference>>,
+}
+
+impl SchemaFileArgs {
+    pub async fn load(&self, registry: &RegistryClient, new_imports: NewImports) -> CliResult<Definition> {
+        let text = read_text(&self.file)?;
+        let schema_type = match &self.schema_type {
+            Some(name) => name.to_ascii_uppercase(),
+            None => detect_type(&self.file, &text)?.to_owned(),
+        };
+        let mut references = Vec::new();
+        for ReferenceFlag { name, subject, version } in &self.references {
+            let mut reference = Reference { name: name.clone(), subject: subject.clone(), version: -1 };
+            let found = registry
+                .version(&reference.qualified_subject(&self.subject), *version, Deleted::Exclude)
+                .await;
+            reference.version =
+                found.map_err(|error| CliError::from(error).context("--reference"))?.version.into();
+            references.push(reference);
+        }
+        if schema_type != PROTOBUF {
+            return Ok(definition(&schema_type, text, references));
+        }
+        let references = references.into_iter().map(|it| (it.name.clone(), Some(it))).collect();
+        ImportResolver { args: self, registry, new_imports, references }.resolve(text, 0).await
+    }
+}
+
+impl ImportResolver<'_> {
+    async fn resolve(&mut self, text: String, depth: usize) -> CliResult<Definition> {
+        if depth > IMPORT_DEPTH_MAX || self.references.len() > REFERENCES_MAX {
+            return Err(CliError::failed(format!(
+                "the imports exceed {REFERENCES_MAX} files or {IMPORT_DEPTH_MAX} levels"
+            )));
+        }
+        let mut references = Vec::new();
+        for name in protobuf_imports(&text) {
+            match self.references.get(&name) {
+                Some(Some(reference)) => references.push(reference.clone()),
+                Some(None) => return Err(CliError::failed(format!("{} imports itself", one_line(&name)))),
+                None if is_built_in_import(&name) => {}
+                None => {
+                    self.references.insert(name.clone(), None);
+                    let version = Box::pin(self.version_of(&name, depth)).await;
+                    let version =
+                        version.map_err(|error| error.context(format!("import {}", one_line(&name))))?;
+                    let reference =
+                        Reference { name: name.clone(), subject: name.clone(), version: version.into() };
+                    self.references.insert(name, Some(reference.clone()));
+                    references.push(reference);
+                }
+            }
+        }
+        Ok(definition(PROTOBUF, text, references))
+    }
+
+    /// As with Confluent's serializers, the path of an import is its subject.
+    async fn version_of(&mut self, name: &str, depth: usize) -> CliResult<u32> {
+        let subject = format!("{}{name}", context_prefix(&self.args.subject));
+        let normalize = self.args.normalize;
+        let main_file =
+            std::fs::canonicalize(&self.args.file).or_else(|_| std::path::absolute(&self.args.file));
+        let Some(text) = read_import(&main_file.map_err(CliError::usage)?, name).map_err(CliError::usage)?
+        else {
+            let latest = optional(self.registry.version(&subject, Version::Latest, Deleted::Exclude).await)?;
+            return latest.map(|it| it.version).ok_or_else(|| {
+                CliError::usage(
+                    "there is no such file or subject: add the file, or use --reference NAME=SUBJECT",
+                )
+            });
+        };
+        let schema = self.resolve(text, depth + 1).await?;
+        if let Some(found) = self.registry.look_up(&subject, &schema, normalize).await? {
+            return Ok(found.version);
+        }
+        if self.new_imports == NewImports::Refuse {
+            return Err(CliError::failed(format!(
+                "the file is new or has changed, and a registry can only resolve registered imports\n  run `vltava schemas \
+                 check` and `register` for the subject {} first",
+                shell_word(&subject)
+            )));
+        }
+        let id = self.registry.register(&subject, &schema, normalize).await?;
+        eprintln!("Registered the import {} with id {id}.", one_line(name));
+        version_of_id(self.registry, &subject, id).await
+    }
+}
+
+/// The response to a registration has only the id, and a lookup by text fails if the registry has added metadata.
+pub async fn version_of_id(registry: &RegistryClient, subject: &str, id: u32) -> CliResult<u32> {
+    for number in registry.versions(subject, Deleted::Exclude).await?.into_iter().rev() {
+        if registry.version(subject, Version::Number(number), Deleted::Include).await?.id == id {
+            return Ok(number);
+        }
+    }
+    Err(CliError::failed(format!("the schema got id {id}, but {} does not list it", one_line(subject))))
+}
+
+pub fn read_text(file: &Path) -> CliResult<String> {
+    if file == Path::new("-") {
+        return files::read_from(std::io::stdin(), "standard input", FILE_BYTES_MAX);
+    }
+    files::read_up_to(file, FILE_BYTES_MAX)
+}
+
+fn definition(schema_type: &str, schema: String, references: Vec<Reference>) -> Definition {
+    let references = (!references.is_empty()).then_some(references);
+    Definition { schema, schema_type: Some(schema_type.to_owned()), references, ..Definition::default() }
+}
+
+fn detect_type(file: &Path, text: &str) -> CliResult<&'static str> {
+    match file.extension().unwrap_or_default().to_ascii_lowercase().to_str() {
+        Some("avsc" | "avro") => Ok("AVRO"),
+        Some("proto") => Ok(PROTOBUF),
+        // Avro schemas are often saved as .json, and JSON Schema has none of these types.
+        Some("json") => {
+            let schema: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
+            Ok(if matches!(schema["type"].as_str(), Some("record" | "enum" | "fixed")) {
+                "AVRO"
+            } else {
+                "JSON"
+            })
+        }
+        _ => Err(CliError::usage(
+            "the file name does not tell the schema type: add --type avro, protobuf or json",
+        )),
+    }
+}
+
+fn reference(text: &str) -> Result<ReferenceFlag, &'static str> {
+    const FORM: &str = "write NAME=SUBJECT or NAME=SUBJECT:VERSION";
+    let (name, target) = text.split_once('=').ok_or(FORM)?;
+    let versioned =
+        target.rsplit_once(':').and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
+    let (subject, version) = versioned.unwrap_or((target, Version::Latest));
+    if name.is_empty() || subject.is_empty() {
+        return Err(FORM);
+    }
+    Ok(ReferenceFlag { name: name.to_owned(), subject: subject.to_owned(), version })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn references_may_contain_urls_and_contexts() {
+        let flag = |subject: &str, version| {
+            Ok(ReferenceFlag { name: "urn:a".into(), subject: subject.into(), version })
+        };
+        assert_eq!(reference("urn:a=:.eu:address:3"), flag(":.eu:address", Version::Number(3)));
+        assert_eq!(reference("urn:a=:.eu:address"), flag(":.eu:address", Version::Latest));
+        for invalid in ["a", "=b", "a=", "a=:1"] {
+            assert!(reference(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn an_avro_record_is_recognized_in_a_json_file() {
+        assert_eq!(detect_type(Path::new("a.JSON"), r#"{"type":"record"}"#).unwrap(), "AVRO");
+        assert_eq!(detect_type(Path::new("a.json"), r#"{"type":"object"}"#).unwrap(), "JSON");
+        assert!(detect_type(Path::new("-"), "{}").unwrap_err().to_string().contains("--type"));
+    }
+}
