@@ -132,6 +132,17 @@ function editable(part) {
   return isReversible ? { text: part.text, format: part.format } : { text: hexOf(part.stored_base64), format: "hex" };
 }
 
+/** @type {(part: string, title: string, topic: string) => Field[]} */
+const schemaFields = (part, title, topic) => [
+  { name: `${part}Subject`, label: `${title} subject`, placeholder: `${topic}-${part}`, width: "major" },
+  { name: `${part}Version`, label: `${title} version`, type: "number", min: 1, placeholder: "latest", width: "minor" },
+  { name: `${part}Message`, label: `${title} message`, placeholder: "the first", hint: "Only for Protobuf" },
+];
+
+/** @type {(part: string, values: Values) => object} */
+const schemaSelection = (part, values) =>
+  ({ subject: values[`${part}Subject`] || null, version: numberOrNull(values[`${part}Version`]), message: values[`${part}Message`]?.trim() || null });
+
 /** With `original`, the form begins with that record's content. @type {(topic: string, original?: RecordRow) => ChangeForm} */
 export function sendRecord(topic, original) {
   const firstKey = editable(original?.key);
@@ -142,21 +153,25 @@ export function sendRecord(topic, original) {
     title: `Send a record to ${topic}`,
     action: "Send",
     values: { key: firstKey.text, keyFormat: firstKey.format, value: firstValue.text, valueFormat: firstValue.format, tombstone: original?.value === null ? "on" : "", keepsHeaders: "on" },
-    fields: ({ tombstone }) => [
+    fields: ({ tombstone, keyFormat, valueFormat }) => [
       { name: "key", label: "Key", placeholder: "none", width: "major" },
       { name: "keyFormat", label: "Key format", options: ENCODINGS, width: "minor" },
+      ...(keyFormat === "registry" ? schemaFields("key", "Key", topic) : []),
       !tombstone && { name: "value", label: "Value", type: "textarea", width: "major" },
       !tombstone && { name: "valueFormat", label: "Value format", options: ENCODINGS, width: "minor" },
+      ...(valueFormat === "registry" && !tombstone ? schemaFields("value", "Value", topic) : []),
       { name: "tombstone", label: "Null, a tombstone", type: "checkbox" },
       oldHeaders.length > 0 && { name: "keepsHeaders", label: "Keep the original headers", type: "checkbox" },
       { name: "headers", label: "Headers", type: "textarea", placeholder: "trace=42", hint: "One per line" },
       { name: "partition", label: "Partition", type: "number", min: 0, placeholder: "by the key" },
     ],
-    request: ({ key, keyFormat, value, valueFormat, tombstone, keepsHeaders, headers, partition }) => ({
+    request: ({ key, keyFormat, value, valueFormat, tombstone, keepsHeaders, headers, partition, ...others }) => ({
       topic,
       partition: numberOrNull(partition),
       key_format: keyFormat,
       value_format: valueFormat,
+      key_schema: schemaSelection("key", others),
+      value_schema: schemaSelection("value", others),
       record: {
         key: key || (original?.key?.stored_bytes === 0 ? "" : null),
         value: tombstone ? null : value,

@@ -7,7 +7,7 @@ import { clock } from "./parts.js";
 import { link } from "./route.js";
 
 /** @type {Record<string, string>} */
-export const SECTIONS = { overview: "Overview", topics: "Topics", groups: "Groups", brokers: "Brokers", controllers: "Controllers", transactions: "Transactions" };
+export const SECTIONS = { overview: "Overview", topics: "Topics", groups: "Groups", schemas: "Schemas", brokers: "Brokers", controllers: "Controllers", transactions: "Transactions" };
 
 /** @param {string} section */
 export function head(section) {

@@ -5,8 +5,8 @@ import { h } from "./dom.js";
 import { nameIn, withQuery } from "./route.js";
 
 /** Those in which a record can be sent. */
-export const ENCODINGS = { string: "String", json: "JSON", int: "Int", long: "Long", double: "Double", uuid: "UUID", hex: "Hex" };
-const CHOICES = { "": "Automatic", ...ENCODINGS, "connect-json": "Connect JSON", "registry": "Registry", "file": "Schema file…" };
+export const ENCODINGS = { string: "String", json: "JSON", int: "Int", long: "Long", double: "Double", uuid: "UUID", hex: "Hex", registry: "Registry" };
+const CHOICES = { "": "Automatic", ...ENCODINGS, "connect-json": "Connect JSON", "file": "Schema file…" };
 /** @type {Record<string, string>} */
 const NAMES = { ...CHOICES, "avro": "Avro", "protobuf": "Protobuf", "json-schema": "JSON Schema", "consumer-offsets": "Group record", "binary": "Binary" };
 /** Two files fit into one request. */

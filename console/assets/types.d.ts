@@ -122,6 +122,21 @@ interface ChangeForm {
   fileName?: string;
 }
 
+interface SubjectRow { name: string; latest: { version: number; id: number; schema_type: string } | null }
+
+interface SubjectData {
+  versions: { version: number; deleted: boolean }[];
+  version: number;
+  id: number;
+  schema_type: string;
+  text: string;
+  references: { name: string; subject: string; version: number }[];
+  metadata: object | null;
+  rule_set: object | null;
+  compatibility: string | null;
+  diff: string | null;
+}
+
 interface ChangeReport {
   summary: string;
   warnings: string[];

@@ -141,7 +141,7 @@ pub async fn show(ApiRequest { session, query }: ApiRequest) -> Result<Json<Dead
             .map(|header| RecordHeader::new(header.key, header.value))
             .collect(),
     });
-    let presentation = Presentation::automatic(&session);
+    let presentation = Presentation::automatic(&session).await?;
     let decoded = presentation.decode(Vec::from_iter(record)).next().await;
     let record = decoded.map(|decoded| presentation.view(&decoded, Room::share_of(1)));
     Ok(Json(DeadLetterDetails { row, record, record_error: letter.record_error.map(|error| error.message) }))

@@ -8,7 +8,7 @@
 //! | `assets` | the pages themselves: HTML, CSS and JavaScript without a build step |
 //! | `query`, `list`, `response` | a request's parameters; filtered, sorted and paginated lists; data and errors as JSON |
 //! | `node`, `cluster` | the data for the head of every page |
-//! | `topics`, `deleted_topics`, `configs`, `groups`, `dead_letters`, `brokers`, `moves`, `mirrors`, `controllers`, `transactions` | the data of one page each |
+//! | `topics`, `deleted_topics`, `configs`, `groups`, `dead_letters`, `schemas`, `brokers`, `moves`, `mirrors`, `controllers`, `transactions` | the data of one page each |
 //! | `activity` | the overview's data, and rates for the rows of lists |
 //! | `changes` | changes with their previews; the command lines that do the same |
 //! | `records` | the records of a topic, read from either end |
@@ -41,6 +41,7 @@ mod query;
 mod records;
 mod response;
 mod runtime;
+mod schemas;
 mod search;
 mod sessions;
 mod times;
@@ -118,6 +119,8 @@ pub fn router(options: Options) -> std::io::Result<Router> {
         .route("/api/members", get(groups::members))
         .route("/api/dead-letters", get(dead_letters::list))
         .route("/api/dead-letter", get(dead_letters::show))
+        .route("/api/subjects", get(schemas::list))
+        .route("/api/subject", get(schemas::describe))
         .route("/api/brokers", get(brokers::list))
         .route("/api/broker", get(brokers::describe))
         .route("/api/mirrored-topics", get(mirrors::topics))

@@ -7,6 +7,7 @@ use vltava_client::ClientError;
 use vltava_health::permissions::MissingPermission;
 use vltava_health::permissions::is_forbidden;
 use vltava_model::{ErrorClass, ErrorCode};
+use vltava_schemas::client::RegistryError;
 
 /// The header that makes a browser ask for a user and a password.
 pub const CHALLENGE: (header::HeaderName, &str) =
@@ -72,6 +73,21 @@ impl ApiError {
             code if code.class() == ErrorClass::GiveUp => StatusCode::BAD_REQUEST,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         }
+    }
+}
+
+impl From<RegistryError> for ApiError {
+    fn from(error: RegistryError) -> Self {
+        let code = match error {
+            RegistryError::NotConfigured | RegistryError::Rejected { status: 404, .. } => {
+                ErrorCode::ResourceNotFound
+            }
+            // A 401 is about the node's credentials for another registry, so the browser must not ask for a login.
+            RegistryError::Rejected { status: 401 | 403, .. } => ErrorCode::TopicAuthorizationFailed,
+            RegistryError::Rejected { message, .. } => return Self::InvalidRequest(message),
+            RegistryError::Unavailable(_) | RegistryError::Unusable(_) => ErrorCode::NetworkException,
+        };
+        ClientError::new(code, error.to_string()).into()
     }
 }
 

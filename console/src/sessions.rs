@@ -21,6 +21,9 @@ use vltava_model::access::AclOperation;
 use vltava_proto::v1::{
     DescribeLogDirsRequest, ListTransactionsResponse, MetadataResponse, TopicDescription,
 };
+use vltava_schemas::Decoder;
+use vltava_schemas::client::RegistryClient;
+use vltava_search::ClusterRegistry;
 
 use crate::Settings;
 use crate::cache::Cache;
@@ -99,6 +102,10 @@ pub struct BrowserSession {
     pub client: Client,
     pub admin: Admin,
     pub pings: Pings,
+    /// The built-in schema registry, with this login's permissions.
+    pub registry: RegistryClient,
+    /// `None` if the node's config names another registry, which takes precedence.
+    built_in_decoder: Option<Arc<Decoder>>,
     outline: Cache<Outline>,
     survey: TopicSurvey,
     topics: Cache<Arc<Vec<TopicDescription>>>,
@@ -122,6 +129,11 @@ pub struct Outline {
 impl Outline {
     pub fn has_controller(&self) -> bool {
         self.metadata.controller_id.is_some()
+    }
+
+    pub fn has_schema_registry(&self) -> bool {
+        let mut endpoints = self.metadata.brokers.iter().flat_map(|broker| &broker.endpoints);
+        endpoints.any(|endpoint| endpoint.listener == vltava_model::schema_registry::LISTENER)
     }
 
     /// For data that only the active controller has: better an error now than after all retries.
@@ -164,7 +176,12 @@ impl BrowserSessions {
 
 impl BrowserSession {
     fn new(client: Client, login: Option<Login>, settings: Arc<Settings>) -> Self {
+        let registry = RegistryClient::new(ClusterRegistry(client.clone()));
+        let plain_decoder = settings.decoder.as_ref().filter(|decoder| !decoder.has_registry());
         Self {
+            built_in_decoder: plain_decoder
+                .map(|decoder| Arc::new(decoder.with_built_in_registry(registry.clone()))),
+            registry,
             login,
             settings,
             token: format!("{:032x}", rand::random::<u128>()),
@@ -206,6 +223,13 @@ impl BrowserSession {
             Ok(Outline { metadata, access })
         };
         self.outline.get(ask).await
+    }
+
+    pub async fn decoder(&self) -> Result<Option<Arc<Decoder>>, ClientError> {
+        if self.built_in_decoder.is_some() && self.outline().await?.has_schema_registry() {
+            return Ok(self.built_in_decoder.clone());
+        }
+        Ok(self.settings.decoder.clone())
     }
 
     /// `None` if no broker responds quickly.

@@ -8,6 +8,7 @@ import { mirroredGroups, mirroredTopics } from "./mirrors.js";
 import { moves } from "./moves.js";
 import { overview } from "./overview.js";
 import { records } from "./records.js";
+import { schemas, subject } from "./schemas.js";
 import { search } from "./search.js";
 import { deleted, topic, topicConfigs, topics } from "./topics.js";
 import { transaction, transactions } from "./transactions.js";
@@ -16,6 +17,6 @@ import { transaction, transactions } from "./transactions.js";
 export const PAGES = {
   overview, topics, deleted, topic, records, search, readers, configs: topicConfigs, groups, group, members,
   "mirrored-topics": mirroredTopics, "mirrored-groups": mirroredGroups,
-  "dead-letters": deadLetters, "dead-letter": deadLetter,
+  "dead-letters": deadLetters, "dead-letter": deadLetter, schemas, subject,
   brokers, broker, "broker-configs": brokerConfigs, moves, controllers, transactions, transaction,
 };

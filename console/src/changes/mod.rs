@@ -8,13 +8,14 @@
 //! | `config` | sets or clears a config |
 //! | `offsets` | resets the offsets of a group |
 //! | `dead_letters` | redrives or discards dead letters |
-//! | `record`, `schema_check` | sends a record; warns if it lacks the schema of the topic's other records |
+//! | `record`, `schema_encoding`, `schema_check` | sends a record; encodes it with a schema; warns if it lacks the schema of the topic's other records |
 
 mod config;
 mod dead_letters;
 mod offsets;
 mod record;
 mod schema_check;
+mod schema_encoding;
 mod topics;
 
 use std::time::Duration;

@@ -8,8 +8,9 @@ use vltava_client::{PartitionIndex, Producer, ProducerOptions, Record, RecordHea
 use vltava_health::permissions::Resource;
 use vltava_health::shell::{self, CommandLine};
 use vltava_model::access::AclOperation;
-use vltava_schemas::Format;
+use vltava_schemas::{Format, Part};
 
+use super::schema_encoding::{self, SchemaSelection};
 use super::{CHANGE_TIMEOUT, Change, Report, counted, schema_check};
 use crate::response::ApiError;
 use crate::topics::find;
@@ -24,6 +25,11 @@ pub struct Sending {
     /// How the text of the key is encoded, such as `long`; `None` for UTF-8.
     key_format: Option<String>,
     value_format: Option<String>,
+    /// For the format `registry`.
+    #[serde(default)]
+    key_schema: SchemaSelection,
+    #[serde(default)]
+    value_schema: SchemaSelection,
 }
 
 /// Also a line of `vltava produce --input json`.
@@ -50,6 +56,30 @@ struct Header {
 }
 
 impl Content {
+    /// Replaces the text of a part with its encoding. Returns a sentence about the schema, if it uses one.
+    async fn encode(
+        &mut self,
+        change: &Change<'_>,
+        topic: &str,
+        part: Part,
+        format: Option<&str>,
+        schema: SchemaSelection,
+    ) -> Result<Option<String>, ApiError> {
+        let (text, base64) = match part {
+            Part::Key => (&mut self.key, &mut self.key_base64),
+            Part::Value => (&mut self.value, &mut self.value_base64),
+        };
+        let Some(json) = text.take_if(|_| format == Some(Format::Registry.name())) else {
+            *base64 = encode(part.name(), text, format)?;
+            return Ok(None);
+        };
+        let encoded = schema_encoding::encode(change.session, topic, part, schema, &json).await?;
+        *base64 = Some(STANDARD.encode(encoded.bytes));
+        // Deserializers would prefer a copied header to the new id.
+        self.headers.retain(|header| header.key != part.header_name());
+        Ok(Some(encoded.note))
+    }
+
     fn to_record(&self, topic: &str) -> Result<Record, ApiError> {
         let header = |it: &Header| {
             bytes(&it.value, &it.value_base64).map(|value| RecordHeader::new(it.key.clone(), value))
@@ -90,7 +120,15 @@ fn encode(part: &str, text: &mut Option<String>, format: Option<&str>) -> Result
 }
 
 pub(super) async fn send(change: &Change<'_>, wanted: Sending) -> Result<Report, ApiError> {
-    let Sending { topic: name, partition, record: mut content, key_format, value_format } = wanted;
+    let Sending {
+        topic: name,
+        partition,
+        record: mut content,
+        key_format,
+        value_format,
+        key_schema,
+        value_schema,
+    } = wanted;
     change.require(AclOperation::Write, Resource::Topic(&name)).await?;
     // Also keeps the record from creating a topic.
     let topic = find(change.session, &name).await?;
@@ -104,8 +142,9 @@ pub(super) async fn send(change: &Change<'_>, wanted: Sending) -> Result<Report,
             "There is no partition {partition}: {name} has {has}, from 0."
         )));
     }
-    content.key_base64 = encode("key", &mut content.key, key_format.as_deref())?;
-    content.value_base64 = encode("value", &mut content.value, value_format.as_deref())?;
+    let key_note = content.encode(change, &name, Part::Key, key_format.as_deref(), key_schema).await?;
+    let value_note =
+        content.encode(change, &name, Part::Value, value_format.as_deref(), value_schema).await?;
     let record = Record {
         topic_id: TopicId::from_slice(&topic.topic_id),
         partition: partition.map(PartitionIndex::new),
@@ -124,6 +163,7 @@ pub(super) async fn send(change: &Change<'_>, wanted: Sending) -> Result<Report,
             (None, None) => "any partition".to_owned(),
         };
         report.summary = format!("Sends one record to {place} of topic {name}. It can't be taken back.");
+        report.summary.extend(key_note.into_iter().chain(value_note).map(|note| format!(" {note}")));
         report.warnings = schema_check::warnings(change.session, &topic, &record).await;
         if record.value.is_none() {
             report.warnings.push("Its value is null: in a compacted topic it deletes its key.".to_owned());

@@ -53,8 +53,8 @@ pub async fn warnings(session: &BrowserSession, topic: &TopicDescription, record
         {
             warnings.push(format!(
                 "Recent {name}s in this topic appear to use schema {id} of a schema registry, but this {name} is sent \
-                 without a schema. Consumers that use the registry will fail on it. Use a producer with the \
-                 registry's serializer instead."
+                 without a schema. Consumers that use the registry will fail on it. Choose the format Registry \
+                 to encode it."
             ));
         }
     }

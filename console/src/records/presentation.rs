@@ -54,8 +54,8 @@ fn format(name: Option<&str>, file: Option<SchemaFile>) -> Result<Format, ApiErr
 }
 
 impl Presentation {
-    pub fn automatic(session: &BrowserSession) -> Self {
-        Self { decoder: session.settings.decoder.clone(), formats: Formats::default(), columns: Vec::new() }
+    pub async fn automatic(session: &BrowserSession) -> Result<Self, ApiError> {
+        Ok(Self { decoder: session.decoder().await?, formats: Formats::default(), columns: Vec::new() })
     }
 
     /// Reads `key_format`, `value_format` and `columns`. It compiles uploaded schemas, so check permissions first.
@@ -69,8 +69,8 @@ impl Presentation {
             value: format(query.get("value_format"), files.value)?,
         };
         let columns = columns(query)?;
-        let decoder = match &session.settings.decoder {
-            decoder if formats.is_automatic() => decoder.clone(),
+        let decoder = match session.decoder().await? {
+            decoder if formats.is_automatic() => decoder,
             Some(decoder) => {
                 Some(Arc::new(decoder.with_formats(formats.clone()).await.map_err(ApiError::invalid)?))
             }
