@@ -32,8 +32,8 @@ class Cluster {
   children = new Set();
 
   /** `config` has lines for all nodes. A secured cluster has TLS, logins and access control lists. */
-  constructor({ voters = 3, config = "", isSecured = false } = {}) {
-    Object.assign(this, { voters, config, isSecured });
+  constructor({ voters = 3, config = "", isSecured = false, hasRegistry = false } = {}) {
+    Object.assign(this, { voters, config, isSecured, hasRegistry });
     fs.mkdirSync(this.file("bin"));
     fs.symlinkSync(BIN, this.file("bin/vltava"));
     this.env = { ...process.env, PATH: `${this.file("bin")}:${process.env.PATH}`, HOME: this.folder };
@@ -68,6 +68,8 @@ class Cluster {
   startNode(id, config = this.config) {
     const isVoter = id <= this.voters;
     const listeners = LISTENERS.filter((name) => isVoter || name !== "CONTROLLER").map((name) => `${name}://${this.address(id, name)}`);
+    // No test starts a fifth node, so its ports are free.
+    if (this.hasRegistry && id === 1) listeners.push(`SCHEMA_REGISTRY://${this.address(5, "HTTP")}`);
     fs.writeFileSync(this.file(`node${id}.toml`), [
       `node.id = ${id}`,
       `log.dirs = ["data${id}"]`,

@@ -14,6 +14,7 @@ const allPages = ({ topic, group, transaction }) => [
   ["groups", {}, /^\d+ groups?$/],
   ["group", { name: group }, /^\d+ partitions?$/],
   ["members", { name: group }, /^\d+ members?$/],
+  ["schemas", {}, "schema registry is off"],
   ["brokers", {}, /^\d+ brokers?$/],
   ["broker", { id: 1 }, /^[\d,]+ replicas?$/],
   ["broker-configs", { id: 1 }, "node.id"],

@@ -78,6 +78,18 @@ impl Cluster {
         self.ids().into_iter().map(|id| format!("--- node {id}\n{}\n", self.processes.log_tail(id))).collect()
     }
 
+    /// The user and system time that a running node has used, without its child processes.
+    pub fn cpu_time(&self, id: u32) -> std::time::Duration {
+        /// Linux reports 100 ticks per second to user space.
+        const TICK_MS: u64 = 10;
+        let pid = self.processes.pid(id).expect("the node is running");
+        let stat = self.or_panic(fs::read_to_string(format!("/proc/{pid}/stat")));
+        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+        let ticks: u64 =
+            fields.skip(11).take(2).map(|it| it.parse::<u64>().expect("utime and stime are numbers")).sum();
+        std::time::Duration::from_millis(ticks * TICK_MS)
+    }
+
     /// A running node's peak resident memory, in KiB.
     pub fn peak_memory(&self, id: u32) -> u64 {
         let pid = self.processes.pid(id).expect("the node is running");

@@ -8,13 +8,13 @@ use vltava_tests::{Cluster, ClusterOptions, Role, wait};
 
 use crate::support::{RECOVERY, create};
 
-const PASSWORD: &str = "Moldau-430";
+pub const PASSWORD: &str = "Moldau-430";
 
 /// Longer than the console waits for the cluster.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// User and password, as browsers send them: `alice:Moldau-430`.
-const ALICE: &str = "authorization: Basic YWxpY2U6TW9sZGF1LTQzMA==\r\n";
+pub const ALICE: &str = "authorization: Basic YWxpY2U6TW9sZGF1LTQzMA==\r\n";
 /// `alice:wrong`.
 const WRONG: &str = "authorization: Basic YWxpY2U6d3Jvbmc=\r\n";
 /// `mallory:wrong`.
@@ -46,7 +46,14 @@ fn request(cluster: &Cluster, method: &str, path: &str, headers: &str, body: &st
 }
 
 #[track_caller]
-fn assert_response(cluster: &Cluster, path: &str, headers: &str, status: u16, words: &[&str], not: &[&str]) {
+pub fn assert_response(
+    cluster: &Cluster,
+    path: &str,
+    headers: &str,
+    status: u16,
+    words: &[&str],
+    not: &[&str],
+) {
     let answer = get(cluster, path, headers);
     let has = |word: &&str| answer.contains(*word);
     let is_right = answer.starts_with(&format!("HTTP/1.1 {status} "));
@@ -140,7 +147,7 @@ fn the_console_requires_a_login_and_shows_only_what_acls_allow() {
 }
 
 /// The audit log's lines about requests of alice that were refused.
-fn refusals(cluster: &Cluster) -> Vec<String> {
+pub fn refusals(cluster: &Cluster) -> Vec<String> {
     let is_refusal = |line: &&str| line.contains("refused") && line.contains("User:alice");
     cluster.log(1).lines().filter(is_refusal).map(str::to_owned).collect()
 }

@@ -147,6 +147,7 @@ mod restarts;
 mod schedule_figures;
 mod schedule_keys;
 mod scheduled_delivery;
+mod schema_tools;
 mod search;
 mod search_figures;
 mod security;
