@@ -100,6 +100,10 @@ pub struct DevArgs {
     #[arg(long, value_name = "PORT")]
     pub schema_registry_port: Option<u16>,
 
+    /// Directory with a NAME.properties for each mirror's source (mirror.sources.dir)
+    #[arg(long, value_name = "DIR")]
+    pub mirror_sources: Option<PathBuf>,
+
     /// Log format (VLTAVA_LOG sets the level; the default is warnings)
     #[arg(long, value_enum, default_value_t)]
     pub log_format: LogFormat,

@@ -33,6 +33,9 @@ pub fn run(args: DevArgs) -> CliResult {
     dev_cluster::claim(&args.data_dir, cluster)?;
     let mut configs =
         dev_cluster::configs(&args.data_dir, cluster, memory::limit()).map_err(CliError::failed)?;
+    for config in &mut configs {
+        config.storage.mirror_sources_dir.clone_from(&args.mirror_sources);
+    }
     if let Some(first) = configs.first_mut() {
         dev_cluster::add_schema_registry(first, cluster, args.schema_registry_port);
     }
