@@ -42,12 +42,29 @@ fn to_proto(schedules: &Schedules, partition: TopicPartition, status: &Status) -
 
 /// Of the partitions that this broker leads.
 pub fn local(schedules: &Schedules, topic: TopicId) -> Vec<PartitionSchedule> {
+    let image = schedules.state.image();
+    if let Some(mirrored) = image.topic(topic).filter(|_| image.mirrors().is_read_only(topic)) {
+        let led = mirrored.partitions().filter(|(_, it)| it.leader == Some(schedules.state.node_id));
+        return led.map(|(index, _)| awaiting_promotion(index)).collect();
+    }
     let statuses = schedules.statuses();
     let of_topic = statuses.range(TopicPartition::new(topic, PartitionIndex::new(0))..);
     of_topic
         .take_while(|(it, _)| it.topic == topic)
         .map(|(it, status)| to_proto(schedules, *it, status))
         .collect()
+}
+
+fn awaiting_promotion(partition: PartitionIndex) -> PartitionSchedule {
+    PartitionSchedule {
+        partition: partition.get(),
+        hold: Some(
+            "the topic is mirrored, so its records are counted and delivered after promotion".to_owned(),
+        ),
+        is_loading: true,
+        has_uncounted_records: true,
+        ..PartitionSchedule::default()
+    }
 }
 
 /// Asks the leaders. The partitions of one that does not respond are missing.
