@@ -364,6 +364,22 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="VltavaRemoteStoreRejected", alertstate="firing", instance="a", severity="critical"}', value: 1}
 
+  - name: mirrors alert on lasting problems and lag, and at once on late writes
+    interval: 1m
+    input_series:
+      - {series: 'vltava_mirror_problems{mirror="down", kind="stalled"}', values: "1x20"}
+      - {series: 'vltava_mirror_problems{mirror="brief", kind="stalled"}', values: "0x18 1 1"}
+      - {series: 'vltava_mirror_problems{mirror="promoted", kind="late-writes"}', values: "0x19 1"}
+      - {series: 'vltava_mirror_lag_seconds{mirror="slow"}', values: "400x20"}
+      - {series: 'vltava_mirror_lag_seconds{mirror="brief"}', values: "2x20"}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaMirrorProblem", alertstate="firing", severity="warning", mirror="down", kind="stalled"}', value: 1}
+          - {labels: 'ALERTS{alertname="VltavaMirrorLag", alertstate="firing", severity="warning", mirror="slow"}', value: 1}
+          - {labels: 'ALERTS{alertname="VltavaMirrorLateWrites", alertstate="firing", severity="critical", mirror="promoted"}', value: 1}
+
   - name: a backup is overdue although its exporter has disappeared
     interval: 1h
     input_series:

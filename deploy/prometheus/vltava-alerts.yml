@@ -408,6 +408,33 @@ groups:
             A restore from the store would use old topics, ACLs and group offsets. `vltava cluster health` shows the
             error.
 
+      - alert: VltavaMirrorProblem
+        expr: max by (cluster, mirror, kind) (vltava_mirror_problems{kind!="late-writes"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has a problem: {{ $labels.kind }}"
+          description: >-
+            `vltava mirror status` shows the cause. See "Health" in docs/reference/mirror-commands.md.
+
+      # Set this to your recovery point objective.
+      - alert: VltavaMirrorLag
+        expr: max by (cluster, mirror) (vltava_mirror_lag_seconds) > 300
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind"
+          description: >-
+            A failover would lose these records. `vltava mirror status` shows the topics and open transactions.
+
+      - alert: VltavaMirrorLateWrites
+        expr: max by (cluster, mirror) (vltava_mirror_problems{kind="late-writes"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The source of mirror {{ $labels.mirror }} has records beyond the cutover"
+          description: >-
+            They are not in this cluster. Stop the source's producers. `vltava mirror status` shows the offsets.
+
       # For daily backups. Your backup job exports this metric: see "Alert on backups" in docs/operating/alerts.md.
       - alert: VltavaBackupOverdue
         expr: time() - max by (cluster) (last_over_time(vltava_backup_last_success_timestamp_seconds[7d])) > 26 * 3600
