@@ -305,3 +305,34 @@ fn any_order_of_commits_and_markers_replays_to_the_same_offsets() {
         }
     }
 }
+
+#[test]
+fn a_mirror_replaces_only_its_own_offsets_and_they_do_not_expire() {
+    let mut fixture = Fixture::new();
+    let mirror = |fixture: &mut Fixture, offset| {
+        let value = OffsetAndMetadata {
+            offset: Offset::new(offset),
+            leader_epoch: None,
+            metadata: "".into(),
+            at_ms: 0,
+            expires_ms: None,
+            topic_id: None,
+            is_mirrored: true,
+        };
+        let offsets = (0..3).map(|partition| (key(partition), value.clone())).collect();
+        fixture.run(|groups, _, output| groups.mirror_offsets(&group(), offsets, output)).unwrap().moved
+    };
+    assert_eq!(mirror(&mut fixture, 5), []);
+    mirror(&mut fixture, 5);
+    assert_eq!(fixture.log.len(), 3, "unchanged offsets are not written again");
+
+    fixture.commit(None, 0, 6).unwrap();
+    fixture.commit_in(producer(1, 0), 1, 7);
+    assert_eq!(mirror(&mut fixture, 2), [key(0), key(1)]);
+    fixture.end(1, true);
+    assert_eq!([0, 1, 2].map(|partition| fixture.offset(partition)), [Some(6), Some(7), Some(2)]);
+
+    fixture.run(|groups, _, output| groups.mark_offsets_mirrored(|it| *it == key(1), output));
+    fixture.run(|groups, _, output| groups.expire(i64::MAX, |_, _| false, output));
+    assert_eq!([0, 1, 2].map(|partition| fixture.offset(partition)), [None, Some(7), Some(2)]);
+}

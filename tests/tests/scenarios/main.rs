@@ -123,6 +123,7 @@ mod machine_warnings;
 mod malformed_messages;
 mod members;
 mod migration_commands;
+mod mirror_cutover;
 mod mirror_records;
 mod move_commands;
 mod moves;

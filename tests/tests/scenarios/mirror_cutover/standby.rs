@@ -1,0 +1,250 @@
+//! Failover, resync and reversal.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use rand::RngExt;
+use serde_json::json;
+use tokio::runtime::Runtime;
+use vltava_client::AcknowledgeType::{Accept, Reject, Release};
+use vltava_client::{Admin, Client};
+use vltava_proto::v1::ExportCatalogRequest;
+use vltava_tests::{Cluster, cli};
+
+use super::{Background, Sites, catch_up, json_of, named, run, wait_health_problem, wait_status};
+use crate::backups::{assert_fails, numbered, positions, produce, records};
+use crate::dead_letters::{TOPIC_NAME, create_dead_letter_topic, wait_count};
+use crate::scheduled_delivery::{self, LATER, ORDERS, TO_ORDERS, record, wait_waiting};
+use crate::share_consumers::Worker;
+use crate::share_groups::{self, JOBS, WORKERS, configure, wait_position};
+use crate::support::{create, rng};
+use crate::transactional_producer::{Producer, Protocol, committed};
+
+fn reverse_command(mirror: &str, primary: &Cluster, return_mirror: &str) -> String {
+    format!("mirror reverse {mirror} --primary-server {} --as {return_mirror}", primary.servers())
+}
+
+/// Schedules one record for each delay, with that delay as its value.
+fn schedule(cluster: &Cluster, delays: &[impl AsRef<str>]) {
+    let lines: String = delays
+        .iter()
+        .map(|delay| record(None, Some(delay.as_ref()), &[("deliver-after", delay.as_ref())]))
+        .collect();
+    cluster.cli_with(&["produce", LATER, "--input", "json"], lines.as_bytes()).ok();
+}
+
+#[test]
+fn a_failover_repeats_work_whose_results_were_lost_and_the_old_primary_resyncs() {
+    let mut sites = Sites::start(1);
+    let Sites { east, west, .. } = &mut sites;
+    for topic in [JOBS, ORDERS, "quiet", "held"] {
+        create(east, topic, 1, 1, &[]);
+    }
+    create(east, LATER, 1, 1, &[TO_ORDERS]);
+    create_dead_letter_topic(east);
+    configure(east, WORKERS, &[TOPIC_NAME]);
+    produce(east, "quiet", numbered(0..4));
+    run(east, "consume quiet --group billing --from-beginning --max-messages 1").ok();
+    share_groups::produce(east, "good\n");
+    let mut worker = Worker::join(east, WORKERS, JOBS);
+    worker.work(1, |_| Accept);
+    wait_position(east, WORKERS, (1, 0));
+    run(west, "mirror create east --topics .*").ok();
+    catch_up(west, "east");
+
+    // The standby gets a job and a scheduled record, but neither the dead letter nor the delivered record.
+    let (_, dead_letters) = TOPIC_NAME.split_once('=').unwrap();
+    run(west, &format!("mirror pause east --topic {ORDERS},{dead_letters}")).ok();
+    share_groups::produce(east, "bad\n");
+    worker.work(1, |_| Reject);
+    worker.close();
+    wait_position(east, WORKERS, (2, 0));
+    schedule(east, &["1h", "1s"]);
+    scheduled_delivery::records(east, ORDERS, 1);
+    wait_saved_schedule(east);
+    Producer::begin(east, Protocol::V2, "open", "held").write(east, 1, "uncommitted");
+    run(west, &format!("mirror status east --topic {JOBS},{LATER} --wait 60s")).ok();
+    run(west, "mirror status east").ok();
+    west.eventually("the lag of the open transaction", || {
+        let plan = json_of(west, "mirror failover east --topic held --dry-run");
+        (plan["partitions"][0]["last_known_lag"] == 1).then_some(()).ok_or_else(|| plan.to_string())
+    });
+    assert_eq!(run(west, &format!("consume {JOBS} --share-group {WORKERS} --timeout-ms 1000")).ok(), "");
+
+    east.kill(1);
+    let status = json_of(west, "mirror status east");
+    assert_eq!(
+        [&status["lag"], &named(&status["groups"], "billing")["state"]],
+        [&json!(null), &json!("unknown")]
+    );
+    wait_health_problem(west, "mirror-stalled", "mirror east");
+    assert_fails(run(west, "mirror promote east --topic quiet --wait 1s"), 1, "unknown lag");
+    assert_fails(run(west, "mirror failover east"), 2, "--yes");
+    let report = run(west, "mirror failover east --yes").ok();
+    assert!(report.lines().any(|line| line.starts_with("held") && line.contains("1 or more")), "{report}");
+    wait_position(west, WORKERS, (1, 1));
+    assert_eq!(run(west, &format!("consume {JOBS} --share-group {WORKERS} --max-messages 1")).ok(), "bad\n");
+    assert_eq!(scheduled_delivery::records(west, ORDERS, 1)[0]["value"], "1s");
+    assert_eq!(run(west, "consume quiet --group billing --max-messages 2 --format %o,").ok(), "1,2,");
+    produce(west, "quiet", numbered(4..6));
+    run(west, "cluster health --wait").ok();
+
+    east.spawn(1);
+    east.wait_ready();
+    run(east, "transactions abort open").ok();
+    let surplus = records(east, ORDERS);
+    let quiet_id = east.describe("quiet").unwrap()["topic_id"].take();
+    assert_fails(run(west, "mirror resync east --topic quiet --yes"), 1, "it was promoted here");
+    run(east, "mirror create west --topics .*").ok();
+    let plan = json_of(east, "mirror resync west --dry-run");
+    assert_eq!(
+        named(&plan["topics"], ORDERS)["surplus"],
+        json!([{"partition": 0, "start_offset": 0, "end_offset": 1}])
+    );
+    run(east, "mirror resync west --yes").ok();
+    catch_up(east, "west");
+    assert_eq!(east.describe("quiet").unwrap()["topic_id"], quiet_id, "it is not copied again");
+    for topic in ["quiet", ORDERS, JOBS, dead_letters] {
+        assert_eq!(records(east, topic), records(west, topic), "{topic}");
+    }
+    assert_eq!(positions(east, "billing"), positions(west, "billing"));
+    catch_up(west, "east");
+    run(east, &format!("topics undelete {ORDERS} --as surplus")).ok();
+    assert_eq!(records(east, "surplus"), surplus);
+}
+
+/// Waits until the stored progress calls a record delivered.
+fn wait_saved_schedule(cluster: &Cluster) {
+    let runtime = Runtime::new().expect("threads can be started");
+    cluster.eventually("the saved schedule", || {
+        let request = ExportCatalogRequest { topics: vec![LATER.to_owned()], with_passwords: false };
+        let export = runtime.block_on(async {
+            Admin::new(Client::connect(&cluster.servers())?).export_catalog(request).await
+        });
+        let catalog = export.map_err(|error| error.to_string())?.catalog.unwrap_or_default();
+        let saved = catalog.topics[0].partitions[0].schedule.clone().unwrap_or_default();
+        (saved.finished > 0 && saved.step.is_none()).then_some(()).ok_or_else(|| format!("{saved:?}"))
+    });
+}
+
+#[test]
+fn queues_and_schedules_continue_through_two_reversals() {
+    let sites = Sites::start(1);
+    let Sites { east, west, .. } = &sites;
+    create(east, JOBS, 1, 1, &[]);
+    create(east, ORDERS, 1, 1, &[]);
+    create(east, LATER, 1, 1, &[TO_ORDERS]);
+    create_dead_letter_topic(east);
+    configure(east, WORKERS, &[TOPIC_NAME]);
+    share_groups::produce(east, "bad\nworse\nflaky\ngood\n");
+    let mut worker = Worker::join(east, WORKERS, JOBS);
+    worker.work(4, |value| match value {
+        "bad" | "worse" => Reject,
+        "flaky" => Release,
+        _ => Accept,
+    });
+    worker.close();
+    wait_count(east, 2);
+    run(east, &format!("dead-letters redrive {WORKERS} --id 0:0")).ok();
+    wait_position(east, WORKERS, (2, 2));
+    run(west, "mirror create east --topics .*").ok();
+
+    assert_fails(run(west, &reverse_command("east", west, "west")), 1, "is not the source");
+    assert_fails(run(west, &reverse_command("east", east, "north")), 1, "north.properties");
+    run(west, &(reverse_command("east", east, "west") + " --dry-run")).ok();
+    assert_eq!(json_of(east, "mirror list"), json!([]));
+
+    // Records fall due throughout both reversals.
+    let delays = Vec::from_iter((1..=400).map(|step| format!("{}ms", step * 15)));
+    schedule(east, &["1h"]);
+    schedule(east, &delays);
+    run(west, &reverse_command("east", east, "west")).ok();
+    run(west, &reverse_command("east", east, "west")).ok();
+    assert_fails(east.cli_with(&["produce", JOBS], b"late"), 1, "POLICY_VIOLATION");
+    wait_count(west, 1);
+    run(west, &format!("dead-letters redrive {WORKERS}")).ok();
+    let mut worker = Worker::join(west, WORKERS, JOBS);
+    let mut jobs = Vec::from_iter(
+        worker.work(3, |_| Accept).into_iter().map(|(value, count)| format!("{value} {}", count > 1)),
+    );
+    worker.close();
+    jobs.sort();
+    assert_eq!(jobs, ["bad false", "flaky true", "worse false"]);
+    wait_position(west, WORKERS, (6, 0));
+
+    run(east, &reverse_command("west", west, "east")).ok();
+    wait_position(east, WORKERS, (6, 0));
+    wait_count(east, 0);
+    wait_waiting(east, LATER, 1);
+    let delivered = scheduled_delivery::records(east, ORDERS, delays.len());
+    assert_eq!(Vec::from_iter(delivered.iter().filter_map(|record| record["value"].as_str())), delays);
+    catch_up(west, "east");
+    assert_eq!(records(west, ORDERS), records(east, ORDERS));
+}
+
+/// Produces until `is_done`, and returns the values that were acknowledged.
+fn produce_until(servers: &str, is_done: &AtomicBool) -> Vec<String> {
+    // The limit ends this thread if the test has failed.
+    let deadline = Instant::now() + Duration::from_secs(180);
+    let values = (0..).map(|number| format!("record {number}"));
+    values
+        .take_while(|_| !is_done.load(Ordering::Relaxed) && Instant::now() < deadline)
+        .filter(|value| {
+            cli::run(servers, &["produce", ORDERS, "--timeout", "2s"], value.as_bytes()).code == Some(0)
+        })
+        .collect()
+}
+
+#[test]
+fn a_reversal_loses_nothing_when_the_command_and_brokers_on_both_sides_are_killed() {
+    let mut random = rng("mirror reversal");
+    let mut sites = Sites::start(3);
+    let Sites { east, west, .. } = &mut sites;
+    create(east, ORDERS, 3, 3, &[]);
+    produce(east, ORDERS, numbered(0..30));
+    run(east, &format!("consume {ORDERS} --group billing --from-beginning --max-messages 20")).ok();
+    run(west, "mirror create east --topics .* --replication-factor 3").ok();
+    let reverse = reverse_command("east", east, "west");
+    let servers = east.servers();
+    let is_done = AtomicBool::new(false);
+    let acknowledged = std::thread::scope(|scope| {
+        let producer = scope.spawn(|| produce_until(&servers, &is_done));
+        let mut open = Producer::begin(east, Protocol::V2, "open", ORDERS);
+        open.write(east, 1, "transactional");
+        let command = Background::start(west, &reverse);
+        wait_status(east, "west", "the primary to stop", |it| {
+            named(&it["topics"], ORDERS)["state"] == "stopped"
+        });
+        assert_fails(run(east, "mirror resume west"), 1, "was stopped as a primary");
+        assert_eq!(
+            json_of(west, "mirror list")[0]["states"],
+            json!({"following": 1}),
+            "it awaits the transaction"
+        );
+        open.end(east, true);
+        // This chooses the step at which the faults strike.
+        std::thread::sleep(Duration::from_millis(random.random_range(0..700)));
+        drop(command);
+        for cluster in [&mut *east, &mut *west] {
+            cluster.kill(random.random_range(1..=3));
+        }
+        west.eventually("the repeated command", || {
+            let output = run(west, &reverse);
+            (output.code == Some(0)).then_some(()).ok_or(output.err)
+        });
+        is_done.store(true, Ordering::Relaxed);
+        producer.join().unwrap()
+    });
+    let values = committed(west, ORDERS);
+    for value in acknowledged.iter().map(String::as_str).chain(["transactional"]) {
+        assert_eq!(values.iter().filter(|found| *found == value).count(), 1, "{value}");
+    }
+    assert_eq!(positions(west, "billing"), positions(east, "billing"));
+    produce(west, ORDERS, numbered(30..40));
+    run(west, &format!("consume {ORDERS} --group billing --from-beginning --max-messages 5")).ok();
+    catch_up(east, "west");
+    assert_eq!(records(east, ORDERS), records(west, ORDERS));
+    wait_status(east, "west", "the offsets to follow", |_| {
+        positions(east, "billing") == positions(west, "billing")
+    });
+}
