@@ -20,5 +20,5 @@ module.exports = [
   { files: ["console/assets/**/*.js"], languageOptions: { globals: globals.browser }, rules: { "no-restricted-properties": ["error", ...markup] } },
   // Tests send functions to the browser.
   { files: ["tests/console/**/*.js"], languageOptions: { sourceType: "commonjs", globals: { ...globals.node, ...globals.browser } } },
-  { files: ["tests/clients/shapes/*.js"], languageOptions: { sourceType: "commonjs", globals: globals.node } },
+  { files: ["tests/clients/{shapes,serializers}/*.js"], languageOptions: { sourceType: "commonjs", globals: globals.node } },
 ];
