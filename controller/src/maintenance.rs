@@ -110,6 +110,7 @@ async fn fence_and_rebalance(queue: &Queue, active_term: &Arc<ActiveTerm>, timin
         for node in expired {
             fence(queue, active_term, node).await;
         }
+        replace_unreachable_leaders(queue, active_term).await;
         if rebalance.is_some_and(|interval| last_rebalance.elapsed() >= interval) {
             let more = queue.decide(|view| Ok(decide::rebalance_leaders::decide(view))).await;
             if !matches!(more, Ok(done) if done.response == RebalanceProgress::More) {
@@ -125,6 +126,18 @@ async fn fence_and_rebalance(queue: &Queue, active_term: &Arc<ActiveTerm>, timin
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = active_term.deadline_changed() => {}
+        }
+    }
+}
+
+async fn replace_unreachable_leaders(queue: &Queue, active_term: &ActiveTerm) {
+    if active_term.liveness().reachability.confirmed().is_empty() {
+        return;
+    }
+    // After a failure the reports remain, so the next round retries.
+    if let Ok(done) = queue.decide(|view| Ok(decide::unreachable_leaders::decide(view))).await {
+        for (node, broker_epoch) in done.response {
+            active_term.record_step_down(node, broker_epoch);
         }
     }
 }

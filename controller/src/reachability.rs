@@ -43,6 +43,17 @@ impl Reachability {
         followers.iter().any(|follower| self.reports.get(follower).is_some_and(|it| it.contains(&leader)))
     }
 
+    /// How many brokers cannot reach this one.
+    pub fn report_count(&self, node: NodeId) -> usize {
+        self.reports.values().filter(|unreachable| unreachable.contains(&node)).count()
+    }
+
+    /// The brokers that several others cannot reach. A single report may be the reporter's own fault.
+    pub fn confirmed(&self) -> BTreeSet<NodeId> {
+        let mut reported = BTreeSet::new();
+        self.reports.values().flatten().copied().filter(|node| !reported.insert(*node)).collect()
+    }
+
     /// Returns the backoff that begins. Step-downs during a backoff belong to the same failure, since a broker
     /// gives up its partitions one by one.
     pub fn record_step_down(

@@ -68,6 +68,7 @@ mod schema_topic_rules;
 pub mod shut_down_broker;
 pub mod undelete_topic;
 pub mod unfence_broker;
+pub mod unreachable_leaders;
 pub mod unregister_broker;
 
 pub use bootstrap::FirstUser;

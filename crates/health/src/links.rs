@@ -20,6 +20,13 @@ pub(super) fn unreachable(snapshot: &ClusterSnapshot) -> BTreeMap<u32, BTreeSet<
             reporters.entry(*broker).or_default().insert(reporter.broker_id);
         }
     }
+    // A broker that is cut off in both directions also reports all of its healthy peers.
+    let all = reporters.clone();
+    reporters.retain(|broker, by| {
+        let count = by.len();
+        by.retain(|reporter| !all.get(reporter).is_some_and(|own| own.contains(broker) && own.len() > count));
+        !by.is_empty()
+    });
     reporters
 }
 

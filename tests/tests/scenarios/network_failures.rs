@@ -189,9 +189,11 @@ fn brokers_keep_serving_while_no_controller_can_replace_them() {
 #[test]
 fn a_half_reachable_broker_is_named_and_does_not_lead_again() {
     let mut cluster = start(3, Network::Wires, "broker.session.timeout.ms = 20000");
+    cluster.cli(&["topics", "create", "idle", "--replica-assignment", "2:3:4"]).ok();
     let load = light_load(&cluster);
     cluster.wires().block_port(cluster.node(2).grpc_listens);
     wait_for_leader(&cluster, 3);
+    cluster.wait_partition("idle", 0, "another leader", |it| (it["leader"] == 3).then_some(()));
     let epoch = leader_epoch(&cluster);
     cluster.wait_isr(TOPIC, 0, 3);
     wait_health(&cluster, "broker 2 to be named", |health| {

@@ -50,3 +50,20 @@ fn a_failover_elects_an_unreachable_broker_last() {
     cluster.fence(3);
     assert_eq!(cluster.summary(topic).0, Some(2));
 }
+
+#[test]
+fn a_leader_is_replaced_once_when_no_follower_reaches_it() {
+    let mut cluster = Cluster::of(&[1, 2, 3, 4]);
+    let pair = cluster.topic("pair", &[&[1, 2]], &[]);
+    let partly_cut = cluster.topic("partly-cut", &[&[1, 2, 4]], &[]);
+    let single = cluster.topic("single", &[&[1]], &[]);
+    report(&mut cluster, 1, 2);
+    report(&mut cluster, 2, 1);
+    assert!(unreachable_leaders::decide(&cluster.view()).records.is_empty(), "either may be at fault");
+    report(&mut cluster, 3, 1);
+    let replaced = cluster.commit(unreachable_leaders::decide(&cluster.view()));
+    assert_eq!(replaced, [(NodeId::new(1), cluster.epoch(1))].into());
+    assert_eq!([pair, partly_cut, single].map(|topic| cluster.summary(topic).0), [Some(2), Some(1), Some(1)]);
+    report(&mut cluster, 4, 2);
+    assert!(unreachable_leaders::decide(&cluster.view()).records.is_empty(), "both are equally unreachable");
+}

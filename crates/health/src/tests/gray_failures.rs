@@ -39,3 +39,13 @@ fn a_broken_link_is_named_as_the_cause_unless_the_broker_is_fenced() {
     without_node_3(&mut snapshot);
     assert!(!kinds(&Health::of(&snapshot).problems).contains("unreachable-broker"));
 }
+
+#[test]
+fn a_broker_that_is_cut_off_in_both_directions_is_the_only_one_named() {
+    let mut snapshot = well();
+    snapshot.conditions[0].unreachable_brokers = vec![3];
+    snapshot.conditions[1].unreachable_brokers = vec![3];
+    snapshot.conditions[2].unreachable_brokers = vec![1, 2];
+    let named: Vec<_> = Health::of(&snapshot).problems.into_iter().map(|problem| problem.what).collect();
+    assert_eq!(named, ["broker 3 has a controller session, but brokers 1 and 2 cannot reach it"]);
+}
