@@ -125,4 +125,6 @@ pub enum Obstacle {
     /// Several brokers are drained together, and no other can lead.
     #[error("has no replica on an active broker outside those to drain")]
     AllReplicasDrained,
+    #[error("has its other active replicas on brokers that are drained already")]
+    OtherReplicasDrained,
 }

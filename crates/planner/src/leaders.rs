@@ -50,6 +50,10 @@ pub(crate) fn drain(layout: &mut Layout, nodes: &BTreeSet<NodeId>) -> Result<(),
         let of = layout.partitions[partition].of;
         let alone = PlanError::Partition { of, why: obstacle.clone() };
         let other = choose(layout, partition, &drained).ok_or(alone)?;
+        // The controller never elects a drained broker in place of a working leader.
+        if !layout.brokers[other].is_leading {
+            return Err(PlanError::Partition { of, why: Obstacle::OtherReplicasDrained });
+        }
         let preferred = layout.replicas(partition)[0];
         if drained.contains(&preferred)
             || !layout.brokers[preferred].is_leading

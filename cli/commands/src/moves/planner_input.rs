@@ -262,6 +262,10 @@ impl PlannerInput {
                 format!("start a broker that has it, spread it over the racks with `vltava rebalance`, or give it more \
                      replicas: `vltava topics alter {topic} --replication-factor 3`"),
             ),
+            Obstacle::OtherReplicasDrained => (
+                obstacle.to_string(),
+                "`vltava brokers list` shows them; put one back with `vltava brokers drain ID --undo`".to_owned(),
+            ),
             Obstacle::Unknown => (obstacle.to_string(), "`vltava topics describe` shows them".to_owned()),
         };
         let failure = if *obstacle == Obstacle::Unknown { Failure::NotFound } else { Failure::Failed };

@@ -92,3 +92,15 @@ fn a_balance_keeps_the_only_replica_in_the_preferred_rack() {
 fn a_rack_with_all_replicas_of_a_partition_cannot_be_drained() {
     assert!(refused(&drain([1, 2]), "broker 1 2 3\nt-0 L x .").ends_with("outside those to drain"));
 }
+
+#[test]
+fn a_drain_is_refused_if_only_drained_brokers_could_take_over() {
+    let mut cluster = random(1, 6, 3, 40);
+    cluster.partitions.retain(|partition| partition.replicas.len() >= 3);
+    for broker in &mut cluster.brokers {
+        broker.is_active = true;
+        broker.is_drained = broker.node.get() == 0;
+    }
+    let refusal = plan(&cluster, &drain([1, 2])).unwrap_err().to_string();
+    assert!(refusal.ends_with("drained already"), "{refusal}");
+}
