@@ -223,7 +223,10 @@ pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) 
             )
         }
         ErrorCode::NotEnoughReplicas => {
-            format!("{what} has fewer in-sync replicas than min.insync.replicas: nothing was written")
+            format!(
+                "{what} has fewer in-sync replicas than min.insync.replicas, or fewer in-sync racks than \
+                 min.insync.racks: nothing was written"
+            )
         }
         ErrorCode::NotEnoughReplicasAfterAppend => {
             format!("{what} lost in-sync replicas while the batch was replicated: it may or may not survive")

@@ -226,6 +226,13 @@ impl<'a> Mover<'a> {
         if plan.partitions.is_empty() {
             return Ok(());
         }
+        if self.flags.dry_run && plan.adds_replicas() {
+            // Only a warning, because a dry run does not need the permission to move partitions.
+            let options = SubmitOptions { validate_only: true, ..SubmitOptions::default() };
+            if let Err(error) = self.submit(plan, options).await {
+                eprintln!("vltava: without --dry-run, this plan would be refused: {error}");
+            }
+        }
         let senders = plan.senders();
         let throttles = match self.flags.throttle {
             Some(rate) => Throttles::all(&senders, rate),
