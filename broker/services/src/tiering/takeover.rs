@@ -49,6 +49,10 @@ pub async fn load(replica: &TieredReplica) -> Result<VerifiedManifest, TieringEr
         untiered_below: if tier.is_enabled() { tier.untiered_below() } else { Offset::MAX },
     };
     let verified = found.verify(&cluster);
+    if verified == Err(HistoryMismatch::Diverged) {
+        // A leader that is cut off from the controllers finds the manifests of its successor.
+        state.check_current(&state.image())?;
+    }
     let is_ahead =
         verified == Err(HistoryMismatch::Diverged) && found.divergence(&cluster) == Some(local.end);
     tier.update_status(|status| status.ahead_from = is_ahead.then(|| status.ahead_from.unwrap_or(local.end)));
