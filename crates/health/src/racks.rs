@@ -1,6 +1,6 @@
 //! Whether the cluster survives the loss of a whole rack, and what keeps it from that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use vltava_model::NodeId;
@@ -99,6 +99,7 @@ pub(crate) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     let Ok(cluster) = &snapshot.cluster else { return Vec::new() };
     let topology = Topology::of(snapshot);
     let mut warnings = Vec::from_iter(missing(&topology));
+    warnings.extend(similar_names(&topology));
     warnings.extend(concentrated_voters(snapshot, &topology));
     if let Ok(topics) = &snapshot.topics {
         warnings.extend(under_spread(&cluster.brokers, topics, &snapshot.moves));
@@ -117,6 +118,17 @@ pub(crate) fn missing(topology: &Topology) -> Option<Problem> {
         let remedy =
             "set it on every broker and controller, restart them one at a time, and run `vltava rebalance`";
         Problem::new("rack-missing", what, remedy)
+    })
+}
+
+/// A misspelled rack counts as another one, so replicas that seem spread may share a zone.
+fn similar_names(topology: &Topology) -> Option<Problem> {
+    let mut spellings = BTreeMap::new();
+    topology.racks.keys().find_map(|name| {
+        let other = spellings.insert(name.trim().to_lowercase(), name)?;
+        let what = format!("racks {other:?} and {name:?} count as two, but differ only in case or spaces");
+        let remedy = "correct broker.rack, restart those nodes one at a time, and run `vltava rebalance`";
+        Some(Problem::new("rack-name", what, remedy))
     })
 }
 

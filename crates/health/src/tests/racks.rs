@@ -32,6 +32,7 @@ fn whether_a_rack_may_fail_follows_from_replicas_and_voters() {
         ("abcabc", [1, 2, 3], Some(true), "a whole rack may fail", ""),
         ("abcabc", [1, 4, 2], Some(false), "rack a may not fail: t-0 would reject writes", "rack-spread"),
         ("aabc", [1, 3, 4], Some(false), "rack a may not fail: 1 of 3 controllers", "rack-quorum"),
+        ("abcB", [1, 2, 3], Some(true), "a whole rack may fail", "rack-name"),
         ("aaa", [1, 2, 3], Some(false), "rack a may not fail", ""),
         ("abc-", [1, 2, 4], None, "it is not known", "rack-missing"),
     ] {
