@@ -8,8 +8,8 @@ use vltava_broker_core::options::BrokerOptions;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, target};
 use vltava_metadata::access::{acl_to_proto, credential_to_proto, quota_to_proto};
 use vltava_metadata::{ConfigTarget, Image, TopicImage};
-use vltava_model::configs::TopicConfig;
-use vltava_model::configs::table::{CLEANUP_POLICY, KEYS, RETENTION_BYTES, RETENTION_MS};
+use vltava_model::configs::table::{CLEANUP_POLICY, KEYS, RESTORE_SOURCE, RETENTION_BYTES, RETENTION_MS};
+use vltava_model::configs::{RestoreSource, TopicConfig};
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::{
     Catalog, CatalogPartition, CatalogTopic, ConfigRecord, ExportCatalogRequest, ExportCatalogResponse,
@@ -128,8 +128,15 @@ fn cluster_settings(image: &Image, caller: &Caller, with_passwords: bool) -> Res
 async fn describe(schedules: &Schedules, image: &Image, topic: &TopicImage) -> Result<CatalogTopic, Refusal> {
     let config = schedules.state.topic_config(topic.id);
     let target = ConfigTarget::Topic(topic.name.clone());
-    let configs: HashMap<_, _> =
+    let mut configs: HashMap<_, _> =
         image.configs().of(&target).map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    // Mirrored dead letters name their records by the source's topic ids, which a restored topic must know too.
+    let other_ids: Vec<_> = image.mirrors().topic(topic.id).iter().flat_map(|it| it.other_ids()).collect();
+    let mut origin = config.restore_source.clone();
+    for id in other_ids.into_iter().rev() {
+        origin = Some(RestoreSource::new("mirror", id, origin.as_ref()));
+    }
+    configs.extend(origin.map(|origin| (RESTORE_SOURCE.name().to_owned(), origin.to_string())));
     let has_schedule = config.delivery.is_some() && state_host::TOPIC.find(image).is_some();
     let mut partitions = Vec::new();
     for (index, _) in topic.partitions() {

@@ -12,7 +12,7 @@ use vltava_proto::v1::ExportCatalogRequest;
 use vltava_tests::{Cluster, cli};
 
 use super::{Background, Sites, catch_up, json_of, named, run, wait_health_problem, wait_status};
-use crate::backups::{assert_fails, numbered, positions, produce, records};
+use crate::backups::{assert_fails, backup, directory, numbered, positions, produce, records};
 use crate::dead_letters::{TOPIC_NAME, create_dead_letter_topic, wait_count};
 use crate::scheduled_delivery::{self, LATER, ORDERS, TO_ORDERS, record, wait_waiting};
 use crate::share_consumers::Worker;
@@ -162,6 +162,8 @@ fn queues_and_schedules_continue_through_two_reversals() {
     run(west, &reverse_command("east", east, "west")).ok();
     assert_fails(east.cli_with(&["produce", JOBS], b"late"), 1, "POLICY_VIOLATION");
     wait_count(west, 1);
+    let (_backups, url) = directory();
+    backup(west, "create", &url, &[]).ok();
     run(west, &format!("dead-letters redrive {WORKERS}")).ok();
     let mut worker = Worker::join(west, WORKERS, JOBS);
     let mut jobs = Vec::from_iter(
@@ -180,6 +182,12 @@ fn queues_and_schedules_continue_through_two_reversals() {
     assert_eq!(Vec::from_iter(delivered.iter().filter_map(|record| record["value"].as_str())), delays);
     catch_up(west, "east");
     assert_eq!(records(west, ORDERS), records(east, ORDERS));
+
+    // This dead letter names its record by a topic id from two clusters ago.
+    let restored = scheduled_delivery::single("");
+    backup(&restored, "restore", &url, &[]).ok();
+    run(&restored, &format!("dead-letters redrive {WORKERS}")).ok();
+    assert_eq!(records(&restored, JOBS)[5]["value"], "worse");
 }
 
 /// Produces until `is_done`, and returns the values that were acknowledged.
