@@ -28,10 +28,12 @@ const brokerState = (of) => [
 /** @param {string | null} name */
 function rackHeading(name) {
   const rack = cluster.health?.racks?.racks.find((it) => it.name === name);
+  // The rack itself may be what is down.
+  const verdict = cluster.health?.state === "healthy" ? "may fail without an outage" : "clients do not depend on it now";
   return [
     h("strong", {}, name === null ? "No rack" : `Rack ${name}`),
     " ",
-    rack?.may_fail === true && h("span", { class: "quiet" }, "may fail without an outage"),
+    rack?.may_fail === true && h("span", { class: "quiet" }, verdict),
     rack?.may_fail === false && h("span", { class: "warn", title: rack.reason }, "an outage if it fails"),
   ];
 }

@@ -50,6 +50,11 @@ pub(super) fn out_of_sync_remedy(snapshot: &ClusterSnapshot) -> Option<String> {
     if !unreachable.is_empty() {
         return Some(format!("repair the connections to {}", named_nodes("broker", &unreachable)));
     }
+    if let Some(id) = snapshot.unregistered_replica() {
+        return Some(format!(
+            "broker {id} has left the cluster: replace it with `vltava topics reassign TOPIC --partition N --to IDS`"
+        ));
+    }
     let id = snapshot.conditions.iter().find(|it| it.is_leaving_isr)?.broker_id;
     Some(format!(
         "broker {id} was drained with --leave-isr, and rejoins after `vltava brokers drain {id} --undo`; other \

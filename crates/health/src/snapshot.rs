@@ -109,6 +109,16 @@ impl ClusterSnapshot {
         self.partitions().map(|partition| partition.replicas.len()).max().unwrap_or(0)
     }
 
+    /// A broker that has a replica but is not registered, as after the undeletion of a topic that it held.
+    pub(super) fn unregistered_replica(&self) -> Option<u32> {
+        let registered: BTreeSet<u32> =
+            self.cluster.as_ref().ok()?.brokers.iter().map(|it| it.node_id).collect();
+        self.partitions()
+            .flat_map(|partition| &partition.replicas)
+            .copied()
+            .find(|id| !registered.contains(id))
+    }
+
     /// Brokers that lead a partition.
     pub(super) fn leaders(&self) -> BTreeSet<u32> {
         let mut leaders = BTreeSet::new();

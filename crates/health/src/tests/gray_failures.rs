@@ -49,3 +49,12 @@ fn a_broker_that_is_cut_off_in_both_directions_is_the_only_one_named() {
     let named: Vec<_> = Health::of(&snapshot).problems.into_iter().map(|problem| problem.what).collect();
     assert_eq!(named, ["broker 3 has a controller session, but brokers 1 and 2 cannot reach it"]);
 }
+
+#[test]
+fn a_replica_on_a_removed_broker_is_not_expected_to_catch_up() {
+    let mut snapshot = well();
+    topic(&mut snapshot).partitions = vec![partition(0, Some(1), &[1, 2])];
+    topic(&mut snapshot).partitions[0].metadata.as_mut().unwrap().replicas = vec![1, 2, 9];
+    let problems = Health::of(&snapshot).problems;
+    assert!(problems[0].remedy.starts_with("broker 9 has left the cluster"), "{problems:?}");
+}
