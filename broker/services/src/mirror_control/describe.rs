@@ -12,9 +12,11 @@ use vltava_proto::v1::{
 
 use super::source::SourceEnds;
 use super::view::{LocalTopic, MirrorView, blocked, id_bytes, names};
-use super::{MirrorControl, brokers, local_status};
+use super::{MirrorControl, brokers, local_status, rounds};
 
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const SILENT: &str = "the source does not respond";
 
 pub async fn list(
     control: &MirrorControl,
@@ -62,15 +64,18 @@ pub async fn describe(
     let state = &control.state;
     let name = &request.name;
     let mut view = MirrorView::for_request(state, caller, Operation::Describe, name).await?;
-    let task = if request.refresh_groups { MirrorTask::Sync } else { MirrorTask::Report };
+    let is_silent = (request.refresh_groups || request.refresh_ends) && is_silent(control, &view).await;
+    let task = if request.refresh_groups && !is_silent { MirrorTask::Sync } else { MirrorTask::Report };
     let mut reports = brokers::run(state, name, task, &[]).await;
     if request.refresh_groups {
         // The round may have added topics and partitions.
         view = MirrorView::for_request(state, caller, Operation::Describe, name).await?;
     }
-    let source = if request.refresh_ends && !view.is_promoted() {
+    let source = if is_silent {
+        Some(Err(blocked(SILENT)))
+    } else if request.refresh_ends && !view.is_promoted() {
         let ends = tokio::time::timeout(SOURCE_TIMEOUT, CurrentEnds::read(control, &view)).await;
-        Some(ends.unwrap_or_else(|_| Err(blocked("the source does not respond"))))
+        Some(ends.unwrap_or_else(|_| Err(blocked(SILENT))))
     } else {
         None
     };
@@ -92,6 +97,9 @@ pub async fn describe(
     }
     description.groups = reports.groups.into_values().collect();
     description.groups.retain(|group| may(caller, Operation::Describe, &Resource::Group(&group.group_id)));
+    if is_silent {
+        rounds::set_unknown(&mut description.groups, SILENT);
+    }
     let mut problems = reports.problems;
     problems.extend(
         reports.errors.iter().map(|error| view.problem(MirrorProblemKind::Stalled, "", &error.message)),
@@ -100,6 +108,12 @@ pub async fn describe(
     problems.sort_by_cached_key(|it| (it.kind, it.topic.clone(), it.group_id.clone(), it.cause.clone()));
     problems.dedup();
     Ok(MirrorDescription { problems, ..description })
+}
+
+/// In a disaster, the status must not wait for each request to the source to time out.
+async fn is_silent(control: &MirrorControl, view: &MirrorView) -> bool {
+    let Ok(source) = control.mirrors.cluster(&view.mirror) else { return false };
+    tokio::time::timeout(PROBE_TIMEOUT, source.metadata(Some(&[]))).await.is_err()
 }
 
 fn missing(topic: &LocalTopic, partition: u32, reason: &str) -> MirrorPartitionStatus {

@@ -92,6 +92,10 @@ pub(super) fn problems(control: &MirrorControl, view: &MirrorView) -> Vec<Mirror
         let contents = memory.contents();
         [&contents.topic_problems[..], &contents.state_problems[..]].concat()
     };
+    if view.is_promoted() {
+        // A round from before a failover may still be waiting for the lost source.
+        problems.retain(|problem| problem.kind() != Kind::Stalled);
+    }
     for topic in view.topics.values().filter(|topic| topic.record.state.is_read_only()) {
         problems.extend(state_problem(view, topic, control.state.clock.now_ms()));
         problems.extend(missed_offsets(view, topic));

@@ -223,6 +223,10 @@ pub async fn fail_over(
     let view = MirrorView::for_request(state, caller, Operation::Alter, &request.name).await?;
     let mut topics = unpromoted(control, &view, &request)?;
     let mut change = recorded_ends(&view, &request)?;
+    // A repeated failover reports its topics again, but not those that were promoted without loss.
+    change
+        .topics
+        .retain(|it| view.topics.get(it.name.as_str()).is_some_and(|topic| topic.record.is_failover));
     let reports = if request.dry_run {
         brokers::run(state, view.name(), MirrorTask::ReadPartitions, &images(&topics)).await
     } else {
