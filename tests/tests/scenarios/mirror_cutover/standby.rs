@@ -9,7 +9,7 @@ use tokio::runtime::Runtime;
 use vltava_client::AcknowledgeType::{Accept, Reject, Release};
 use vltava_client::{Admin, Client};
 use vltava_proto::v1::ExportCatalogRequest;
-use vltava_tests::{Cluster, cli};
+use vltava_tests::{Cluster, ClusterOptions, Role, cli};
 
 use super::{Background, Sites, catch_up, json_of, named, run, wait_health_problem, wait_status};
 use crate::backups::{assert_fails, backup, directory, numbered, positions, produce, records};
@@ -71,8 +71,9 @@ fn a_failover_repeats_work_whose_results_were_lost_and_the_old_primary_resyncs()
     });
     assert_eq!(run(west, &format!("consume {JOBS} --share-group {WORKERS} --timeout-ms 1000")).ok(), "");
 
-    east.kill(1);
+    east.pause(1);
     let status = json_of(west, "mirror status east");
+    east.kill(1);
     assert_eq!(
         [&status["lag"], &named(&status["groups"], "billing")["state"]],
         [&json!(null), &json!("unknown")]
@@ -188,6 +189,64 @@ fn queues_and_schedules_continue_through_two_reversals() {
     backup(&restored, "restore", &url, &[]).ok();
     run(&restored, &format!("dead-letters redrive {WORKERS}")).ok();
     assert_eq!(records(&restored, JOBS)[5]["value"], "worse");
+}
+
+#[test]
+fn the_documented_permissions_at_the_source_are_enough() {
+    let extra = share_groups::CONFIG.to_owned();
+    let east = Cluster::with(ClusterOptions {
+        nodes: vec![Role::Both],
+        closed: true,
+        extra,
+        ..ClusterOptions::default()
+    });
+    for topic in [JOBS, ORDERS, "hidden"] {
+        create(&east, topic, 1, 1, &[]);
+    }
+    create(&east, LATER, 1, 1, &[TO_ORDERS]);
+    configure(&east, WORKERS, &[]);
+    share_groups::produce(&east, "done\n");
+    run(&east, &format!("consume {JOBS} --share-group {WORKERS} --max-messages 1")).ok();
+    schedule(&east, &["1h", "1ms"]);
+    scheduled_delivery::records(&east, ORDERS, 1);
+    east.cli_with(&["users", "create", "mirror"], b"a long password").ok();
+    let allow = |operation: &str, resource: &str| {
+        run(&east, &format!("acls add --allow mirror --operation {operation} {resource}")).ok()
+    };
+    for topic in [JOBS, ORDERS, LATER] {
+        allow("read", &format!("--topic {topic}"));
+        allow("describe-configs", &format!("--topic {topic}"));
+    }
+    allow("describe", "--group *");
+    let login = east.login("mirror", "a long password");
+    let properties = format!(
+        "{}\nbootstrap.servers=127.0.0.1:{}\n",
+        std::fs::read_to_string(&login).unwrap(),
+        east.node(1).kafka[0]
+    );
+    std::fs::write(login.with_file_name("east.properties"), properties).unwrap();
+
+    let west = scheduled_delivery::single(&format!("mirror.sources.dir = {:?}", login.parent().unwrap()));
+    run(&west, "mirror create east --topics .*").ok();
+    run(&west, "mirror status east --wait 60s").ok();
+    // This promotion fails after it has stopped the topic.
+    let promote = format!("mirror promote east --topic {JOBS} --quiet-period 0s --wait 1s");
+    west.eventually("the missing permission", || {
+        let output = run(&west, &promote);
+        (output.code == Some(1) && output.err.contains("group workers")).then_some(()).ok_or(output.err)
+    });
+    assert_eq!(json_of(&west, "mirror list")[0]["states"], json!({"following": 3}));
+
+    allow("describe-configs", "--group *");
+    run(&west, "mirror promote east --quiet-period 0s").ok();
+    wait_position(&west, WORKERS, (1, 0));
+    wait_waiting(&west, LATER, 1);
+    assert_eq!(records(&west, ORDERS), records(&east, ORDERS));
+    assert_eq!(
+        json_of(&west, "mirror failover east --dry-run")["partitions"],
+        json!([]),
+        "nothing is left to lose"
+    );
 }
 
 /// Produces until `is_done`, and returns the values that were acknowledged.
