@@ -185,8 +185,9 @@ impl Health {
         let out_of_sync_remedy = links::out_of_sync_remedy(snapshot);
         let directories = value_or_problem(&snapshot.disks, "log directories", &mut others)
             .map(|disks| brokers::check_directories(disks, &snapshot.leaders(), &mut others));
-        let partitions = value_or_problem(&snapshot.topics, "partitions", &mut others)
-            .map(|topics| partitions::Partitions::of(topics, &snapshot.moves, broker_racks.as_ref()));
+        let partitions = value_or_problem(&snapshot.topics, "partitions", &mut others).map(|topics| {
+            partitions::Partitions::of(topics, &snapshot.moves, broker_racks.as_ref(), &unreachable)
+        });
         others.extend(
             partitions
                 .iter()
@@ -284,6 +285,9 @@ fn clients(partitions: Option<&partitions::Partitions<'_>>, problems: &[Problem]
         refused.push("nothing can be created or changed without an active controller".to_owned());
     }
     match (refused.is_empty(), all) {
+        (true, _) if problems.iter().any(|problem| problem.kind == links::UNREACHABLE) => {
+            "clients can read and write, but transactions, queues and scheduled delivery may stall".to_owned()
+        }
         (true, 0) => "clients can work".to_owned(),
         (true, 1) => "clients can work: the partition accepts reads and writes".to_owned(),
         (true, _) => format!("clients can work: all {all} partitions accept reads and writes"),

@@ -11,10 +11,14 @@ use super::{ClusterSnapshot, Problem, named_nodes};
 const SLOW_FACTOR: u64 = 3;
 const SLOW_EXTRA_MS: u64 = 150;
 
+pub(super) const UNREACHABLE: &str = "unreachable-broker";
+
 /// The active brokers that cannot be reached, each with the active brokers that say so.
-pub(super) fn unreachable(snapshot: &ClusterSnapshot) -> BTreeMap<u32, BTreeSet<u32>> {
+pub(super) type Unreachable = BTreeMap<u32, BTreeSet<u32>>;
+
+pub(super) fn unreachable(snapshot: &ClusterSnapshot) -> Unreachable {
     let unavailable = snapshot.unavailable();
-    let mut reporters: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
+    let mut reporters = Unreachable::new();
     for reporter in snapshot.conditions.iter().filter(|it| !unavailable.contains(&it.broker_id)) {
         for broker in reporter.unreachable_brokers.iter().filter(|id| !unavailable.contains(id)) {
             reporters.entry(*broker).or_default().insert(reporter.broker_id);
@@ -30,15 +34,16 @@ pub(super) fn unreachable(snapshot: &ClusterSnapshot) -> BTreeMap<u32, BTreeSet<
     reporters
 }
 
-pub(super) fn problems(unreachable: &BTreeMap<u32, BTreeSet<u32>>) -> impl Iterator<Item = Problem> {
+pub(super) fn problems(unreachable: &Unreachable) -> impl Iterator<Item = Problem> {
     unreachable.iter().map(|(id, reporters)| {
         let reporters = named_nodes("broker", reporters);
         Problem::new(
-            "unreachable-broker",
+            UNREACHABLE,
             format!("broker {id} has a controller session, but {reporters} cannot reach it"),
             format!(
                 "check the routes, firewalls and certificates between {reporters} and the advertised GRPC \
-                 address of broker {id}, which `vltava brokers describe {id}` shows"
+                 address of broker {id}, which `vltava brokers describe {id}` shows; until then, run `vltava \
+                 brokers drain {id}`"
             ),
         )
     })

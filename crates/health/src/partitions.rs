@@ -8,6 +8,7 @@ use vltava_model::racks::{BrokerRacks, MinInsync};
 use vltava_proto::v1::{PartitionDescription, TopicDescription};
 
 use super::{Count, FaultTolerance, Problem, named_nodes, some_of};
+use crate::links::Unreachable;
 use crate::moves::Moves;
 
 static NO_RACKS: BrokerRacks = BrokerRacks::NONE;
@@ -24,6 +25,7 @@ pub(super) struct Partition<'a> {
     /// With a smaller ISR it rejects writes with `acks=all`.
     min_insync: MinInsync,
     racks: &'a BrokerRacks,
+    unreachable: &'a Unreachable,
     pub expected_in_sync: usize,
     is_damaged: bool,
 }
@@ -40,6 +42,7 @@ impl<'a> Partition<'a> {
         partition: &'a PartitionDescription,
         moves: &Moves,
         racks: Option<&'a BrokerRacks>,
+        unreachable: &'a Unreachable,
     ) -> Option<Self> {
         let metadata = partition.metadata.as_ref()?;
         let countable = moves.countable_replicas(&topic.name, metadata);
@@ -52,6 +55,7 @@ impl<'a> Partition<'a> {
             missing: moves.behind(&topic.name, metadata),
             min_insync: MinInsync::new(topic.min_insync_replicas.unwrap_or(1), min_racks, countable),
             racks: racks.unwrap_or(&NO_RACKS),
+            unreachable,
             expected_in_sync: moves.expected_in_sync(&topic.name, metadata),
             is_damaged: !partition.damaged_replicas.is_empty(),
             in_sync: &metadata.isr,
@@ -69,7 +73,16 @@ impl<'a> Partition<'a> {
 
     /// Whether losing these nodes would leave it with too few in-sync replicas or racks.
     pub fn depends_on(&self, nodes: &BTreeSet<u32>) -> bool {
-        self.in_sync.iter().any(|node| nodes.contains(node)) && !self.is_enough_without(nodes)
+        self.in_sync.iter().any(|node| nodes.contains(node))
+            && !self.is_enough_without(&(nodes | &self.cut_off_without(nodes)))
+    }
+
+    /// The members that another remaining one cannot reach. They stay in the ISR of an idle partition.
+    fn cut_off_without(&self, nodes: &BTreeSet<u32>) -> BTreeSet<u32> {
+        let left = || self.in_sync.iter().copied().filter(|node| !nodes.contains(node));
+        left()
+            .filter(|node| self.unreachable.get(node).is_some_and(|by| left().any(|it| by.contains(&it))))
+            .collect()
     }
 
     pub fn has_spare_replica(&self) -> bool {
@@ -82,7 +95,8 @@ impl<'a> Partition<'a> {
 
     /// How many brokers a writable partition may lose, whichever they are.
     fn spare_brokers(&self) -> usize {
-        let spare_replicas = self.in_sync.len() - self.min_insync.replicas;
+        let cut_off = self.cut_off_without(&BTreeSet::new()).len();
+        let spare_replicas = (self.in_sync.len() - self.min_insync.replicas).saturating_sub(cut_off);
         if self.min_insync.racks <= 1 {
             return spare_replicas;
         }
@@ -94,7 +108,7 @@ impl<'a> Partition<'a> {
         let mut sizes: Vec<usize> = by_rack.into_values().collect();
         sizes.sort_unstable();
         let fatal: usize = sizes.iter().rev().skip(self.min_insync.racks - 1).sum();
-        spare_replicas.min(fatal.saturating_sub(1))
+        spare_replicas.min(fatal.saturating_sub(1 + cut_off))
     }
 
     pub fn is_complete(&self) -> bool {
@@ -106,9 +120,18 @@ impl<'a> Partition<'a> {
 pub(super) struct Partitions<'a>(Vec<Partition<'a>>);
 
 impl<'a> Partitions<'a> {
-    pub fn of(topics: &'a [TopicDescription], moves: &Moves, racks: Option<&'a BrokerRacks>) -> Self {
+    pub fn of(
+        topics: &'a [TopicDescription],
+        moves: &Moves,
+        racks: Option<&'a BrokerRacks>,
+        unreachable: &'a Unreachable,
+    ) -> Self {
         let named = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |at| (topic, at)));
-        Self(named.filter_map(|(topic, partition)| Partition::of(topic, partition, moves, racks)).collect())
+        Self(
+            named
+                .filter_map(|(topic, partition)| Partition::of(topic, partition, moves, racks, unreachable))
+                .collect(),
+        )
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Partition<'a>> {

@@ -107,8 +107,15 @@ impl StopCheck {
             Err(error) => obstacles.push(unknown("brokers", error)),
         }
         match &snapshot.topics {
-            Ok(topics) => obstacles
-                .extend(partition_obstacles(&Partitions::of(topics, &snapshot.moves, racks.as_ref()), nodes)),
+            Ok(topics) => obstacles.extend(partition_obstacles(
+                &Partitions::of(
+                    topics,
+                    &snapshot.moves,
+                    racks.as_ref(),
+                    &crate::links::unreachable(snapshot),
+                ),
+                nodes,
+            )),
             Err(error) => obstacles.push(unknown("partitions", error)),
         }
         let (obstacles, pauses): (Vec<_>, Vec<_>) = obstacles

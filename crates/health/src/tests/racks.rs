@@ -104,3 +104,15 @@ fn a_mistyped_preferred_rack_is_a_warning() {
     topic(&mut snapshot).leader_preferred_racks = "a,bb".into();
     assert_eq!(kinds(&Health::of(&snapshot).warnings), "rack-unknown");
 }
+
+#[test]
+fn an_unreachable_member_of_an_idle_isr_is_no_reserve() {
+    let mut snapshot = in_racks("abc", &[1, 2, 3]);
+    snapshot.conditions[0].unreachable_brokers = vec![3];
+    snapshot.conditions[1].unreachable_brokers = vec![3];
+    let health = Health::of(&snapshot);
+    assert_eq!(health.nodes_that_may_fail, Some(0));
+    assert!(health.clients.ends_with("may stall"), "{}", health.clients);
+    let verdicts: Vec<_> = health.racks.unwrap().racks.iter().map(|rack| rack.may_fail).collect();
+    assert_eq!(verdicts, [Some(false), Some(false), Some(true)]);
+}
