@@ -12,6 +12,8 @@ pub struct Cluster {
     pub partitions: Vec<Partition>,
     /// `leader.preferred.racks` of the topics that have it.
     pub preferred_racks: BTreeMap<TopicId, String>,
+    /// The replicas outside the ISR, for the partitions that have some.
+    pub out_of_sync: BTreeMap<TopicPartition, Vec<NodeId>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

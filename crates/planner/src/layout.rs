@@ -119,6 +119,12 @@ impl<'a> Layout<'a> {
         !self.cluster.preferred_racks.is_empty()
     }
 
+    /// The registered brokers whose replicas of a partition are outside its ISR.
+    pub(crate) fn out_of_sync(&self, partition: usize) -> Vec<usize> {
+        let nodes = self.cluster.out_of_sync.get(&self.partitions[partition].of).into_iter().flatten();
+        nodes.filter_map(|node| self.find(*node).ok()).collect()
+    }
+
     /// How suitable a broker is as the leader of a partition; lower is better.
     pub(crate) fn leader_rank(&self, partition: usize, broker: usize) -> LeaderRank {
         // Registered brokers have the same index as in the input.

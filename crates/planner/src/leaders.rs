@@ -49,13 +49,16 @@ pub(crate) fn drain(layout: &mut Layout, nodes: &BTreeSet<NodeId>) -> Result<(),
     for partition in led {
         let of = layout.partitions[partition].of;
         let alone = PlanError::Partition { of, why: obstacle.clone() };
-        let other = choose(layout, partition, &drained).ok_or(alone)?;
+        // A replica outside the ISR is the last resort, because the drain has to wait until it has caught up.
+        let avoided = [drained.clone(), layout.out_of_sync(partition)].concat();
+        let in_sync = choose(layout, partition, &avoided).filter(|at| layout.brokers[*at].is_leading);
+        let other = in_sync.or_else(|| choose(layout, partition, &drained)).ok_or(alone)?;
         // The controller never elects a drained broker in place of a working leader.
         if !layout.brokers[other].is_leading {
             return Err(PlanError::Partition { of, why: Obstacle::OtherReplicasDrained });
         }
         let preferred = layout.replicas(partition)[0];
-        if drained.contains(&preferred)
+        if avoided.contains(&preferred)
             || !layout.brokers[preferred].is_leading
             || layout.leader_rank(partition, other) < layout.leader_rank(partition, preferred)
         {

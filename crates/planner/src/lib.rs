@@ -84,6 +84,7 @@ fn within(
         |it: &Broker| Broker { is_cordoned: it.is_cordoned || !brokers.contains(&it.node), ..it.clone() };
     let part = Cluster {
         preferred_racks: cluster.preferred_racks.clone(),
+        out_of_sync: cluster.out_of_sync.clone(),
         brokers: cluster.brokers.iter().map(cordoned).collect(),
         partitions: cluster.partitions.iter().filter(|it| topics.contains(&it.of.topic)).cloned().collect(),
     };

@@ -88,8 +88,12 @@ impl PlannerInput {
                 input.has_new_leaders |= partition.leader.is_some()
                     && partition.leader_epoch > 0
                     && seconds.is_some_and(|seconds| *seconds < LOAD_SETTLES_SECONDS);
+                let of = TopicPartition::new(id, PartitionIndex::new(index));
+                for node in target.iter().filter(|node| !partition.isr.contains(node)) {
+                    input.cluster.out_of_sync.entry(of).or_default().push(NodeId::new(*node));
+                }
                 input.cluster.partitions.push(Partition {
-                    of: TopicPartition::new(id, PartitionIndex::new(index)),
+                    of,
                     replicas: target.iter().copied().map(NodeId::new).collect(),
                     leader: partition.leader.map(NodeId::new),
                     bytes,

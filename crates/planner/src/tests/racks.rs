@@ -104,3 +104,15 @@ fn a_drain_is_refused_if_only_drained_brokers_could_take_over() {
     let refusal = plan(&cluster, &drain([1, 2])).unwrap_err().to_string();
     assert!(refusal.ends_with("drained already"), "{refusal}");
 }
+
+#[test]
+fn a_drain_prefers_successors_in_the_isr() {
+    let mut cluster = random(1, 3, 3, 200);
+    let drained = NodeId::new(0);
+    cluster.partitions.retain(|partition| partition.replicas.len() == 3 && partition.leader == Some(drained));
+    cluster.brokers.iter_mut().for_each(|broker| broker.is_active = true);
+    cluster.out_of_sync = cluster.partitions.iter().map(|it| (it.of, vec![NodeId::new(1)])).collect();
+    assert!(cluster.partitions.len() > 1);
+    let after = reach(&cluster, &Goal::Drain([drained].into()));
+    assert!(after.partitions.iter().all(|it| it.leader == Some(NodeId::new(2))), "{after:?}");
+}

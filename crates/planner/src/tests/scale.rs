@@ -48,6 +48,7 @@ fn cluster() -> Cluster {
     };
     Cluster {
         preferred_racks: Default::default(),
+        out_of_sync: Default::default(),
         brokers: (0..BROKERS).map(broker).collect(),
         partitions: (0..PARTITIONS).map(partition).collect(),
     }
