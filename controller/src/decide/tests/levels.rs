@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use vltava_model::configs::ConfigScope;
 use vltava_model::{ErrorCode, Level, LevelRange, NodeId};
 use vltava_proto::v1::{
     AlterConfigsRequest, ConfigResource, ConfigTarget, CreateInternalTopicRequest, CreatePartitionsRequest,
@@ -194,4 +195,16 @@ fn clients_do_not_touch_internal_topics() {
     };
     let altered = alter_configs::decide(&cluster.view(), &alter).unwrap_err();
     assert_eq!([grown.code, altered.code], [ErrorCode::InvalidTopicException, ErrorCode::InvalidConfig]);
+}
+
+#[test]
+fn the_schema_registrys_configs_need_their_level() {
+    for name in
+        ["confluent.key.schema.validation", "confluent.value.schema.validation", "schema.registry.owner"]
+    {
+        let check =
+            |level| alter_configs::check_value(&Cluster::at(level).view(), ConfigScope::Topic, name, "true");
+        assert!(check(Level::BACKUPS).unwrap_err().message.contains("upgrade finalize"), "{name}");
+        check(Level::SCHEMA_REGISTRY).unwrap();
+    }
 }

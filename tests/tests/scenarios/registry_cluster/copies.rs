@@ -5,6 +5,7 @@ use vltava_tests::{Cluster, ClusterOptions, Role};
 
 use super::{TOPIC, assert_read_only, get, options, register, run, schema, single, write_external};
 use crate::support::create;
+use crate::tiered_storage;
 
 const ID_SKIP: u32 = 100_000;
 
@@ -29,6 +30,21 @@ fn ids_are_skipped_once_after_a_restore() {
         target.wait_ready();
         assert_eq!(register(&target, 1, "s", "later"), highest + ID_SKIP + 2);
     }
+}
+
+#[test]
+fn the_remote_store_has_the_schemas() {
+    let (store, config) = tiered_storage::directory();
+    let extra = format!("{config}\nremote.log.catalog.interval.ms = 100");
+    let source = Cluster::with(ClusterOptions { extra, ..options(&[Role::Both]) });
+    register(&source, 1, "s", "a");
+    let target = single();
+    target.eventually("a catalog has the schema", || {
+        let restore = target.cli(&["backup", "restore", "--from", &store.path().display().to_string()]);
+        let is_restored = restore.code == Some(0) && get(&target, 1, "/subjects") == json!(["s"]);
+        if is_restored { Ok(()) } else { Err(format!("{restore:?}")) }
+    });
+    assert_eq!(register(&target, 1, "s", "b"), ID_SKIP + 2);
 }
 
 fn start_mirror(source: &Cluster) -> Cluster {

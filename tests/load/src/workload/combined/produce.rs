@@ -87,9 +87,6 @@ impl CombinedTopic {
         let client = self.run.grpc_client();
         let producer = Producer::new(client.clone(), producer_options());
         while self.wait_to_produce(&client).await {
-            if self.setup.has(Feature::SchemaValidation) {
-                self.produce_without_schema(&client, &mut random).await;
-            }
             let mut pending = Vec::new();
             for _ in 0..random.random_range(1..=BURST_MAX) {
                 let NewJob { id, record, is_cancellable } = self.draw_job(&mut random, false);
@@ -107,6 +104,9 @@ impl CombinedTopic {
                 {
                     cancelled.push((id, written.partition));
                 }
+            }
+            if self.setup.has(Feature::SchemaValidation) {
+                self.produce_without_schema(&client, &mut random).await;
             }
             pause(&mut random, PAUSE_MAX).await;
             for (id, partition) in cancelled {
