@@ -17,7 +17,7 @@ use crate::schema_registry::{RegistryProperties, RegistryUrls};
 use crate::text::one_line;
 use crate::{client, files};
 
-const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug)]
 pub struct DecodingArgs {

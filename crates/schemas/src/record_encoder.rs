@@ -47,6 +47,8 @@ pub enum EncoderError {
     Format(&'static str),
     #[error("a message can only be chosen in a Protobuf schema")]
     Message,
+    #[error("{0} has a rule that transforms records, such as encryption: use a serializer that runs it")]
+    TransformRule(VersionKey),
 }
 
 impl RecordEncoder {
@@ -67,6 +69,9 @@ impl RecordEncoder {
     ) -> Result<Self, EncoderError> {
         let found = client.version(&choice.subject, choice.version, Deleted::Exclude).await?;
         let key = found.key();
+        if found.definition.rule_set.as_ref().is_some_and(transforms_writes) {
+            return Err(EncoderError::TransformRule(key));
+        }
         let texts =
             registry::resolve(client, &found.subject, found.definition).await.map_err(
                 |error| match error {
@@ -138,6 +143,13 @@ impl SchemaEncoder {
         }
         Ok(results.into_iter().map(|result| result.map(Bytes::from)).collect())
     }
+}
+
+/// Ignoring such a rule would store a confidential field in clear text, which consumers then fail to decrypt.
+fn transforms_writes(rule_set: &serde_json::Value) -> bool {
+    let mut rules =
+        ["domainRules", "encodingRules"].into_iter().filter_map(|name| rule_set[name].as_array()).flatten();
+    rules.any(|rule| rule["kind"] != "CONDITION" && rule["mode"] != "READ" && rule["disabled"] != true)
 }
 
 /// `None` for text that is meant as a document, or is already encoded.

@@ -231,7 +231,7 @@ pub async fn run(args: ProduceArgs, context: &Context) -> CliResult {
     ended?;
     match counter.failure() {
         None => Ok(()),
-        Some(error) => Err(CliError::from(error)),
+        Some(error) => Err(serialization::delivery_error(error)),
     }
 }
 

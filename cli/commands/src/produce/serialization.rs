@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::Args;
+use vltava_client::ClientError;
 use vltava_schemas::client::Version;
 use vltava_schemas::{EncoderError, EngineError, Format, Part, RecordEncoder, SchemaChoice, SchemaEngine};
 
@@ -182,6 +183,21 @@ impl Serializer {
     fn problem(&self, reason: &str) -> String {
         let schema = self.encoder.registration().map(|it| format!(" with {}", it.key)).unwrap_or_default();
         one_line(&format!("has a {} that cannot be encoded{schema}: {reason}", self.part.name()))
+    }
+}
+
+/// Names the flag that helps if the topic validates schema ids.
+pub fn delivery_error(error: ClientError) -> CliError {
+    let part = ["key", "value"]
+        .into_iter()
+        .find(|part| error.message().contains(&format!("its {part} has no schema id")));
+    let error = CliError::from(error);
+    match part {
+        Some(part) => CliError::new(
+            error.failure(),
+            format!("{error}\n  to encode JSON with the topic's schema, add --{part}-format registry"),
+        ),
+        None => error,
     }
 }
 

@@ -88,7 +88,20 @@ fn stop_at_the_first_bad_line(cluster: &Cluster) {
         &["line 15001", "nite"],
     );
     assert!(consume(cluster, "many") == AVRO_BYTES.repeat(15_000));
+    assert_output(
+        run(cluster, "produce avro", RECORD),
+        1,
+        &["INVALID_RECORD", "add --value-format registry"],
+    );
+    let rule =
+        json!({"name": "pii", "kind": "TRANSFORM", "mode": "WRITEREAD", "type": "ENCRYPT", "tags": ["PII"]});
+    let encrypted = json!({"schema": order(&[ID, NOTE]), "ruleSet": {"domainRules": [rule]}});
+    assert_eq!(
+        cluster.rest(1, "POST", "/subjects/encrypted/versions", &encrypted).map(|it| it.status),
+        Ok(200)
+    );
     for flags in [
+        "--value-subject encrypted",
         "--value-format avro",
         "--value-format long --value-version 1",
         "--value-subject avro-value --value-message Order",
