@@ -7,7 +7,7 @@ use vltava_registry::{Config, Error, ErrorCode, Metadata, Mode, Reference, RuleS
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SchemaBody {
-    pub schema: Option<String>,
+    schema: Option<String>,
     schema_type: Option<String>,
     pub references: Option<Vec<Reference>>,
     pub metadata: Option<Box<Metadata>>,
@@ -19,6 +19,11 @@ pub struct SchemaBody {
 impl SchemaBody {
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
         parse(bytes, ErrorCode::INVALID_SCHEMA)
+    }
+
+    /// `None` if it is absent or blank.
+    pub fn text(&self) -> Option<&str> {
+        self.schema.as_deref().filter(|text| !text.trim().is_empty())
     }
 
     pub fn schema_type(&self) -> Result<SchemaType, Error> {
@@ -56,7 +61,11 @@ pub struct ConfigBody {
 
 impl ConfigBody {
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        parse(bytes, ErrorCode::INVALID_COMPATIBILITY)
+        let mut body: Self = parse(bytes, ErrorCode::INVALID_COMPATIBILITY)?;
+        for name in [&mut body.compatibility, &mut body.others.compatibility_policy].into_iter().flatten() {
+            name.make_ascii_uppercase();
+        }
+        Ok(body)
     }
 
     pub fn to_config(&self) -> Result<Config, Error> {
@@ -64,12 +73,9 @@ impl ConfigBody {
         if let Some(level) = &self.compatibility {
             config.compatibility_level = Some(level.parse()?);
         }
-        if let Some(policy) = &mut config.compatibility_policy {
-            policy.make_ascii_uppercase();
-            if !matches!(policy.as_str(), "STRICT" | "LENIENT") {
-                let message = "Invalid compatibility policy. Use STRICT or LENIENT.";
-                return Err(Error::new(ErrorCode::INVALID_COMPATIBILITY, message));
-            }
+        if !matches!(config.compatibility_policy.as_deref(), None | Some("STRICT" | "LENIENT")) {
+            let message = "Invalid compatibility policy. Use STRICT or LENIENT.";
+            return Err(Error::new(ErrorCode::INVALID_COMPATIBILITY, message));
         }
         Ok(config)
     }

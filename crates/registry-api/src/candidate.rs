@@ -169,7 +169,7 @@ pub fn find_verbatim<'a>(versions: &[&'a Version], body: &SchemaBody) -> Option<
     let schema_type = body.schema_type().ok()?;
     versions.iter().copied().rfind(|version| {
         let stored = &version.schema;
-        body.schema.as_deref() == Some(&*stored.text)
+        body.text() == Some(&*stored.text)
             && schema_type == stored.schema_type
             && body.references.as_deref().unwrap_or_default() == stored.references.as_slice()
             && body.metadata == stored.contract.metadata
@@ -179,7 +179,7 @@ pub fn find_verbatim<'a>(versions: &[&'a Version], body: &SchemaBody) -> Option<
 
 fn requested_schema(registry: &Registry, subject: &Subject, body: &SchemaBody) -> Result<Schema, Error> {
     let contract = Contract { metadata: body.metadata.clone(), rule_set: body.rule_set.clone() };
-    let Some(text) = body.schema.as_deref().filter(|text| !text.trim().is_empty()) else {
+    let Some(text) = body.text() else {
         // Metadata or rules without a schema are added to the latest schema.
         let latest = registry.latest(subject, Visibility::Live).filter(|_| !contract.is_absent());
         let latest =

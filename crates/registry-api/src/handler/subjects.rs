@@ -127,6 +127,9 @@ impl<'a> Handler<'a> {
     async fn lookup_in(self, subject: &Subject, body: &SchemaBody) -> Result<Option<&'a Version>, Error> {
         let versions: Vec<&Version> =
             self.registry.versions(subject, self.target.query.visibility()).collect();
+        if versions.is_empty() || body.text().is_none() {
+            return Ok(None);
+        }
         if let Some(version) = find_verbatim(&versions, body) {
             return Ok(Some(version));
         }

@@ -52,6 +52,7 @@ async fn another_registrys_schemas_are_found_by_text_and_by_meaning() {
         assert_eq!(client.register("s", fetched).await.ok()["id"], id);
     }
     client.post("/subjects/s", record(&[])).await.fails(40403);
+    client.post("/subjects/s", typed("AVRO", "")).await.fails(40403);
 }
 
 #[tokio::test]

@@ -19,8 +19,8 @@ async fn each_level_compares_the_right_versions_in_the_right_direction() {
         ("FULL_TRANSITIVE", [false, false, false, false]),
     ];
     for (level, expected) in verdicts {
-        let update = json!({ "compatibility": level });
-        assert_eq!(client.put("/config", update.clone()).await.ok(), update);
+        let update = json!({ "compatibility": level.to_lowercase() });
+        assert_eq!(client.put("/config", update).await.ok(), json!({ "compatibility": level }));
         assert_eq!(client.get("/config").await.ok(), json!({ "compatibilityLevel": level }));
         for (candidate, is_compatible) in candidates.iter().zip(expected) {
             let verdict =
