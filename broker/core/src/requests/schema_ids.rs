@@ -11,7 +11,7 @@ use vltava_model::batch::{Batch, RecordView};
 use vltava_model::configs::{SchemaValidation, SubjectStrategy, TopicConfig};
 use vltava_model::schema_registry::{Part, SchemaId};
 use vltava_model::{ErrorCode, Refusal, TopicId};
-use vltava_registry::Registry;
+use vltava_registry::{Registry, Subject};
 
 use super::schema_log::{self, Freshness, READ_TIMEOUT};
 use super::target;
@@ -161,10 +161,11 @@ impl Rule {
     }
 
     fn accepts(&self, registry: &Registry, id: SchemaId) -> bool {
+        let subject = || registry.resolve_alias(&Subject::new(&self.subject()));
         let subjects = match (self.strategy, id) {
-            (SubjectStrategy::Topic, SchemaId::Number(id)) => return registry.has_id(&self.subject(), id),
+            (SubjectStrategy::Topic, SchemaId::Number(id)) => return registry.has_id(subject().as_str(), id),
             (SubjectStrategy::Topic, SchemaId::Guid(guid)) => {
-                return registry.has_guid(&self.subject(), guid);
+                return registry.has_guid(subject().as_str(), guid);
             }
             (_, SchemaId::Number(id)) => registry.subjects_of_id(id),
             (_, SchemaId::Guid(guid)) => registry.subjects_of_guid(guid),

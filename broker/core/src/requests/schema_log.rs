@@ -47,7 +47,7 @@ pub enum Freshness {
 impl SchemaLeader {
     /// `None` if the topic does not exist.
     pub fn find(image: &Image) -> Result<Option<Self>, Refusal> {
-        let Some(topic) = image.topic_named(TOPIC) else { return Ok(None) };
+        let Some(topic) = image.topic_named(TOPIC) else { return check_not_deleted(image).map(|()| None) };
         if topic.partition_count() > 1 {
             let message = format!(
                 "topic {TOPIC} has {} partitions, and the schema registry needs exactly one: copy what you need of it, then delete it",
@@ -127,6 +127,17 @@ impl SchemaLeader {
         };
         self.while_leading(state, applied).await
     }
+}
+
+/// A deleted registry is not an empty one: producers would register again at once, and get ids that are in use.
+fn check_not_deleted(image: &Image) -> Result<(), Refusal> {
+    if image.deleted_topics_named(TOPIC).all(|(topic, _)| image.schema_registry_owner(topic).is_none()) {
+        return Ok(());
+    }
+    Err(unavailable(format!(
+        "topic {TOPIC} was deleted: `vltava topics undelete {TOPIC}` restores the schemas, and `vltava topics purge \
+         {TOPIC}` starts an empty registry that assigns their ids again"
+    )))
 }
 
 pub fn local_partition(state: &BrokerState, topic: TopicId) -> Result<PartitionHandle, Refusal> {

@@ -53,7 +53,7 @@ pub fn check_writable(state: &BrokerState) -> Result<(), Refusal> {
 /// The broker that runs writes. Creates the topic if it does not exist.
 pub async fn find_writer(state: &BrokerState) -> Result<SchemaLeader, Refusal> {
     check_writable(state)?;
-    if state.image().topic_named(TOPIC).is_none() {
+    if SchemaLeader::find(&state.image())?.is_none() {
         match SCHEMAS.ensure(state).await {
             // Another broker was first.
             Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists => {}

@@ -8,7 +8,8 @@ use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, Role};
 
 use super::{
-    TOPIC, assert_read_only, assert_refused, delete_permanently, get, register, run, single, write_external,
+    TOPIC, assert_read_only, assert_refused, delete_permanently, get, metric, register, run, schema, single,
+    write_external,
 };
 use crate::support::create;
 
@@ -32,7 +33,10 @@ fn the_topic_is_created_by_the_first_write_and_protected() {
 
     run(&cluster, "configs alter --topic _schemas --delete-config delete.protection");
     run(&cluster, "topics delete _schemas --yes");
-    assert_eq!(get(&cluster, 1, "/subjects"), json!([]));
+    let refused =
+        cluster.rest(1, "POST", "/subjects/new/versions", &json!({"schema": schema("new")})).unwrap();
+    assert!(refused.status == 503 && refused.body.to_string().contains("topics undelete"), "{refused:?}");
+    assert!(metric(&cluster, 1, "vltava_schema_registry_stale_seconds") > 0.0);
     create(&cluster, TOPIC, 1, 1, &[]);
     cluster.cli_with(&["produce", TOPIC], b"not a schema\n").ok();
     assert_read_only(&cluster, "other records than schemas");
@@ -49,6 +53,10 @@ fn the_topic_is_created_by_the_first_write_and_protected() {
     cluster.spawn(added);
     cluster.wait_isr(TOPIC, 0, 2);
     assert_eq!(get(&cluster, added, "/subjects/old/versions"), json!([1, 2]));
+
+    run(&cluster, "topics delete _schemas --yes");
+    run(&cluster, "topics purge _schemas");
+    assert_eq!(register(&cluster, added, "new", "new"), 1);
     cluster.assert_healthy();
 }
 

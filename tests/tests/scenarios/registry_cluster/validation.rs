@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde_json::json;
 use vltava_kafka::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use vltava_kafka::messages::produce_response::PartitionProduceResponse;
 use vltava_model::ErrorCode;
@@ -11,7 +12,8 @@ use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Network, Role};
 
 use super::{
-    TOPIC, assert_refused, delete_permanently, get, metric, options, register, run, single, write_external,
+    TOPIC, assert_refused, call, delete_permanently, get, metric, options, register, run, single,
+    write_external,
 };
 use crate::api::{self, Api};
 use crate::dead_letters;
@@ -60,6 +62,11 @@ fn only_ids_of_the_topics_subject_are_accepted() {
             assert_produce(&cluster, topic, invalid, INVALID);
         }
     }
+
+    create(&cluster, "renamed", 1, 1, &[VALIDATED]);
+    assert_produce(&cluster, "renamed", &value, INVALID);
+    call(&cluster, 1, "PUT", "/config/renamed-value", &json!({"alias": "orders-value"}));
+    assert_produce(&cluster, "renamed", &value, None);
 
     // The MD5 of the value's schema.
     let guid = [&[1][..], &0x8d5d_9bb7_75a1_60dd_29a8_7129_8fa8_841b_u128.to_be_bytes()].concat();
