@@ -7,7 +7,7 @@ use serde_json::Value;
 use vltava_health::permissions::Resource;
 use vltava_model::access::AclOperation;
 use vltava_schemas::client::{
-    Deleted, Reference, RegistryClient, RegistryError, Version, optional, unified_diff,
+    Deleted, Reference, RegistryClient, RegistryError, Version, context_prefix, optional, unified_diff,
 };
 
 use crate::list::{self, Cell, Columns, Page};
@@ -79,7 +79,7 @@ pub async fn list(
 async fn add_latest(registry: &RegistryClient, row: &mut SubjectRow) -> Result<(), RegistryError> {
     // For a deleted subject, the registry may return one with the same name from another context.
     let latest = optional(registry.version(&row.name, Version::Latest, Deleted::Exclude).await)?
-        .filter(|it| it.subject == row.name);
+        .filter(|it| context_prefix(&it.subject) == context_prefix(&row.name));
     row.latest = latest.map(|it| LatestVersion {
         version: it.version,
         id: it.id,
@@ -130,7 +130,7 @@ pub async fn describe(ApiRequest { session, query }: ApiRequest) -> Result<Json<
 
 /// Checks the permission first, because every refresh of the page would otherwise add a refusal to the audit log.
 async fn compatibility(session: &BrowserSession, subject: &str) -> Result<Option<String>, ApiError> {
-    let name = &subject[vltava_schemas::client::context_prefix(subject).len()..];
+    let name = &subject[context_prefix(subject).len()..];
     let topic = name
         .strip_suffix("-value")
         .or(name.strip_suffix("-key"))

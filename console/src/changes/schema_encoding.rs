@@ -45,6 +45,7 @@ pub async fn encode(
         session.require(AclOperation::Write, Resource::Topic(resource)).await?;
     }
     let choice = SchemaChoice {
+        topic_subject,
         subject,
         version: selection.version.map_or(Version::Latest, Version::Number),
         message: selection.message,

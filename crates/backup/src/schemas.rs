@@ -34,7 +34,7 @@ pub async fn merge(
         return Ok(response.added);
     }
     Err(BackupError::Exists(format!(
-        "nothing was restored, because the backup's schemas conflict with those of this cluster: {}. Restore into a cluster \
+        "nothing was restored, because {}. Restore into a cluster \
          that has not used these ids, or use --skip schemas if the restored records do not need the backup's schemas",
         some_of(response.conflicts)
     )))
@@ -53,6 +53,14 @@ pub fn add_deleted(newer: &mut Vec<SchemaRecord>, older: &[SchemaRecord]) {
 
 pub fn count_versions(records: &[SchemaRecord]) -> u64 {
     records.iter().filter(|record| is_version(record)).count() as u64
+}
+
+pub fn is_setting(record: &SchemaRecord) -> bool {
+    record.key.starts_with(br#"{"keytype":"CONFIG""#) || record.key.starts_with(br#"{"keytype":"MODE""#)
+}
+
+pub fn is_context(record: &SchemaRecord) -> bool {
+    record.key.starts_with(br#"{"keytype":"CONTEXT""#)
 }
 
 /// An export has all keys in their canonical form.

@@ -9,7 +9,7 @@ use crate::client::{Deleted, RegistryClient, RegistryError, Version, VersionKey}
 use crate::codec::{SchemaKind, SchemaTexts};
 use crate::format::Format;
 use crate::registry::{self, FetchError};
-use crate::{EngineError, SchemaEngine};
+use crate::{EngineError, SchemaEngine, SchemaId};
 
 pub struct RecordEncoder(Encoding);
 
@@ -27,6 +27,8 @@ struct SchemaEncoder {
 /// Which registered schema to encode with.
 pub struct SchemaChoice {
     pub subject: String,
+    /// `TOPIC-key` or `TOPIC-value`, by which consumers find the context of an id.
+    pub topic_subject: String,
     pub version: Version,
     /// The Protobuf message; `None` for the first one.
     pub message: Option<String>,
@@ -47,6 +49,10 @@ pub enum EncoderError {
     Format(&'static str),
     #[error("a message can only be chosen in a Protobuf schema")]
     Message,
+    #[error(
+        "consumers of this topic would decode {0} wrongly, because its id is another schema in their context: register it under the topic's subject"
+    )]
+    AmbiguousId(VersionKey),
     #[error("{0} has a rule that transforms records, such as encryption: use a serializer that runs it")]
     TransformRule(VersionKey),
 }
@@ -69,6 +75,15 @@ impl RecordEncoder {
     ) -> Result<Self, EncoderError> {
         let found = client.version(&choice.subject, choice.version, Deleted::Exclude).await?;
         let key = found.key();
+        if found.subject != choice.topic_subject {
+            match registry::get_by_id(client, SchemaId::Number(found.id), &choice.topic_subject).await {
+                Ok(other) if other.definition.schema != found.definition.schema => {
+                    return Err(EncoderError::AmbiguousId(key));
+                }
+                Err(FetchError::Unavailable(reason)) => return Err(RegistryError::Unavailable(reason).into()),
+                _ => {}
+            }
+        }
         if found.definition.rule_set.as_ref().is_some_and(transforms_writes) {
             return Err(EncoderError::TransformRule(key));
         }

@@ -101,7 +101,11 @@ fn qualified_references(subject: &str, definition: &Definition) -> VecDeque<Refe
     references.map(|it| Reference { subject: it.qualified_subject(subject), ..it.clone() }).collect()
 }
 
-async fn get_by_id(client: &RegistryClient, id: SchemaId, subject: &str) -> Result<StoredSchema, FetchError> {
+pub async fn get_by_id(
+    client: &RegistryClient,
+    id: SchemaId,
+    subject: &str,
+) -> Result<StoredSchema, FetchError> {
     Ok(match id {
         SchemaId::Guid(_) => client.get(format!("/schemas/guids/{id}")).await?,
         // Ids are signed, and some registries answer a larger number with an error.

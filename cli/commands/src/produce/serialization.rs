@@ -5,10 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clap::Args;
 use vltava_client::ClientError;
+use vltava_model::configs::table::DELIVER_TO;
 use vltava_schemas::client::Version;
 use vltava_schemas::{EncoderError, EngineError, Format, Part, RecordEncoder, SchemaChoice, SchemaEngine};
 
 use super::record_parts::RecordParts;
+use crate::client;
 use crate::context::Context;
 use crate::decoding::read_format;
 use crate::exit::{CliError, CliResult, Failure};
@@ -99,7 +101,7 @@ impl SerializationArgs {
                 Format::String => continue,
                 Format::Registry => {
                     let registry = schema_registry::connect(self.schema_registry.as_ref(), context).await?;
-                    let choice = flags.choice(topic);
+                    let choice = flags.choice(&final_topic(topic, context).await?);
                     let subject = choice.subject.clone();
                     RecordEncoder::of_subject(&engine, &registry, choice)
                         .await
@@ -139,8 +141,10 @@ impl PartFlags<'_> {
     }
 
     fn choice(&self, topic: &str) -> SchemaChoice {
+        let topic_subject = format!("{topic}-{}", self.part.name());
         SchemaChoice {
-            subject: self.subject.map_or_else(|| format!("{topic}-{}", self.part.name()), str::to_owned),
+            subject: self.subject.unwrap_or(&topic_subject).to_owned(),
+            topic_subject,
             version: self.version.unwrap_or_default(),
             message: self.message.map(str::to_owned),
         }
@@ -184,6 +188,21 @@ impl Serializer {
         let schema = self.encoder.registration().map(|it| format!(" with {}", it.key)).unwrap_or_default();
         one_line(&format!("has a {} that cannot be encoded{schema}: {reason}", self.part.name()))
     }
+}
+
+/// The records of a scheduled topic are validated and consumed with the subjects of its target.
+async fn final_topic(topic: &str, context: &Context) -> CliResult<String> {
+    let admin = client::admin(context)?;
+    let mut visited = std::collections::BTreeSet::new();
+    let mut name = topic.to_owned();
+    while visited.insert(name.clone()) {
+        let described = admin.describe_topics(vec![name.clone()]).await?;
+        let target = described.first().and_then(|topic| topic.configs.get(DELIVER_TO.name()));
+        if let Some(target) = target.map(|target| target.trim()).filter(|target| !target.is_empty()) {
+            name = target.to_owned();
+        }
+    }
+    Ok(name)
 }
 
 /// Names the flag that helps if the topic validates schema ids.

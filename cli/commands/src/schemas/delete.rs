@@ -7,7 +7,7 @@ use vltava_schemas::client::{Deleted, RegistryClient, Version};
 
 use super::list::unknown_subject;
 use crate::confirmation;
-use crate::exit::{CliError, CliResult};
+use crate::exit::{CliError, CliResult, Failure};
 use crate::output::{self, Format, counted};
 use crate::text::one_line;
 
@@ -59,13 +59,16 @@ pub async fn run(args: DeleteArgs, registry: &RegistryClient, format: Format) ->
         Some(version) => vec![registry.version(subject, version, deleted).await?.version],
         None => Vec::from_iter(registry.versions(subject, deleted).await?),
     };
-    // A registry reads a plain name from any context, but deletes it only from the default one.
-    if versions.is_empty()
-        || !registry.subjects(deleted).await?.contains(subject.strip_prefix(":.:").unwrap_or(subject))
-    {
-        return Err(unknown_subject(subject));
+    let first = *versions.first().ok_or_else(|| unknown_subject(subject))?;
+    // A registry follows aliases, and looks for a plain name in every context.
+    let owner = registry.version(subject, Version::Number(first), deleted).await?.subject;
+    if owner != subject.strip_prefix(":.:").unwrap_or(subject) {
+        let message = format!(
+            "nothing was deleted, because {subject} stands for the subject {owner}: use that name to delete it"
+        );
+        return Err(CliError::new(Failure::NotFound, one_line(&message)));
     }
-    let version = args.version.map(|_| versions[0]);
+    let version = args.version.map(|_| first);
     let what = one_line(&match version {
         Some(number) => format!("version {number} of {subject}"),
         None => format!("{subject} with {}", counted(versions.len() as u64, "version")),

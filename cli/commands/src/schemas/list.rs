@@ -49,6 +49,8 @@ struct Listing {
 #[derive(Serialize)]
 struct Row {
     subject: String,
+    /// The subject that has the version, if `subject` is an alias or lacks its context.
+    resolves_to: Option<String>,
     version: u32,
     id: u32,
     schema_type: String,
@@ -74,7 +76,13 @@ pub async fn run(args: ListArgs, registry: &RegistryClient, format: Format) -> C
         let mut rows = Rows::new(&["subject", "version", "id", "type"]);
         for row in &listing.schemas {
             let version = format!("{}{}", row.version, if row.deleted { " (deleted)" } else { "" });
-            rows.add([one_line(&row.subject), version, row.id.to_string(), one_line(&row.schema_type)]);
+            let target = row.resolves_to.as_ref().map(|target| format!(" -> {target}")).unwrap_or_default();
+            rows.add([
+                one_line(&format!("{}{target}", row.subject)),
+                version,
+                row.id.to_string(),
+                one_line(&row.schema_type),
+            ]);
         }
         rows.render()
     })
@@ -125,7 +133,8 @@ async fn read_row(registry: &RegistryClient, entry: &Entry) -> CliResult<Option<
     }
     Ok(optional(registry.version(&entry.subject, version, deleted).await)?.map(|found| Row {
         schema_type: found.definition.type_name().to_owned(),
-        subject: found.subject,
+        subject: entry.subject.clone(),
+        resolves_to: (found.subject != entry.subject).then_some(found.subject),
         version: found.version,
         id: found.id,
         deleted: entry.is_deleted,

@@ -38,6 +38,8 @@ const RETRY_TIME: Duration = Duration::from_millis(500);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(1));
 /// A list of this length may have been cut off by the registry's default limit.
 const PAGE_ITEMS_MIN: usize = 1_000;
+/// This many schemas of the largest size fit into a response.
+const SCHEMAS_PER_PAGE: usize = 10;
 const LIST_ITEMS_MAX: usize = 10_000_000;
 const QUERY_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
@@ -95,6 +97,27 @@ impl RegistryClient {
     ) -> RegistryResult<SubjectVersion> {
         let has_deleted = deleted == Deleted::Include;
         self.get(format!("/subjects/{}/versions/{version}?deleted={has_deleted}", escape(subject))).await
+    }
+
+    /// The subject's own versions. If it is an alias, all other requests return those of its target.
+    pub async fn own_versions(&self, subject: &str, deleted: Deleted) -> RegistryResult<Vec<SubjectVersion>> {
+        let path = format!(
+            "/schemas?subjectPrefix={}&deleted={}",
+            escape_query(subject),
+            deleted == Deleted::Include
+        );
+        let mut seen = BTreeSet::new();
+        let mut versions = Vec::new();
+        while seen.len() < LIST_ITEMS_MAX {
+            let offset = seen.len();
+            let page: Vec<SubjectVersion> =
+                self.get(format!("{path}&offset={offset}&limit={SCHEMAS_PER_PAGE}")).await?;
+            versions.extend(page.into_iter().filter(|it| seen.insert(it.key()) && it.subject == subject));
+            if seen.len() == offset {
+                return Ok(versions);
+            }
+        }
+        Err(RegistryError::Unusable(format!("{path} lists more than {LIST_ITEMS_MAX} items")))
     }
 
     /// The versions that have this id, including soft-deleted ones. `scope` selects the context.

@@ -118,6 +118,13 @@ impl Definition {
     }
 }
 
+impl Config {
+    /// The subject to which requests for this one are redirected.
+    pub fn alias(&self) -> Option<&str> {
+        self.others.get("alias")?.as_str().filter(|target| !target.is_empty())
+    }
+}
+
 impl SubjectVersion {
     pub fn key(&self) -> VersionKey {
         VersionKey { subject: self.subject.clone(), version: self.version }

@@ -14,9 +14,12 @@ fn a_restore_merges_schemas_skips_ids_and_refuses_conflicts() {
     run(&old, "produce orders --value-format registry", r#"{"id":7}"#).ok();
     register(&old, "orders-value", &order(&[ID, NOTE]));
     let highest = register(&old, "purged", "\"int\"");
-    for line in
-        ["delete orders-value --version 1", "delete purged --permanent -y", "config --compatibility FULL"]
-    {
+    for line in [
+        "delete orders-value --version 1",
+        "delete purged --permanent -y",
+        "config --compatibility FULL",
+        "config orders-value --compatibility NONE",
+    ] {
         run(&old, &format!("schemas {line}"), "").ok();
     }
     for (flags, versions) in [("--without-schemas", 0), ("--topic orders", 2), ("--full", 2)] {
@@ -24,7 +27,9 @@ fn a_restore_merges_schemas_skips_ids_and_refuses_conflicts() {
         assert_eq!([&created["topics"], &created["schema_versions"]], [1, versions], "{flags}");
     }
     let restore = format!("backup restore --from {store}");
+    run(&old, "schemas config orders-value --reset", "").ok();
     assert_eq!(report(&old, &format!("{restore} --topic orders --as copy"))["schema_versions"], 0);
+    assert_eq!(report(&old, "schemas config orders-value")["compatibility"], "FULL");
 
     let mut new = single();
     let empty = contents(&new);

@@ -27,6 +27,10 @@ fn fill(source: &Cluster) -> u64 {
     ] {
         run(source, &format!("schemas {line}"), "").ok();
     }
+    let alias = json!({"alias": "tagged"});
+    assert_eq!(source.rest(1, "PUT", "/config/same", &alias).map(|it| it.status), Ok(200));
+    assert_output(run(source, "schemas list", ""), 0, &["same -> tagged"]);
+    assert_output(run(source, "schemas delete same", ""), 3, &["nothing was deleted", "tagged"]);
     highest
 }
 

@@ -100,6 +100,10 @@ fn stop_at_the_first_bad_line(cluster: &Cluster) {
         cluster.rest(1, "POST", "/subjects/encrypted/versions", &encrypted).map(|it| it.status),
         Ok(200)
     );
+    assert_eq!(register(cluster, ":.eu:other", "\"int\""), 1);
+    assert_output(run(cluster, "produce avro --value-subject :.eu:other", "1"), 2, &["another schema"]);
+    create(cluster, "later", 1, 1, &["deliver.to=avro"]);
+    run(cluster, "produce later --value-format registry --header deliver-after=1h", RECORD).ok();
     for flags in [
         "--value-subject encrypted",
         "--value-format avro",

@@ -49,6 +49,12 @@ impl<'a> Plan<'a> {
                 plan.steps.push(Step::ReserveIds { context, highest });
             }
         }
+        let is_alias =
+            |subject: &str| target.configs.get(subject).is_some_and(|config| config.alias().is_some());
+        let redirected = plan.steps.iter().filter(|step| is_alias(step.scope()));
+        plan.conflicts.extend(
+            redirected.map(|step| format!("cannot {step}: remove the subject's alias in the target first")),
+        );
         // Last, because deleting a subject's last version removes its configuration.
         plan.add_configs(source, target);
         plan

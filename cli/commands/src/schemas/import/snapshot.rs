@@ -76,18 +76,27 @@ impl Snapshot {
 
     async fn read_subject(registry: &RegistryClient, subject: &str) -> Result<Self, RegistryError> {
         let mut part = Self::default();
-        // In this order, a version that is registered meanwhile is not mistaken for a deleted one.
-        let all = registry.versions(subject, Deleted::Include).await?;
-        let live = registry.versions(subject, Deleted::Exclude).await?;
-        for number in all {
-            let found = registry.version(subject, Version::Number(number), Deleted::Include).await?;
+        let config = registry.own_config(subject).await?;
+        let is_alias = config.as_ref().and_then(Config::alias).is_some();
+        part.configs.extend(config.map(|config| (subject.to_owned(), config)));
+        // The live versions are listed last, so that one that is registered meanwhile is not mistaken for a deleted one.
+        let mut all = Vec::new();
+        let live: BTreeSet<u32> = if is_alias {
+            all = registry.own_versions(subject, Deleted::Include).await?;
+            registry.own_versions(subject, Deleted::Exclude).await?.iter().map(|it| it.version).collect()
+        } else {
+            for number in registry.versions(subject, Deleted::Include).await? {
+                all.push(registry.version(subject, Version::Number(number), Deleted::Include).await?);
+            }
+            registry.versions(subject, Deleted::Exclude).await?
+        };
+        for found in all {
             let version = SubjectVersion { subject: subject.to_owned(), ..found };
-            if !live.contains(&number) {
+            if !live.contains(&version.version) {
                 part.deleted.insert(version.key());
             }
             part.versions.insert(version.key(), version);
         }
-        part.configs.extend(registry.own_config(subject).await?.map(|config| (subject.to_owned(), config)));
         Ok(part)
     }
 
