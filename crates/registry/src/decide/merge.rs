@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::record::Key;
-use crate::{DEFAULT_CONTEXT, Error, NUMBER_MAX, Record, Registry, Version};
+use crate::{DEFAULT_CONTEXT, Error, NUMBER_MAX, Record, Registry, Subject, Version};
 
 impl Registry {
     /// Records that rebuild this registry, with its highest ids, when they are applied to an empty one.
@@ -16,36 +16,75 @@ impl Registry {
         self.raise_highest_ids(self, count)
     }
 
-    /// Adds what `backup` has and this registry lacks, and reserves `skip` ids after the backup's highest.
-    /// Existing versions, configs and modes stay as they are, so merging again changes nothing.
+    /// Adds the versions that `backup` has and this registry lacks, and reserves `skip` ids after the backup's
+    /// highest. Configs and modes are added only where this registry has no schemas. Merging again changes nothing.
     ///
     /// # Errors
-    /// If an id or a version stands for different schemas in the two registries.
+    /// If an id or a referenced version stands for different schemas in the two registries, or if a version
+    /// would be added to a subject that has been made read-only.
     pub fn merge(&self, backup: &Self, skip: u32) -> Result<Vec<Record>, Error> {
-        let mut conflicts = backup.every_version().filter_map(|version| self.conflict(version));
+        let versions = backup.subjects.values().flat_map(|versions| versions.iter());
+        let mut conflicts = versions.filter_map(|version| self.conflict(backup, version));
         if let Some(first) = conflicts.next() {
             return Err(Error::not_permitted(format!(
-                "the backup's schemas conflict with this cluster's: {first} (conflicting versions: {})",
+                "{first} (conflicting versions: {})",
                 conflicts.count() + 1
             )));
         }
         Ok(self.complete(self.missing_records(backup, skip)))
     }
 
-    fn every_version(&self) -> impl Iterator<Item = &Version> {
-        self.subjects.values().flat_map(|versions| versions.iter())
-    }
-
-    fn conflict(&self, Version { subject, number, id, schema, .. }: &Version) -> Option<String> {
+    fn conflict(&self, backup: &Self, version: &Version) -> Option<String> {
+        let Version { subject, number, id, schema, .. } = version;
         let name = subject.as_str();
         if self.schema(subject.context(), *id).is_some_and(|own| !own.is_equivalent(schema)) {
             return Some(format!("the id {id} of subject {name:?} belongs to another schema here"));
         }
-        let own = self.version(subject, *number).filter(|own| own.id != *id)?;
-        Some(format!(
-            "version {number} of subject {name:?} has the id {id} in the backup and {} here",
-            own.id
-        ))
+        if let Some(own) = self.version(subject, *number).filter(|own| own.id != *id)
+            && backup.referrers(version).next().is_some()
+        {
+            return Some(format!(
+                "the referenced version {number} of subject {name:?} has the id {id} in the backup and {} here",
+                own.id
+            ));
+        }
+        // If the backup is read-only too, the mode may come from an interrupted merge.
+        let is_locked = self.lacks(version)
+            && self.check_writable(subject).is_err()
+            && backup.check_writable(subject).is_ok();
+        is_locked.then(|| format!("subject {name:?} lacks version {number} and is in read-only mode here"))
+    }
+
+    fn lacks(&self, version: &Version) -> bool {
+        match self.version(&version.subject, version.number) {
+            None => true,
+            Some(own) if own.id == version.id => false,
+            Some(_) => self.all_versions(&version.subject).iter().all(|own| own.id != version.id),
+        }
+    }
+
+    /// A version whose number has been reused is added as a soft-deleted one with a new number. Its id then
+    /// resolves, and the subject's latest version stays the same.
+    fn missing_versions(&self, source: &Self) -> Vec<Version> {
+        let mut missing = Vec::new();
+        for (subject, versions) in &source.subjects {
+            let mut free_number = self.next_version(subject).max(source.next_version(subject));
+            for mut version in versions.iter().filter(|version| self.lacks(version)).cloned() {
+                if self.has_key(&version.key()) {
+                    version.number = free_number;
+                    version.is_deleted = true;
+                    free_number = free_number.saturating_add(1);
+                }
+                // An id has one text, even if the source has formatted it differently.
+                if let Some(own) = self.schema(subject.context(), version.id) {
+                    version.schema = own.clone();
+                }
+                missing.push(version);
+            }
+        }
+        // A schema normally has a higher id than those that it refers to.
+        missing.sort_by_key(|version| version.id);
+        missing
     }
 
     fn raise_highest_ids(&self, source: &Self, skip: u32) -> Vec<Record> {
@@ -66,20 +105,14 @@ impl Registry {
                 records.push(Record::context(name));
             }
         }
-        let mut versions: Vec<&Version> =
-            source.every_version().filter(|version| !self.has_key(&version.key())).collect();
-        // A schema normally has a higher id than those that it refers to.
-        versions.sort_by_key(|version| version.id);
-        for version in versions {
-            // An id has one text, even if the source has formatted it differently.
-            let schema =
-                self.schema(version.subject.context(), version.id).unwrap_or(&version.schema).clone();
-            records.push(Record::version(&Version { schema, ..version.clone() }));
-        }
-        let configs = source.configs.iter().filter(|(scope, _)| self.config(scope).is_none());
+        // Settings precede versions, because their scopes are no longer unused once a version is written.
+        let is_unused = |scope: &Subject| self.versions_in_scope(scope).next().is_none();
+        let configs =
+            source.configs.iter().filter(|(scope, _)| self.config(scope).is_none() && is_unused(scope));
         records.extend(configs.map(|(scope, config)| Record::config(scope, config)));
-        let modes = source.modes.iter().filter(|(scope, _)| self.mode(scope).is_none());
+        let modes = source.modes.iter().filter(|(scope, _)| self.mode(scope).is_none() && is_unused(scope));
         records.extend(modes.map(|(scope, mode)| Record::mode(scope, *mode)));
+        records.extend(self.missing_versions(source).iter().map(Record::version));
         records
     }
 }

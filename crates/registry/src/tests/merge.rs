@@ -1,7 +1,7 @@
 //! Backups, restores and failovers.
 
 use super::*;
-use crate::{ErrorCode, Mode, NUMBER_MAX};
+use crate::{ErrorCode, Mode, NUMBER_MAX, Reference};
 
 fn source() -> Log {
     let mut log = Log::default();
@@ -32,7 +32,7 @@ fn a_restore_keeps_ids_and_skips_a_range_once() {
 }
 
 #[test]
-fn a_restore_refuses_conflicting_ids_and_versions() {
+fn a_restore_refuses_conflicting_ids_and_referenced_versions() {
     let mut target = Log::default();
     target.register("other", "x").unwrap();
     let error = target.registry.merge(&source().registry, 0).unwrap_err();
@@ -40,8 +40,37 @@ fn a_restore_refuses_conflicting_ids_and_versions() {
 
     let mut target = Log::of(Registry::default().skip_ids(50));
     target.register("live", "x").unwrap();
-    let error = target.registry.merge(&source().registry, 0).unwrap_err();
+    let mut backup = source();
+    let mut referrer = registration("referrer", "y");
+    referrer.schema.references.push(Reference { name: "r".into(), subject: "live".into(), version: 1 });
+    backup.append(backup.registry.register(referrer).unwrap().records);
+    let error = target.registry.merge(&backup.registry, 0).unwrap_err();
     assert!(error.message.contains("the id 1 in the backup and 51 here"), "{error}");
+}
+
+#[test]
+fn a_restore_brings_back_an_id_whose_version_number_was_reused() {
+    let mut log = Log::default();
+    log.register("s", "old").unwrap();
+    let backup = log.registry.clone();
+    log.purge("s");
+    log.register("s", "new").unwrap();
+    log.append(log.registry.merge(&backup, 0).unwrap());
+    assert!(log.registry.has_id("s", 1));
+    assert_eq!(log.registry.latest(&Subject::new("s"), Visibility::Live).unwrap().id, 2);
+    assert!(log.registry.merge(&backup, 0).unwrap().is_empty());
+}
+
+#[test]
+fn a_restore_respects_the_settings_of_a_registry_in_use() {
+    let mut log = source();
+    let backup = log.registry.clone();
+    log.append(log.registry.delete_mode(&Subject::new("live")).unwrap().records);
+    assert!(log.registry.merge(&backup, 0).unwrap().is_empty());
+
+    log.delete("soft", Deletion::Hard);
+    log.append(log.registry.set_mode(&Subject::default(), Mode::ReadOnly, false).unwrap());
+    assert!(log.registry.merge(&backup, 0).unwrap_err().message.contains("read-only"));
 }
 
 #[test]
