@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Context;
-use crate::{Registry, Schema, Subject, Version};
+use crate::{Registry, Schema, Subject, Version, Visibility};
 
 impl Registry {
     /// The highest id that was ever assigned or skipped; 0 if there is none.
@@ -48,16 +48,29 @@ impl Registry {
         find(subject).or_else(|| self.search_path(subject).find_map(find))
     }
 
+    /// A live subject hides those with its name in other contexts. Otherwise a producer could avoid its
+    /// compatibility level by registering in a new context.
+    fn validation_path<'a>(&'a self, subject: &'a Subject) -> impl Iterator<Item = &'a Subject> {
+        let is_live = self.latest(subject, Visibility::Live).is_some();
+        std::iter::once(subject).chain(self.search_path(subject).take(if is_live { 0 } else { usize::MAX }))
+    }
+
+    fn has_own_id(&self, subject: &Subject, id: u32) -> bool {
+        self.all_versions(subject).iter().rev().any(|version| version.id == id)
+    }
+
     pub fn has_id(&self, subject: &str, id: u32) -> bool {
-        self.version_with_id(&Subject::new(subject), id).is_some()
+        let subject = Subject::new(subject);
+        self.has_own_id(&subject, id)
+            || self.validation_path(&subject).any(|other| self.has_own_id(other, id))
     }
 
     pub fn has_guid(&self, subject: &str, guid: u128) -> bool {
         let subject = Subject::new(subject);
-        self.search_path(&subject).any(|subject| {
+        self.validation_path(&subject).any(|subject| {
             let context = self.contexts.get(subject.context());
             let mut ids = context.into_iter().flat_map(|context| context.ids_of_guid(guid));
-            ids.any(|id| self.all_versions(subject).iter().rev().any(|version| version.id == id))
+            ids.any(|id| self.has_own_id(subject, id))
         })
     }
 

@@ -87,6 +87,15 @@ fn an_id_or_guid_is_valid_only_for_its_subjects() {
 }
 
 #[test]
+fn another_context_cannot_add_valid_ids_to_a_live_subject() {
+    let mut log = Log::default();
+    log.register("s", "a").unwrap();
+    log.register(":.c:s", "b").unwrap();
+    let guid = log.register(":.c:s", "c").unwrap().schema.guid();
+    assert!(!log.registry.has_id("s", 2) && !log.registry.has_guid("s", guid));
+}
+
+#[test]
 fn the_guid_covers_references_metadata_and_rules() {
     use md5::{Digest, Md5};
     let metadata = json!({ "tags": { "f": ["Z", "PII"] }, "properties": { "k": 2 }, "sensitive": null });
