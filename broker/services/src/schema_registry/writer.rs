@@ -188,6 +188,10 @@ async fn apply_until(
 
 /// Only the client may repeat a change that can be in the log.
 fn in_doubt(refusal: Refusal) -> Refusal {
+    if refusal.code == ErrorCode::MessageTooLarge {
+        // No retry helps until the topic's config is corrected.
+        return Refusal::new(refusal.code, format!("{TOPIC} refuses the change: {}", refusal.message));
+    }
     Refusal::new(ErrorCode::RequestTimedOut, refusal.message)
 }
 

@@ -9,7 +9,7 @@ use vltava_tests::{Cluster, Role};
 
 use super::{
     TOPIC, assert_read_only, assert_refused, delete_permanently, get, metric, register, run, schema, single,
-    write_external,
+    try_register, write_external,
 };
 use crate::support::create;
 
@@ -30,6 +30,9 @@ fn the_topic_is_created_by_the_first_write_and_protected() {
     }
     assert_refused(&cluster, "topics alter _schemas --partitions 2", "single partition");
     assert_refused(&cluster, "topics delete _schemas --yes", "protected");
+    run(&cluster, "topics alter _schemas --config max.message.bytes=100");
+    assert_eq!(try_register(&cluster, 1, "old", "b")["error_code"], 50001);
+    run(&cluster, "configs alter --topic _schemas --delete-config max.message.bytes");
 
     run(&cluster, "configs alter --topic _schemas --delete-config delete.protection");
     run(&cluster, "topics delete _schemas --yes");
