@@ -52,7 +52,13 @@ impl From<SearchError> for CliError {
         match error {
             SearchError::Filter(error) => Self::usage(error),
             SearchError::Client(error) => error.into(),
-            SearchError::Registry(reason) => Self::new(Failure::Unavailable, one_line(&reason)),
+            SearchError::Registry(reason) => Self::new(
+                Failure::Unavailable,
+                format!(
+                    "{}\n  to read the stored bytes instead, add --key-format string --value-format string",
+                    one_line(&reason)
+                ),
+            ),
         }
     }
 }

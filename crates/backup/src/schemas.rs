@@ -55,10 +55,6 @@ pub fn count_versions(records: &[SchemaRecord]) -> u64 {
     records.iter().filter(|record| is_version(record)).count() as u64
 }
 
-pub fn is_setting(record: &SchemaRecord) -> bool {
-    record.key.starts_with(br#"{"keytype":"CONFIG""#) || record.key.starts_with(br#"{"keytype":"MODE""#)
-}
-
 pub fn is_context(record: &SchemaRecord) -> bool {
     record.key.starts_with(br#"{"keytype":"CONTEXT""#)
 }

@@ -150,13 +150,8 @@ pub async fn restore(
     notes.extend(defaults.note(&backup.catalog));
     let planned =
         plan::plan(backup, &source.label(options.until_ms), &defaults, options, &existing, &mut notes)?;
-    let mut saved_schemas = backup.catalog.schemas.clone();
-    if options.skipped.contains(&Part::Schemas) {
-        saved_schemas.clear();
-    } else if !options.topics.is_empty() && backup.summary.cluster_id == own {
-        // Settings that this cluster has removed since must not come back with one topic.
-        saved_schemas.retain(|record| !schemas::is_setting(record));
-    }
+    let saved_schemas =
+        if options.skipped.contains(&Part::Schemas) { &[][..] } else { &backup.catalog.schemas };
     if options.new_name.is_some() && saved_schemas.iter().any(schemas::is_context) {
         notes.push("if the topic's subjects are in a schema context, register their schemas there under the copy's name, too, or its records are decoded with the default context's ids".to_owned());
     }
@@ -172,7 +167,7 @@ pub async fn restore(
         dry_run: options.is_dry_run,
         topics: Vec::new(),
         groups: 0,
-        schema_versions: schemas::merge(job, admin, &saved_schemas, true).await?,
+        schema_versions: schemas::merge(job, admin, saved_schemas, true).await?,
         moved_positions: Vec::new(),
         unverified_groups: BTreeSet::new(),
         gaps: source.gaps(options),
@@ -216,7 +211,7 @@ pub async fn restore(
     topics::validate(job, admin, &mut targets, &defaults.restored).await?;
     if !options.is_dry_run {
         // Before any topic opens, so that its records can be decoded.
-        schemas::merge(job, admin, &saved_schemas, false).await?;
+        schemas::merge(job, admin, saved_schemas, false).await?;
         missing.set_configs(job, admin, ConfigResource::Cluster, false).await?;
         topics::create(job, admin, &mut targets).await?;
         // First, so that members who join meanwhile find their positions.
