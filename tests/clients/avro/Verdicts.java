@@ -119,7 +119,7 @@ public final class Verdicts {
         private static final double MUTATION_RATE = 0.04;
 
         private final SplittableRandom mutations;
-        private final List<String> definedNames = new ArrayList<>();
+        private final List<String> usableNames = new ArrayList<>(List.of("int"));
 
         /** A type, and a value of it for use as a default. */
         private record Sample(Object type, Object value) {}
@@ -163,7 +163,10 @@ public final class Verdicts {
                     type.put("size", 1 + choose(random, 2));
                     yield new Sample(type, "x");
                 }
-                case 6 -> new Sample(Map.of("type", "array", "items", definedNames.get(choose(random, definedNames.size()))), List.of());
+                case 6 -> {
+                    String items = usableNames.get(choose(random, usableNames.size()));
+                    yield new Sample(Map.of("type", "array", "items", items), List.of());
+                }
                 case 7 -> new Sample(Map.of("type", "array", "items", type(random, name + "a", depth - 1).type()), List.of());
                 case 8 -> {
                     Sample values = type(random, name + "m", depth - 1);
@@ -235,7 +238,10 @@ public final class Verdicts {
             if (alias < 3) {
                 type.put("aliases", List.of(List.of("", "a.", ".").get(alias) + baseName + (name.equals(baseName) ? "X" : "")));
             }
-            definedNames.add(fullName);
+            // Within a namespace, Java may not find a type that has none. The registry is more tolerant.
+            if (!namespace.isEmpty()) {
+                usableNames.add(fullName);
+            }
             return type;
         }
     }
