@@ -26,6 +26,7 @@ mod names;
 mod network;
 mod property;
 mod reference;
+mod registry_listener;
 mod retention_variables;
 mod schema_registry;
 mod security;

@@ -76,6 +76,7 @@ impl ConfigBuilder {
         for ProtocolMapping { name, protocol } in
             self.list(KEY).iter().filter_map(|text| ProtocolMapping::parse(text).ok())
         {
+            let name = self.listener_name(name);
             if protocols.contains_key(&name) {
                 self.reject(KEY, format!("has {name} twice"), "keep one of the two");
             }
@@ -171,7 +172,12 @@ impl ConfigBuilder {
 
     fn listener_list(&mut self, name: &'static str) -> Option<Listeners> {
         self.value(name)?;
-        let parsed = self.list(name).iter().map(|item| Listener::parse(item)).collect::<Result<Vec<_>, _>>();
+        let resolve = |Listener { name, address }| Listener { name: self.listener_name(name), address };
+        let parsed = self
+            .list(name)
+            .iter()
+            .map(|item| Listener::parse(item).map(resolve))
+            .collect::<Result<Vec<_>, _>>();
         match parsed.and_then(Listeners::new) {
             Ok(listeners) => Some(listeners),
             Err(problem) => {
@@ -242,7 +248,7 @@ fn is_loopback(address: &Address) -> bool {
     })
 }
 
-const fn default_port(name: &ListenerName) -> u16 {
+pub(super) const fn default_port(name: &ListenerName) -> u16 {
     match name {
         ListenerName::Kafka(_) => 9092,
         ListenerName::Grpc => 7092,

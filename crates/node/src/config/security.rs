@@ -142,6 +142,7 @@ impl ConfigBuilder {
             listeners: secured,
         };
         self.check_node_permissions(&config, warnings);
+        warnings.extend(self.registry_listener_warning());
         warnings.extend(config.schema_registry_warning().map(str::to_owned));
         if !config.metrics_open && http == Some(SecurityProtocol::Plaintext) {
             warnings.push(

@@ -341,3 +341,14 @@ fn the_schema_registry_needs_its_own_listener_on_a_broker() {
         assert!(warnings.concat().contains(warning), "{warnings:?}");
     }
 }
+
+#[test]
+fn an_earlier_kafka_listener_named_schema_registry_keeps_serving_kafka_clients() {
+    let earlier = r#"listeners = ["GRPC://h:2", "CONTROLLER://127.0.0.1:7093", "SCHEMA_REGISTRY://h:9094"]
+listener.security.protocol.map = ["SCHEMA_REGISTRY:PLAINTEXT"]"#;
+    let config = parse(&format!("{MINIMAL}\n{earlier}")).unwrap();
+    assert!(config.advertised.get(&ListenerName::Kafka("SCHEMA_REGISTRY".into())).is_some());
+    assert!(config.warnings.concat().contains("schema.registry.enable"), "{:?}", config.warnings);
+    let config = parse(&format!("{MINIMAL}\n{earlier}\nschema.registry.enable = true")).unwrap();
+    assert!(config.advertised.get(&ListenerName::SchemaRegistry).is_some());
+}
