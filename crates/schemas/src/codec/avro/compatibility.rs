@@ -108,16 +108,15 @@ impl<'a> Pair<'a> {
             return Findings::default();
         }
         let name = &self.writer().name;
-        // Without the dot, an alias would be in the reader's namespace.
-        let dot = if self.reader().name.contains('.') && !name.contains('.') { "." } else { "" };
-        let with_alias = format!(r#"keep the old name, or add "aliases": ["{dot}{name}"]"#);
+        // An alias without a namespace is in the reader's namespace.
+        let can_alias = name.contains('.') || !self.reader().name.contains('.');
+        let remedy = if comparison.pick(can_alias, false) {
+            format!(r#"keep the old name, or add "aliases": ["{name}"]"#)
+        } else {
+            "keep the old name".to_owned()
+        };
         let problem = comparison.change("the name", &self.reader().name, name);
-        comparison.finding(
-            "NAME_MISMATCH",
-            self.path,
-            &problem,
-            comparison.pick(with_alias.as_str(), "keep the old name"),
-        )
+        comparison.finding("NAME_MISMATCH", self.path, &problem, &remedy)
     }
 
     fn find_branch(self, branches: &[usize], comparison: &mut Comparison) -> Result<Findings, InvalidSchema> {

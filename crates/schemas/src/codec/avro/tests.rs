@@ -88,6 +88,12 @@ fn types_resolve_as_in_java() {
         ("['null','int']", "['string','null','int']", "", "MISSING_UNION_BRANCH"),
         ("{'type':'map','values':'long'}", "{'type':'map','values':'int'}", "TYPE_MISMATCH", ""),
         (ENUM, "{'type':'enum','name':'E','symbols':['A','C'],'default':'A'}", "", "lacks C"),
+        (
+            ENUM,
+            "{'type':'enum','name':'a.G','symbols':['A','B'],'aliases':['.E']}",
+            "keep the old name (",
+            "NAME_MISMATCH",
+        ),
         (fixed, "{'type':'fixed','name':'b.F','size':1}", "", ""),
         (fixed, "{'type':'fixed','name':'F','size':2}", "from 1 to 2", "from 1 to 2"),
         (fixed, "{'type':'fixed','name':'a.G','size':1,'aliases':['F']}", "", "NAME_MISMATCH"),
