@@ -193,14 +193,21 @@ fn write_scalar(
     value: &Json,
     out: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
+    let logical_name = declared.attributes["logicalType"].as_str().unwrap_or_default();
     match logical {
         Type::Null if *value == Json::Null => {}
         Type::Null => return Err(EncodeError::expected("null", value)),
         Type::Boolean => out.push(expect(value, "true or false", Json::as_bool)?.into()),
         Type::Int(meaning) => put_zigzag(integer::<i32>(value, "an int (32 bits)", *meaning)?.into(), out),
+        Type::Long(meaning) if logical_name.starts_with("local-timestamp-") => {
+            put_zigzag(local_timestamp(value, *meaning)?, out)
+        }
         Type::Long(meaning) => put_zigzag(integer(value, "a long (64 bits)", *meaning)?, out),
         Type::Float => out.extend(expect_float::<f32>(value)?.to_le_bytes()),
         Type::Double => out.extend(expect_float::<f64>(value)?.to_le_bytes()),
+        Type::String(_) if logical_name == "uuid" && !is_default && !value.as_str().is_some_and(is_uuid) => {
+            return Err(EncodeError::expected("a UUID", value));
+        }
         Type::String(_) => put_bytes(expect(value, "a string", Json::as_str)?.as_bytes(), out),
         Type::Enum(symbols) => match symbols.iter().position(|symbol| *value == symbol.as_str()) {
             Some(index) => put_zigzag(index as i64, out),
@@ -249,6 +256,21 @@ fn integer<T: TryFrom<i128>>(value: &Json, what: &str, meaning: Option<ValueType
         }
         _ => expect(value, what, Json::as_integer),
     }
+}
+
+/// The type stores a wall-clock time as if it were in UTC. It has no place for a time zone, so one is refused.
+fn local_timestamp(value: &Json, meaning: Option<ValueType>) -> Result<i64, EncodeError> {
+    let what = "a time without a zone, such as 2026-01-31T12:00:00, no more precise than the field";
+    let Some(text) = value.as_str() else { return integer(value, "a long (64 bits)", meaning) };
+    if parse_zoned_time(text).is_some() {
+        return Err(EncodeError::expected(what, value));
+    }
+    integer(&Json::String(format!("{text}Z")), what, meaning).map_err(|_| EncodeError::expected(what, value))
+}
+
+fn is_uuid(text: &str) -> bool {
+    text.split('-').map(str::len).eq([8_usize, 4, 4, 4, 12])
+        && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
 }
 
 fn binary(declared: &Declaration, meaning: Binary, value: &Json) -> Result<Vec<u8>, EncodeError> {

@@ -5,6 +5,8 @@ use crate::codec::{Direction, Policy, Rendering, SchemaKind, SchemaTexts, Valida
 
 const PRICE: &str = "{'type':'bytes','logicalType':'decimal','precision':30,'scale':2}";
 const ENUM: &str = "{'type':'enum','name':'E','symbols':['A','B']}";
+const UUID: &str = "{'type':'string','logicalType':'uuid'}";
+const LOCAL_MILLIS: &str = "{'type':'long','logicalType':'local-timestamp-millis'}";
 const MILLIS: &str = "{'type':'long','logicalType':'timestamp-millis'}";
 
 fn schema(text: &str) -> SchemaTexts {
@@ -138,6 +140,8 @@ fn printed_values_encode_to_themselves() {
             "'00112233-4455-6677-8899-aabbccddeeff'",
         ),
         ("{'type':'fixed','name':'F','size':12,'logicalType':'duration'}", "[1,2,3]"),
+        (UUID, "'00112233-4455-6677-8899-aabbccddeeff'"),
+        (LOCAL_MILLIS, "1500"),
         (twins, "{'@type':'B'}"),
     ] {
         assert_eq!(round_trip(&schema(declaration), &json(value)), json(value));
@@ -151,6 +155,7 @@ fn other_spellings_and_defaults_are_encoded() {
         ("'bytes','default':'\\u00ff'", "{}", "'/w=='"),
         (PRICE, "{'a':12345678901234567890.1}", "'12345678901234567890.10'"),
         (MILLIS, "{'a':'1970-01-01T01:00:01.5+01:00'}", "1500"),
+        (LOCAL_MILLIS, "{'a':'1970-01-01T00:00:01.5'}", "1500"),
         ("{'type':'int','logicalType':'date'}", "{'a':'1969-12-31'}", "-1"),
     ] {
         assert_eq!(round_trip(&field(declaration), &json(document)), json(&format!("{{'a':{printed}}}")));
@@ -170,6 +175,8 @@ fn documents_that_would_lose_data_are_refused() {
         (PRICE, "{'a':1e28}", "at most 30 digits"),
         (PRICE, "{'a':1e999999999}", "a decimal number"),
         (MILLIS, "{'a':'2026-01-01T00:00:00.0001Z'}", "precise"),
+        (LOCAL_MILLIS, "{'a':'2026-01-01T00:00:00+02:00'}", "without a zone"),
+        (UUID, "{'a':'nope'}", "a UUID"),
         (ENUM, "{'a':'C'}", "one of A, B"),
         (
             "['int',{'type':'array','items':'R'}]",

@@ -192,6 +192,7 @@ impl<'a> Pair<'a> {
             findings.add(self.compare_other_properties(comparison)?);
         } else if kind == Type::Array {
             findings.add(self.compare_items(comparison)?);
+            findings.add(self.compare_counted_items(comparison)?);
         }
         Ok(findings)
     }
@@ -202,6 +203,32 @@ impl<'a> Pair<'a> {
         let items = positions
             .map(|position| Self { reader: self.reader.item(position), writer: self.writer.item(position) });
         compare_all(items.chain([self.at(self.reader.node.contains, self.writer.node.contains)]), comparison)
+    }
+
+    /// A wider `contains` matches more items, which can then exceed `maxContains`.
+    fn compare_counted_items(self, comparison: &mut Comparison) -> Verdict {
+        let node = self.reader.node;
+        let is_bounded =
+            node.contains.is_some() && node.limits.iter().any(|limit| limit.keyword == "maxContains");
+        if !is_bounded {
+            return Ok(Findings::default());
+        }
+        let pair = self.at(node.contains, self.writer.node.contains);
+        let reversed = Self { reader: pair.writer, writer: pair.reader };
+        if self.writer.node.contains.is_some() && reversed.compare(comparison)?.is_empty() {
+            return Ok(Findings::default());
+        }
+        let problem = format!(
+            "{} counts more items towards maxContains than {}",
+            comparison.reader(),
+            comparison.writer()
+        );
+        Ok(comparison.finding(
+            "CONTAINS_EXTENDED",
+            pair.path(comparison),
+            &problem,
+            "keep the old `contains`",
+        ))
     }
 
     fn compare_properties(self, comparison: &mut Comparison) -> Verdict {

@@ -73,6 +73,16 @@ fn the_order_of_members_counts_unless_normalized() {
 }
 
 #[test]
+fn contains_cannot_be_widened_under_an_upper_limit() {
+    for (limit, backward) in [("maxContains", "towards maxContains"), ("minContains", "")] {
+        let [old, new] = ["integer", "number"].map(|name| {
+            schema(&format!("DRAFT_2020,'type':'array','contains':{{'type':'{name}'}},'{limit}':1"))
+        });
+        assert_change(&old, &new, backward, "TYPE_CHANGED");
+    }
+}
+
+#[test]
 fn widening_is_backward_compatible_only() {
     for (narrow, wide, reason) in [
         ("'type':'integer'", "'type':'number'", "TYPE_CHANGED"),
