@@ -151,7 +151,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
         remote_requests: tiering::status::requests(state),
         catalog_error: tiering::status::catalog_error(state).unwrap_or_default(),
         store_identity_error: tiering::status::identity_error(state).unwrap_or_default(),
-        schema_registry_error: services.schema_registry.status.error().unwrap_or_default(),
+        schema_registry_error: services.schema_registry.status.problem(state).unwrap_or_default(),
         unreachable_brokers: state.links.unreachable().into_iter().map(NodeId::get).collect(),
         follower_latencies: state
             .links

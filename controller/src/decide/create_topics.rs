@@ -134,6 +134,7 @@ impl<'a> TopicCreator<'a> {
             true => self.place(new_topic)?,
             false => self.assigned(new_topic)?,
         };
+        super::schema_topic_rules::check_new_topic(self.view, &new_topic.name, assignments.len())?;
         rack_rules::check_new_partitions(self.view, rules, &assignments, !new_topic.assignments.is_empty())?;
         let partition_count = self.reserve_partitions(assignments.len())?;
         let id = requested_id.filter(|id| self.is_free(*id)).unwrap_or_else(|| self.fresh_id());

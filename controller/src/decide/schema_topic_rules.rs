@@ -24,6 +24,18 @@ pub(super) fn check_growth(view: &View, topic: &TopicImage) -> Result<(), Refusa
     if view.image.schema_registry_owner(topic).is_none() {
         return Ok(());
     }
+    Err(needs_single_partition())
+}
+
+/// Without a registry listener, the name is not reserved.
+pub(super) fn check_new_topic(view: &View, topic: &str, partitions: usize) -> Result<(), Refusal> {
+    if topic != TOPIC || partitions <= 1 || !view.image.has_schema_registry() {
+        return Ok(());
+    }
+    Err(needs_single_partition())
+}
+
+fn needs_single_partition() -> Refusal {
     let message = format!("{TOPIC} stores the schema registry, which needs a single partition");
-    Err(Refusal::new(ErrorCode::InvalidPartitions, message))
+    Refusal::new(ErrorCode::InvalidPartitions, message)
 }

@@ -62,7 +62,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(tiering_problems(&snapshot.conditions));
     warnings.extend(rejected_store(&snapshot.conditions));
     warnings.extend(outdated_catalog(&snapshot.conditions));
-    warnings.extend(stale_schema_registry(&snapshot.conditions));
+    warnings.extend(impaired_schema_registry(&snapshot.conditions));
     warnings.extend(overdue_transactions(&snapshot.conditions));
     warnings.extend(throttled_clients(&snapshot.conditions));
     warnings
@@ -386,16 +386,13 @@ fn rejected_store(conditions: &[BrokerCondition]) -> Option<Problem> {
     ))
 }
 
-fn stale_schema_registry(conditions: &[BrokerCondition]) -> Option<Problem> {
+fn impaired_schema_registry(conditions: &[BrokerCondition]) -> Option<Problem> {
     let broker = conditions.iter().find(|broker| !broker.schema_registry_error.is_empty())?;
-    let what = format!(
-        "broker {} can't read the schema registry: {}",
-        broker.broker_id, broker.schema_registry_error
-    );
+    let what = format!("broker {} {}", broker.broker_id, broker.schema_registry_error);
     Some(Problem::new(
         "schema-registry",
         what,
-        "fix the cause: until then, it serves and accepts only the schemas that it already knows",
+        "fix the cause: until then, producers with a new schema can fail",
     ))
 }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_broker_core::state::BrokerState;
+use vltava_model::schema_registry::TOPIC;
 use vltava_node::metrics::{MetricValue, Sample};
+use vltava_registry::{Mode, RECORD_BYTES_MAX, Subject};
 
 /// An election takes less.
 const WARNING_AFTER: Duration = Duration::from_secs(5);
@@ -38,12 +40,17 @@ impl RegistryStatus {
         *failure = Some(ReadFailure { since, cause });
     }
 
+    /// Why registrations fail, as a clause that follows "broker N". A read-only mode is deliberate, and is not reported.
+    pub fn problem(&self, state: &BrokerState) -> Option<String> {
+        self.read_error().or_else(|| unfinished_import(state)).or_else(|| low_size_limit(state))
+    }
+
     /// Why this broker has been unable to read the registry's topic for a while.
-    pub fn error(&self) -> Option<String> {
+    fn read_error(&self) -> Option<String> {
         lock(&self.failure)
             .as_ref()
             .filter(|it| it.since.elapsed() >= WARNING_AFTER)
-            .map(|it| it.cause.clone())
+            .map(|it| format!("can't read the schema registry: {}", it.cause))
     }
 
     pub fn samples(&self, state: &BrokerState) -> Vec<Sample> {
@@ -95,6 +102,29 @@ impl RegistryStatus {
             },
         ]
     }
+}
+
+/// An import that is killed leaves its contexts in the mode `IMPORT`.
+fn unfinished_import(state: &BrokerState) -> Option<String> {
+    let registry = state.schemas.registry()?;
+    let scope = registry
+        .contexts()
+        .map(|context| Subject::in_context(context, ""))
+        .find(|scope| registry.effective_mode(scope) == Mode::Import)?;
+    let command = format!("vltava schemas config --mode READWRITE {}", scope.as_str());
+    Some(format!(
+        "refuses new schemas in the mode IMPORT: finish the import, then run `{}`",
+        command.trim_end()
+    ))
+}
+
+fn low_size_limit(state: &BrokerState) -> Option<String> {
+    let image = state.image();
+    let topic = image.topic_named(TOPIC)?;
+    let is_built_in = image.schema_registry_owner(topic).is_some();
+    let limit: usize = image.own_config(topic, "max.message.bytes")?.parse().ok()?;
+    (is_built_in && limit < RECORD_BYTES_MAX)
+        .then(|| format!("refuses schemas over {limit} bytes: raise max.message.bytes of {TOPIC}"))
 }
 
 fn gauge(name: &'static str, help: &'static str, value: f64) -> Sample {

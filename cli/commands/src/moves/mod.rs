@@ -259,6 +259,16 @@ impl<'a> Mover<'a> {
         if plan.adds_replicas() {
             one_at_a_time(input, is_ours)?;
         }
+        let schemas = vltava_model::schema_registry::TOPIC;
+        if plan
+            .partitions
+            .iter()
+            .any(|it| it.topic == schemas && it.replicas.len() < it.replicas_before.len())
+        {
+            eprintln!(
+                "vltava: warning: a built-in registry adds replicas to {schemas} again, up to offsets.topic.replication.factor"
+            );
+        }
         if let Some(PartitionChange { topic, partition, replicas, replicas_before, .. }) =
             plan.with_fewer_replicas().filter(|_| !self.flags.allow_fewer_replicas)
         {

@@ -19,6 +19,7 @@ const GROUP: &str = "schema-registry";
 fn the_topic_is_created_by_the_first_write_and_protected() {
     let mut cluster = single();
     assert_eq!(get(&cluster, 1, "/subjects"), json!([]));
+    assert_refused(&cluster, "topics create _schemas --partitions 3", "single partition");
     assert!(!run(&cluster, "topics list").contains(TOPIC));
     assert_eq!(register(&cluster, 1, "old", "a"), 1);
     for change in ["--add-config cleanup.policy=delete", "--delete-config cleanup.policy"] {
@@ -32,7 +33,11 @@ fn the_topic_is_created_by_the_first_write_and_protected() {
     assert_refused(&cluster, "topics delete _schemas --yes", "protected");
     run(&cluster, "topics alter _schemas --config max.message.bytes=100");
     assert_eq!(try_register(&cluster, 1, "old", "b")["error_code"], 50001);
+    wait_for_warning(&cluster, "raise max.message.bytes of _schemas");
     run(&cluster, "configs alter --topic _schemas --delete-config max.message.bytes");
+    run(&cluster, "schemas config --mode IMPORT");
+    wait_for_warning(&cluster, "`vltava schemas config --mode READWRITE`");
+    run(&cluster, "schemas config --mode READWRITE");
 
     run(&cluster, "configs alter --topic _schemas --delete-config delete.protection");
     run(&cluster, "topics delete _schemas --yes");
@@ -56,11 +61,22 @@ fn the_topic_is_created_by_the_first_write_and_protected() {
     cluster.spawn(added);
     cluster.wait_isr(TOPIC, 0, 2);
     assert_eq!(get(&cluster, added, "/subjects/old/versions"), json!([1, 2]));
+    cluster.eventually("removing a replica causes a warning", || {
+        let message = cluster.cli(&["topics", "alter", TOPIC, "--replication-factor", "1"]).err;
+        message.contains("adds replicas to _schemas again").then_some(()).ok_or(message)
+    });
 
     run(&cluster, "topics delete _schemas --yes");
     run(&cluster, "topics purge _schemas");
     assert_eq!(register(&cluster, added, "new", "new"), 1);
     cluster.assert_healthy();
+}
+
+fn wait_for_warning(cluster: &Cluster, text: &str) {
+    cluster.eventually("health warns", || {
+        let report = cluster.cli(&["cluster", "health"]).out;
+        report.contains(text).then_some(()).ok_or(report)
+    });
 }
 
 /// Joins the group in which an external registry elects its leader, and returns the member id.
