@@ -9,6 +9,9 @@ use vltava_proto::v1::SchemaRecord;
 use crate::error::some_of;
 use crate::{BackupError, Job};
 
+/// Starts the gap of a partial backup that lacks the registry. It is stored, and a restore looks for it.
+pub const GAP: &str = "the schemas could not be read when the backup was created";
+
 /// Call this after the records are copied: a schema is registered before its first record is written.
 pub async fn export(job: &Job, admin: &Admin) -> Result<Vec<SchemaRecord>, BackupError> {
     match job.retry(async || admin.export_schemas().await).await {
@@ -55,8 +58,28 @@ pub fn count_versions(records: &[SchemaRecord]) -> u64 {
     records.iter().filter(|record| is_version(record)).count() as u64
 }
 
-pub fn is_context(record: &SchemaRecord) -> bool {
-    record.key.starts_with(br#"{"keytype":"CONTEXT""#)
+/// The versions that a renamed topic needs under its new name. Readers find the context of an id by the topic's subject,
+/// and would otherwise take the default context's schema with that id.
+pub fn versions_for_copy(records: &[SchemaRecord], original: &str, copy: &str) -> Vec<SchemaRecord> {
+    let subjects = BTreeSet::from_iter(records.iter().filter_map(subject_of_version));
+    let rename = |record: &SchemaRecord| {
+        let subject = subject_of_version(record)?;
+        let (context, name) = subject.strip_prefix(":.")?.split_once(':')?;
+        let suffix = name.strip_prefix(original).filter(|suffix| matches!(*suffix, "-key" | "-value"))?;
+        let renamed = format!(":.{context}:{copy}{suffix}");
+        // The subject precedes all other text in keys and values, and topic names need no escapes.
+        let replace = |json: &[u8]| String::from_utf8_lossy(json).replacen(subject, &renamed, 1);
+        (!subjects.contains(renamed.as_str())).then(|| SchemaRecord {
+            key: replace(&record.key[..]).into(),
+            value: replace(&record.value[..]).into(),
+        })
+    };
+    records.iter().filter_map(rename).collect()
+}
+
+fn subject_of_version(record: &SchemaRecord) -> Option<&str> {
+    let key = std::str::from_utf8(&record.key).ok()?;
+    key.strip_prefix(r#"{"keytype":"SCHEMA","subject":""#)?.split('"').next()
 }
 
 /// An export has all keys in their canonical form.

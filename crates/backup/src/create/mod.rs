@@ -87,7 +87,9 @@ pub async fn create(job: &Job, admin: &Admin, options: &CreateOptions) -> Result
         let Snapshot { cluster_id, created_ms, mut catalog, mut omissions } = snapshot;
         if !options.without_schemas && !options.excluded_topics.contains(schema_registry::TOPIC) {
             match schemas::export(job, admin).await {
-                Err(error) if options.tolerates(&error) => omissions.gaps.push(error.to_string()),
+                Err(error) if options.tolerates(&error) => {
+                    omissions.gaps.push(format!("{}: {}", schemas::GAP, error.root()))
+                }
                 exported => catalog.schemas = exported?,
             }
         }

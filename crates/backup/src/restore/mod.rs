@@ -152,9 +152,6 @@ pub async fn restore(
         plan::plan(backup, &source.label(options.until_ms), &defaults, options, &existing, &mut notes)?;
     let saved_schemas =
         if options.skipped.contains(&Part::Schemas) { &[][..] } else { &backup.catalog.schemas };
-    if options.new_name.is_some() && saved_schemas.iter().any(schemas::is_context) {
-        notes.push("if the topic's subjects are in a schema context, register their schemas there under the copy's name, too, or its records are decoded with the default context's ids".to_owned());
-    }
     if !saved_schemas.is_empty() && !job.retry(async || admin.has_schema_registry().await).await? {
         notes.push(
             "clients can read the restored schemas only after a broker gets a SCHEMA_REGISTRY listener"
@@ -174,6 +171,9 @@ pub async fn restore(
         settings: missing.report(),
         notes,
     };
+    if report.schema_versions > 0 && backup.summary.cluster_id != own {
+        report.notes.push("create a new backup after the restore: another restore of this one would assign the same new schema ids again".to_owned());
+    }
     let mut targets = Box::pin(targets::open(job, admin, &source, &planned, options, &mut report)).await?;
     let consistent = match options.until_ms {
         Some(until_ms) => {

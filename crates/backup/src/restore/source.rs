@@ -8,7 +8,7 @@ use vltava_proto::v1::{CatalogGroup, CatalogTopic, TopicDescription};
 use vltava_remote_log::RemoteReader;
 
 use super::choice::{choose, covers};
-use super::{RestoreOptions, merge, until};
+use super::{Part, RestoreOptions, merge, until};
 use crate::backup::{self, Backup, BackupId, ListedBackup, id_of};
 use crate::error::some_of;
 use crate::verify::READER_BYTES;
@@ -85,6 +85,10 @@ impl Source {
             schemas::add_deleted(&mut backup.catalog.schemas, &earlier.catalog.schemas);
         }
         check_topics(job, &backup, options, &listed).await?;
+        if !options.skipped.contains(&Part::Schemas) {
+            Box::pin(replace_missing_schemas(job, &mut backup, &listed, notes)).await;
+            notes.extend(add_subjects_of_copy(&mut backup, options));
+        }
         Ok(Self { backup, reader, tier, earlier, consistent_groups, saved_topics })
     }
 
@@ -110,6 +114,50 @@ impl Source {
             .cloned()
             .collect()
     }
+}
+
+/// An empty registry would assign the ids in the restored records again. `others` are sorted with the newest first.
+async fn replace_missing_schemas(
+    job: &Job,
+    backup: &mut Backup,
+    others: &[ListedBackup],
+    notes: &mut Vec<String>,
+) {
+    let has_gap = backup.summary.omissions.gaps.iter().any(|gap| gap.starts_with(schemas::GAP));
+    if !has_gap || !backup.catalog.schemas.is_empty() {
+        return;
+    }
+    for listed in others {
+        let id = listed.id;
+        match Backup::open(job, id).await {
+            Ok(other) if other.catalog.schemas.is_empty() => {}
+            Ok(other) => {
+                backup.catalog.schemas = other.catalog.schemas;
+                notes.push(format!("the schemas come from backup {id}; any that it lacks stay unknown"));
+                return;
+            }
+            Err(error) => notes.push(format!("backup {id} could not be searched for schemas: {error}")),
+        }
+    }
+    notes.push(
+        "no backup of these topics has schemas: unless the cluster has them, import them before any schema is \
+         registered, or their ids are assigned again and restored records are decoded wrongly"
+            .to_owned(),
+    );
+}
+
+/// Returns a note if the copy needs subjects of its own.
+fn add_subjects_of_copy(backup: &mut Backup, options: &RestoreOptions) -> Option<String> {
+    let copy = options.new_name.as_deref()?;
+    let original = backup.topic(options.topics.first()?)?;
+    let versions = schemas::versions_for_copy(&backup.catalog.schemas, &original.name, copy);
+    if versions.is_empty() {
+        return None;
+    }
+    backup.catalog.schemas.extend(versions);
+    Some(format!(
+        "{copy} gets its own subjects in the original's schema context, so that readers find its schemas"
+    ))
 }
 
 fn newer_selections_note(chosen: &Backup, listed: &[ListedBackup]) -> Option<String> {

@@ -1,6 +1,6 @@
 //! Schemas in backups and restores.
 
-use vltava_tests::{Cluster, ClusterOptions};
+use vltava_tests::{Cluster, ClusterOptions, Role};
 
 use super::{ID, NOTE, assert_output, contents, order, register, report, run, single, single_options};
 use crate::support::create;
@@ -35,7 +35,7 @@ fn a_restore_merges_schemas_skips_ids_and_refuses_conflicts() {
     let empty = contents(&new);
     assert_eq!(report(&new, &format!("{restore} --dry-run"))["schema_versions"], 2);
     assert_eq!(contents(&new), empty);
-    assert_output(run(&new, &restore, ""), 0, &["2 schema versions"]);
+    assert_output(run(&new, &restore, ""), 0, &["2 schema versions", "create a new backup"]);
     assert_eq!(contents(&new), contents(&old));
     assert_eq!(report(&new, "schemas config")["compatibility"], "FULL");
     assert_output(run(&new, "find orders --json id=7", ""), 0, &[r#"{"id":7}"#]);
@@ -56,4 +56,30 @@ fn a_restore_merges_schemas_skips_ids_and_refuses_conflicts() {
     let without_listener = Cluster::with(ClusterOptions { has_registry: false, ..single_options() });
     assert_output(run(&without_listener, &restore, ""), 0, &["2 schema versions", "SCHEMA_REGISTRY"]);
     assert_output(run(&without_listener, "schemas list", ""), 1, &["SCHEMA_REGISTRY://"]);
+}
+
+#[test]
+fn a_partial_backup_without_schemas_is_restored_with_those_of_another() {
+    let mut old = Cluster::with(ClusterOptions { nodes: vec![Role::Both, Role::Broker], ..single_options() });
+    let store = old.scratch().join("backups").display().to_string();
+    run(&old, "topics create _schemas --replica-assignment 2", "").ok();
+    run(&old, "topics create orders --replica-assignment 1", "").ok();
+    // Otherwise node 1 would become a second replica.
+    run(&old, "configs alter --broker 1 --add-config cordoned.log.dirs=*", "").ok();
+    let id = register(&old, "orders-value", &order(&[ID]));
+    run(&old, "produce orders --value-format registry", r#"{"id":7}"#).ok();
+    let backup = format!("backup create --to {store} --topic orders");
+    run(&old, &backup, "").ok();
+    old.terminate(2);
+    assert_output(
+        run(&old, &format!("--timeout 5s {backup} --allow-partial"), ""),
+        0,
+        &["schemas could not be read"],
+    );
+
+    let new = single();
+    let restore = format!("backup restore --from {store} --allow-partial");
+    assert_output(run(&new, &restore, ""), 0, &["schemas come from backup 1"]);
+    assert_eq!(register(&new, "other", "\"long\""), id + 100_001);
+    assert_output(run(&new, "find orders --json id=7", ""), 0, &[r#"{"id":7}"#]);
 }
