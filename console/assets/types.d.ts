@@ -311,7 +311,7 @@ interface TransactionPartitionRow { topic: string; partition: number; marker: st
 
 type Content = { bytes: number; cut?: boolean; times?: Record<number, string> } & ({ text: string; base64?: undefined } | { base64: string });
 /** A key or a value. */
-type PartContent = Content & { format: string; schema_id: string | null; error: string | null; stored_bytes: number; stored_base64?: string };
+type PartContent = Content & { format: string; schema_id: string | null; error: string | null; warning?: string; stored_bytes: number; stored_base64?: string };
 type Feed = import("./record-feed.js").RecordFeed;
 /** What a search highlights. `fields` are paths. */
 interface Marks { key?: RegExp | null; value?: RegExp | null; headers?: RegExp | null; headerNames?: string[]; fields?: string[] }

@@ -52,30 +52,34 @@ impl From<SearchError> for CliError {
         match error {
             SearchError::Filter(error) => Self::usage(error),
             SearchError::Client(error) => error.into(),
-            SearchError::Registry(reason) => Self::new(
-                Failure::Unavailable,
-                format!(
-                    "{}\n  to read the stored bytes instead, add --key-format string --value-format string",
-                    one_line(&reason)
-                ),
-            ),
+            SearchError::Registry(reason) => Self::new(Failure::Unavailable, with_format_hint(&reason)),
+            SearchError::SchemaForbidden(reason) => Self::failed(with_format_hint(&reason)),
         }
     }
+}
+
+fn with_format_hint(reason: &str) -> String {
+    format!(
+        "{}\n  to read the stored bytes instead, add --key-format string --value-format string",
+        one_line(reason)
+    )
 }
 
 pub fn searched(totals: &Totals) -> String {
     format!("{} ({})", counted(totals.searched_records, "record"), size_text(Some(totals.read_bytes)))
 }
 
-/// A line for each reason why records may be missing from a result, or be null in it.
+/// A line for each reason why records may be missing from a result, or be null or wrong in it.
 pub fn remarks(totals: &Totals) -> String {
     let why = totals.why_not_decoded.as_deref().map(one_line).unwrap_or_default();
+    let warning = totals.why_uncertain.as_deref().map(one_line).unwrap_or_default();
     let remarks = [
         (totals.values_not_json, "Values that are not JSON", String::new()),
         (totals.values_without_field, "Values without the field", String::new()),
         (totals.deleted_offsets, "Offsets that were deleted before they were searched", String::new()),
         (totals.partly_decoded, "Records with a field that is not decoded", String::new()),
         (totals.not_decoded, "Records that are not decoded", format!(", the first for {why}")),
+        (totals.uncertain, "Records that may be decoded wrongly", format!(", the first because {warning}")),
     ];
     remarks
         .iter()

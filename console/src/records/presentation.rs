@@ -130,5 +130,6 @@ fn internal_decoding(raw: Bytes) -> Box<Decoding> {
         raw,
         types: ValueTypes::default(),
         failure: None,
+        warning: None,
     })
 }

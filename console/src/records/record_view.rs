@@ -87,6 +87,9 @@ struct PartView {
     schema_id: Option<String>,
     /// Why it, or one of its fields, was not decoded.
     error: Option<String>,
+    /// Why it may be decoded wrongly.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
     times: BTreeMap<usize, String>,
     stored_bytes: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -166,6 +169,7 @@ impl PartView {
             content,
             schema_id: id.map(|id| id.to_string()),
             error: decoding.and_then(|decoding| Some(decoding.failure.as_ref()?.reason.clone())),
+            warning: decoding.and_then(|decoding| decoding.warning.as_deref()).map(str::to_owned),
             stored_bytes: stored.len(),
             stored_base64: is_stored_sent.then(|| STANDARD.encode(stored)),
         }

@@ -56,6 +56,9 @@ impl From<SearchError> for ApiError {
             SearchError::Filter(error) => Self::InvalidRequest(error.to_string()),
             SearchError::Client(error) => error.into(),
             SearchError::Registry(reason) => ClientError::new(ErrorCode::NetworkException, reason).into(),
+            SearchError::SchemaForbidden(reason) => {
+                ClientError::new(ErrorCode::TopicAuthorizationFailed, reason).into()
+            }
         }
     }
 }
@@ -189,6 +192,7 @@ async fn respond(session: &BrowserSession, query: &Query, body: &[u8]) -> Result
         (totals.deleted_offsets, "Some records were deleted before they were searched."),
         (totals.partly_decoded, "Some fields could not be decoded."),
         (totals.not_decoded, "Some records could not be decoded: a search for not_decoded shows why."),
+        (totals.uncertain, "Some records may be decoded wrongly: their details show why."),
     ];
     Ok(SearchResponse {
         records,

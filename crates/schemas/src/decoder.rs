@@ -24,6 +24,8 @@ const BATCH_BYTES: usize = 128 << 10;
 const BATCH_SCHEMA_BYTES: usize = 16 << 20;
 /// Their records start with a version number, which looks like a schema id.
 const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+const ORIGINAL_TOPIC_HEADER: &str = "__dlq.errors.topic";
+const TOPIC_NAME_BYTES_MAX: usize = 249;
 const DEADLINE_PASSED: &str = "the time limit of the request was reached";
 
 /// Clones share the schema cache and the decoder processes.
@@ -182,17 +184,14 @@ impl Decoder {
             _ => return Some(format.convert(raw)),
         };
         let schemas = self.schemas.as_ref()?;
-        let lookup = match batch.lookups.get(&(id, part, record.topic)) {
-            Some(lookup) => lookup.clone(),
-            None => {
-                // Boxing keeps the large state of an HTTP request out of the future that is created for every record.
-                let lookup = before(deadline, Box::pin(schemas.get(record.topic, part, id))).await;
-                let lookup = lookup.unwrap_or_else(|| Err(FetchError::Unusable(DEADLINE_PASSED.to_owned())));
-                batch.schema_bytes += lookup.as_ref().map_or(0, |schema| schema.texts.size());
-                batch.lookups.insert((id, part, record.topic), lookup.clone());
-                lookup
-            }
-        };
+        let mut lookup = batch.look_up(schemas, record.topic, part, id, deadline).await;
+        let is_confirmed = lookup.as_ref().is_ok_and(|schema| schema.warning.is_none());
+        if schemas.is_built_in
+            && !is_confirmed
+            && let Some(topic) = original_topic(record.headers)
+        {
+            lookup = batch.look_up(schemas, topic, part, id, deadline).await;
+        }
         let framing = header_rest.map_or(Framing::Prefix, Framing::Header);
         Some(match lookup {
             Ok(schema) => batch.add(schema, Some(id), raw, Payload { bytes: payload, framing, is_key }),
@@ -210,12 +209,31 @@ impl Decoder {
             {
                 return None;
             }
-            Err(error) => without_schema(id, raw, &error),
+            Err(error) => without_schema(id, raw, &error, schemas.is_built_in),
         })
     }
 }
 
 impl<'a> Batch<'a> {
+    async fn look_up(
+        &mut self,
+        schemas: &SchemaCache,
+        topic: &'a str,
+        part: Part,
+        id: SchemaId,
+        deadline: Option<Instant>,
+    ) -> Lookup {
+        if let Some(lookup) = self.lookups.get(&(id, part, topic)) {
+            return lookup.clone();
+        }
+        // Boxing keeps the large state of an HTTP request out of the future that is created for every record.
+        let lookup = before(deadline, Box::pin(schemas.get(topic, part, id))).await;
+        let lookup = lookup.unwrap_or_else(|| Err(FetchError::Unusable(DEADLINE_PASSED.to_owned())));
+        self.schema_bytes += lookup.as_ref().map_or(0, |schema| schema.texts.size());
+        self.lookups.insert((id, part, topic), lookup.clone());
+        lookup
+    }
+
     fn add(
         &mut self,
         schema: Arc<SchemaSource>,
@@ -224,6 +242,7 @@ impl<'a> Batch<'a> {
         payload: Payload<'a>,
     ) -> Decoded {
         let mut decoded = Decoded::new(schema.texts.kind.name(), id, raw);
+        decoded.decoding.warning.clone_from(&schema.warning);
         if let Some(reason) = schema.rejection.get() {
             decoded.fail(FailureKind::Payload, reason);
         } else if schema.is_plain_json && !(payload.is_key && may_be_binary(payload.bytes)) {
@@ -253,6 +272,9 @@ impl<'a> Batch<'a> {
                 let decoded = self.placeholder(next);
                 let kind = if outcome.json.is_empty() { FailureKind::Payload } else { FailureKind::Field };
                 decoded.set_json(outcome.json, outcome.types);
+                if let Some(warning) = outcome.warning {
+                    decoded.decoding.warning.get_or_insert_with(|| warning.into());
+                }
                 if let Some(reason) = outcome.failure {
                     decoded.fail(kind, &reason);
                 }
@@ -279,8 +301,15 @@ impl<'a> Batch<'a> {
     }
 }
 
-fn without_schema(id: SchemaId, raw: &Bytes, error: &FetchError) -> Decoded {
+/// The topic from which a dead letter was copied, whose subjects have its schemas.
+fn original_topic(headers: &[RecordHeader]) -> Option<&str> {
+    let header = headers.iter().rfind(|header| header.key == ORIGINAL_TOPIC_HEADER)?;
+    std::str::from_utf8(header.value.as_deref()?).ok().filter(|name| name.len() <= TOPIC_NAME_BYTES_MAX)
+}
+
+fn without_schema(id: SchemaId, raw: &Bytes, error: &FetchError, is_built_in: bool) -> Decoded {
     let kind = match error {
+        FetchError::Refused(_) if is_built_in => FailureKind::Forbidden,
         FetchError::Unavailable(_) | FetchError::Refused(_) => FailureKind::RegistryUnavailable,
         FetchError::Missing | FetchError::Unusable(_) | FetchError::Skipped(_) => FailureKind::Payload,
     };

@@ -1,5 +1,7 @@
 //! The outcome of decoding one key or value.
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -24,6 +26,8 @@ pub struct Decoding {
     pub raw: Bytes,
     pub types: ValueTypes,
     pub failure: Option<Failure>,
+    /// Why the text may be wrong although the bytes fit the schema.
+    pub warning: Option<Arc<str>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,6 +42,8 @@ pub enum FailureKind {
     Field,
     Payload,
     RegistryUnavailable,
+    /// The built-in registry does not let this user read the schema.
+    Forbidden,
     /// No decoder process could be started.
     DecoderUnavailable,
 }
@@ -45,14 +51,20 @@ pub enum FailureKind {
 impl FailureKind {
     /// Whether the failure says nothing about the record, so that a search cannot tell whether it matches.
     pub const fn is_outage(self) -> bool {
-        matches!(self, Self::RegistryUnavailable | Self::DecoderUnavailable)
+        matches!(self, Self::RegistryUnavailable | Self::Forbidden | Self::DecoderUnavailable)
     }
 }
 
 impl Decoded {
     pub(crate) fn new(format: &'static str, schema_id: Option<SchemaId>, raw: &Bytes) -> Self {
-        let decoding =
-            Decoding { format, schema_id, raw: raw.clone(), types: ValueTypes::default(), failure: None };
+        let decoding = Decoding {
+            format,
+            schema_id,
+            raw: raw.clone(),
+            types: ValueTypes::default(),
+            failure: None,
+            warning: None,
+        };
         Self { text: Bytes::new(), decoding: Box::new(decoding) }
     }
 
@@ -70,6 +82,7 @@ impl Decoded {
             None => format!("format {}: {reason:.400}", self.decoding.format),
         };
         if kind != FailureKind::Field {
+            self.decoding.warning = None;
             let quoted = serde_json::Value::from(reason.as_str());
             let base64 = BASE64_STANDARD.encode(&self.decoding.raw);
             self.text = format!(r#"{{"not_decoded":{quoted},"base64":"{base64}"}}"#).into();

@@ -3,7 +3,8 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::client::{
-    Definition, Reference, RegistryClient, RegistryError, StoredSchema, escape, escape_query,
+    Definition, Deleted, Reference, RegistryClient, RegistryError, StoredSchema, Version, context_prefix,
+    escape, escape_query,
 };
 use crate::codec::{NamedText, SchemaKind, SchemaTexts};
 use crate::wire::SchemaId;
@@ -45,14 +46,46 @@ struct Referrer {
     pending: VecDeque<Reference>,
 }
 
+pub struct FetchedSchema {
+    pub texts: SchemaTexts,
+    /// The subject under which the id was found, if the registry reports it.
+    pub owner: Option<String>,
+}
+
 /// Fetches what is needed to decode a record.
-pub async fn fetch(client: &RegistryClient, id: SchemaId, subject: &str) -> Result<SchemaTexts, FetchError> {
+pub async fn fetch(
+    client: &RegistryClient,
+    id: SchemaId,
+    subject: &str,
+) -> Result<FetchedSchema, FetchError> {
     let mut stored = get_by_id(client, id, subject).await?;
     // JSON can be read without the references.
     if stored.definition.type_name() == "JSON" {
         stored.definition.references = None;
     }
-    resolve(client, &stored.subject.unwrap_or_default(), stored.definition).await
+    let texts = resolve(client, stored.subject.as_deref().unwrap_or_default(), stored.definition).await?;
+    Ok(FetchedSchema { texts, owner: stored.subject })
+}
+
+/// A record names neither the registry nor the context that assigned its id, so only the topic's own subject confirms it.
+pub async fn foreign_id_warning(
+    client: &RegistryClient,
+    id: SchemaId,
+    subject: &str,
+    owner: &str,
+) -> Option<String> {
+    if matches!(id, SchemaId::Guid(_)) || owner.strip_prefix(context_prefix(owner)) == Some(subject) {
+        return None;
+    }
+    // If this request fails, the id is unconfirmed, which is what the warning says.
+    let latest = client.version(subject, Version::Latest, Deleted::Include).await;
+    let is_alias = latest.is_ok_and(|latest| latest.subject == owner);
+    (!is_alias).then(|| {
+        format!(
+            "schema {id} belongs to {owner}, not to {subject}; if the records come from another cluster or schema \
+             context, decode them with that registry or with a schema file"
+        )
+    })
 }
 
 /// Adds the texts of all direct and indirect references.

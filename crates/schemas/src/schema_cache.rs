@@ -75,13 +75,25 @@ impl SchemaCache {
     }
 
     async fn fetch(&self, scope: Scope, id: SchemaId) -> Fetch {
-        let result = registry::fetch(&self.registry, id, &scope.subject).await;
+        let result = self.load(&scope.subject, id).await;
         let time = Instant::now();
         match &result {
-            Ok(texts) => self.state().cached_bytes += texts.size(),
+            Ok(schema) => self.state().cached_bytes += schema.texts.size(),
             Err(error) => self.state().record_failure(scope, error, time),
         }
-        Fetch { time, result: result.map(|texts| Arc::new(SchemaSource::new(texts))) }
+        Fetch { time, result }
+    }
+
+    async fn load(&self, subject: &str, id: SchemaId) -> Lookup {
+        let fetched = registry::fetch(&self.registry, id, subject).await?;
+        let mut schema = SchemaSource::new(fetched.texts);
+        if self.is_built_in
+            && let Some(owner) = &fetched.owner
+        {
+            schema.warning =
+                registry::foreign_id_warning(&self.registry, id, subject, owner).await.map(Arc::from);
+        }
+        Ok(Arc::new(schema))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

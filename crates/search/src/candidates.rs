@@ -99,10 +99,15 @@ impl Candidates {
 /// An outage fails the search, because any of the affected records might have matched.
 pub fn count_failures(decoded: &DecodedRecord, totals: &mut Totals) -> Result<(), SearchError> {
     if let Some(outage) = decoded.failures().find(|failure| failure.kind.is_outage()) {
-        return Err(SearchError::Registry(format!(
-            "records of {} cannot be decoded: {}",
-            decoded.record.topic, outage.reason
-        )));
+        let reason = format!("records of {} cannot be decoded: {}", decoded.record.topic, outage.reason);
+        return Err(match outage.kind {
+            FailureKind::Forbidden => SearchError::SchemaForbidden(reason),
+            _ => SearchError::Registry(reason),
+        });
+    }
+    if let Some(warning) = decoded.warning() {
+        totals.uncertain += 1;
+        totals.why_uncertain.get_or_insert_with(|| warning.to_owned());
     }
     if let Some(failure) = decoded.failures().find(|failure| failure.kind == FailureKind::Payload) {
         totals.not_decoded += 1;

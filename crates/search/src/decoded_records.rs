@@ -36,6 +36,11 @@ impl DecodedRecord {
         self.value.iter().chain(&self.key).filter_map(|decoding| decoding.failure.as_ref())
     }
 
+    /// Why the value or the key may be decoded wrongly.
+    pub fn warning(&self) -> Option<&str> {
+        self.value.iter().chain(&self.key).find_map(|decoding| decoding.warning.as_deref())
+    }
+
     /// Undoes the decoding.
     pub(crate) fn into_stored(self) -> ConsumedRecord {
         let Self { record, key, value } = self;

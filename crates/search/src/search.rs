@@ -38,6 +38,9 @@ pub enum SearchError {
     /// The schema registry or the decoder process is unavailable.
     #[error("{0}")]
     Registry(String),
+    /// The user may not read the schema of a record.
+    #[error("{0}")]
+    SchemaForbidden(String),
 }
 
 /// Where and how topics are read.
@@ -69,6 +72,10 @@ pub struct Totals {
     pub not_decoded: u64,
     /// Of the first.
     pub why_not_decoded: Option<String>,
+    /// Records that may have been decoded with the wrong schema or message.
+    pub uncertain: u64,
+    /// The reason for the first of them.
+    pub why_uncertain: Option<String>,
 }
 
 pub struct Search {
@@ -136,6 +143,8 @@ impl AddAssign for Totals {
         self.partly_decoded += more.partly_decoded;
         self.not_decoded += more.not_decoded;
         self.why_not_decoded = self.why_not_decoded.take().or(more.why_not_decoded);
+        self.uncertain += more.uncertain;
+        self.why_uncertain = self.why_uncertain.take().or(more.why_uncertain);
     }
 }
 
@@ -284,8 +293,8 @@ impl Search {
             if let Some(decoded) = records.next().await {
                 let mut totals = Totals::default();
                 candidates::count_failures(&decoded, &mut totals)?;
-                // Failed fields were counted when the record was first decoded.
-                self.totals += Totals { partly_decoded: 0, ..totals };
+                // Failed fields and warnings were counted when the record was first decoded.
+                self.totals += Totals { partly_decoded: 0, uncertain: 0, ..totals };
                 *hit = Hit { decoded, is_deferred: false };
             }
             return Ok(());

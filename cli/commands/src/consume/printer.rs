@@ -19,11 +19,18 @@ pub struct Printer {
     format: RecordFormat,
     printed: u64,
     not_decoded: u64,
+    uncertain: u64,
 }
 
 impl Printer {
     pub fn new(format: RecordFormat) -> Self {
-        Self { out: BufWriter::with_capacity(BUFFER, io::stdout()), format, printed: 0, not_decoded: 0 }
+        Self {
+            out: BufWriter::with_capacity(BUFFER, io::stdout()),
+            format,
+            printed: 0,
+            not_decoded: 0,
+            uncertain: 0,
+        }
     }
 
     /// The number of printed records.
@@ -41,6 +48,7 @@ impl Printer {
         wait_for(async {
             while let Some(decoded) = records.next().await {
                 self.report_failure(&decoded);
+                self.report_warning(&decoded);
                 self.write(&decoded.record)?;
             }
             Ok(())
@@ -66,6 +74,18 @@ impl Printer {
         self.not_decoded += 1;
     }
 
+    fn report_warning(&mut self, decoded: &DecodedRecord) {
+        let Some(warning) = decoded.warning() else { return };
+        if self.uncertain == 0 {
+            let ConsumedRecord { topic, partition, offset, .. } = &decoded.record;
+            eprintln!(
+                "vltava: offset {offset} of {topic}-{partition} may be decoded wrongly: {}",
+                one_line(warning)
+            );
+        }
+        self.uncertain += 1;
+    }
+
     pub fn flush(&mut self) -> CliResult {
         check_write(self.out.flush())
     }
@@ -75,6 +95,9 @@ impl Printer {
         self.flush()?;
         if self.not_decoded > 0 {
             eprintln!("vltava: records that are not decoded: {}", self.not_decoded);
+        }
+        if self.uncertain > 0 {
+            eprintln!("vltava: records that may be decoded wrongly: {}", self.uncertain);
         }
         eprintln!("Processed a total of {} messages", self.printed);
         Ok(())

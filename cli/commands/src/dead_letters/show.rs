@@ -4,11 +4,13 @@ use clap::Args;
 use serde::Serialize;
 use vltava_model::batch::RecordHeader;
 use vltava_proto::v1::DeadLetter;
+use vltava_schemas::{Decoded, DecodedParts, Decoder, EncodedRecord};
 
 use super::selection::{LetterSummary, SelectionArgs};
 use crate::client;
 use crate::consume::record_format::{Json, RecordView};
 use crate::context::Context;
+use crate::decoding::{DecodingArgs, DefaultOutput, wait_for};
 use crate::exit::{CliError, CliResult, Failure};
 use crate::output;
 use crate::text::one_line;
@@ -21,7 +23,7 @@ Examples:
   vltava dead-letters show workers --output json | jq -r '.dead_letters[0].record.value'
 
 If the dead letter has no copy of the record, the record is read from its original topic. JSON output \
-contains the exact bytes.";
+contains the exact bytes: only the text output is decoded.";
 
 /// Show dead letters with their records
 #[derive(Args, Debug)]
@@ -33,6 +35,9 @@ pub struct ShowArgs {
     /// Maximum number to show [default: 1, or all selected by --id]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     limit: Option<u32>,
+
+    #[command(flatten)]
+    decoding: DecodingArgs,
 }
 
 #[derive(Serialize)]
@@ -57,6 +62,7 @@ pub async fn run(args: ShowArgs, context: &Context) -> CliResult {
     if found.is_empty() && args.selection.ids.is_empty() {
         return Err(CliError::new(Failure::NotFound, "there is no such dead letter"));
     }
+    let decoder = args.decoding.decoder(context, DefaultOutput::Decoded)?;
     let headers: Vec<_> = found.iter().map(|(_, letter)| headers(letter)).collect();
     let shown = found.iter().zip(&headers).map(|((summary, letter), headers)| Shown {
         summary,
@@ -73,8 +79,13 @@ pub async fn run(args: ShowArgs, context: &Context) -> CliResult {
         }),
         record_error: letter.record_error.as_ref().map(|error| error.message.as_str()),
     });
-    let text =
-        |_: &_| found.iter().map(|(summary, letter)| block(summary, letter)).collect::<Vec<_>>().join("\n");
+    let text = |_: &_| {
+        found
+            .iter()
+            .map(|(summary, letter)| block(summary, letter, decoder.as_deref()))
+            .collect::<Vec<_>>()
+            .join("\n")
+    };
     output::print(context.format, &DeadLetters { dead_letters: shown.collect() }, text)?;
     if found.len() < limit { args.selection.check_found(found.len() as u64) } else { Ok(()) }
 }
@@ -84,7 +95,23 @@ fn headers(letter: &DeadLetter) -> Vec<RecordHeader> {
     headers.map(|header| RecordHeader::new(header.key.clone(), header.value.clone())).collect()
 }
 
-fn block(summary: &LetterSummary, letter: &DeadLetter) -> String {
+fn decode(letter: &DeadLetter, decoder: &Decoder) -> Option<DecodedParts> {
+    let record = letter.record.as_ref()?;
+    let headers = headers(letter);
+    let records = [EncodedRecord {
+        topic: &letter.source_topic,
+        key: record.key.as_ref(),
+        value: record.value.as_ref(),
+        headers: &headers,
+    }];
+    wait_for(decoder.decode_batch(&records, None)).pop()
+}
+
+fn decoded_text(part: Option<&Decoded>) -> Option<&[u8]> {
+    part.map(|decoded| &decoded.text[..])
+}
+
+fn block(summary: &LetterSummary, letter: &DeadLetter, decoder: Option<&Decoder>) -> String {
     let LetterSummary { id, timestamp_ms, topic, partition, offset, attempts, reason, .. } = summary;
     let mut text = format!(
         "Dead letter: {id}\nGiven up:    {}\nReason:      {}\nAttempts:    {attempts}\nRecord:      offset {offset} of {}-{partition}\n",
@@ -95,11 +122,17 @@ fn block(summary: &LetterSummary, letter: &DeadLetter) -> String {
     let shown =
         |bytes: Option<&[u8]>| bytes.map_or("null".to_owned(), |it| one_line(&String::from_utf8_lossy(it)));
     if let Some(record) = &letter.record {
-        text += &format!("Key:         {}\n", shown(record.key.as_deref()));
+        let DecodedParts { key, value } =
+            decoder.and_then(|decoder| decode(letter, decoder)).unwrap_or_default();
+        text += &format!("Key:         {}\n", shown(decoded_text(key.as_ref()).or(record.key.as_deref())));
         for header in &record.headers {
             text += &format!("Header:      {}={}\n", one_line(&header.key), shown(header.value.as_deref()));
         }
-        text += &format!("Value:       {}\n", shown(record.value.as_deref()));
+        text +=
+            &format!("Value:       {}\n", shown(decoded_text(value.as_ref()).or(record.value.as_deref())));
+        for warning in key.iter().chain(&value).filter_map(|part| part.decoding.warning.as_deref()) {
+            text += &format!("Warning:     {}\n", one_line(warning));
+        }
     }
     text.extend(
         letter.record_error.iter().map(|error| format!("Not shown:   {}\n", one_line(&error.message))),

@@ -21,6 +21,7 @@ pub struct JsonWriter {
     json: Vec<u8>,
     types: Vec<(usize, ValueType)>,
     field_failure: Option<&'static str>,
+    warning: Option<&'static str>,
     bytes_max: usize,
     /// Discarded output counts towards the limit, which thereby also bounds the work.
     discarded_bytes: usize,
@@ -52,6 +53,15 @@ impl JsonWriter {
         self.field_failure
     }
 
+    /// Why the JSON may be wrong although the payload fits the schema.
+    pub const fn warning(&self) -> Option<&'static str> {
+        self.warning
+    }
+
+    pub(super) const fn warn(&mut self, warning: &'static str) {
+        self.warning = Some(warning);
+    }
+
     pub(super) fn reset(&mut self, bytes_max: usize) {
         self.truncate(0);
         self.bytes_max = bytes_max;
@@ -67,6 +77,7 @@ impl JsonWriter {
         self.json.truncate(position);
         self.types.retain(|(offset, _)| *offset < position);
         self.field_failure = None;
+        self.warning = None;
     }
 
     pub(super) const fn check_limits(&self, depth: usize) -> Result<(), DecodeError> {

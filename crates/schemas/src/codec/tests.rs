@@ -188,6 +188,27 @@ fn debeziums_protobuf_needs_no_imports_for_its_options() {
 }
 
 #[test]
+fn an_index_after_a_map_is_resolved_by_the_fields_or_reported_as_ambiguous() {
+    let codec = proto3(
+        "message M { map<int32, string> m = 1;
+        message A { optional string a = 1; optional int32 n = 2; }
+        message B { optional string b = 1; optional string s = 2; } }",
+    );
+    for (bytes, json, is_ambiguous) in [
+        (&b"\x04\0\x02\x10\x07"[..], r#"{"n":7}"#, false),
+        (&b"\x04\0\x02\x12\x01x"[..], r#"{"s":"x"}"#, false),
+        (&b"\x04\0\x02\x0a\x01x"[..], r#"{"b":"x"}"#, true),
+        (&b"\x04\0\0\x0a\x01x"[..], r#"{"a":"x"}"#, false),
+        (&b"\x04\0\x04\x0a\x01x"[..], r#"{"b":"x"}"#, false),
+    ] {
+        let mut out = JsonWriter::default();
+        codec.decode(Payload { bytes, framing: Framing::Prefix, is_key: false }, &mut out).unwrap();
+        assert_eq!(String::from_utf8_lossy(out.json()), json);
+        assert_eq!(out.warning().is_some(), is_ambiguous, "{bytes:?}");
+    }
+}
+
+#[test]
 fn message_indexes_count_the_messages_of_the_text() {
     let text = "syntax = 'proto3'; message M { map<string, string> m = 1; message N { string id = 1; } }";
     let imported = codec(SchemaKind::Protobuf, "import public 'm.proto';", &[("m.proto", text)]);

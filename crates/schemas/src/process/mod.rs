@@ -9,8 +9,8 @@ pub mod protocol;
 pub mod server;
 mod worker;
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 pub use self::pool::{Job, Pool};
 pub use self::server::run_if_decoder_process;
@@ -37,6 +37,8 @@ pub struct SchemaSource {
     pub is_plain_json: bool,
     /// Why it could not be compiled.
     pub rejection: OnceLock<String>,
+    /// Why it may not be the schema with which the records were written.
+    pub warning: Option<Arc<str>>,
 }
 
 impl SchemaSource {
@@ -50,6 +52,7 @@ impl SchemaSource {
             texts,
             is_plain_json,
             rejection: OnceLock::new(),
+            warning: None,
         }
     }
 }

@@ -43,6 +43,7 @@ pub struct Outcome {
     pub json: Bytes,
     pub types: ValueTypes,
     pub failure: Option<String>,
+    pub warning: Option<String>,
 }
 
 impl<'a> Request<'a> {
@@ -115,6 +116,7 @@ impl Outcome {
             }
         });
         put_bytes(out, failure.unwrap_or_default().as_bytes());
+        put_bytes(out, decoded.warning().unwrap_or_default().as_bytes());
     }
 
     pub fn parse_all(response: &Bytes) -> Option<Vec<Self>> {
@@ -129,12 +131,9 @@ impl Outcome {
         parse_all(response, |input| {
             let json = keep(take_bytes(input)?);
             let types = ValueTypes::from_encoded(keep(take_bytes(input)?));
-            let failure = take_bytes(input)?;
-            Some(Self {
-                json,
-                types,
-                failure: (!failure.is_empty()).then(|| String::from_utf8_lossy(failure).into_owned()),
-            })
+            let failure = optional_text(take_bytes(input)?);
+            let warning = optional_text(take_bytes(input)?);
+            Some(Self { json, types, failure, warning })
         })
     }
 }
@@ -147,6 +146,10 @@ pub fn put_with_length<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) ->
     let length = (out.len() - start) as u32;
     out[start - 4..start].copy_from_slice(&length.to_be_bytes());
     result
+}
+
+fn optional_text(bytes: &[u8]) -> Option<String> {
+    (!bytes.is_empty()).then(|| String::from_utf8_lossy(bytes).into_owned())
 }
 
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {

@@ -3,6 +3,7 @@
 mod backups;
 mod benchmarks;
 mod commands;
+mod copied_records;
 mod import;
 mod permissions;
 mod records;

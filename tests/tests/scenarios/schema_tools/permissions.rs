@@ -40,5 +40,6 @@ fn a_user_sees_only_the_schemas_of_readable_topics() {
     // A record in a readable topic does not reveal a forbidden schema.
     run(&cluster, "produce orders --value-subject secrets-value", r#"{"salary":1}"#).ok();
     page("/api/records?topic=orders", 200, &["note", "403"]);
+    assert_output(as_alice("find orders --json salary=1"), 1, &["403", "--value-format string"]);
     cluster.assert_healthy();
 }

@@ -17,6 +17,9 @@ mod well_known;
 mod well_known_input;
 mod wire;
 
+use std::cmp::Ordering;
+use std::mem::discriminant;
+
 pub use self::built_in::is_built_in_import;
 pub use self::compiler::Compilation;
 pub use self::encoder::Encoder;
@@ -24,9 +27,12 @@ pub use self::forms::{analyze, pretty, serialized};
 pub use self::schema::Schema;
 pub use self::tokens::imports;
 use self::transcoder::Transcoder;
+use self::wire::{Entry, WireValue};
 use super::{DecodeError, Framing, JsonWriter, Payload, take_varint};
 
 const NO_MESSAGE: DecodeError = DecodeError::Mismatch("it lacks the message that the record names");
+const AMBIGUOUS_MESSAGE: &str = "serializers disagree on the index of a nested message that follows a map field, and the record \
+    fits both candidates; choose one with the format FILE.proto#MESSAGE";
 
 /// The ways in which serializers write the indexes that select a message, most common first.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,12 +48,25 @@ enum IndexStyle {
 struct Candidate<'a> {
     message: usize,
     bytes: &'a [u8],
+    is_nested: bool,
 }
 
 pub fn decode(schema: &Schema, payload: Payload<'_>, out: &mut JsonWriter) -> Result<(), DecodeError> {
     let styles = [IndexStyle::Standard, IndexStyle::WithMapEntries, IndexStyle::WithoutZigzag];
     let mut candidates = styles.into_iter().filter_map(|style| candidate(schema, payload, style));
-    let first = candidates.next().ok_or(NO_MESSAGE)?;
+    let mut first = candidates.next().ok_or(NO_MESSAGE)?;
+    let mut is_ambiguous = false;
+    if first.is_nested
+        && let Some(rival) = candidate(schema, payload, IndexStyle::WithMapEntries)
+        && rival.message != first.message
+        && !schema.messages[rival.message].is_generated
+    {
+        match matching_fields(schema, rival).cmp(&matching_fields(schema, first)) {
+            Ordering::Greater => first = rival,
+            Ordering::Equal => is_ambiguous = true,
+            Ordering::Less => {}
+        }
+    }
     let start = out.position();
     let mut attempt = |candidate: Candidate<'_>| {
         out.truncate(start);
@@ -57,7 +76,24 @@ pub fn decode(schema: &Schema, payload: Payload<'_>, out: &mut JsonWriter) -> Re
     if matches!(result, Err(DecodeError::Mismatch(_))) && candidates.any(|other| attempt(other).is_ok()) {
         return Ok(());
     }
+    if is_ambiguous {
+        out.warn(AMBIGUOUS_MESSAGE);
+    }
     result
+}
+
+/// How many fields of the payload the message declares with the same number and wire type.
+fn matching_fields(schema: &Schema, candidate: Candidate<'_>) -> usize {
+    let message = &schema.messages[candidate.message];
+    let parts = [Entry { field: 0, value: WireValue::Bytes(candidate.bytes) }];
+    // Decoding reports a malformed payload.
+    let entries = wire::split(message, &parts).unwrap_or_default();
+    let matching = entries.iter().filter(|entry| {
+        let field = &message.fields[entry.field];
+        let is_packed = field.is_list && matches!(entry.value, WireValue::Bytes(_));
+        is_packed || discriminant(&entry.value) == discriminant(&WireValue::default_of(&field.kind))
+    });
+    matching.count()
 }
 
 fn candidate<'a>(schema: &Schema, payload: Payload<'a>, style: IndexStyle) -> Option<Candidate<'a>> {
@@ -75,7 +111,11 @@ fn candidate<'a>(schema: &Schema, payload: Payload<'a>, style: IndexStyle) -> Op
             None => Vec::new(),
         },
     };
-    Some(Candidate { message: schema.chosen.or_else(|| select(schema, &indexes, style))?, bytes })
+    Some(Candidate {
+        message: schema.chosen.or_else(|| select(schema, &indexes, style))?,
+        bytes,
+        is_nested: indexes.len() > 1,
+    })
 }
 
 /// Reads a count, then the index of the message in the file and in each enclosing message.
