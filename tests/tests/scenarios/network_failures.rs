@@ -163,6 +163,7 @@ fn a_broker_that_reaches_only_other_brokers_learns_from_them_that_it_is_fenced()
 #[test]
 fn brokers_keep_serving_while_no_controller_can_replace_them() {
     let mut cluster = start(3, Network::Direct, "");
+    wait_writable(&cluster, 2);
     cluster.pause(1);
     assert_keeps_serving(&cluster, Acks::All);
 
@@ -190,8 +191,10 @@ fn brokers_keep_serving_while_no_controller_can_replace_them() {
 fn a_half_reachable_broker_is_named_and_does_not_lead_again() {
     let mut cluster = start(3, Network::Wires, "broker.session.timeout.ms = 20000");
     cluster.cli(&["topics", "create", "idle", "--replica-assignment", "2:3:4"]).ok();
-    let load = light_load(&cluster);
+    cluster.cli_with(&["produce", "idle"], b"before the fault\n").ok();
+    // No record may be in flight: if only one follower had acknowledged it, the other would leave the ISR first.
     cluster.wires().block_port(cluster.node(2).grpc_listens);
+    let load = light_load(&cluster);
     wait_for_leader(&cluster, 3);
     cluster.wait_partition("idle", 0, "another leader", |it| (it["leader"] == 3).then_some(()));
     let epoch = leader_epoch(&cluster);
@@ -218,6 +221,7 @@ fn a_half_reachable_broker_is_named_and_does_not_lead_again() {
     cluster.wires().heal();
     wait_for_leader(&cluster, 2);
     wait_health(&cluster, "a healthy cluster", |health| health["healthy"] == true);
+    assert_eq!(cluster.cli(&["consume", "idle", "--from-beginning", "--to-end"]).ok(), "before the fault\n");
     conclude(&mut cluster, load, "half-reachable broker", TOPIC, 1);
 }
 

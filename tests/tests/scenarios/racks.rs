@@ -1,6 +1,7 @@
 //! Clusters with racks: health, repair, maintenance of a whole rack, and acknowledgements that span racks.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use vltava_tests::cli::CommandOutput;
@@ -26,6 +27,12 @@ fn in_racks(roles: &[Role], racks: &str) -> Cluster {
 
 fn three_racks() -> Cluster {
     in_racks(&[[Role::Both; 3], [Role::Broker; 3]].concat(), "abcabc")
+}
+
+/// At full speed, six nodes can starve a small machine. A leader that stalls then stays demoted for 30 seconds or more.
+fn paced_load(cluster: &Cluster) -> Load {
+    let options = LoadOptions { window: 10, pace: Duration::from_millis(10), ..LoadOptions::new(TOPIC, 6) };
+    Load::start(&cluster.servers(), &options)
 }
 
 fn run(cluster: &Cluster, command: &str) -> CommandOutput {
@@ -84,7 +91,7 @@ fn after_a_rebalance_a_whole_rack_may_fail() {
     assert_fails(&cluster, "cluster health --before-stop --rack d", 3, "the racks are a, b, c");
     assert_fails(&cluster, "cluster health --before-stop", 2, "either node ids or --rack");
 
-    let load = Load::start(&cluster.servers(), &LoadOptions::new(TOPIC, 6));
+    let load = paced_load(&cluster);
     run(&cluster, "rebalance").ok();
     wait_under_spread_gauge(&cluster, 0);
     run(&cluster, "configs alter --cluster --add-config min.insync.racks=2").ok();
@@ -105,7 +112,7 @@ fn after_a_rebalance_a_whole_rack_may_fail() {
 fn the_preferred_rack_is_drained_and_restarted_as_a_unit() {
     let mut cluster = three_racks();
     create(&cluster, TOPIC, 6, 3, &[]);
-    let load = Load::start(&cluster.servers(), &LoadOptions::new(TOPIC, 6));
+    let load = paced_load(&cluster);
     run(&cluster, "configs alter --cluster --add-config leader.preferred.racks=a,c").ok();
     wait_leaders(&cluster, [1, 4]);
     assert_fails(&cluster, "brokers drain --rack d", 3, "the racks are a, b, c");

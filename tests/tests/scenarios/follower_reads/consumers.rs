@@ -180,11 +180,16 @@ fn followers_serve_groups_transactions_and_compacted_and_tiered_topics() {
     create(&cluster, tiered, &[tiered_storage::ENABLE, "segment.bytes=16384", "local.retention.bytes=40000"]);
     tiered_storage::produce(&cluster, 0..200, now_ms());
     tiered_storage::wait_remote(&cluster, 100);
-    let before = sent_bytes(&cluster, NEAR, "fetch", RACK);
-    let values = consume(&cluster, tiered, &["--to-end"]);
-    assert!(values.lines().map(|line| line.parse::<u64>().unwrap()).eq(0..200));
-    assert!(sent_bytes(&cluster, LEADER, "fetch", RACK) >= 100_000);
-    assert!(sent_bytes(&cluster, NEAR, "fetch", RACK) > before);
+    // Replicas apply local retention independently, and the leader serves all records while its log starts earlier.
+    cluster.eventually("the local records from the follower", || {
+        let sent_by = |node| sent_bytes(&cluster, node, "fetch", RACK);
+        let leader_before = sent_by(LEADER);
+        let follower_before = sent_by(NEAR);
+        let values = consume(&cluster, tiered, &["--to-end"]);
+        assert!(values.lines().map(|line| line.parse::<u64>().unwrap()).eq(0..200));
+        assert!(sent_by(LEADER) >= leader_before + 100_000);
+        if sent_by(NEAR) > follower_before { Ok(()) } else { Err("it has sent none".into()) }
+    });
     cluster.assert_healthy();
 }
 

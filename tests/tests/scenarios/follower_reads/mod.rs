@@ -74,6 +74,7 @@ fn reassign(cluster: &Cluster, replicas: &str) {
     cluster
         .cli(&["topics", "reassign", TOPIC, "--partition", "0", "--to", replicas, "--allow-fewer-replicas"])
         .ok();
+    cluster.wait_for_propagation();
 }
 
 fn sent_bytes(cluster: &Cluster, node: u32, kind: &str, rack: &str) -> u64 {

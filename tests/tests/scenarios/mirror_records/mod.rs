@@ -208,6 +208,7 @@ fn the_copy_continues_at_a_new_leader_without_repeats_or_gaps() {
     assert!(copied < 1_200, "the rate limit keeps the copy running during the kills");
     fixture.run("mirror alter old --rate 1GiB");
     fixture.wait_until_equal("orders");
+    wait_in_sync(&fixture.cluster, "orders", 3, 3);
     assert_replicas_agree(&mut fixture.cluster, "mirror", "orders", 3);
 }
 

@@ -1,6 +1,6 @@
 //! Copies of a registry never assign an id that the original may have assigned.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
 use super::{TOPIC, assert_read_only, get, options, register, run, schema, single, write_external};
@@ -39,11 +39,15 @@ fn the_remote_store_has_the_schemas() {
     let source = Cluster::with(ClusterOptions { extra, ..options(&[Role::Both]) });
     register(&source, 1, "s", "a");
     let target = single();
+    let path = store.path().display().to_string();
+    // An earlier catalog may list `_schemas` as an ordinary topic, and restoring that would change the target.
     target.eventually("a catalog has the schema", || {
-        let restore = target.cli(&["backup", "restore", "--from", &store.path().display().to_string()]);
-        let is_restored = restore.code == Some(0) && get(&target, 1, "/subjects") == json!(["s"]);
-        if is_restored { Ok(()) } else { Err(format!("{restore:?}")) }
+        let plan = target.cli(&["backup", "restore", "--from", &path, "--dry-run", "--output", "json"]);
+        let has_schema = plan.out.parse::<Value>().is_ok_and(|report| report["schema_versions"] == 1);
+        if has_schema { Ok(()) } else { Err(format!("{plan:?}")) }
     });
+    target.cli(&["backup", "restore", "--from", &path]).ok();
+    assert_eq!(get(&target, 1, "/subjects"), json!(["s"]));
     assert_eq!(register(&target, 1, "s", "b"), ID_SKIP + 2);
 }
 

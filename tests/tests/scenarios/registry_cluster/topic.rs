@@ -44,7 +44,10 @@ fn the_topic_is_created_by_the_first_write_and_protected() {
     let refused =
         cluster.rest(1, "POST", "/subjects/new/versions", &json!({"schema": schema("new")})).unwrap();
     assert!(refused.status == 503 && refused.body.to_string().contains("topics undelete"), "{refused:?}");
-    assert!(metric(&cluster, 1, "vltava_schema_registry_stale_seconds") > 0.0);
+    cluster.eventually("the registry's reader notices the deletion", || {
+        let seconds = metric(&cluster, 1, "vltava_schema_registry_stale_seconds");
+        if seconds > 0.0 { Ok(()) } else { Err("it is not stale".into()) }
+    });
     create(&cluster, TOPIC, 1, 1, &[]);
     cluster.cli_with(&["produce", TOPIC], b"not a schema\n").ok();
     assert_read_only(&cluster, "other records than schemas");
