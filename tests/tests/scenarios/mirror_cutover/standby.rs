@@ -114,6 +114,37 @@ fn a_failover_repeats_work_whose_results_were_lost_and_the_old_primary_resyncs()
     assert_eq!(records(east, "surplus"), surplus);
 }
 
+#[test]
+fn a_redrive_that_a_standby_refuses_is_not_carried_out_later() {
+    let sites = Sites::start(1);
+    let Sites { east, west, .. } = &sites;
+    create(east, JOBS, 1, 1, &[]);
+    create_dead_letter_topic(east);
+    configure(east, WORKERS, &[TOPIC_NAME]);
+    share_groups::produce(east, "bad\nworse\n");
+    let mut worker = Worker::join(east, WORKERS, JOBS);
+    worker.work(2, |_| Reject);
+    worker.close();
+    wait_count(east, 2);
+    run(west, "mirror create east --topics .*").ok();
+    catch_up(west, "east");
+    wait_position(west, WORKERS, (2, 0));
+    wait_count(west, 2);
+
+    let redrive = format!("dead-letters redrive {WORKERS} --yes");
+    let discard = format!("dead-letters discard {WORKERS} --id 0:1 --yes");
+    assert_fails(run(west, &redrive), 1, "read-only copy");
+    assert_fails(run(west, &discard), 1, "read-only copy");
+    let (_, dead_letters) = TOPIC_NAME.split_once('=').unwrap();
+    run(west, &format!("mirror failover east --topic {dead_letters} --yes")).ok();
+    assert_fails(run(west, &redrive), 1, "read-only copy");
+
+    run(west, "mirror failover east --yes").ok();
+    run(west, &discard).ok();
+    assert_eq!(records(west, JOBS).len(), 2);
+    wait_count(west, 1);
+}
+
 /// Waits until the stored progress calls a record delivered.
 fn wait_saved_schedule(cluster: &Cluster) {
     let runtime = Runtime::new().expect("threads can be started");

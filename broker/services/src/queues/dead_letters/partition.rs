@@ -6,7 +6,7 @@ use std::sync::Arc;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::{DeadLetterChange, DeadLetterState, GroupId};
-use vltava_model::{ErrorCode, Offset, Refusal, TopicPartition};
+use vltava_model::{ErrorCode, Offset, Refusal, TopicId, TopicPartition};
 
 use super::headers::Letter;
 use super::leaders;
@@ -51,6 +51,10 @@ impl DeadLetterPartition {
 
     pub fn broker(&self) -> &Arc<BrokerState> {
         &self.groups.state
+    }
+
+    pub fn topic_id(&self) -> TopicId {
+        self.partition.topic
     }
 
     /// Fails if another broker coordinates the group.

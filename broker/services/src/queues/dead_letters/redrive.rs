@@ -44,6 +44,7 @@ struct Redriven {
 
 /// Handles the first of the offsets, which are in order.
 pub async fn discard(partition: &DeadLetterPartition, offsets: &[Offset]) -> Result<Results, Refusal> {
+    redrive_rules::check_not_mirrored(partition.broker(), partition.topic_id())?;
     let state = finish_step(partition).await?;
     let NamedLetters { letters, mut results, empty } = select(partition, &state, offsets).await?;
     if !letters.is_empty() {
@@ -62,6 +63,7 @@ pub async fn redrive(
     to: Option<&str>,
 ) -> Result<Results, Refusal> {
     let broker = partition.broker();
+    redrive_rules::check_not_mirrored(broker, partition.topic_id())?;
     let to = to.map(|name| writable(broker, caller, TopicRef::named(name))).transpose()?;
     let state = finish_step(partition).await?;
     let NamedLetters { letters, mut results, empty } = select(partition, &state, offsets).await?;

@@ -10,7 +10,7 @@ use vltava_coordinator::GroupId;
 use vltava_metadata::TopicImage;
 use vltava_model::batch::{BatchBuilder, Compression, Record};
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{ErrorCode, Refusal};
+use vltava_model::{ErrorCode, Refusal, TopicId};
 
 use super::encoder::BatchEncoder;
 use super::headers::{Letter, TransactionState};
@@ -27,6 +27,7 @@ pub async fn check_destination(
     if topic.is_internal {
         return Err(Refusal::internal_topic(name));
     }
+    check_not_mirrored(state, topic.id)?;
     check_not_compacted(state, topic)?;
     let config = state.topic_config(topic.id);
     if config.delivery.is_some()
@@ -54,6 +55,18 @@ pub async fn check_destination(
     let batch = builder.build_batch();
     batch.visit(|record| check.visit(&record))?;
     check.finish(state, &batch, tokio::time::Instant::now()).await.map_err(|invalid| invalid.refusal)
+}
+
+/// A step whose append is refused stays saved, and would be carried out after the promotion. For a dead-letter topic,
+/// the mirror would also overwrite which dead letters are done.
+pub fn check_not_mirrored(state: &BrokerState, id: TopicId) -> Result<(), Refusal> {
+    let image = state.image();
+    let Some(topic) = image.topic(id).filter(|_| image.mirrors().is_read_only(id)) else { return Ok(()) };
+    let message = format!(
+        "topic '{}' is a read-only copy in a mirror: run this command at the source, or promote the topic first",
+        topic.name
+    );
+    Err(Refusal::new(ErrorCode::PolicyViolation, message))
 }
 
 /// Looking for a newer record with the key would not be enough, because one can arrive before the append.
