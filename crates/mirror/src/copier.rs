@@ -113,6 +113,8 @@ impl Copier {
     /// When the source differs, or its next batch cannot be copied. The batches before that one are returned first.
     pub fn accept(&mut self, response: SourceResponse) -> Result<CopyStep, CopyError> {
         let SourceResponse { offsets, aborted, mut records } = response;
+        // The last owner of the response would reuse its whole allocation instead of copying a batch out of it.
+        let _shared_response = records.clone();
         if offsets.high_watermark < self.end {
             self.is_source_behind = true;
             return Ok(CopyStep::SourceBehind);
@@ -184,10 +186,17 @@ impl Copier {
             && let Some(converted) =
                 convert(batch, from).map_err(|error| CopyError::of_batch(header.base_offset, error))?
         {
-            push_contiguous(batches, self.end, converted);
+            push_contiguous(batches, self.end, detached(converted));
             self.end = header.end_offset();
         }
         self.position = header.end_offset();
         Ok(())
     }
+}
+
+/// Copies a batch that still shares the response's memory. Each log caches its last batch and accounts only for its
+/// length, so every partition could otherwise retain a whole response. The shard then sets its epoch without a copy.
+fn detached(batch: Batch) -> Batch {
+    let base_offset = batch.header().base_offset;
+    batch.with_position(base_offset, LeaderEpoch::ZERO)
 }

@@ -110,6 +110,17 @@ fn producer_ids_are_dropped_without_recompression() {
 }
 
 #[test]
+fn no_batch_retains_the_memory_of_its_response() {
+    for last in [data(1, &["b"]), data(1, &["b"]).without_producer()] {
+        let source = response(&[data(0, &["a"]), last]);
+        let memory = source.records.as_ptr_range();
+        let copy = appended(&mut copier_after(&[]), source);
+        assert_eq!(shapes(&copy), [[0, 1, 1], [1, 2, 1]]);
+        assert!(copy.iter().all(|batch| !memory.contains(&batch.bytes().as_ptr())));
+    }
+}
+
+#[test]
 fn the_next_batch_covers_aborted_cleaned_and_empty_offsets() {
     let source = [
         transactional(0, &["aborted"]),
