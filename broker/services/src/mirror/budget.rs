@@ -7,8 +7,9 @@ use vltava_threads::{joined, offload};
 
 /// The responses that are being received, converted or replicated.
 const RESPONSE_BYTES: usize = 32 << 20;
-/// Each batch that waits for replication costs a few hundred bytes, however small it is.
-const PENDING_BATCHES: usize = 16 * 1024;
+/// Each batch that waits for replication costs a few hundred bytes, however small it is. All of them may belong to one
+/// partition, so this must not exceed its `max_waiting_acks`.
+const PENDING_BATCHES: usize = 8 * 1024;
 /// Each thread may hold a decompressed batch.
 const CONVERSION_THREADS: usize = 2;
 const TAIL_READS: usize = 4;
@@ -58,5 +59,20 @@ impl Limit {
     pub async fn acquire(&self, amount: usize) -> OwnedSemaphorePermit {
         let permits = u32::try_from(amount.min(self.max)).expect("the limits fit into 32 bits");
         self.semaphore.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use vltava_partition::{Durability, PartitionSettings};
+
+    use super::*;
+
+    #[test]
+    fn one_partition_accepts_all_pending_batches() {
+        let settings = PartitionSettings::new(1, Duration::from_secs(30), Durability::Synced);
+        assert!(Budget::new().pending_batches.max <= settings.max_waiting_acks);
     }
 }
