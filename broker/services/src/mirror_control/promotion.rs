@@ -14,7 +14,7 @@ use vltava_proto::v1::{
 
 use super::MirrorControl;
 use super::brokers::{self, Reports};
-use super::source::SourceEnds;
+use super::source::{SourceEnds, check_coordinators};
 use super::topic_sync::TopicSync;
 use super::transitions::{self, audit, blocked_change, topic_change, transition};
 use super::view::{LocalTopic, MirrorView, blocked, images, names};
@@ -150,6 +150,9 @@ async fn finish_copy(
 ) -> Result<Reports, Refusal> {
     let state = &control.state;
     let mut sync = TopicSync::begin(control, view, source).await?;
+    if !view.mirror.groups.is_empty() {
+        check_coordinators(&sync.metadata)?;
+    }
     sync.copy(&names(topics)).await?;
     check_no_problem(&sync.problems)?;
     let images = images(topics);

@@ -14,6 +14,7 @@ use super::export_limits;
 use super::view::{LocalTopic, blocked};
 
 const MESSAGE_CHARS_MAX: usize = 1_000;
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Hides the source's error code, which clients would attribute to this cluster.
 pub(super) fn source_error(error: Error) -> Refusal {
@@ -22,6 +23,18 @@ pub(super) fn source_error(error: Error) -> Refusal {
 
 pub(super) fn source_partition(topic: &str, index: u32) -> SourcePartition {
     SourcePartition { topic: topic.to_owned(), partition: index.cast_signed() }
+}
+
+/// No broker lists the groups of an offline coordinator, so their last commits would be skipped without an error.
+/// `metadata` shows this only if the source's user may describe the offsets topic.
+pub(super) fn check_coordinators(metadata: &Metadata) -> Result<(), Refusal> {
+    let partitions = metadata.partitions_of(OFFSETS_TOPIC);
+    match partitions.iter().find(|it| metadata.leader_address(&it.topic, it.partition).is_err()) {
+        Some(offline) => Err(blocked(format!(
+            "{offline} has no leader at the source, so the last commits of its groups can't be copied: start its brokers"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// The log ends of some of the source's topics.
@@ -105,4 +118,25 @@ pub(super) async fn lineages(source: &Cluster) -> Result<Option<BTreeMap<String,
         }
     }
     Ok(Some(lineages))
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_kafka_client::{Partition, Topic};
+
+    use super::*;
+
+    #[test]
+    fn an_offline_group_coordinator_is_a_blocker() {
+        let brokers = BTreeMap::from([(1, "kafka-1:9092".to_owned())]);
+        let mut metadata = Metadata { brokers, ..Metadata::default() };
+        assert!(check_coordinators(&metadata).is_ok(), "the source has never had a group");
+        for (second, is_online) in [(Some(1), true), (Some(2), false), (None, false)] {
+            let partitions =
+                [Some(1), second].map(|leader| Partition { leader, leader_epoch: None, replicas: 1 });
+            let topic = Topic { id: None, is_internal: true, partitions: partitions.to_vec() };
+            metadata.topics.insert(OFFSETS_TOPIC.to_owned(), Ok(topic));
+            assert_eq!(check_coordinators(&metadata).is_ok(), is_online, "leader {second:?}");
+        }
+    }
 }

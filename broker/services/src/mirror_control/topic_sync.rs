@@ -30,7 +30,7 @@ pub(super) struct TopicSync<'a> {
     view: &'a MirrorView,
     source: &'a Cluster,
     filter: TopicFilter,
-    metadata: Metadata,
+    pub metadata: Metadata,
     /// `None` if the source can't export its state.
     lineages: Option<BTreeMap<String, Lineage>>,
     pub is_dry_run: bool,
