@@ -69,7 +69,21 @@ impl<'a> TopicSync<'a> {
             }
         };
         let names: Vec<String> = self.metadata.topics.keys().filter(is_wanted).cloned().collect();
+        if !self.view.is_promoted() {
+            self.report_deleted();
+        }
         self.copy(&names).await
+    }
+
+    /// The source may have created a new topic of the same name, which its users expect to be copied.
+    fn report_deleted(&mut self) {
+        let cause = "it exists at the source, but is not copied because it was deleted here: copy it with `vltava mirror \
+                     resync --topic`, or leave it out with `vltava mirror alter --exclude`";
+        for name in self.metadata.topics.keys() {
+            if self.filter.is_deleted_here(name) {
+                self.problems.push(self.view.problem(Kind::Warning, name, cause));
+            }
+        }
     }
 
     pub async fn copy(&mut self, names: &[String]) -> Result<(), Refusal> {

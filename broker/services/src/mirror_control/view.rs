@@ -135,6 +135,11 @@ impl TopicFilter {
     pub fn matches(&self, name: &str) -> bool {
         self.patterns.matches_topic(name) && !self.mirror.deleted_topics.contains(name)
     }
+
+    /// Whether only its deletion in this cluster keeps a topic from being copied.
+    pub(super) fn is_deleted_here(&self, name: &str) -> bool {
+        self.mirror.deleted_topics.contains(name) && self.patterns.matches_topic(name)
+    }
 }
 
 pub(super) fn id_bytes(id: TopicId) -> Bytes {

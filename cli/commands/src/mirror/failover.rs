@@ -8,7 +8,7 @@ use serde::Serialize;
 use vltava_health::duration_text;
 use vltava_proto::v1::{MirrorChange, MirrorDescription, MirrorTopicsRequest};
 
-use super::report::{Report, confirm};
+use super::report::{Report, confirm, some_of};
 use super::selection::{TopicArgs, uncopied_topics};
 use super::waiting::Waiting;
 use super::{Refresh, Session};
@@ -83,6 +83,15 @@ pub async fn run(args: FailoverArgs, context: &Context) -> CliResult {
     };
     drop(waiting);
     change.warnings.extend(uncopied_topics(&mirror));
+    if let Some(settings) = &mirror.settings
+        && !settings.deleted_topics.is_empty()
+        && selection.topics.is_empty()
+    {
+        let names = some_of(&settings.deleted_topics, ", ");
+        change
+            .warnings
+            .push(format!("these topics were deleted here, and have not been copied since: {names}"));
+    }
     if mirror.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.source_end_offset.is_some()) {
         change
             .warnings

@@ -110,7 +110,8 @@ pub(super) async fn promote(
             }
             if let Some(mut change) = waiting.check(session.admin.promote_mirror(request).await).await? {
                 let notable = mirror.problems.iter().filter(|problem| {
-                    topics.contains(&problem.topic)
+                    let is_in_whole_mirror = selection.topics.is_empty() && !problem.topic.is_empty();
+                    (is_in_whole_mirror || topics.contains(&problem.topic))
                         && matches!(
                             problem.kind(),
                             MirrorProblemKind::MissedOffsets | MirrorProblemKind::Warning

@@ -143,6 +143,36 @@ fn topics_and_configs_follow_the_source() {
 }
 
 #[test]
+fn a_source_topic_that_was_deleted_here_is_reported_until_it_is_copied_again() {
+    let sites = Sites::start(1);
+    let Sites { east, west, sources } = &sites;
+    for topic in ["kept", "clicks"] {
+        create(east, topic, 1, 1, &[]);
+        produce(east, topic, numbered(0..3));
+    }
+    run(west, "mirror create east --topics .*").ok();
+    catch_up(west, "east");
+    run(west, "topics delete clicks --yes").ok();
+    let is_reported = |text: String| text.contains("clicks") && text.contains("deleted here");
+    wait_status(west, "east", "the warning", |status| is_reported(status["warnings"].to_string()));
+    for command in [
+        format!("mirror verify {}", sources.path().join("east.properties").display()),
+        "mirror promote east --quiet-period 0s --dry-run".to_owned(),
+        "mirror failover east --dry-run".to_owned(),
+    ] {
+        west.eventually(&command, || {
+            let output = run(west, &command);
+            let text = output.out + &output.err;
+            is_reported(text.clone()).then_some(()).ok_or(text)
+        });
+    }
+    run(west, "mirror resync east --topic clicks").ok();
+    catch_up(west, "east");
+    assert_eq!(records(west, "clicks"), records(east, "clicks"));
+    wait_status(west, "east", "no warning", |status| status["warnings"] == json!([]));
+}
+
+#[test]
 fn groups_move_without_repeats_or_gaps() {
     let mut sites = Sites::start(1);
     let Sites { east, west, .. } = &mut sites;

@@ -127,13 +127,19 @@ fn find_missing_topics(
 ) -> CliResult {
     let selection = Selection::new(&mirror.topics, &mirror.exclude_topics).map_err(CliError::failed)?;
     for (name, topic) in &source.metadata.topics {
-        let is_left_out =
-            mirror.deleted_topics.contains(name) || topic.as_ref().is_ok_and(|topic| topic.is_internal);
-        if selection.matches_topic(name)
-            && args.includes(name)
-            && !is_left_out
-            && !report.topics.contains_key(name)
+        let is_internal = topic.as_ref().is_ok_and(|topic| topic.is_internal);
+        if is_internal
+            || !selection.matches_topic(name)
+            || !args.includes(name)
+            || report.topics.contains_key(name)
         {
+            continue;
+        }
+        if mirror.deleted_topics.contains(name) {
+            report.notes.push(format!(
+                "{name}: the source has this topic, but it is not mirrored because it was deleted here"
+            ));
+        } else {
             report
                 .topic(name)
                 .differences
