@@ -183,7 +183,15 @@ async fn set_state(
             }
         } else {
             changes.push(MirrorTransition { clear_missed: !is_pause, ..transition(&topic, target.into()) });
-            change.topics.push(topic_change(name, Vec::new()));
+            let clears_missed = !is_pause && !topic.record.missed.is_empty();
+            if clears_missed {
+                change.warnings.push(format!(
+                    "topic {name} lacks records that the source deleted before they were copied: resuming acknowledges this"
+                ));
+            }
+            if current != target || clears_missed {
+                change.topics.push(topic_change(name, Vec::new()));
+            }
         }
     }
     if !request.dry_run {

@@ -58,7 +58,7 @@ fn every_shape_of_log_is_copied_and_read_only_until_a_failover() {
     fixture.run("topics delete orders --yes");
     fixture.run("topics undelete orders");
     fixture.wait_for_state("orders", "paused", "restored");
-    fixture.run("mirror resume old");
+    assert_eq!(fixture.run("mirror resume old"), "1 topic resumed: orders.\n");
     fixture.source.state().log("orders", 0).produce(1);
     fixture.wait_until_equal("orders");
 
@@ -101,6 +101,8 @@ fn the_log_start_follows_the_source_and_missed_offsets_are_reported() {
     fixture.wait_for_metric("missed_offsets_total", Some(7));
     fixture.wait_for_problem("10 to 16");
     fixture.wait_for_problem("tombstones");
+    let resumed = fixture.run("mirror resume old --dry-run --output json");
+    assert!(resumed.contains("topic orders lacks records"), "{resumed}");
 
     // redpanda#31659: the cluster's first producer gets the id and the sequence of the last mirrored batch.
     fixture.source.state().log("new-producer", 0).produce(1);
