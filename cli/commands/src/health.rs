@@ -149,6 +149,9 @@ fn end<'a>(verdict: &str, mut problems: impl ExactSizeIterator<Item = &'a Proble
 fn table(health: &Health) -> String {
     let verdict = match health.state {
         State::Healthy => "The cluster is healthy.\n",
+        State::ReducedRedundancy if health.problems.iter().all(|it| it.kind.starts_with("mirror-")) => {
+            "The cluster is NOT healthy: a mirror needs attention.\n"
+        }
         State::ReducedRedundancy => "The cluster is NOT healthy: redundancy is reduced.\n",
         State::RequestsRefused => "The cluster is NOT healthy: requests are refused.\n",
         State::Unknown if health.is_hidden() => "This user may not see whether the cluster is healthy.\n",
@@ -258,6 +261,10 @@ Warning: broker 3 is old
   -> start it
 ";
         assert_eq!(table(&sick), expected);
+        let problems = vec![Problem { kind: "mirror-late-writes", ..problem("the source has more records") }];
+        assert!(
+            table(&Health { problems, ..sick }).starts_with("The cluster is NOT healthy: a mirror needs")
+        );
         let problems = vec![Problem { kind: FORBIDDEN, ..problem("nothing is known") }];
         let hidden = Health { healthy: false, state: State::Unknown, problems, ..health() };
         assert!(table(&hidden).starts_with("This user may not see whether"));
