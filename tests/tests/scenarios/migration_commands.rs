@@ -162,6 +162,8 @@ fn a_secured_source_is_checked_and_its_access_is_copied_without_leaking_secrets(
     copy_access(&source, &target, &file);
     assert_no_secrets(&source);
     assert_no_secrets(&target);
+    let bundle = fs::read(target.scratch().join("exports/bundle.tar")).unwrap();
+    assert!(String::from_utf8_lossy(&bundle).contains("\"source_end_offset\""), "it has the mirror's status");
 }
 
 fn copy_access(source: &Cluster, target: &Cluster, file: &str) {

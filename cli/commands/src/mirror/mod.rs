@@ -1,5 +1,6 @@
 //! `vltava mirror`: copies topics from another cluster with the same offsets, and cuts over to the copy.
 
+pub mod diagnostics;
 mod failover;
 mod promote;
 mod report;

@@ -137,7 +137,7 @@ async fn put(session: &Session, args: &SettingsArgs, old: MirrorRecord, context:
 }
 
 #[derive(Serialize)]
-struct MirrorView {
+pub(super) struct MirrorView {
     name: String,
     source: String,
     source_cluster_id: String,
@@ -155,7 +155,7 @@ struct MirrorView {
 }
 
 impl MirrorView {
-    fn of(mirror: MirrorDescription) -> Self {
+    pub(super) fn of(mirror: MirrorDescription) -> Self {
         let settings = mirror.settings.unwrap_or_default();
         let mut states = BTreeMap::new();
         for topic in &mirror.topics {

@@ -9,7 +9,9 @@ use vltava_model::ErrorCode;
 use super::bundle::Bundle;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
-use crate::{acls, brokers, cluster, configs, groups, output, quorum, quotas, topics, transactions, users};
+use crate::{
+    acls, brokers, cluster, configs, groups, mirror, output, quorum, quotas, topics, transactions, users,
+};
 
 /// Files, and the commands that print them. None of these prints a secret or a record.
 pub const COMMANDS: [(&str, &str); 13] = [
@@ -49,16 +51,24 @@ enum Command {
 
 /// Runs all commands at once, each for at most `limit`.
 pub async fn collect(context: &Context, limit: Duration) -> Bundle {
-    let collecting = COMMANDS.iter().map(|(file, line)| collect_one(file, line, context, limit));
-    join_all(collecting).await.into_iter().collect()
+    let collecting =
+        COMMANDS.iter().map(|(file, line)| collect_one(file, Box::pin(run(line, context)), context, limit));
+    let mirrors = collect_one("mirrors.json", Box::pin(mirror::diagnostics::print(context)), context, limit);
+    let (parts, mirrors) = tokio::join!(join_all(collecting), mirrors);
+    parts.into_iter().chain([mirrors]).collect()
 }
 
-async fn collect_one(file: &str, line: &str, context: &Context, limit: Duration) -> Bundle {
+async fn collect_one(
+    file: &str,
+    command: impl Future<Output = CliResult>,
+    context: &Context,
+    limit: Duration,
+) -> Bundle {
     let late = |_| {
         let message = format!("no answer from {} within {} s", context.servers.join(","), limit.as_secs());
         CliError::new(Failure::Unavailable, message)
     };
-    let limited = async { tokio::time::timeout(limit, run(line, context)).await.map_err(late)? };
+    let limited = async { tokio::time::timeout(limit, command).await.map_err(late)? };
     let (printed, result) = output::capture(limited).await;
     let mut bundle = Bundle::default();
     match result {

@@ -131,7 +131,8 @@ fn readme(version: &str, context: &Context, now: DateTime<Utc>, missing: &[Missi
 {}
 Lists have only the topics, groups and transactions that the user may describe.
 
-{}  nodes/ID/status.json         version, clock, machine and readiness
+{}  mirrors.json                 the settings and last known status of each mirror
+  nodes/ID/status.json         version, clock, machine and readiness
   nodes/ID/metrics.txt         the page /metrics
   nodes/ID/configs.properties  the properties that it was started with, without secrets
   nodes/ID/log.txt             the last MiB of its log since it was started
