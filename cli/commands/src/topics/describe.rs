@@ -10,6 +10,7 @@ use vltava_model::NodeId;
 use vltava_model::racks::BrokerRacks;
 use vltava_proto::v1::{PartitionDescription, TopicDescription};
 
+use super::mirror_view::MirrorView;
 use super::remote_view::RemoteView;
 use super::schedule_view::ScheduleView;
 use super::topic_id;
@@ -65,6 +66,8 @@ struct Topic {
     /// With `deliver.to`.
     #[serde(skip_serializing_if = "Option::is_none")]
     schedule: Option<ScheduleView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirror: Option<MirrorView>,
 }
 
 #[derive(Serialize)]
@@ -99,7 +102,11 @@ pub async fn run(args: DescribeArgs, context: &Context) -> CliResult {
     let mut errors = FirstError::default();
     let mut topics = Vec::new();
     let admin = client::admin(context)?;
-    let (described, disks) = tokio::join!(admin.describe_topics(args.names), disk_usage::ask(&admin));
+    let (described, disks, mut mirrors) = tokio::join!(
+        admin.describe_topics(args.names),
+        disk_usage::ask(&admin),
+        MirrorView::by_topic(&admin, context)
+    );
     let (described, disks) = (described?, disk_usage::or_unknown(disks));
     let mut moves = Vec::new();
     if args.only_problems {
@@ -124,6 +131,9 @@ pub async fn run(args: DescribeArgs, context: &Context) -> CliResult {
                 topics.push(Topic { schedule: schedule.map(ScheduleView::from), ..view(topic, &disks) });
             }
         }
+    }
+    for topic in &mut topics {
+        topic.mirror = mirrors.remove(&topic.name);
     }
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     let result = errors.into_result();
@@ -182,6 +192,7 @@ fn view(topic: TopicDescription, disks: &DiskUsage) -> Topic {
         internal: topic.internal,
         partitions,
         schedule: None,
+        mirror: None,
     }
 }
 
@@ -253,6 +264,7 @@ fn block(topic: &Topic) -> String {
         }
     }
     table.extend(topic.schedule.iter().map(ScheduleView::text));
+    table.extend(topic.mirror.iter().map(MirrorView::text));
     let kind = if topic.internal { "  Internal" } else { "" };
     format!(
         "Topic: {}  Id: {}  Partitions: {}  Replicas: {}  Size: {}  Configs: {configs}{kind}\n{table}",

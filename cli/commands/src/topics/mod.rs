@@ -8,6 +8,7 @@ mod deleted;
 mod describe;
 mod elect;
 mod list;
+mod mirror_view;
 mod purge;
 mod reassign;
 mod records;

@@ -120,6 +120,11 @@ fn topics_and_configs_follow_the_source() {
     });
 
     run(west, "mirror pause east").ok();
+    west.eventually("the state in the topic's description", || {
+        let text = run(west, "topics describe app.new").out;
+        text.contains("Mirror: east  State: paused (read-only)").then_some(()).ok_or(text)
+    });
+    assert_eq!(west.describe("app.taken").unwrap().get("mirror"), None);
     produce(east, "app.new", numbered(3..7));
     assert_eq!(json_of(west, "mirror status east")["lag"], 4);
     assert!(west.page(1, "/api/mirrored-topics").unwrap().contains(r#""name":"app.new","state":"paused""#));
