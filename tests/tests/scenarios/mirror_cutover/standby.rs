@@ -223,6 +223,32 @@ fn queues_and_schedules_continue_through_two_reversals() {
 }
 
 #[test]
+fn a_former_primary_reopens_dead_letters_whose_redrive_was_lost() {
+    let sites = Sites::start(1);
+    let Sites { east, west, .. } = &sites;
+    create(east, JOBS, 1, 1, &[]);
+    create_dead_letter_topic(east);
+    configure(east, WORKERS, &[TOPIC_NAME]);
+    share_groups::produce(east, "bad\n");
+    let mut worker = Worker::join(east, WORKERS, JOBS);
+    worker.work(1, |_| Reject);
+    worker.close();
+    wait_count(east, 1);
+    run(west, "mirror create east --topics .*").ok();
+    catch_up(west, "east");
+    wait_position(west, WORKERS, (1, 0));
+
+    run(west, "mirror failover east --yes").ok();
+    run(east, &format!("dead-letters redrive {WORKERS} --yes")).ok();
+    wait_count(east, 0);
+    run(east, "mirror create west --topics .*").ok();
+    run(east, "mirror resync west --yes").ok();
+    catch_up(east, "west");
+    assert_eq!(records(east, JOBS).len(), 1, "the redriven record is gone");
+    wait_count(east, 1);
+}
+
+#[test]
 fn the_documented_permissions_at_the_source_are_enough() {
     let extra = share_groups::CONFIG.to_owned();
     let east = Cluster::with(ClusterOptions {

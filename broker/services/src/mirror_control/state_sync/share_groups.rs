@@ -153,7 +153,7 @@ async fn store_when_copied(
 async fn store(round: &Round<'_>, group: &str, positions: Vec<GroupPosition>) -> Result<(), Refusal> {
     let malformed = || blocked("its state at the source is malformed");
     let mut states = Vec::new();
-    let mut done = Vec::new();
+    let mut done = BTreeMap::new();
     let mut topics = BTreeMap::new();
     for position in positions {
         let topic = TopicId::from_slice(&position.topic_id).and_then(|id| round.view.image.topic(id));
@@ -170,25 +170,38 @@ async fn store(round: &Round<'_>, group: &str, positions: Vec<GroupPosition>) ->
             states.push((partition, records_from_proto(records)));
         }
         if !position.done_dead_letters.is_empty() {
-            done.push((
+            done.insert(
                 partition,
                 OffsetRanges::from_distances(&position.done_dead_letters).ok_or_else(malformed)?,
-            ));
+            );
         }
     }
+    let mirrored: BTreeMap<_, _> =
+        round.topics.values().map(|topic| (topic.image.id, topic.clone())).collect();
     let state = round.control.state.clone();
     let id = GroupId::from(group);
     let group = id.clone();
     requests::ask(&round.control.groups, &Caller::node(), Operation::Read, &id, move |turn| {
+        // The source omits partitions in which nothing is done. A former primary may have redriven dead letters there,
+        // into records that the failover has lost.
+        for (partition, _) in turn.groups.done_dead_letters(&group) {
+            if let Some(topic) = mirrored.get(&partition.topic) {
+                topics.insert(partition.topic, topic.clone());
+                done.entry(partition).or_default();
+            }
+        }
         // After a failover, the partitions' leaders own these states.
         check_current(&state, &topics)?;
         states.retain(|(partition, records)| {
             turn.groups.share_progress(&group, *partition).is_none_or(|progress| progress.records != *records)
         });
-        done.retain(|(partition, ranges)| {
-            !turn.groups.dead_letter_state(&group, *partition).is_ok_and(|stored| stored.done == *ranges)
+        done.retain(|partition, ranges| {
+            !turn
+                .groups
+                .dead_letter_state(&group, *partition)
+                .is_ok_and(|stored| stored.done == *ranges && stored.step.is_none())
         });
-        turn.groups.restore_share_group(&mut turn.context, &group, states, done, turn.output)
+        turn.groups.restore_share_group(&mut turn.context, &group, states, Vec::from_iter(done), turn.output)
     })
     .await?
 }
