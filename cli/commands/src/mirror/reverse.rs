@@ -12,12 +12,12 @@ use vltava_client::Security;
 use vltava_health::mirrors::state_of;
 use vltava_model::{ClusterId, MirrorState};
 use vltava_proto::v1::{
-    DeleteMirrorRequest, MirrorChange, MirrorDescription, MirrorRecord, MirrorTopicChange,
+    DeleteMirrorRequest, MirrorChange, MirrorDescription, MirrorProblemKind, MirrorRecord, MirrorTopicChange,
     MirrorTopicsRequest, PutMirrorRequest,
 };
 
 use super::promote::{check_promotable, promote};
-use super::report::Report;
+use super::report::{Report, some_of};
 use super::selection::TopicArgs;
 use super::waiting::Waiting;
 use super::{Refresh, Session};
@@ -110,6 +110,21 @@ fn change_of(names: impl IntoIterator<Item = String>) -> MirrorChange {
     MirrorChange { topics: topics.collect(), ..MirrorChange::default() }
 }
 
+/// Brokers warn about a group that has moved here but is further ahead at the primary. The return mirror would overwrite
+/// those offsets.
+fn check_groups(mirror: &MirrorDescription, topics: &BTreeSet<&String>) -> CliResult {
+    let mut blockers = Vec::new();
+    for problem in &mirror.problems {
+        if problem.kind() == MirrorProblemKind::Warning
+            && !problem.group_id.is_empty()
+            && topics.contains(&problem.topic)
+        {
+            blockers.push(format!("topic {}: {}", problem.topic, problem.cause));
+        }
+    }
+    if blockers.is_empty() { Ok(()) } else { Err(CliError::failed(some_of(&blockers, "; "))) }
+}
+
 impl Reversal<'_> {
     async fn run(&self) -> CliResult<MirrorChange> {
         let selection = &self.args.selection;
@@ -130,6 +145,7 @@ impl Reversal<'_> {
         let unpromoted = mirror.topics.iter().filter(|topic| state_of(topic) != MirrorState::Promoted);
         let pending: BTreeSet<_> =
             unpromoted.map(|topic| &topic.name).filter(|name| topics.contains(*name)).collect();
+        check_groups(&mirror, &pending)?;
         self.wait_for_backlog(mirror.clone(), &pending).await?;
         self.create_return_mirror(settings, standby_id).await.map_err(at_primary)?;
         if selection.dry_run {

@@ -160,6 +160,34 @@ fn wait_saved_schedule(cluster: &Cluster) {
 }
 
 #[test]
+fn a_stray_consumer_on_the_standby_does_not_rewind_its_group_in_a_reversal() {
+    let sites = Sites::start(1);
+    let Sites { east, west, .. } = &sites;
+    create(east, "clicks", 1, 1, &[]);
+    produce(east, "clicks", numbered(0..10));
+    let consume = |cluster: &Cluster, count: u32| {
+        run(
+            cluster,
+            &format!("consume clicks --group billing --from-beginning --max-messages {count} --format %o,"),
+        )
+        .ok()
+    };
+    consume(east, 2);
+    run(west, "mirror create east --topics .*").ok();
+    catch_up(west, "east");
+    consume(west, 1);
+    consume(east, 6);
+    let warning = "group billing is further ahead at the source";
+    wait_status(west, "east", warning, |status| status["warnings"].to_string().contains(warning));
+    let reverse = reverse_command("east", east, "west");
+    assert_fails(run(west, &reverse), 1, warning);
+
+    run(west, "groups delete-offsets billing --topic clicks").ok();
+    run(west, &reverse).ok();
+    assert_eq!(consume(west, 1), "8,");
+}
+
+#[test]
 fn queues_and_schedules_continue_through_two_reversals() {
     let sites = Sites::start(1);
     let Sites { east, west, .. } = &sites;

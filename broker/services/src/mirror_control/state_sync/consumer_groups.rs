@@ -7,14 +7,15 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 use vltava_broker_core::requests::{Caller, Operation};
-use vltava_coordinator::{GroupId, MirroredOffsets, OffsetAndMetadata, OffsetKey};
+use vltava_coordinator::{GroupId, OffsetAndMetadata, OffsetKey};
 use vltava_kafka_client::{CommittedOffset, Group, TopicPartition as SourcePartition};
-use vltava_model::{PartitionIndex, Refusal};
-use vltava_proto::v1::MirrorGroupState as State;
+use vltava_model::{Offset, PartitionIndex, Refusal};
+use vltava_proto::v1::{MirrorGroupState as State, MirrorProblem, MirrorProblemKind};
 
 use super::{CONCURRENT_REQUESTS, LogEnds, Outcome, Round, RoundKind, Verdict, check_current, group_error};
 use crate::groups::requests;
 use crate::mirror_control::memory::LastCommit;
+use crate::mirror_control::source::source_partition;
 use crate::mirror_control::view::blocked;
 
 /// A consumer that assigns its own partitions is not a member, so only its commits show that it runs. Clients commit
@@ -30,6 +31,9 @@ struct SourceGroup<'a> {
     offsets: Offsets,
     is_quiet: bool,
 }
+
+/// The partitions in which a group has moved here, each with its local offset if it has one.
+type MovedOffsets = BTreeMap<SourcePartition, Option<Offset>>;
 
 pub(super) async fn copy(round: &Round<'_>, groups: &[Group], outcome: &mut Outcome) -> Result<(), Refusal> {
     let mut step = Vec::new();
@@ -100,17 +104,16 @@ async fn store_all(
         let writes: Vec<_> = groups.iter().map(|group| store(round, group, &ends)).collect();
         let results = join_all(writes).await;
         for (source, result) in groups.iter().zip(results) {
-            round.report(outcome, source.group, result.map(|stored| judge(round, source, &stored, &ends)));
+            if let Ok(moved) = &result {
+                outcome.problems.extend(divergence_warnings(round, source, moved, &ends));
+            }
+            round.report(outcome, source.group, result.map(|moved| judge(round, source, &moved, &ends)));
         }
     }
     Ok(())
 }
 
-async fn store(
-    round: &Round<'_>,
-    source: &SourceGroup<'_>,
-    ends: &LogEnds,
-) -> Result<MirroredOffsets, Refusal> {
+async fn store(round: &Round<'_>, source: &SourceGroup<'_>, ends: &LogEnds) -> Result<MovedOffsets, Refusal> {
     let state = round.control.state.clone();
     let mut offsets = Vec::new();
     let mut topics = BTreeMap::new();
@@ -142,13 +145,53 @@ async fn store(
     let group = id.clone();
     requests::ask_any(&round.control.groups, &Caller::node(), Operation::Read, &id, move |turn| {
         check_current(&state, &topics)?;
-        turn.groups.mirror_offsets(&group, offsets, turn.output)
+        let stored = turn.groups.mirror_offsets(&group, offsets, turn.output)?;
+        let mut moved = MovedOffsets::new();
+        if !stored.moved.is_empty() {
+            let local: BTreeMap<_, _> = turn.groups.all_committed(&group).collect();
+            for key in &stored.moved {
+                moved.insert(
+                    source_partition(&key.topic, key.partition.get()),
+                    local.get(key).map(|it| it.offset),
+                );
+            }
+        }
+        Ok::<_, Refusal>(moved)
     })
     .await?
 }
 
-fn judge(round: &Round<'_>, source: &SourceGroup<'_>, stored: &MirroredOffsets, ends: &LogEnds) -> Verdict {
-    if !stored.moved.is_empty() {
+/// One stray consumer on a standby ends the copy of its group's offsets, while the group goes on at the source. Returns
+/// a warning for each topic in which the source is ahead.
+fn divergence_warnings(
+    round: &Round<'_>,
+    source: &SourceGroup<'_>,
+    moved: &MovedOffsets,
+    ends: &LogEnds,
+) -> Vec<MirrorProblem> {
+    let mut topics = BTreeSet::new();
+    for (partition, local) in moved {
+        if let Some(committed) = source.offsets.get(partition)
+            && let Some(end) = ends.local.get(partition)
+            && local.unwrap_or(Offset::ZERO) < committed.offset.min(*end)
+        {
+            topics.insert(partition.topic.as_str());
+        }
+    }
+    let id = &source.group.id;
+    let warnings = topics.into_iter().map(|topic| {
+        let cause = format!(
+            "group {id} is further ahead at the source, but its offsets are not copied because it has also consumed \
+             here: stop it here and run `vltava groups delete-offsets`, or keep its offsets with `vltava mirror alter \
+             --exclude-groups`"
+        );
+        MirrorProblem { group_id: id.clone(), ..round.view.problem(MirrorProblemKind::Warning, topic, cause) }
+    });
+    warnings.collect()
+}
+
+fn judge(round: &Round<'_>, source: &SourceGroup<'_>, moved: &MovedOffsets, ends: &LogEnds) -> Verdict {
+    if !moved.is_empty() {
         let reason = if source.group.has_members { "it also has members at the source" } else { "" };
         return Verdict::new(State::Moved, reason);
     }
