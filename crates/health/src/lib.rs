@@ -281,6 +281,9 @@ fn clients(partitions: Option<&partitions::Partitions<'_>>, problems: &[Problem]
     if is_refused(restores::UNFINISHED_RESTORE) {
         refused.push("topics that are being restored are closed to clients".to_owned());
     }
+    if is_refused(mirrors::STOPPED) {
+        refused.push("topics that are stopped for a cutover reject writes".to_owned());
+    }
     if is_refused(quorum::NO_LEADER) {
         refused.push("nothing can be created or changed without an active controller".to_owned());
     }

@@ -113,8 +113,10 @@ fn state_problem(view: &MirrorView, topic: &LocalTopic, now_ms: i64) -> Option<M
     match record.state {
         MirrorState::Failed => Some(view.problem(Kind::Failed, topic.name(), &record.reason)),
         MirrorState::Paused => Some(view.problem(Kind::Warning, topic.name(), "the copy is paused")),
+        // A stopped primary refuses its producers from the first moment.
         MirrorState::Stopped
-            if record.time_ms.is_none_or(|at| now_ms.saturating_sub(at) > STOPPED_MAX_MS) =>
+            if record.is_demoted
+                || record.time_ms.is_none_or(|at| now_ms.saturating_sub(at) > STOPPED_MAX_MS) =>
         {
             Some(view.problem(Kind::Stopped, topic.name(), &record.reason))
         }

@@ -4,4 +4,5 @@ mod problems;
 mod status;
 
 pub use problems::MirrorFindings;
+pub(crate) use problems::STOPPED;
 pub use status::{GroupStatus, MirrorStatus, PartitionStatus, TopicStatus, state_of};

@@ -8,6 +8,8 @@ use vltava_proto::v1::{MirrorProblem, MirrorProblemKind as Kind};
 use crate::shell::CommandLine;
 use crate::{Problem, some_of};
 
+pub(crate) const STOPPED: &str = "mirror-stopped";
+
 #[derive(Default)]
 pub struct MirrorFindings {
     pub problems: Vec<Problem>,
@@ -71,10 +73,12 @@ fn with_remedy(report: &MirrorProblem, what: String) -> Problem {
                 "stop the source's producers and save these records; then resync the source, or run `{delete}`"
             ),
         ),
-        Kind::Stopped => ("mirror-stopped", "repeat the command that was interrupted".to_owned()),
+        Kind::Stopped => {
+            (STOPPED, "wait for the cutover, or repeat its command if it was interrupted".to_owned())
+        }
         Kind::Warning | Kind::Unspecified => ("mirror", format!("see `{status}`")),
     };
-    Problem::new(kind, what, remedy)
+    Problem { refuses_requests: kind == STOPPED, ..Problem::new(kind, what, remedy) }
 }
 
 #[cfg(test)]

@@ -368,6 +368,7 @@ fn a_reversal_loses_nothing_when_the_command_and_brokers_on_both_sides_are_kille
             named(&it["topics"], ORDERS)["state"] == "stopped"
         });
         assert_fails(run(east, "mirror resume west"), 1, "was stopped as a primary");
+        wait_health_problem(east, "mirror-stopped", "stopped for a cutover reject writes");
         assert_eq!(
             json_of(west, "mirror list")[0]["states"],
             json!({"following": 1}),
