@@ -96,6 +96,17 @@ impl Resync<'_> {
                 (Err(reason), _) => self.block(&name, reason),
             }
         }
+        for name in metadata.topics.keys().filter(|name| filter.matches(name)) {
+            let is_unrelated = self.view.image.topic_named(name).is_some()
+                && !self.view.topics.contains_key(name.as_str())
+                && lineages.get(name).is_none_or(|it| it.record.state() == v1::MirrorState::Promoted)
+                && candidates.iter().all(|candidate| candidate.name != *name);
+            if is_unrelated && !self.is_explicit() {
+                self.change.warnings.push(format!(
+                    "topic {name} is left as it is, because it is not a copy of the source's: name it with --topic to replace it"
+                ));
+            }
+        }
         Ok(candidates)
     }
 

@@ -140,7 +140,7 @@ impl<'a> TopicSync<'a> {
             Some(local) if !local.has_source(&source) => return Ok(None),
             None if view.image.topic_named(name).is_some() => {
                 return Err(blocked(
-                    "a topic of this name exists here: exclude it, or replace it with `vltava mirror resync`",
+                    "a topic of this name exists here: exclude it, or replace it with `vltava mirror resync --topic`",
                 ));
             }
             _ => {}

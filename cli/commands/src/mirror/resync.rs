@@ -44,11 +44,14 @@ pub async fn run(args: ResyncArgs, context: &Context) -> CliResult {
         // Only the topics that were shown.
         let request = selection.request(change.topics.iter().map(|topic| &topic.name));
         let blockers = std::mem::take(&mut change.blockers);
+        let mut warnings = std::mem::take(&mut change.warnings);
         change = session
             .admin
             .resync_mirror(MirrorTopicsRequest { allow_deletion: deletes || args.yes, ..request })
             .await?;
         change.blockers.extend(blockers);
+        warnings.retain(|warning| !change.warnings.contains(warning));
+        change.warnings.extend(warnings);
     }
     let report = Report::new(&selection.name, selection.dry_run, &change);
     output::print(context.format, &report, |report| render(&change) + &report.summary("resynced"))?;

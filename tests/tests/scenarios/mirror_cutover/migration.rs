@@ -100,7 +100,9 @@ fn topics_and_configs_follow_the_source() {
     assert_eq!(["app.new", "unrelated"].map(|topic| auto_create(west, topic)), [false, true]);
     assert_fails(run(west, "mirror promote east"), 1, "topic app.taken is not copied");
     wait_health_problem(west, "mirror-not-copied", "app.taken");
-    assert_eq!(json_of(west, "mirror resync east --yes")["topics"], json!([]));
+    let resynced = json_of(west, "mirror resync east --yes");
+    assert_eq!(resynced["topics"], json!([]));
+    assert!(resynced["warnings"].to_string().contains("topic app.taken is left as it is"), "{resynced}");
     assert_eq!(records(west, "app.taken").len(), 2, "an existing topic is neither adopted nor replaced");
 
     run(west, "mirror alter east --exclude .*(test|taken|escape) --rate 10MiB").ok();
