@@ -45,7 +45,7 @@ impl ConsoleAccess {
             return Ok(None);
         }
         let security = match config.security.dialing.clone() {
-            Some(tls) => Security::tls(ClientTlsOptions { keystore: None, ..tls })?,
+            Some(tls) => Security::tls_with_stores(ClientTlsOptions { keystore: None, ..tls })?,
             // The cluster has no encryption, so its network counts as trusted.
             None => Security::trusted_network(),
         };

@@ -76,8 +76,14 @@ impl Security {
     ///
     /// # Errors
     /// When a file can't be read, or its content is invalid.
-    pub fn tls(options: impl Into<vltava_transport::ClientTlsOptions>) -> Result<Self, SecurityError> {
-        let tls = ClientTls::new(options.into())?;
+    pub fn tls(options: ClientTlsOptions) -> Result<Self, SecurityError> {
+        Self::tls_with_stores(options.into())
+    }
+
+    /// For nodes, whose stores may have passwords. Applications use [`Self::from_properties`].
+    #[doc(hidden)]
+    pub fn tls_with_stores(options: vltava_transport::ClientTlsOptions) -> Result<Self, SecurityError> {
+        let tls = ClientTls::new(options)?;
         Ok(Self { dialer: Dialer::tls(tls.clone()), tls: Some(tls), ..Self::default() })
     }
 
@@ -134,7 +140,7 @@ impl Security {
     pub fn from_properties(text: &str, base: &Path) -> Result<Self, SecurityError> {
         let settings = vltava_client_config::read_security(text, base).map_err(invalid_property)?;
         let security = match settings.tls {
-            Some(options) => Self::tls(options)?,
+            Some(options) => Self::tls_with_stores(options)?,
             None if settings.sasl.is_some() => Self::trusted_network(),
             None => Self::default(),
         };
