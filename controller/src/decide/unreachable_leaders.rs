@@ -24,9 +24,13 @@ pub fn decide(view: &View) -> Decision<BTreeMap<NodeId, BrokerEpoch>> {
             let topic = view.image.stored_topic(of.topic).expect("indexed partitions have a topic");
             let image = topic.partition(of.partition).expect("indexed partitions exist");
             let Some(successor) = successor(view, broker.node_id, image) else { continue };
-            let may_lead = |node: NodeId| view.may_lead(node, image);
-            let rules = TopicRules::of(view, topic).elections();
-            if let Some(after) = view.change(image, rules, &may_lead).preferring(Some(successor)).build() {
+            let may_lead = |node: NodeId| node == successor;
+            let change = view.change(image, TopicRules::of(view, topic).elections(), &may_lead);
+            let change = match image.isr.contains(&successor) {
+                true => change.preferring(Some(successor)),
+                false => change.without(broker.node_id),
+            };
+            if let Some(after) = change.build() {
                 decision.records.push(record::partition(of, &after));
                 decision.response.insert(broker.node_id, broker.broker_epoch);
             }
@@ -38,7 +42,9 @@ pub fn decide(view: &View) -> Decision<BTreeMap<NodeId, BrokerEpoch>> {
 /// The successor has fewer reports than the leader, so leadership cannot go back and forth across one cut.
 fn successor(view: &View, leader: NodeId, partition: &PartitionImage) -> Option<NodeId> {
     let reachability = &view.liveness.reachability;
-    let followers = partition.isr.iter().copied().filter(|node| *node != leader);
+    // A leader that lost its followers one at a time is alone in the ISR. The ELR has every committed record then.
+    let candidates = if partition.isr == [leader] { &partition.elr } else { &partition.isr };
+    let followers = candidates.iter().copied().filter(|node| *node != leader);
     if !followers.clone().all(|follower| reachability.is_unreachable(leader, &[follower])) {
         return None;
     }

@@ -67,3 +67,18 @@ fn a_leader_is_replaced_once_when_no_follower_reaches_it() {
     report(&mut cluster, 4, 2);
     assert!(unreachable_leaders::decide(&cluster.view()).records.is_empty(), "both are equally unreachable");
 }
+
+#[test]
+fn an_unreachable_leader_that_is_alone_in_its_isr_is_replaced_from_the_elr() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let blocked = cluster.topic("blocked", &[&[1, 2, 3]], &[("min.insync.replicas", "2")]);
+    let committing = cluster.topic("committing", &[&[1, 2, 3]], &[("min.insync.replicas", "1")]);
+    for topic in [blocked, committing] {
+        cluster.set_isr(1, topic, &[1, 3]);
+        cluster.set_isr(1, topic, &[1]);
+    }
+    report(&mut cluster, 2, 1);
+    report(&mut cluster, 3, 1);
+    cluster.commit(unreachable_leaders::decide(&cluster.view()));
+    assert_eq!([blocked, committing].map(|topic| cluster.summary(topic).0), [Some(3), Some(1)]);
+}
