@@ -89,6 +89,10 @@ impl Resync<'_> {
                 || self.view.topics.contains_key(name.as_str());
             match (self.candidate(&name, &lineages), metadata.topic(&name)) {
                 _ if !is_selected => self.block(&name, "the mirror's patterns do not select it"),
+                // It is no blocker, because a repeated resync finds its topics following.
+                (Ok(None), _) if self.is_explicit() => self.change.warnings.push(format!(
+                    "topic {name} has not failed, so it is kept: to copy it again, delete it here and repeat this command"
+                )),
                 (Ok(None), _) => {}
                 (Ok(Some(candidate)), Ok(_)) => candidates.push(candidate),
                 // The local topic may be the last copy.

@@ -134,6 +134,8 @@ fn topics_and_configs_follow_the_source() {
     assert_fails(run(west, "mirror delete east"), 1, "promote or delete");
     run(west, "mirror resume east").ok();
     catch_up(west, "east");
+    let kept = json_of(west, "mirror resync east --topic app.new --yes");
+    assert!(kept["warnings"].to_string().contains("delete it here and repeat"), "{kept}");
 
     run(east, "topics delete app.new --yes").ok();
     wait_health_problem(west, "mirror-failed", "app.new");

@@ -53,7 +53,10 @@ impl Report {
         let differences: usize = self.findings().map(|findings| findings.differences.len()).sum();
         if differences > 0 {
             let count = counted(differences as u64, "difference");
-            return Err(CliError::failed(format!("found {count}: see `vltava mirror status` for the cause")));
+            return Err(CliError::failed(format!(
+                "found {count}: see `vltava mirror status` for the cause. To copy a following topic again, \
+                 delete it here and run `vltava mirror resync --topic`"
+            )));
         }
         if self.findings().any(|findings| !findings.not_compared.is_empty()) {
             return Err(CliError::failed(
