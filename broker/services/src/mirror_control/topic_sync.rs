@@ -268,6 +268,17 @@ impl<'a> TopicSync<'a> {
         }
         let source_ends = SourceEnds::read(self.source, &names(&promoted), OffsetKind::HighWatermark).await?;
         for topic in &promoted {
+            // A forgotten producer auto-creates a deleted topic, and the recorded ends do not apply to that one.
+            let is_recreated =
+                self.metadata.topic(topic.name()).is_ok_and(|source| !topic.has_source(source));
+            let partitions = self.metadata.partitions_of(topic.name());
+            if is_recreated && partitions.iter().filter_map(|it| source_ends.get(it)).any(|end| end.get() > 0)
+            {
+                let cause =
+                    "it was created again at the source, and the records written there were not copied";
+                self.report(Kind::LateWrites, topic.name(), cause.to_owned());
+                continue;
+            }
             match source_ends.of(topic).map(|ends| late_writes(topic, &ends)) {
                 Ok(Some(cause)) => self.report(Kind::LateWrites, topic.name(), cause),
                 Ok(None) => {}

@@ -255,6 +255,10 @@ fn groups_move_without_repeats_or_gaps() {
             .contains(r#"vltava_mirror_problems{mirror="east",kind="late-writes"} 1"#)
     );
     assert_eq!((records(west, "orders").len(), offset(west, "zero")), (11, Some(8)));
+    run(east, "topics delete orders --yes").ok();
+    create(east, "orders", 1, 1, &[]);
+    produce(east, "orders", numbered(0..1));
+    wait_health_problem(west, "mirror-late-writes", "the records written there were not copied");
     run(west, "mirror delete east").ok();
     run(west, "cluster health --wait").ok();
 }
