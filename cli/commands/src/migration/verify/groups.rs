@@ -14,6 +14,7 @@ use crate::exit::{CliError, CliResult};
 use crate::migration::source::SourceCluster;
 
 type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
+type SourceEnds = BTreeMap<TopicPartition, u64>;
 
 pub async fn compare(
     clusters: &Clusters,
@@ -25,8 +26,17 @@ pub async fn compare(
     let selection = Selection::new(&mirror.groups, &mirror.exclude_groups).map_err(CliError::failed)?;
     let before = source.retry(async || source_offsets(source, &selection, topics).await).await?;
     let request =
-        DescribeMirrorRequest { name: mirror.name.clone(), refresh_groups: true, ..Default::default() };
-    let statuses = admin.describe_mirror(request).await?.groups;
+        DescribeMirrorRequest { name: mirror.name.clone(), refresh_groups: true, refresh_ends: true };
+    let description = admin.describe_mirror(request).await?;
+    let mut source_ends = SourceEnds::new();
+    for topic in &description.topics {
+        for status in &topic.partitions {
+            let partition =
+                TopicPartition { topic: topic.name.clone(), partition: status.partition.cast_signed() };
+            source_ends.extend(status.source_end_offset.map(|end| (partition, end)));
+        }
+    }
+    let statuses = description.groups;
     let states: BTreeMap<_, _> = statuses.iter().map(|group| (&group.group_id, group.state())).collect();
     let mut copies = Vec::new();
     for group in before.keys() {
@@ -42,7 +52,7 @@ pub async fn compare(
             report.notes.push(format!("group {group} has moved, so its offsets are no longer copied"));
             continue;
         }
-        let findings = compare_offsets(group, offsets, &copy);
+        let findings = compare_offsets(group, offsets, &copy, &source_ends);
         let is_committing = after.get(group) != Some(offsets);
         if is_committing && findings.records < offsets.len() as u64 {
             report
@@ -75,7 +85,12 @@ async fn source_offsets(
     Ok(groups)
 }
 
-fn compare_offsets(group: &str, source: &Offsets, copy: &[GroupPartition]) -> Findings {
+fn compare_offsets(
+    group: &str,
+    source: &Offsets,
+    copy: &[GroupPartition],
+    source_ends: &SourceEnds,
+) -> Findings {
     let copy: BTreeMap<_, _> =
         copy.iter().map(|it| ((it.topic.as_str(), it.partition.cast_signed()), it)).collect();
     let mut findings = Findings::default();
@@ -83,11 +98,13 @@ fn compare_offsets(group: &str, source: &Offsets, copy: &[GroupPartition]) -> Fi
         let offset = committed.offset.get();
         let subject = format!("group {group} is at offset {offset} of {partition} in the source");
         let local = copy.get(&(partition.topic.as_str(), partition.partition));
+        // Kafka accepts commits beyond the end of the log, and the mirror stores them as that end.
+        let expected = source_ends.get(partition).map_or(offset, |end| offset.min(*end));
         match local.and_then(|local| Some((local.committed_offset?, local))) {
-            Some((found, local)) if found == offset && local.metadata == committed.metadata => {
+            Some((found, local)) if found == expected && local.metadata == committed.metadata => {
                 findings.records += 1
             }
-            Some((found, _)) if found == offset => {
+            Some((found, _)) if found == expected => {
                 findings.differences.push(format!("{subject}, with different metadata"))
             }
             Some((_, local)) if local.log_end_offset.is_some_and(|end| end < offset) => {
@@ -98,4 +115,29 @@ fn compare_offsets(group: &str, source: &Offsets, copy: &[GroupPartition]) -> Fi
         }
     }
     findings
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_model::Offset;
+
+    use super::*;
+
+    #[test]
+    fn a_commit_beyond_the_end_of_the_source_matches_that_end() {
+        let partition = TopicPartition { topic: "t".to_owned(), partition: 0 };
+        let committed = CommittedOffset { offset: Offset::new(500), metadata: String::new() };
+        let source = Offsets::from([(partition.clone(), committed)]);
+        let copy = [GroupPartition {
+            topic: "t".to_owned(),
+            committed_offset: Some(20),
+            log_end_offset: Some(20),
+            ..GroupPartition::default()
+        }];
+        for (source_end, identical, not_compared) in [(20, 1, 0), (600, 0, 1)] {
+            let source_ends = SourceEnds::from([(partition.clone(), source_end)]);
+            let findings = compare_offsets("g", &source, &copy, &source_ends);
+            assert_eq!((findings.records, findings.not_compared.len()), (identical, not_compared));
+        }
+    }
 }
