@@ -92,6 +92,19 @@ fn verify_finds_every_kind_of_difference_and_accepts_compaction() {
     expect(cluster, &format!("mirror check {} --timeout 2s", file.display()), 1, &["BLOCKER: connection"]);
 }
 
+#[test]
+fn check_finds_overrides_that_conflict_with_the_configs_of_a_topic() {
+    let (_store, extra) = crate::tiered_storage::directory();
+    let options = ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() };
+    let source = Cluster::with(options.clone());
+    let target = Cluster::with(ClusterOptions { extra, ..options });
+    run(&source, "topics create prices --partitions 1 --config cleanup.policy=compact").ok();
+    let file = target.scratch().join("old.properties");
+    fs::write(&file, format!("bootstrap.servers=127.0.0.1:{}", source.node(1).kafka[0])).unwrap();
+    let check = format!("mirror check {} --target --config remote.storage.enable=true", file.display());
+    expect(&target, &check, 1, &["needs cleanup.policy=delete"]);
+}
+
 fn secured_cluster(config: &str) -> Cluster {
     let mut cluster =
         Cluster::prepare(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });

@@ -36,6 +36,9 @@ pub struct TopicSummary {
     pub replication_factor: usize,
     /// Of one replica, without the source's remote tier.
     pub size_bytes: Option<u64>,
+    /// The configs with which the target validates the topic's creation.
+    #[serde(skip)]
+    pub configs: BTreeMap<String, String>,
 }
 
 #[derive(Serialize, Default)]

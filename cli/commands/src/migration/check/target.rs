@@ -40,8 +40,10 @@ pub async fn check(admin: &Admin, args: &CheckArgs, report: &mut Report) -> CliR
             );
         } else {
             let partition_count = u32::try_from(report.topics[&name].partitions).unwrap_or(u32::MAX);
+            let configs = report.topics[&name].configs.clone();
             new_topics.push(NewTopic {
                 name,
+                configs: configs.into_iter().collect(),
                 partition_count,
                 replication_factor: args.replication_factor.unwrap_or(0),
                 ..NewTopic::default()

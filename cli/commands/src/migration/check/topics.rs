@@ -12,6 +12,9 @@ use super::report::{Report, TopicSummary};
 use crate::migration::source::SourceCluster;
 
 pub const OLD_FORMAT_REMEDY: &str = "Leave the topic out with --exclude, and move it with MirrorMaker.";
+/// The copied configs that overrides can conflict with. Others, such as `deliver.to`, are valid only once the mirror
+/// creates their topics.
+const VALIDATED_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 
 pub fn select(source: &SourceCluster, selection: &Selection, report: &mut Report) {
     for name in source.metadata.topics.keys().filter(|name| selection.matches_topic(name)) {
@@ -28,7 +31,12 @@ pub fn select(source: &SourceCluster, selection: &Selection, report: &mut Report
             topic.partitions.iter().map(|partition| partition.replicas).max().unwrap_or(0);
         report.topics.insert(
             name.clone(),
-            TopicSummary { partitions: topic.partitions.len(), replication_factor, size_bytes: None },
+            TopicSummary {
+                partitions: topic.partitions.len(),
+                replication_factor,
+                size_bytes: None,
+                configs: BTreeMap::new(),
+            },
         );
     }
     if report.topics.is_empty() {
@@ -55,6 +63,12 @@ fn check_topic_configs(
 ) {
     let value = |name: &str| configs.get(name).map(|config| config.value.as_str());
     let copy = copied_configs(value, overrides);
+    if let Some(summary) = report.topics.get_mut(topic) {
+        summary.configs.clone_from(&copy.values);
+        summary
+            .configs
+            .retain(|name, _| overrides.contains_key(name) || VALIDATED_CONFIGS.contains(&name.as_str()));
+    }
     for config in &copy.refused {
         let remedy = "Change the config at the source, or override it with --config.";
         report.add(
