@@ -62,7 +62,10 @@ fn with_remedy(report: &MirrorProblem, what: String) -> Problem {
         Kind::Failed => {
             ("mirror-failed", format!("repair the source and run `{resume}`, or copy again with `{resync}`"))
         }
-        Kind::NotCopied => ("mirror-not-copied", format!("fix the cause, or exclude it with `{alter}`")),
+        Kind::NotCopied => (
+            "mirror-not-copied",
+            format!("fix the cause, or exclude it with `{alter}`, repeating any earlier exclusions"),
+        ),
         Kind::MissedOffsets => (
             "mirror-missed-offsets",
             format!("raise the source's retention, and acknowledge the gap with `{resume}`"),

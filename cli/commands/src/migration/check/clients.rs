@@ -90,7 +90,8 @@ pub async fn check_access(source: &SourceCluster, target: Option<&Admin>, report
             Warning,
             "users_to_create",
             user,
-            "Kafka does not export passwords. Add each user with `vltava users create`.",
+            "Kafka does not export passwords. Add each user with `vltava users create`. From a Vltava source, copy \
+             them with `vltava mirror sync-access --with-passwords`.",
         );
     }
 }
