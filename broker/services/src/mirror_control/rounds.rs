@@ -83,17 +83,19 @@ pub(super) async fn sync_topics(control: &MirrorControl, name: &Arc<str>) -> boo
         Ok(()) if is_responsible => Box::pin(copy_topics(control, &view)).await,
         other => other.map(|()| Vec::new()),
     };
-    let problems = result.unwrap_or_else(|refusal| match view.is_promoted() {
-        true => {
-            let cause = format!("delete the mirror if its source is retired ({})", refusal.message);
-            // Writes that were found remain a problem while they can't be checked again.
-            let mut problems = memory.contents().topic_problems.clone();
-            problems.retain(|problem| problem.kind() == Kind::LateWrites);
-            problems.push(view.problem(Kind::Warning, "", cause));
-            problems
-        }
-        false if view.mirror.is_paused => vec![view.problem(Kind::Warning, "", refusal.message)],
-        false => vec![view.problem(Kind::Stalled, "", refusal.message)],
+    let problems = result.unwrap_or_else(|refusal| {
+        // Writes that were found remain a problem while they can't be checked again.
+        let mut problems = memory.contents().topic_problems.clone();
+        problems.retain(|problem| problem.kind() == Kind::LateWrites);
+        problems.push(match view.is_promoted() {
+            true => {
+                let cause = format!("delete the mirror if its source is retired ({})", refusal.message);
+                view.problem(Kind::Warning, "", cause)
+            }
+            false if view.mirror.is_paused => view.problem(Kind::Warning, "", refusal.message),
+            false => view.problem(Kind::Stalled, "", refusal.message),
+        });
+        problems
     });
     let is_clean = problems.iter().all(|problem| problem.kind() == Kind::Warning);
     replace_problems(&mut memory.contents().topic_problems, problems);

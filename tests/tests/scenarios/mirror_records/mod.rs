@@ -118,6 +118,23 @@ fn the_log_start_follows_the_source_and_missed_offsets_are_reported() {
 }
 
 #[test]
+fn late_writes_are_still_reported_when_the_source_is_down() {
+    let fixture = Fixture::start(1, false, "");
+    fixture.create_topics(&["orders", "clicks"]);
+    fixture.run("mirror create old --topics .*");
+    fixture.wait_until_equal("orders");
+    fixture.run("mirror failover old --topic orders --yes");
+    fixture.source.state().log("orders", 0).produce(2);
+    let late_writes = "offsets 10 to 11 of partition 0";
+    fixture.wait_for_problem(late_writes);
+    fixture.source.state().is_down = true;
+    fixture.wait_for_problem("unreachable");
+    fixture.run("mirror failover old --yes");
+    fixture.wait_for_problem("if its source is retired");
+    fixture.wait_for_problem(late_writes);
+}
+
+#[test]
 fn a_changed_source_fails_only_the_affected_topics() {
     check_source_faults(false, "another id");
 }
