@@ -94,6 +94,19 @@ async fn cluster_id(session: &Session) -> CliResult<String> {
     id.map(|id| id.to_string()).ok_or_else(|| CliError::failed("the cluster has no id yet"))
 }
 
+/// The known log start offsets, by partition name.
+async fn log_starts(session: &Session, topics: Vec<String>) -> CliResult<BTreeMap<String, u64>> {
+    let mut starts = BTreeMap::new();
+    for topic in session.admin.describe_topics(topics).await? {
+        for partition in &topic.partitions {
+            if let (Some(metadata), Some(start)) = (&partition.metadata, partition.log_start_offset) {
+                starts.insert(format!("{}-{}", topic.name, metadata.partition), start);
+            }
+        }
+    }
+    Ok(starts)
+}
+
 pub async fn run(args: ReverseArgs, context: &Context) -> CliResult {
     let standby = Session::open(context).await?;
     let primary = Session::open(&args.primary_context(context)?).await.map_err(at_primary)?;
@@ -147,6 +160,7 @@ impl Reversal<'_> {
             unpromoted.map(|topic| &topic.name).filter(|name| topics.contains(*name)).collect();
         check_groups(&mirror, &pending)?;
         self.wait_for_backlog(mirror.clone(), &pending).await?;
+        self.check_log_starts(&mirror, &pending).await?;
         self.create_return_mirror(settings, standby_id).await.map_err(at_primary)?;
         if selection.dry_run {
             return Ok(change_of(topics));
@@ -202,6 +216,37 @@ impl Reversal<'_> {
             waiting.blocked_by(&blockers).await?;
             mirror = self.standby.describe(&self.args.selection.name, Refresh::Ends).await?;
         }
+    }
+
+    /// The primary will follow this cluster's log starts, which can be later ones from before a failover. Scheduled
+    /// topics are exempt, because delivery moves their starts.
+    async fn check_log_starts(&self, mirror: &MirrorDescription, topics: &BTreeSet<&String>) -> CliResult {
+        let names: Vec<String> = mirror
+            .topics
+            .iter()
+            .filter(|topic| topics.contains(&topic.name) && topic.deliver_to.is_empty())
+            .map(|topic| topic.name.clone())
+            .collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        // In this order, retention at the primary between the two requests is no difference.
+        let standby = log_starts(&self.standby, names.clone()).await?;
+        let primary = log_starts(&self.primary, names).await.map_err(at_primary)?;
+        let mut differences = Vec::new();
+        for (partition, start) in standby {
+            if let Some(earlier) = primary.get(&partition).filter(|other| **other < start) {
+                differences.push(format!("{partition} starts at offset {start} here and at {earlier} there"));
+            }
+        }
+        if differences.is_empty() {
+            return Ok(());
+        }
+        Err(CliError::failed(format!(
+            "a reversal would delete records that only the primary has: {}. Delete the topic here and run `vltava \
+             mirror resync --topic`, or run `vltava topics delete-records` at the primary",
+            some_of(&differences, "; ")
+        )))
     }
 
     async fn create_return_mirror(&self, forward: MirrorRecord, standby_id: String) -> CliResult {

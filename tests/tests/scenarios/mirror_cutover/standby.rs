@@ -34,6 +34,28 @@ fn schedule(cluster: &Cluster, delays: &[impl AsRef<str>]) {
 }
 
 #[test]
+fn a_reversal_keeps_records_that_only_the_primary_has() {
+    let sites = Sites::start(1);
+    let Sites { east, west, .. } = &sites;
+    create(east, "clicks", 1, 1, &[]);
+    produce(east, "clicks", numbered(0..10));
+    run(west, "mirror create east --topics .*").ok();
+    catch_up(west, "east");
+    run(west, "mirror failover east --yes").ok();
+    run(east, "topics delete-records clicks --partition 0 --before-offset 8").ok();
+    run(east, "mirror create west --topics .*").ok();
+    run(east, "mirror resync west --yes").ok();
+    run(west, "mirror delete east").ok();
+    let reverse = reverse_command("west", west, "east");
+    assert_fails(run(east, &reverse), 1, "clicks-0 starts at offset 8 here and at 0 there");
+
+    run(east, "topics delete clicks --yes").ok();
+    run(east, "mirror resync west --topic clicks").ok();
+    run(east, &reverse).ok();
+    assert_eq!(records(east, "clicks").len(), 10);
+}
+
+#[test]
 fn a_failover_repeats_work_whose_results_were_lost_and_the_old_primary_resyncs() {
     let mut sites = Sites::start(1);
     let Sites { east, west, .. } = &mut sites;
