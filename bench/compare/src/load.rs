@@ -15,30 +15,30 @@ pub struct Span {
     pub bytes: u64,
 }
 
+impl Span {
+    /// The byte limit of a real measurement, as opposed to a smoke test.
+    pub const FULL_BYTES: u64 = 2_000_000_000;
+}
+
 impl fmt::Display for Span {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} s or {} GB", self.time.as_secs(), self.bytes / 1_000_000_000)
+        write!(out, "{} s or {} GB", self.time.as_secs(), self.bytes as f64 / 1e9)
     }
 }
 
 /// How rows are measured, the same for both systems.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// How long each cluster gets small requests before its first row.
+    /// The time after which no further warm-up load starts, for each cluster and again for each row.
     pub warm_up: Duration,
-    /// The limits of each repetition, and of the uncounted one before them.
+    /// The limits of each repetition, and of the uncounted ones before them.
     pub measured: Span,
     pub repetitions: u32,
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { warm_up, measured, repetitions } = self;
-        write!(
-            out,
-            "each cluster is warmed up for {} s; then {repetitions} + 1 loads a row, of {measured}",
-            warm_up.as_secs()
-        )
+        write!(out, "{} for each row and system, of {}", self.repetitions, self.measured)
     }
 }
 
@@ -64,11 +64,25 @@ impl RequestBudget {
     }
 }
 
+/// CPU time in seconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CpuTime {
+    pub total: f64,
+    /// The part that JIT compilers used.
+    pub jit: f64,
+}
+
+impl CpuTime {
+    pub fn since(self, earlier: Self) -> Self {
+        Self { total: self.total - earlier.total, jit: self.jit - earlier.jit }
+    }
+}
+
 /// Measures the time and the brokers' CPU use since it was started.
 pub struct Meter<'a> {
     cluster: &'a Cluster<'a>,
     began: Instant,
-    cpu_seconds: f64,
+    cpu: CpuTime,
 }
 
 /// The elapsed time and CPU time of a load.
@@ -81,12 +95,17 @@ pub struct Cost {
 
 impl<'a> Meter<'a> {
     pub fn start(cluster: &'a Cluster<'a>) -> Fallible<Self> {
-        Ok(Self { cluster, began: Instant::now(), cpu_seconds: cluster.cpu_seconds()? })
+        Ok(Self { cluster, cpu: cluster.cpu_time()?, began: Instant::now() })
     }
 
     pub fn stop(self) -> Fallible<Cost> {
         let seconds = self.began.elapsed().as_secs_f64();
-        Ok(Cost { seconds, cpu_seconds: self.cluster.cpu_seconds()? - self.cpu_seconds })
+        let used = self.cluster.cpu_time()?.since(self.cpu);
+        let mut metered = self.cluster.metered();
+        let sum = metered.get_or_insert_default();
+        sum.total += used.total;
+        sum.jit += used.jit;
+        Ok(Cost { seconds, cpu_seconds: used.total })
     }
 }
 

@@ -8,16 +8,22 @@
 //! | `rows` | the benchmarks |
 //! | `measure` | runs them on each system in turn |
 //! | `report` | figures, ratios, targets |
+//! | `warm_up` | whether a system has levelled off |
+//! | `results`, `page` | the result file, and the tables and chart that are made from it |
 
 mod connection;
 mod load;
 mod measure;
+mod page;
 mod process;
 mod report;
+mod results;
 mod rows;
 mod systems;
 mod topics;
+mod warm_up;
 
+use std::hash::{DefaultHasher, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
@@ -27,6 +33,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use load::{Plan, Span};
 use measure::Contenders;
+use results::{Conditions, Results};
 use rows::Row;
 use systems::Site;
 
@@ -35,9 +42,10 @@ pub type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const DETAILS: &str = "\
 Both systems run at once, one idle while the other is measured, and take turns. Each is warmed up
-by small requests; then each row's load is put on it once more than --repetitions says, and the
-first one does not count; rebalances, killed coordinators, memory and compaction are taken without
-that first one. A load ends when its time is up or its bytes are sent, and its topic is deleted
+with small requests and then with the row's own load, until JIT compilation takes at most 5% of its
+CPU time and the counted loads no longer improve steadily by more than 10%. A row that does not get
+there within --warm-up is marked with †. Rows that measure timers or memory are not warmed up with
+their own load. A load ends when its time is up or its bytes are sent, and its topic is deleted
 behind it. Ratios are Vltava's figure by Kafka's of the same repetition: their median, then the
 spread. Where Kafka is measured both ways, they are by the unsynced one; \"transactions\" has both.
 
@@ -46,17 +54,16 @@ Kafka keeps for 1 s here and not for a minute, and what a row is about, such as 
 kept. \"Synced\" means that a record is on the disk of each replica that acknowledges it
 (flush.messages=1, Vltava's default), \"unsynced\" that it is in the page cache (Kafka's default).
 
-Java compiles code while it runs: after too short a warm-up Kafka needs up to ten times the CPU.
-Vltava limits the rate at which it compacts, and Kafka does not: each repetition of the row
-\"compaction\" takes Vltava some 4 minutes.
-
 Needs a JDK of Java 17, Maven, a C++ compiler, Perl, 8 GB of memory, 10 GB of disk, and a machine that
 does nothing else.
 
 Examples, in the project's folder:
   cargo build --release                                           the binary that is measured
-  cargo run --release --manifest-path bench/compare/Cargo.toml    everything, about two hours
-  ... -- --quick                                                  each row once, about 50 minutes
+  cargo run --release --manifest-path bench/compare/Cargo.toml    every row
+  ... -- --quick                                                  each row once
+  ... -- --json run.json                                          start a run, or continue it
+  ... -- --json run.json --rows mix --redo --warm-up 600          replace a row that has a †
+  ... -- --json run.json --render out                             tables and a chart
   ... -- --rows backlog,one-in-flight --warm-up 90                some rows; --list names them
   ... -- --baseline old/vltava --without-kafka                    is a change better or worse?
   ... -- --kafka-config num.io.threads=4 --vltava-config 'num.io.threads = 4'";
@@ -68,6 +75,9 @@ struct Args {
     /// Every row once, with shorter loads
     #[arg(long)]
     quick: bool,
+    /// Checks that rows work: one small load each, without warm-up. The figures mean nothing
+    #[arg(long, conflicts_with = "quick")]
+    smoke: bool,
     /// Only these rows, comma-separated
     #[arg(long, value_delimiter = ',', value_name = "ROW,..")]
     rows: Vec<String>,
@@ -77,12 +87,18 @@ struct Args {
     /// How often each figure is taken; 3 unless --quick
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     repetitions: Option<u32>,
-    /// How long each cluster is warmed up, the same for both; 60 unless --quick
+    /// The limit for warming up each cluster, and again each row; 180, or 25 with --quick
     #[arg(long, value_name = "SECONDS")]
     warm_up: Option<u64>,
-    /// Writes all figures, each sample among them, as JSON
+    /// Saves all samples after each row. Rows that the file already has are skipped, unless they failed
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
+    /// Measures the rows again even if the file of --json has them
+    #[arg(long, requires = "json", requires = "rows")]
+    redo: bool,
+    /// Writes comparison.md and comparison.svg from the file of --json, and measures nothing
+    #[arg(long, value_name = "DIR", requires = "json", conflicts_with = "rows")]
+    render: Option<PathBuf>,
     /// The `vltava` binary; must be a release build
     #[arg(long, env = "VLTAVA_BIN", value_name = "FILE", default_value = "target/release/vltava")]
     vltava: PathBuf,
@@ -124,6 +140,11 @@ fn run(args: Args) -> Fallible<()> {
     if let Some(unknown) = args.rows.iter().find(|id| rows::ALL.iter().all(|row| row.id != id.as_str())) {
         return Err(format!("no row is named '{unknown}': see --list").into());
     }
+    if let (Some(dir), Some(path)) = (&args.render, &args.json) {
+        let results = Results::read(path)?.ok_or_else(|| format!("{} does not exist", path.display()))?;
+        return page::write(&results, dir);
+    }
+    let plan = plan(&args);
     let jars = match args.kafka {
         Some(jars) => jars,
         None => fetch_kafka()?,
@@ -135,33 +156,75 @@ fn run(args: Args) -> Fallible<()> {
         kafka_config: args.kafka_config,
         vltava_config: args.vltava_config,
     };
-    let (warm_up, seconds, repetitions) = if args.quick { (25, 3, 1) } else { (60, 5, 3) };
-    let plan = Plan {
-        warm_up: Duration::from_secs(args.warm_up.unwrap_or(warm_up)),
-        measured: Span { time: Duration::from_secs(seconds), bytes: 2_000_000_000 },
-        repetitions: args.repetitions.unwrap_or(repetitions),
-    };
-    println!("{}", versions(&site)?);
     let baseline = args.baseline.map(|vltava| Site { vltava, ..site.clone() }.without_deleted_topics());
     let site = site.without_deleted_topics();
-    if let Some(baseline) = &baseline {
-        println!("baseline: {}", first_line(Command::new(&baseline.vltava).arg("--version"))?);
-    }
-    println!("{plan}\n");
     raise_open_files()?;
     let kafka = Some(&site).filter(|_| !args.without_kafka);
     let contenders = Contenders { kafka, vltava: &site, baseline: baseline.as_ref() };
     let chosen = |row: &&Row| args.rows.is_empty() || args.rows.iter().any(|id| id == row.id);
-    let done = measure::all(&contenders, &plan, rows::ALL.iter().filter(chosen).collect());
-    println!("\n{}", report::table(&done));
-    if let Some(path) = &args.json {
-        std::fs::write(path, serde_json::to_string_pretty(&report::json(&done))?)
-            .map_err(|error| format!("{}: {error}", path.display()))?;
-    }
-    match done.iter().filter(|result| result.problem.is_some()).count() {
+    let mut results = Results::resume(args.json.as_deref(), conditions(&contenders, &plan)?)?;
+    results.conditions.iter().for_each(|(name, value)| println!("{name}: {value}"));
+    let save = |results: &Results| args.json.as_ref().map_or(Ok(()), |path| results.write(path));
+    // An unwritable file should not cost a row.
+    save(&results)?;
+    let pending: Vec<_> =
+        rows::ALL.iter().filter(chosen).filter(|row| args.redo || !results.has(row.id)).collect();
+    println!("{} row(s) to measure\n", pending.len());
+    measure::all(&contenders, &plan, &pending, |result| {
+        results.insert(result);
+        save(&results)
+    })?;
+    println!("\n{}", report::table(&results.rows));
+    match pending.iter().filter(|row| !results.has(row.id)).count() {
         0 => Ok(()),
-        failed => Err(format!("{failed} of {} rows failed: see above", done.len()).into()),
+        failed => Err(format!("{failed} of {} rows failed: see above", pending.len()).into()),
     }
+}
+
+fn plan(args: &Args) -> Plan {
+    let plan = |warm_up, seconds, bytes, repetitions| Plan {
+        warm_up: Duration::from_secs(args.warm_up.unwrap_or(warm_up)),
+        measured: Span { time: Duration::from_secs(seconds), bytes },
+        repetitions: args.repetitions.unwrap_or(repetitions),
+    };
+    match (args.smoke, args.quick) {
+        (true, _) => plan(0, 1, Span::FULL_BYTES / 20, 1),
+        (false, true) => plan(25, 3, Span::FULL_BYTES, 1),
+        (false, false) => plan(180, 5, Span::FULL_BYTES, 3),
+    }
+}
+
+/// What must stay the same within one result file. The warm-up limit may be raised for a marked row.
+fn conditions(sites: &Contenders<&Site>, plan: &Plan) -> Fallible<Conditions> {
+    let site = sites.vltava;
+    let cpus = std::fs::read_to_string("/proc/cpuinfo")?;
+    let cpu = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split(": ").nth(1));
+    let kernel = first_line(Command::new("uname").arg("-srm"))?;
+    let all = [
+        ("Versions", versions(site)?),
+        ("Binary", identify(&site.vltava)?),
+        ("Baseline", sites.baseline.map(|site| identify(&site.vltava)).transpose()?.unwrap_or_default()),
+        ("Host", format!("{}, {kernel}", cpu.unwrap_or("unknown CPU"))),
+        ("Counted loads", plan.to_string()),
+        (
+            "Kafka settings",
+            sites.kafka.map_or("not measured".to_owned(), |site| site.kafka_config.join("; ")),
+        ),
+        ("Vltava settings", site.vltava_config.join("; ")),
+        ("Clients", if cfg!(debug_assertions) { "debug build" } else { "release build" }.to_owned()),
+    ];
+    Ok(all
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect())
+}
+
+/// A binary's version and a hash, which tells builds of one version apart.
+fn identify(binary: &Path) -> Fallible<String> {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(&std::fs::read(binary).map_err(|error| format!("{}: {error}", binary.display()))?);
+    Ok(format!("{}, hash {:016x}", first_line(Command::new(binary).arg("--version"))?, hasher.finish()))
 }
 
 /// Downloads Kafka's jars into `target/kafka` with Maven, unless they are already there.

@@ -1,10 +1,13 @@
 //! Runs rows on each system in turn, on clusters that adjacent rows share.
 
+use std::time::{Duration, Instant};
+
 use crate::Fallible;
 use crate::load::{Plan, Span};
-use crate::report::{self, RowResult};
-use crate::rows::{self, Load, Row, WarmUp};
+use crate::report::{self, RowResult, Warmth};
+use crate::rows::{self, Column, Load, Row, WarmUp};
 use crate::systems::{Cluster, Site, System};
+use crate::warm_up::{self, Round};
 
 /// What is measured: as sites before a row, as clusters during it.
 pub struct Contenders<T> {
@@ -14,26 +17,34 @@ pub struct Contenders<T> {
     pub baseline: Option<T>,
 }
 
-/// Measures rows, which must be in the order of [`rows::ALL`]. A failed row does not stop the others.
-pub fn all(sites: &Contenders<&Site>, plan: &Plan, rows: Vec<&'static Row>) -> Vec<RowResult> {
-    let mut done = Vec::new();
+/// Measures rows, which must be in the order of [`rows::ALL`], and passes each result to `finished`. A failed
+/// row does not stop the others.
+pub fn all(
+    sites: &Contenders<&Site>,
+    plan: &Plan,
+    rows: &[&'static Row],
+    mut finished: impl FnMut(RowResult) -> Fallible<()>,
+) -> Fallible<()> {
     for rows in rows.chunk_by(|one, next| (one.nodes, one.settings) == (next.nodes, next.settings)) {
-        let mut clusters = start(sites, plan, rows);
-        for row in rows {
-            let samples = vec![Vec::new(); row.columns.len()];
-            let mut result = RowResult { row, samples, baseline: Vec::new(), problem: None };
-            let outcome = match &mut clusters {
-                Ok(clusters) => take(&mut result, plan, clusters).map_err(|error| error.to_string()),
-                Err(error) => Err(error.to_string()),
-            };
-            if let Err(problem) = outcome {
-                println!("{} FAILED: {problem}", row.id);
-                result.problem = Some(problem);
+        let mut running = None;
+        for (at, row) in rows.iter().enumerate() {
+            let began = Instant::now();
+            let mut result = RowResult::new(row);
+            let clusters = running.take().map_or_else(|| start(sites, plan, &rows[at..]), Ok);
+            // A failed row may leave topics or stopped nodes behind, so its clusters are not used again.
+            match clusters.and_then(|mut clusters| take(&mut result, plan, &mut clusters).map(|()| clusters))
+            {
+                Ok(clusters) => running = Some(clusters),
+                Err(problem) => {
+                    println!("{} FAILED: {problem}", row.id);
+                    result.problem = Some(problem.to_string());
+                }
             }
-            done.push(result);
+            println!("{}{} took {} s", row.id, result.mark(), began.elapsed().as_secs());
+            finished(result)?;
         }
     }
-    done
+    Ok(())
 }
 
 /// Starts and warms up a cluster of each contender, Kafka's first, for rows that can share them.
@@ -41,45 +52,164 @@ fn start<'a>(sites: &Contenders<&'a Site>, plan: &Plan, rows: &[&Row]) -> Fallib
     let Row { nodes, settings, .. } = *rows[0];
     println!("starting {nodes} node(s) of each");
     let start = |site, system| Cluster::start(site, system, nodes, settings);
-    let mut kafka = sites.kafka.map(|site| start(site, System::Kafka)).transpose()?;
+    let needs_kafka = rows.iter().flat_map(|row| row.columns).any(|column| column.system == System::Kafka);
+    let mut kafka = sites.kafka.filter(|_| needs_kafka).map(|site| start(site, System::Kafka)).transpose()?;
     let mut vltava = start(sites.vltava, System::Vltava)?;
     let mut baseline = sites.baseline.map(|site| start(site, System::Vltava)).transpose()?;
     if rows.iter().any(|row| row.warm_up != WarmUp::None) {
-        println!("warming up");
         for cluster in kafka.iter_mut().chain([&mut vltava]).chain(&mut baseline) {
-            // Only Java gets faster by it.
-            let divisor = if cluster.system() == System::Kafka { 1 } else { 10 };
-            let span = Span { time: plan.warm_up / divisor, ..plan.measured };
-            rows::warm_up(&mut Load { cluster, is_synced: false, span })?;
+            warm_cluster(cluster, plan)?;
         }
     }
     Ok(Contenders { kafka, vltava, baseline })
 }
 
-fn take(result: &mut RowResult, plan: &Plan, clusters: &mut Contenders<Cluster<'_>>) -> Fallible<()> {
-    let row = result.row;
-    for repetition in u32::from(row.warm_up != WarmUp::Load)..=plan.repetitions {
-        let run = |name: &str, cluster: &mut Cluster<'_>, is_synced, samples: &mut Vec<_>| -> Fallible<()> {
-            let mut load = Load { cluster, is_synced, span: plan.measured };
-            let figures = (row.take)(&mut load).map_err(|error| format!("{name}: {error}"))?;
-            if repetition > 0 {
-                println!("{} {name}: {}", row.id, report::line(row.figures, &figures));
-                samples.push(figures);
-            }
-            Ok(())
-        };
-        for (column, samples) in row.columns.iter().zip(&mut result.samples) {
-            let cluster = match column.system {
-                System::Kafka => clusters.kafka.as_mut(),
-                System::Vltava => Some(&mut clusters.vltava),
-            };
-            if let Some(cluster) = cluster {
-                run(column.name(), cluster, column.is_synced, samples)?;
-            }
-        }
-        if let (Some(cluster), Some(last)) = (&mut clusters.baseline, row.columns.last()) {
-            run("baseline", cluster, last.is_synced, &mut result.baseline)?;
+/// A JVM compiles a method after a number of calls, which small requests reach sooner than any other load.
+fn warm_cluster(cluster: &mut Cluster<'_>, plan: &Plan) -> Fallible<()> {
+    let system = cluster.system();
+    let time = Duration::from_secs(if system == System::Kafka { 10 } else { 2 });
+    let mut load = Load { cluster, is_synced: false, span: Span { time, ..plan.measured } };
+    let began = Instant::now();
+    while began.elapsed() < plan.warm_up {
+        let round = [run(rows::warm_up, &mut load)?];
+        println!("warming up {system:?}: JIT {:.0}%", 100.0 * warm_up::jit_share(&round));
+        if !warm_up::is_compiling(&round) {
+            break;
         }
     }
     Ok(())
+}
+
+fn run(take: fn(&mut Load<'_, '_>) -> Fallible<Vec<f64>>, load: &mut Load<'_, '_>) -> Fallible<Round> {
+    let before = load.cluster.cpu_time()?;
+    let figures = take(load)?;
+    let whole = load.cluster.cpu_time()?.since(before);
+    Ok(Round { figures, cpu: load.cluster.metered().take().unwrap_or(whole) })
+}
+
+/// The runs of a row's load for one column.
+struct Series {
+    column: Column,
+    /// The column's index in the row; `None` for the baseline.
+    index: Option<usize>,
+    rounds: Vec<Round>,
+}
+
+impl Series {
+    fn name(&self) -> &'static str {
+        self.index.map_or(report::BASELINE, |_| self.column.name())
+    }
+
+    fn cluster<'a, T>(&self, clusters: &'a mut Contenders<T>) -> Option<&'a mut T> {
+        match (self.index, self.column.system) {
+            (None, _) => clusters.baseline.as_mut(),
+            (Some(_), System::Kafka) => clusters.kafka.as_mut(),
+            (Some(_), System::Vltava) => Some(&mut clusters.vltava),
+        }
+    }
+}
+
+fn take(result: &mut RowResult, plan: &Plan, clusters: &mut Contenders<Cluster<'_>>) -> Fallible<()> {
+    let row = result.row;
+    let series = |index, column: &Column| Series { column: *column, index, rounds: Vec::new() };
+    let mut all: Vec<_> =
+        row.columns.iter().enumerate().map(|(at, column)| series(Some(at), column)).collect();
+    all.extend(row.columns.last().map(|column| series(None, column)));
+    all.retain(|series| series.cluster(clusters).is_some());
+    let counted = plan.repetitions as usize;
+    repeat(row, plan, &mut all, |series| {
+        let began = Instant::now();
+        let name = series.name();
+        let cluster = series.cluster(clusters).ok_or("the cluster does not run")?;
+        let mut load = Load { cluster, is_synced: series.column.is_synced, span: plan.measured };
+        let round = run(row.take, &mut load).map_err(|error| format!("{name}: {error}"))?;
+        let percent = 100.0 * warm_up::jit_share(std::slice::from_ref(&round));
+        println!("{} {name}: {}; JIT {percent:.0}%", row.id, report::line(row.figures, &round.figures));
+        series.rounds.push(round);
+        Ok(began.elapsed())
+    })?;
+    for series in all {
+        let rounds = warm_up::last(&series.rounds, counted);
+        let samples = series.index.map_or(&mut result.baseline, |at| &mut result.samples[at]);
+        samples.extend(rounds.iter().map(|round| round.figures.clone()));
+        if row.warm_up == WarmUp::Load {
+            result.warm_up.push(Warmth {
+                column: series.name().to_owned(),
+                uncounted_loads: series.rounds.len() - counted,
+                jit_share: warm_up::jit_share(rounds),
+                objection: warm_up::objection(row.figures, &series.rounds, counted),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Adds rounds until the last ones of each series can be counted, or the time for warming up is used.
+/// `add_round` returns how long it took.
+fn repeat(
+    row: &Row,
+    plan: &Plan,
+    all: &mut [Series],
+    mut add_round: impl FnMut(&mut Series) -> Fallible<Duration>,
+) -> Fallible<()> {
+    let limit = if row.warm_up == WarmUp::Load { plan.warm_up } else { Duration::ZERO };
+    let mut spent = Duration::ZERO;
+    // A JVM runs alone while it compiles, since the others would gain nothing from taking turns with it.
+    for series in all.iter_mut().filter(|_| !limit.is_zero()) {
+        spent += add_round(series)?;
+        while spent < limit && warm_up::is_compiling(warm_up::last(&series.rounds, 1)) {
+            spent += add_round(series)?;
+        }
+    }
+    let counted = plan.repetitions as usize;
+    let mut take_turns = |all: &mut [Series]| all.iter_mut().map(&mut add_round).sum::<Fallible<Duration>>();
+    for _ in 0..counted {
+        take_turns(all)?;
+    }
+    // The counted rounds are also the test for a trend, so a warm system needs no extra ones. All systems
+    // go on together, because a ratio needs figures from the same minute.
+    let is_cold = |series: &Series| warm_up::objection(row.figures, &series.rounds, counted).is_some();
+    while spent < limit && all.iter().any(is_cold) {
+        spent += take_turns(all)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::load::CpuTime;
+
+    /// The initials of the systems in the order of their loads, which take a second each.
+    fn order(limit: u64, compiling_rounds: usize, improving_rounds: usize) -> String {
+        let row = &rows::ALL[0];
+        let time = Duration::from_secs(1);
+        let plan =
+            Plan { warm_up: Duration::from_secs(limit), measured: Span { time, bytes: 1 }, repetitions: 3 };
+        let mut all =
+            [0, 1].map(|at| Series { column: row.columns[at], index: Some(at), rounds: Vec::new() });
+        let mut order = String::new();
+        let add_round = |series: &mut Series| {
+            order += &series.name()[..1];
+            let age = if series.column == Column::KAFKA { series.rounds.len() } else { usize::MAX };
+            let cpu = CpuTime { total: 2.0, jit: f64::from(age < compiling_rounds) };
+            series.rounds.push(Round { figures: vec![1.0 + age.min(improving_rounds) as f64; 2], cpu });
+            Ok(time)
+        };
+        repeat(row, &plan, &mut all, add_round).expect("no load fails");
+        order
+    }
+
+    #[test]
+    fn warming_up_takes_as_long_as_needed() {
+        assert_eq!(order(100, 0, 0), "KVKVKVKV");
+        assert_eq!(order(100, 2, 0), "KKKVKVKVKV");
+        assert_eq!(order(100, 0, 2), "KVKVKVKVKV");
+    }
+
+    #[test]
+    fn warming_up_ends_at_its_limit() {
+        assert_eq!(order(5, 99, 99), "KKKKKVKVKVKV");
+        assert_eq!(order(0, 99, 99), "KVKVKV");
+    }
 }

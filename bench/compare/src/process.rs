@@ -36,12 +36,21 @@ impl Process {
 
     /// User and system time of all its threads, in seconds.
     pub fn cpu_seconds(&self) -> Fallible<f64> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.0.id()))?;
-        // The name, in parentheses, may contain anything: count fields from after it.
-        let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-        let ticks =
-            |at: usize| -> Fallible<f64> { Ok(fields.get(at).ok_or("a field of stat is missing")?.parse()?) };
-        Ok((ticks(11)? + ticks(12)?) / TICKS_PER_SECOND)
+        cpu_seconds(&fs::read_to_string(format!("/proc/{}/stat", self.0.id()))?)
+    }
+
+    /// The CPU time of a JVM's compiler threads, in seconds.
+    pub fn jit_seconds(&self) -> Fallible<f64> {
+        let mut seconds = None;
+        for thread in fs::read_dir(format!("/proc/{}/task", self.0.id()))? {
+            // Other threads may exit meanwhile.
+            let Ok(stat) = fs::read_to_string(thread?.path().join("stat")) else { continue };
+            // Linux shortens names such as "C2 CompilerThread0" to 15 bytes.
+            if stat.contains(" CompilerThre)") {
+                *seconds.get_or_insert(0.0) += cpu_seconds(&stat)?;
+            }
+        }
+        Ok(seconds.ok_or("the JVM has no compiler threads: it has exited, or it is not HotSpot")?)
     }
 
     /// Resident memory, in KB (10^3 bytes).
@@ -51,6 +60,15 @@ impl Process {
         let kib: f64 = line.trim().trim_end_matches("kB").trim().parse()?;
         Ok(kib * 1.024)
     }
+}
+
+/// User and system time from the `stat` file of a process or thread.
+fn cpu_seconds(stat: &str) -> Fallible<f64> {
+    // The name, in parentheses, may contain anything: count fields from after it.
+    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+    let ticks =
+        |at: usize| -> Fallible<f64> { Ok(fields.get(at).ok_or("a field of stat is missing")?.parse()?) };
+    Ok((ticks(11)? + ticks(12)?) / TICKS_PER_SECOND)
 }
 
 impl Drop for Process {

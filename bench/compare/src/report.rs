@@ -1,8 +1,23 @@
 //! The result table: each system's figures, and the ratio of Vltava's to Kafka's.
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::rows::{Column, Figure, Row, Target};
+
+/// The name of the column of `--baseline`.
+pub const BASELINE: &str = "baseline";
+
+/// How far one column of a row was warmed up.
+#[derive(Serialize, Deserialize)]
+pub struct Warmth {
+    pub column: String,
+    pub uncounted_loads: usize,
+    /// The median share of JIT compilation in the CPU time of the counted loads.
+    pub jit_share: f64,
+    /// Why the system had not levelled off.
+    pub objection: Option<String>,
+}
 
 /// A row with its samples.
 pub struct RowResult {
@@ -13,17 +28,49 @@ pub struct RowResult {
     pub baseline: Vec<Vec<f64>>,
     /// The error that ended the row early.
     pub problem: Option<String>,
+    /// Empty for rows that are not warmed up with their own load.
+    pub warm_up: Vec<Warmth>,
+}
+
+impl RowResult {
+    pub fn new(row: &'static Row) -> Self {
+        let samples = vec![Vec::new(); row.columns.len()];
+        Self { row, samples, baseline: Vec::new(), problem: None, warm_up: Vec::new() }
+    }
+
+    pub fn is_warm(&self) -> bool {
+        self.warm_up.iter().all(|warmth| warmth.objection.is_none())
+    }
+
+    /// The reference to [`warm_up_notes`] that follows the row's name.
+    pub fn mark(&self) -> &'static str {
+        if self.is_warm() { "" } else { " †" }
+    }
+}
+
+/// The lines of a footnote on the systems that never levelled off.
+pub fn warm_up_notes(done: &[RowResult]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for result in done {
+        for Warmth { column, objection, .. } in &result.warm_up {
+            lines.extend(objection.iter().map(|why| format!("- `{}`, {column}: {why}.", result.row.id)));
+        }
+    }
+    if !lines.is_empty() {
+        lines.insert(0, "\n† A system did not level off, so its figures may understate it:".to_owned());
+    }
+    lines
 }
 
 /// The median (the upper one of two), minimum and maximum; `None` without samples.
-fn spread(samples: impl Iterator<Item = f64>) -> Option<(f64, f64, f64)> {
+pub fn spread(samples: impl Iterator<Item = f64>) -> Option<(f64, f64, f64)> {
     let mut sorted: Vec<f64> = samples.filter(|sample| !sample.is_nan()).collect();
     sorted.sort_by(f64::total_cmp);
     Some((*sorted.get(sorted.len() / 2)?, *sorted.first()?, *sorted.last()?))
 }
 
 /// Three significant digits, or all digits before the point.
-fn short(value: f64) -> String {
+pub fn short(value: f64) -> String {
     match value.abs() {
         large if large >= 100.0 => format!("{value:.0}"),
         middle if middle >= 10.0 => format!("{value:.1}"),
@@ -32,7 +79,7 @@ fn short(value: f64) -> String {
     }
 }
 
-fn with_spread(samples: impl Iterator<Item = f64>) -> String {
+pub fn with_spread(samples: impl Iterator<Item = f64>) -> String {
     match spread(samples) {
         None => "–".to_owned(),
         Some((median, least, most)) if least == most => short(median),
@@ -49,7 +96,7 @@ pub fn line(figures: &[Figure], values: &[f64]) -> String {
 }
 
 /// One figure's ratio of Vltava to Kafka in each repetition; empty if only one system was measured.
-fn ratios(result: &RowResult, at: usize) -> Vec<f64> {
+pub fn ratios(result: &RowResult, at: usize) -> Vec<f64> {
     let [first, .., last] = result.samples.as_slice() else { return Vec::new() };
     divide(last, first, at)
 }
@@ -114,6 +161,7 @@ pub fn table(done: &[RowResult]) -> String {
         for (at, figure) in result.row.figures.iter().enumerate() {
             let (wanted, verdict) = judge(result, at);
             let verdict = verdict.map_or("", |is_met| if is_met { ": met" } else { ": **missed**" });
+            let verdict = if verdict.is_empty() { String::new() } else { [verdict, result.mark()].concat() };
             let mut ratio = with_spread(ratios(result, at).into_iter());
             if matches!(figure.target, Target::RatiosAtMost { .. }) {
                 ratio += &format!(", by synced {}", with_spread(ratios_to_synced(result, at).into_iter()));
@@ -128,8 +176,8 @@ pub fn table(done: &[RowResult]) -> String {
             };
             lines.push(format!(
                 "| {} | {} | {} | {ratio} | {wanted}{verdict} |{baseline}",
-                if at == 0 { result.row.id } else { "" },
-                [figure.what, figure.unit].join(", ").trim_end_matches(", "),
+                if at == 0 { [result.row.id, result.mark()].concat() } else { String::new() },
+                figure.label(),
                 Column::ALL.map(|column| of(column, at)).join(" | "),
             ));
         }
@@ -141,6 +189,7 @@ pub fn table(done: &[RowResult]) -> String {
             ));
         }
     }
+    lines.extend(warm_up_notes(done));
     lines.join("\n")
 }
 
@@ -149,24 +198,32 @@ pub fn json(done: &[RowResult]) -> Value {
         let figures = result.row.figures.iter().enumerate().map(|(at, figure)| {
             let columns = result.row.columns.iter().zip(&result.samples);
             let samples: serde_json::Map<_, _> = columns
-                .map(|(column, samples)| (column.name().to_owned(), samples.iter().map(|sample| sample[at]).collect()))
+                .map(|(column, samples)| (column.name(), samples))
+                .chain([(BASELINE, &result.baseline)])
+                .map(|(name, samples)| (name.to_owned(), samples.iter().map(|sample| sample[at]).collect()))
                 .collect();
             let (wanted, is_met) = judge(result, at);
             json!({ "what": figure.what, "unit": figure.unit, "samples": samples, "ratios": ratios(result, at), "ratios_to_synced": ratios_to_synced(result, at), "ratios_to_baseline": ratios_to_baseline(result, at), "wanted": wanted, "met": is_met })
         });
-        json!({ "id": result.row.id, "about": result.row.about, "figures": figures.collect::<Vec<_>>(), "problem": result.problem })
+        json!({ "id": result.row.id, "about": result.row.about, "figures": figures.collect::<Vec<_>>(), "warm_up": result.warm_up, "problem": result.problem })
     });
     Value::Array(rows.collect())
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
     use crate::rows;
 
-    fn result(id: &str, samples: Vec<Vec<Vec<f64>>>) -> RowResult {
+    pub fn cold(result: RowResult) -> RowResult {
+        let objection = Some("busy".to_owned());
+        let warmth = Warmth { column: "Kafka".to_owned(), uncounted_loads: 9, jit_share: 0.3, objection };
+        RowResult { warm_up: vec![warmth], ..result }
+    }
+
+    pub fn result(id: &str, samples: Vec<Vec<Vec<f64>>>) -> RowResult {
         let row = rows::ALL.iter().find(|row| row.id == id).expect("there is such a row");
-        RowResult { row, samples, baseline: Vec::new(), problem: None }
+        RowResult { samples, ..RowResult::new(row) }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -13,6 +14,7 @@ use vltava_kafka::messages::metadata_request::MetadataRequest;
 
 use crate::Fallible;
 use crate::connection::Connection;
+use crate::load::CpuTime;
 use crate::process::Process;
 
 /// How long a cluster may take to start.
@@ -29,6 +31,8 @@ const JVM_OPTIONS: &[&str] = &[
     "-XX:+ExplicitGCInvokesConcurrent",
     "-Djava.awt.headless=true",
     "-Dlog4j2.level=INFO",
+    // Not in the scripts. The CPU time of a compiler thread that has exited could not be read.
+    "-XX:-UseDynamicNumberOfCompilerThreads",
 ];
 
 const HOST: &str = "127.0.0.1";
@@ -83,6 +87,7 @@ pub struct Cluster<'a> {
     /// Declared before the directory, so that the nodes are killed before their files are removed.
     nodes: Vec<Node>,
     dir: tempfile::TempDir,
+    metered: Mutex<Option<CpuTime>>,
 }
 
 struct Node {
@@ -109,7 +114,8 @@ impl<'a> Cluster<'a> {
             Node { id, address: address(0), secured, grpc, process: None, is_paused: false }
         };
         create_certificates(site, dir.path())?;
-        let mut cluster = Self { site, system, dir, nodes: (1..=count).map(node).collect() };
+        let mut cluster =
+            Self { site, system, dir, nodes: (1..=count).map(node).collect(), metered: Mutex::default() };
         for id in 1..=count {
             let more = match system {
                 System::Kafka => &site.kafka_config,
@@ -246,9 +252,21 @@ impl<'a> Cluster<'a> {
         self.nodes.iter().find(|node| node.address == address).map(|node| node.id)
     }
 
-    /// CPU time of all nodes so far, in seconds.
-    pub fn cpu_seconds(&self) -> Fallible<f64> {
-        self.nodes.iter().filter_map(|node| node.process.as_ref()).map(Process::cpu_seconds).sum()
+    /// CPU time of all nodes so far.
+    pub fn cpu_time(&self) -> Fallible<CpuTime> {
+        let mut time = CpuTime::default();
+        for process in self.nodes.iter().filter_map(|node| node.process.as_ref()) {
+            time.total += process.cpu_seconds()?;
+            if self.system == System::Kafka {
+                time.jit += process.jit_seconds()?;
+            }
+        }
+        Ok(time)
+    }
+
+    /// The CPU time of the current load's measured phases, without creating and filling its topics.
+    pub fn metered(&self) -> MutexGuard<'_, Option<CpuTime>> {
+        self.metered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Resident memory of all nodes, in KB.

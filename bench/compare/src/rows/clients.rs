@@ -201,6 +201,7 @@ pub fn steady(
     producer.flush(TIMEOUT)?;
     deliveries.latencies.lock().unwrap_or_else(PoisonError::into_inner).reset();
     let mut late_wakeups = bare::latencies()?;
+    let meter = Meter::start(load.cluster)?;
     let began = Instant::now();
     for elapsed in
         (0..).map(|at| Duration::from_secs(1) * at / rate).take_while(|elapsed| should_continue(*elapsed))
@@ -212,6 +213,7 @@ pub fn steady(
         producer.send(record).map_err(|(error, _)| error)?;
     }
     producer.flush(TIMEOUT)?;
+    meter.stop()?;
     let failed = deliveries.failed.load(Ordering::Relaxed);
     if failed > 0 {
         return Err(format!("{failed} records were not delivered").into());

@@ -9,6 +9,7 @@ use vltava_kafka::messages::produce_request::ProduceRequest;
 use super::{Load, bare, clients};
 use crate::Fallible;
 use crate::connection::Connection;
+use crate::load::Meter;
 use crate::topics::Topic;
 
 /// The p99.9 that is wanted where the disk is faster, in milliseconds.
@@ -20,6 +21,7 @@ pub fn one_in_flight(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let request = bare::request(&topic.name, 0, -1, 1, false)?;
     let mut connection = Connection::open(&topic.leaders[0])?;
     let mut histogram = bare::latencies()?;
+    let meter = Meter::start(load.cluster)?;
     let until = Instant::now() + load.span.time;
     while Instant::now() < until {
         let began = Instant::now();
@@ -27,6 +29,7 @@ pub fn one_in_flight(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
         connection.response::<ProduceRequest, _>(bare::VERSION, |response| bare::check(&response))?;
         histogram.saturating_record(began.elapsed().as_micros() as u64);
     }
+    meter.stop()?;
     bare::expect(&topic, histogram.len())?;
     topic.delete(load.cluster)?;
     let sync = disk_syncs(load, load.span.time / 10)?.map_or(f64::NAN, |syncs| millis(&syncs, 0.5));

@@ -41,7 +41,7 @@ pub struct Column {
 }
 
 impl Column {
-    const KAFKA: Self = Self { system: System::Kafka, is_synced: false };
+    pub const KAFKA: Self = Self { system: System::Kafka, is_synced: false };
     /// Kafka that syncs each record before it acknowledges it.
     pub const KAFKA_SYNCED: Self = Self { system: System::Kafka, is_synced: true };
     const VLTAVA: Self = Self { system: System::Vltava, is_synced: true };
@@ -84,6 +84,18 @@ pub struct Figure {
     pub target: Target,
 }
 
+impl Figure {
+    /// Whether it is a throughput.
+    pub fn is_rate(&self) -> bool {
+        self.unit.ends_with("/s")
+    }
+
+    /// Its name and unit.
+    pub fn label(&self) -> String {
+        [self.what, self.unit].join(", ").trim_end_matches(", ").to_owned()
+    }
+}
+
 const fn figure(what: &'static str, unit: &'static str, target: Target) -> Figure {
     Figure { what, unit, target }
 }
@@ -101,9 +113,9 @@ pub struct Load<'a, 'b> {
 pub enum WarmUp {
     /// Nothing: the row measures nodes that have just started.
     None,
-    /// Small requests to the cluster.
+    /// Small requests to the cluster. For rows that timers decide, rather than the speed of code.
     Cluster,
-    /// Small requests, then one uncounted run of the row's load.
+    /// Small requests, then the row's own load until the system levels off.
     Load,
 }
 
@@ -188,8 +200,8 @@ pub const ALL: &[Row] = &[
         nodes: 1,
         columns: UNSYNCED,
         figures: &[
-            figure("rate", "requests/s", Target::RatioAtLeast(2.0)),
-            figure("brokers' CPU", "CPU-s/million", Target::Unset),
+            figure("rate", "requests/s", Target::RatioAtLeast(1.5)),
+            figure("brokers' CPU", "CPU-s/million", Target::RatioAtMost(0.5)),
         ],
         settings: &[],
         warm_up: WarmUp::Load,
@@ -322,7 +334,7 @@ pub const ALL: &[Row] = &[
     },
     Row {
         id: "share-8",
-        about: "the same with 8 members",
+        about: "as share, with 8 members",
         nodes: 1,
         columns: AS_RELEASED,
         figures: SHARE_RATE_FIGURES,
@@ -332,7 +344,7 @@ pub const ALL: &[Row] = &[
     },
     Row {
         id: "share-latency",
-        about: "1,000 records/s from a producer with linger.ms=0 to these 8 members",
+        about: "1,000 records/s from a producer with linger.ms=0 to a share group of 8 members",
         nodes: 1,
         columns: SYNCED_OR_NOT,
         figures: &[figure("p50", "ms", Target::Unset), figure("p99", "ms", Target::RatioAtMost(0.5))],
@@ -420,7 +432,7 @@ pub const ALL: &[Row] = &[
         nodes: 3,
         columns: SYNCED_TOO,
         figures: &[
-            figure("p50", "ms", Target::RatioAtMost(1.2)),
+            figure("p50", "ms", Target::RatioAtMost(1.1)),
             figure("p99", "ms", Target::RatioAtMost(1.5)),
             figure("the disk's median sync", "ms", Target::Unset),
         ],
@@ -434,7 +446,7 @@ pub const ALL: &[Row] = &[
         nodes: 3,
         columns: SYNCED_OR_NOT,
         figures: &[
-            figure("p50", "ms", Target::Unset),
+            figure("p50", "ms", Target::RatioAtMost(1.1)),
             figure("p99", "ms", Target::RatioAtMost(1.0)),
             figure("p99.9", "ms", Target::Unset),
             figure("the disk's slowest sync", "ms", Target::Unset),
@@ -506,7 +518,7 @@ pub const ALL: &[Row] = &[
     },
     Row {
         id: "rebalance-grpc",
-        about: "the same with Vltava's own client and protocol",
+        about: "as rebalance, with Vltava's own client and protocol",
         nodes: 3,
         columns: VLTAVA_ALONE,
         figures: &[figure("joins", "s", Target::AtMost(0.2)), figure("leaves", "s", Target::AtMost(0.2))],
@@ -538,6 +550,6 @@ pub const ALL: &[Row] = &[
 ];
 
 /// The load that warms a cluster up.
-pub fn warm_up(load: &mut Load<'_, '_>) -> Fallible<()> {
-    bare::single_records(load).map(drop)
+pub fn warm_up(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
+    bare::single_records(load)
 }
