@@ -18,6 +18,11 @@ pub struct Span {
 impl Span {
     /// The byte limit of a real measurement, as opposed to a smoke test.
     pub const FULL_BYTES: u64 = 2_000_000_000;
+
+    /// Reduces a number of partitions for a smoke test.
+    pub const fn scale(self, full: usize) -> usize {
+        (full as u64 * self.bytes / Self::FULL_BYTES) as usize
+    }
 }
 
 impl fmt::Display for Span {

@@ -269,6 +269,10 @@ impl<'a> Cluster<'a> {
         self.metered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub fn resident_mb_per_node(&self) -> Fallible<f64> {
+        Ok(self.resident_kb()? / 1e3 / self.count() as f64)
+    }
+
     /// Resident memory of all nodes, in KB.
     pub fn resident_kb(&self) -> Fallible<f64> {
         self.nodes.iter().filter_map(|node| node.process.as_ref()).map(Process::resident_kb).sum()

@@ -1,6 +1,6 @@
 //! Topics that are created for one load, counted, and deleted afterwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,10 @@ use crate::connection::Connection;
 use crate::systems::{Cluster, System, replicas};
 
 /// How long a new topic may take until it serves.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+/// From this size, brokers are still busy deleting a topic after it has left the metadata.
+const MANY_PARTITIONS: usize = 500;
 
 /// The ListOffsets timestamp that asks for the end offset.
 const LATEST: i64 = -1;
@@ -42,9 +45,29 @@ impl Topic {
     /// Creates a topic, replicated as far as the cluster allows, and waits until all partitions serve. The
     /// name gets a unique suffix, since a failed load may have left its topic behind.
     pub fn create(cluster: &Cluster, name: &str, partitions: usize, is_synced: bool) -> Fallible<Self> {
+        Self::create_on(cluster.count(), cluster, name, partitions, is_synced)
+    }
+
+    /// Like `create`, with one replica.
+    pub fn create_unreplicated(
+        cluster: &Cluster,
+        name: &str,
+        partitions: usize,
+        is_synced: bool,
+    ) -> Fallible<Self> {
+        Self::create_on(1, cluster, name, partitions, is_synced)
+    }
+
+    fn create_on(
+        nodes: usize,
+        cluster: &Cluster,
+        name: &str,
+        partitions: usize,
+        is_synced: bool,
+    ) -> Fallible<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name: &str = &format!("{name}-{}", COUNT.fetch_add(1, Ordering::Relaxed));
-        let (factor, in_sync) = replicas(cluster.count());
+        let (factor, in_sync) = replicas(nodes);
         let config =
             |name: &str, value: String| CreatableTopicConfig { name: name.to_owned(), value: Some(value) };
         let topic = CreatableTopic {
@@ -64,18 +87,24 @@ impl Topic {
                 format!("creating {name}: error {} {:?}", refused.error_code, refused.error_message).into()
             );
         }
+        Self::wait_for(cluster, name, partitions)
+    }
+
+    /// Waits until a topic exists and all its partitions serve.
+    pub fn wait_for(cluster: &Cluster, name: &str, partitions: usize) -> Fallible<Self> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             // Metadata may name a leader before it serves.
             match Self::find(cluster, name, partitions).and_then(|topic| topic.records().map(|_| topic)) {
                 Ok(topic) => return Ok(topic),
                 Err(error) if Instant::now() > deadline => return Err(error),
-                Err(_) => std::thread::sleep(Duration::from_millis(10)),
+                Err(_) => std::thread::sleep(Duration::from_millis(10 + partitions as u64 / 4)),
             }
         }
     }
 
-    fn find(cluster: &Cluster, name: &str, partitions: usize) -> Fallible<Self> {
+    /// Looks up the current leaders.
+    pub fn find(cluster: &Cluster, name: &str, partitions: usize) -> Fallible<Self> {
         let response = describe(&mut Connection::open(cluster.address())?, name)?;
         let address = |leader: i32| {
             let broker = response.brokers.iter().find(|broker| broker.node_id == leader)?;
@@ -94,25 +123,34 @@ impl Topic {
 
     /// The sum of all end offsets.
     pub fn records(&self) -> Fallible<u64> {
-        let ends = (0..self.leaders.len()).map(|partition| self.end(partition));
-        ends.sum()
+        let of_leader = |leader: &String| {
+            let led = (0..self.leaders.len()).filter(|partition| self.leaders[*partition] == *leader);
+            self.sum_of_ends(leader, &led.collect::<Vec<_>>())
+        };
+        self.leaders.iter().collect::<BTreeSet<_>>().into_iter().map(of_leader).sum()
     }
 
     /// A partition's end offset.
     pub fn end(&self, partition: usize) -> Fallible<u64> {
-        let asked = ListOffsetsPartition {
-            partition_index: partition as i32,
+        self.sum_of_ends(&self.leaders[partition], &[partition])
+    }
+
+    fn sum_of_ends(&self, leader: &str, partitions: &[usize]) -> Fallible<u64> {
+        let asked = partitions.iter().map(|partition| ListOffsetsPartition {
+            partition_index: *partition as i32,
             timestamp: LATEST,
             ..ListOffsetsPartition::default()
-        };
-        let topic = ListOffsetsTopic { name: self.name.clone(), partitions: vec![asked] };
+        });
+        let topic = ListOffsetsTopic { name: self.name.clone(), partitions: asked.collect() };
         let request =
             ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..ListOffsetsRequest::default() };
-        let response = Connection::open(&self.leaders[partition])?.call(5, &request)?;
-        match response.topics.iter().flat_map(|topic| &topic.partitions).next() {
+        let response = Connection::open(leader)?.call(5, &request)?;
+        let mut ends = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let next_end = |_| match ends.next() {
             Some(end) if end.error_code == 0 => Ok(u64::try_from(end.offset)?),
-            other => Err(format!("no end of partition {partition} of {}: {other:?}", self.name).into()),
-        }
+            other => Err(format!("a partition of {} has no end offset: {other:?}", self.name).into()),
+        };
+        partitions.iter().map(next_end).sum()
     }
 
     /// Deletes the topic and waits until its pages are written or dropped, so that the next load has the disk
@@ -136,9 +174,25 @@ impl Topic {
             // It deletes the files a second later.
             std::thread::sleep(Duration::from_millis(1200));
         }
+        if self.leaders.len() >= MANY_PARTITIONS {
+            wait_until_quiet(cluster)?;
+        }
         rustix::fs::sync();
         Ok(())
     }
+}
+
+/// Waits up to half a minute for a second in which the brokers use less than a fifth of a core.
+fn wait_until_quiet(cluster: &Cluster) -> Fallible<()> {
+    for _ in 0..30 {
+        let before = cluster.cpu_time()?;
+        std::thread::sleep(Duration::from_secs(1));
+        if cluster.cpu_time()?.since(before).total < 0.2 {
+            return Ok(());
+        }
+    }
+    println!("warning: {:?} is still busy after deleting a topic", cluster.system());
+    Ok(())
 }
 
 /// Sets a config of a topic.

@@ -1,38 +1,28 @@
 //! The effect of compaction on producers: latencies of a steady load on one topic, before and while another
 //! topic is compacted.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use vltava_kafka::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 
-use super::{Load, bare, clients};
+use super::{Load, background, bare};
 use crate::Fallible;
 use crate::connection::Connection;
 use crate::load::{RequestBudget, Span};
 use crate::topics::{Topic, configure};
 
-/// Records per second of the steady load.
-const RATE: u32 = 1_000;
-/// How long the load runs before the compaction.
-const BEFORE: Duration = Duration::from_secs(20);
 /// Every batch has one record for each key.
 const KEYS: usize = 900;
-/// Three segments of 1 GiB and the start of an active one, which is not compacted.
-const FILLED: Span = Span { time: Duration::from_secs(300), bytes: 3_300_000_000 };
-/// A size in bytes above what remains after compaction, and below one segment.
-const COMPACTED: i64 = 500_000_000;
-/// The timeout for the compaction.
-const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Creates a topic of which compaction removes nearly all records.
-fn fill(load: &Load<'_, '_>) -> Fallible<Topic> {
+fn fill(load: &Load<'_, '_>, segment_bytes: u64) -> Fallible<Topic> {
     let topic = Topic::create(load.cluster, "rewritten", 1, false)?;
+    configure(load.cluster, &topic.name, "segment.bytes", &segment_bytes.to_string())?;
     let request = bare::request(&topic.name, 0, 1, KEYS, true)?;
-    let budget = RequestBudget::new(FILLED, KEYS * bare::RECORD);
-    bare::pump(&topic.leaders[0], &request, &budget)?;
-    bare::expect(&topic, FILLED.bytes / (KEYS * bare::RECORD) as u64 * KEYS as u64)?;
-    // Keeps writeback out of the measurement.
-    rustix::fs::sync();
+    // Four segments and the start of an active one, which is not compacted.
+    let filled = Span { time: Duration::from_secs(300), bytes: segment_bytes * 41 / 10 };
+    bare::pump(&topic.leaders[0], &request, &RequestBudget::new(filled, KEYS * bare::RECORD))?;
+    bare::expect(&topic, filled.bytes / (KEYS * bare::RECORD) as u64 * KEYS as u64)?;
     Ok(topic)
 }
 
@@ -49,36 +39,12 @@ fn size(topic: &Topic) -> Fallible<i64> {
     }
 }
 
-/// Waits until the topic is compacted. Returns the time taken in seconds.
-fn wait_compacted(topic: &Topic) -> Fallible<f64> {
-    let began = Instant::now();
-    loop {
-        let found = size(topic);
-        if found.as_ref().is_ok_and(|bytes| *bytes < COMPACTED) {
-            return Ok(began.elapsed().as_secs_f64());
-        }
-        if began.elapsed() > TIMEOUT {
-            return Err(format!("not compacted after {TIMEOUT:?}: {found:?}").into());
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
-/// The ratio of the p99 during a compaction to the p99 before it, both in ms, and the compaction's duration.
 pub fn beside(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
-    let old = fill(load)?;
-    let p99 = |should_continue: &dyn Fn(Duration) -> bool| -> Fallible<f64> {
-        Ok(bare::quantiles(&clients::steady(load, RATE, 1, should_continue)?.latencies)[1])
-    };
-    let before = p99(&|elapsed| elapsed < BEFORE)?;
-    configure(load.cluster, &old.name, "cleanup.policy", "compact")?;
-    let (during, took) = std::thread::scope(|scope| {
-        let compacting = scope.spawn(|| wait_compacted(&old));
-        let during = p99(&|_| !compacting.is_finished());
-        (during, compacting.join().expect("the thread does not panic"))
-    });
-    let during = during?;
-    let took = took?;
+    // Much smaller segments would hold too few batches to shrink.
+    let segment_bytes = (load.span.bytes / 16).max(20_000_000);
+    let old = fill(load, segment_bytes)?;
+    let start = || configure(load.cluster, &old.name, "cleanup.policy", "compact");
+    let figures = background::beside(load, start, || Ok(size(&old)? < segment_bytes as i64))?;
     old.delete(load.cluster)?;
-    Ok(vec![during / before, before, during, took])
+    Ok(figures)
 }

@@ -7,21 +7,28 @@
 //! | `backlog` | old records, read from the page cache and from the disk |
 //! | `tail` | many consumers that wait at the end of the log |
 //! | `latency` | single records, beside the disk's own syncs |
-//! | `compaction` | a steady load while another topic is compacted |
+//! | `background`, `compaction`, `moves` | a steady load while another topic is compacted or moved |
+//! | `mix`, `events` | many partitions, compression and three consumer groups at once |
+//! | `grpc` | the gRPC listener, relative to the Kafka listener |
 //! | `groups`, `loading`, `rebalance` | commits, coordinators, members |
 //! | `share`, `members` | share groups, with Kafka's Java client |
 //! | `tls` | librdkafka's throughput with and without TLS |
 //! | `transactions` | the latency of transactions, and the throughput of a transactional producer |
 
+mod background;
 mod backlog;
 mod bare;
 mod clients;
 mod compaction;
+mod events;
 mod fetches;
 mod groups;
+mod grpc;
 mod latency;
 mod loading;
 mod members;
+mod mix;
+mod moves;
 mod rebalance;
 mod share;
 mod tail;
@@ -164,6 +171,29 @@ const SHARE_RATE_FIGURES: &[Figure] = &[
 const SHARE_WORK_FIGURES: &[Figure] = &[
     figure("share of the ideal rate with batches of 1", "", Target::AtLeast(0.9)),
     figure("with batches of 500", "", Target::AtLeast(0.9)),
+];
+
+const BACKGROUND_FIGURES: &[Figure] = &[
+    figure("p99 relative to idle", "", Target::AtMost(2.0)),
+    figure("p99 when idle", "ms", Target::Unset),
+    figure("p99", "ms", Target::Unset),
+    figure("duration", "s", Target::Unset),
+];
+
+const MIX_FIGURES: &[Figure] = &[
+    figure("brokers' CPU", "CPU-s/GB", Target::RatioAtMost(0.5)),
+    figure("end-to-end p50", "ms", Target::Unset),
+    figure("end-to-end p99", "ms", Target::RatioAtMost(0.5)),
+    figure("memory per broker", "MB", Target::RatioAtMost(0.25)),
+    figure("time to catch up", "s", Target::Unset),
+];
+
+const GRPC_FIGURES: &[Figure] = &[
+    figure("rate relative to the Kafka listener", "", Target::AtLeast(0.9)),
+    figure("rate", "MB/s", Target::Unset),
+    figure("rate of the Kafka listener", "MB/s", Target::Unset),
+    figure("broker's CPU", "CPU-s/GB", Target::Unset),
+    figure("broker's CPU with the Kafka listener", "CPU-s/GB", Target::Unset),
 ];
 
 /// All rows. Those that can share a cluster are adjacent.
@@ -323,6 +353,26 @@ pub const ALL: &[Row] = &[
         take: tls::fetch,
     },
     Row {
+        id: "grpc-produce",
+        about: "1 replica, acks=1, records of 1 KiB from the Rust client over gRPC, and from librdkafka",
+        nodes: 1,
+        columns: &[Column::VLTAVA_UNSYNCED],
+        figures: GRPC_FIGURES,
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: grpc::produce,
+    },
+    Row {
+        id: "grpc-consume",
+        about: "1 GB from the page cache to the Rust client over gRPC, and to librdkafka",
+        nodes: 1,
+        columns: &[Column::VLTAVA_UNSYNCED],
+        figures: GRPC_FIGURES,
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: grpc::consume,
+    },
+    Row {
         id: "share",
         about: "1 node, a share group with one member in Java accepts a backlog of records of 100 bytes in 4 partitions",
         nodes: 1,
@@ -399,18 +449,13 @@ pub const ALL: &[Row] = &[
     },
     Row {
         id: "compaction",
-        about: "1 replica, acks=all, 1,000 records/s by librdkafka while 3 GB of another topic are compacted",
+        about: "1 replica, acks=all, 1,000 records/s by librdkafka while 500 MB of another topic are compacted",
         nodes: 1,
         columns: AS_RELEASED,
-        figures: &[
-            figure("p99 by that before", "", Target::AtMost(1.5)),
-            figure("p99 before", "ms", Target::Unset),
-            figure("p99", "ms", Target::Unset),
-            figure("compaction", "s", Target::Unset),
-        ],
+        figures: BACKGROUND_FIGURES,
         // By default both wait up to 15 s before they start compacting.
         settings: &["log.cleaner.backoff.ms=100"],
-        warm_up: WarmUp::Cluster,
+        warm_up: WarmUp::Load,
         take: compaction::beside,
     },
     Row {
@@ -492,6 +537,36 @@ pub const ALL: &[Row] = &[
         settings: &[],
         warm_up: WarmUp::Load,
         take: groups::commits,
+    },
+    Row {
+        id: "moves",
+        about: "3 replicas, acks=all, 1,000 records/s while 1 GB of another topic moves between the brokers",
+        nodes: 3,
+        columns: AS_RELEASED,
+        figures: BACKGROUND_FIGURES,
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: moves::beside,
+    },
+    Row {
+        id: "mix",
+        about: "3 replicas, 1,000 partitions, 5,000 lz4 records/s of 512 bytes, 3 groups of which 1 catches up",
+        nodes: 3,
+        columns: AS_RELEASED,
+        figures: MIX_FIGURES,
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: mix::plain,
+    },
+    Row {
+        id: "mix-tls",
+        about: "the same with TLS between clients and brokers",
+        nodes: 3,
+        columns: AS_RELEASED,
+        figures: MIX_FIGURES,
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: mix::secured,
     },
     Row {
         id: "rebalance",

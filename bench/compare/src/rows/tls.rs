@@ -16,7 +16,7 @@ const PARTITIONS: usize = 6;
 const BACKLOG: Span = Span { time: Duration::from_secs(60), bytes: 1_000_000_000 };
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn secured(cluster: &Cluster<'_>) -> Fallible<ClientConfig> {
+pub fn secured(cluster: &Cluster<'_>) -> Fallible<ClientConfig> {
     let authority = cluster.authority();
     let authority = authority.to_str().ok_or("librdkafka takes no path that is not UTF-8")?;
     let mut config = clients::config(&cluster.secured_bootstrap());
@@ -52,7 +52,7 @@ pub fn fetch(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
 
 /// Reads all partitions from start to end; fails unless every record arrives. Returns the cost and the bytes
 /// read.
-fn read(cluster: &Cluster<'_>, topic: &Topic, mut config: ClientConfig) -> Fallible<(Cost, u64)> {
+pub fn read(cluster: &Cluster<'_>, topic: &Topic, mut config: ClientConfig) -> Fallible<(Cost, u64)> {
     let consumer: BaseConsumer =
         config.set("group.id", "none").set("enable.auto.commit", "false").create()?;
     let mut from = TopicPartitionList::new();
