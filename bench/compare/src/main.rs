@@ -3,6 +3,8 @@
 //! | module | contents |
 //! |---|---|
 //! | `systems`, `process` | clusters of either system, configured alike |
+//! | `source`, `delay` | the Kafka node that is mirrored, MirrorMaker, and a slow link |
+//! | `jars` | downloads with Maven |
 //! | `connection`, `topics` | a minimal Kafka client |
 //! | `load` | the limits of a load, and what it costs the brokers |
 //! | `rows` | the benchmarks |
@@ -12,6 +14,8 @@
 //! | `results`, `page` | the result file, and the tables and chart that are made from it |
 
 mod connection;
+mod delay;
+mod jars;
 mod load;
 mod measure;
 mod page;
@@ -19,6 +23,7 @@ mod process;
 mod report;
 mod results;
 mod rows;
+mod source;
 mod systems;
 mod topics;
 mod warm_up;
@@ -53,6 +58,9 @@ Settings are those that the systems are released with, but for files of deleted 
 Kafka keeps for 1 s here and not for a minute, and what a row is about, such as where commits are
 kept. \"Synced\" means that a record is on the disk of each replica that acknowledges it
 (flush.messages=1, Vltava's default), \"unsynced\" that it is in the page cache (Kafka's default).
+
+The mirror rows copy from one Kafka node into three Vltava replicas, with Vltava's own mirroring and
+with MirrorMaker 2, which is tuned: 4 tasks, batches of 256 KiB, and group offsets every 5 s.
 
 Needs a JDK of Java 17, Maven, a C++ compiler, Perl, 8 GB of memory, 10 GB of disk, and a machine that
 does nothing else.
@@ -147,7 +155,7 @@ fn run(args: Args) -> Fallible<()> {
     let plan = plan(&args);
     let jars = match args.kafka {
         Some(jars) => jars,
-        None => fetch_kafka()?,
+        None => jars::kafka()?,
     };
     let site = Site {
         vltava: args.vltava,
@@ -225,33 +233,6 @@ fn identify(binary: &Path) -> Fallible<String> {
     let mut hasher = DefaultHasher::new();
     hasher.write(&std::fs::read(binary).map_err(|error| format!("{}: {error}", binary.display()))?);
     Ok(format!("{}, hash {:016x}", first_line(Command::new(binary).arg("--version"))?, hasher.finish()))
-}
-
-/// Downloads Kafka's jars into `target/kafka` with Maven, unless they are already there.
-fn fetch_kafka() -> Fallible<PathBuf> {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let jars = here.join("target/kafka");
-    let complete = here.join("target/kafka/complete");
-    if !complete.exists() {
-        println!("Downloading Apache Kafka with Maven");
-        let status = Command::new("mvn")
-            .args(["--quiet", "--batch-mode", "--file"])
-            .arg(here.join("pom.xml"))
-            .args([
-                "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies",
-                "-DincludeScope=runtime",
-            ])
-            .arg(format!("-DoutputDirectory={}", jars.display()))
-            .status()
-            .map_err(|error| {
-                format!("mvn does not run: {error}; --kafka names a folder with Kafka's jars")
-            })?;
-        if !status.success() {
-            return Err("Maven failed to download Kafka: see above".into());
-        }
-        std::fs::write(complete, "")?;
-    }
-    Ok(jars)
 }
 
 /// Some rows have more connections than the usual soft limit allows.

@@ -55,7 +55,9 @@ fn start<'a>(sites: &Contenders<&'a Site>, plan: &Plan, rows: &[&Row]) -> Fallib
     let needs_kafka = rows.iter().flat_map(|row| row.columns).any(|column| column.system == System::Kafka);
     let mut kafka = sites.kafka.filter(|_| needs_kafka).map(|site| start(site, System::Kafka)).transpose()?;
     let mut vltava = start(sites.vltava, System::Vltava)?;
-    let mut baseline = sites.baseline.map(|site| start(site, System::Vltava)).transpose()?;
+    // Releases without mirroring refuse its settings.
+    let baseline = sites.baseline.filter(|_| settings != rows::MIRROR_SETTINGS);
+    let mut baseline = baseline.map(|site| start(site, System::Vltava)).transpose()?;
     if rows.iter().any(|row| row.warm_up != WarmUp::None) {
         for cluster in kafka.iter_mut().chain([&mut vltava]).chain(&mut baseline) {
             warm_cluster(cluster, plan)?;
@@ -121,6 +123,7 @@ fn take(result: &mut RowResult, plan: &Plan, clusters: &mut Contenders<Cluster<'
         let began = Instant::now();
         let name = series.name();
         let cluster = series.cluster(clusters).ok_or("the cluster does not run")?;
+        cluster.uses_mirror_maker = series.column.uses_mirror_maker;
         let mut load = Load { cluster, is_synced: series.column.is_synced, span: plan.measured };
         let round = run(row.take, &mut load).map_err(|error| format!("{name}: {error}"))?;
         let percent = 100.0 * warm_up::jit_share(std::slice::from_ref(&round));

@@ -154,7 +154,7 @@ pub fn table(done: &[RowResult]) -> String {
     for result in done {
         let of = |wanted: Column, at: usize| {
             let mut columns = result.row.columns.iter().zip(&result.samples);
-            let found = columns.find(|(column, _)| **column == wanted);
+            let found = columns.find(|(column, _)| column.place() == wanted);
             found
                 .map_or_else(String::new, |(_, samples)| with_spread(samples.iter().map(|sample| sample[at])))
         };
@@ -188,6 +188,9 @@ pub fn table(done: &[RowResult]) -> String {
                 problem.replace(['\n', '|'], " ")
             ));
         }
+    }
+    if done.iter().flat_map(|result| result.row.columns).any(|column| column.uses_mirror_maker) {
+        lines.push("\nIn the mirror rows, Kafka stands for MirrorMaker 2.".to_owned());
     }
     lines.extend(warm_up_notes(done));
     lines.join("\n")

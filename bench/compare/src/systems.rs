@@ -16,12 +16,13 @@ use crate::Fallible;
 use crate::connection::Connection;
 use crate::load::CpuTime;
 use crate::process::Process;
+use crate::source::Source;
 
 /// How long a cluster may take to start.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The JVM options of Kafka's own start scripts.
-const JVM_OPTIONS: &[&str] = &[
+pub const JVM_OPTIONS: &[&str] = &[
     "-Xms1G",
     "-Xmx1G",
     "-server",
@@ -84,6 +85,10 @@ impl Site {
 pub struct Cluster<'a> {
     site: &'a Site,
     system: System,
+    /// What it mirrors, once a row has needed that.
+    pub source: Option<Box<Source<'a>>>,
+    /// Whether the current load copies with MirrorMaker.
+    pub uses_mirror_maker: bool,
     /// Declared before the directory, so that the nodes are killed before their files are removed.
     nodes: Vec<Node>,
     dir: tempfile::TempDir,
@@ -103,7 +108,7 @@ struct Node {
 
 impl<'a> Cluster<'a> {
     /// Starts nodes with extra settings, which both systems spell alike, and waits until each lists all
-    /// brokers.
+    /// brokers. `{dir}` in a setting stands for the cluster's folder.
     pub fn start(site: &'a Site, system: System, count: usize, settings: &[&str]) -> Fallible<Self> {
         let dir = tempfile::Builder::new().prefix("vltava-compare-").tempdir_in(&site.dir)?;
         let ports = (0..5 * count).map(|_| port()).collect::<Fallible<Vec<_>>>()?;
@@ -114,14 +119,23 @@ impl<'a> Cluster<'a> {
             Node { id, address: address(0), secured, grpc, process: None, is_paused: false }
         };
         create_certificates(site, dir.path())?;
-        let mut cluster =
-            Self { site, system, dir, nodes: (1..=count).map(node).collect(), metered: Mutex::default() };
+        let mut cluster = Self {
+            site,
+            system,
+            dir,
+            nodes: (1..=count).map(node).collect(),
+            source: None,
+            uses_mirror_maker: false,
+            metered: Mutex::default(),
+        };
         for id in 1..=count {
             let more = match system {
                 System::Kafka => &site.kafka_config,
                 System::Vltava => &site.vltava_config,
             };
-            let more = [settings.join("\n"), more.join("\n")].join("\n");
+            let more =
+                [settings.join("\n").replace("{dir}", &cluster.dir().to_string_lossy()), more.join("\n")]
+                    .join("\n");
             let text = match system {
                 System::Kafka => kafka_config(cluster.dir.path(), id, count, &ports, &more),
                 System::Vltava => vltava_config(cluster.dir.path(), id, count, &ports, &more),
@@ -252,7 +266,16 @@ impl<'a> Cluster<'a> {
         self.nodes.iter().find(|node| node.address == address).map(|node| node.id)
     }
 
-    /// CPU time of all nodes so far.
+    pub fn source(&self) -> Fallible<&Source<'a>> {
+        Ok(self.source.as_deref().ok_or("no source runs")?)
+    }
+
+    /// MirrorMaker, if the current load uses it.
+    pub fn mirror_maker(&self) -> Option<&Process> {
+        self.source.as_ref()?.mirror_maker.as_ref().filter(|_| self.uses_mirror_maker)
+    }
+
+    /// CPU time of all nodes so far, and of MirrorMaker if the current load uses it.
     pub fn cpu_time(&self) -> Fallible<CpuTime> {
         let mut time = CpuTime::default();
         for process in self.nodes.iter().filter_map(|node| node.process.as_ref()) {
@@ -260,6 +283,10 @@ impl<'a> Cluster<'a> {
             if self.system == System::Kafka {
                 time.jit += process.jit_seconds()?;
             }
+        }
+        if let Some(process) = self.mirror_maker() {
+            time.total += process.cpu_seconds()?;
+            time.jit += process.jit_seconds()?;
         }
         Ok(time)
     }

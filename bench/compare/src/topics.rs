@@ -156,25 +156,32 @@ impl Topic {
     /// Deletes the topic and waits until its pages are written or dropped, so that the next load has the disk
     /// to itself.
     pub fn delete(self, cluster: &Cluster) -> Fallible<()> {
+        Self::delete_all(&[self], cluster)
+    }
+
+    /// Like `delete`, for the cluster's topics with the same names as these.
+    pub fn delete_all(topics: &[Self], cluster: &Cluster) -> Fallible<()> {
         let mut connection = Connection::open(cluster.address())?;
         let request = DeleteTopicsRequest {
-            topic_names: vec![self.name.clone()],
+            topic_names: topics.iter().map(|topic| topic.name.clone()).collect(),
             timeout_ms: 60_000,
             ..DeleteTopicsRequest::default()
         };
         connection.call(4, &request)?;
         let deadline = Instant::now() + TIMEOUT;
-        while describe(&mut connection, &self.name)?.topics.iter().any(|topic| !topic.partitions.is_empty()) {
-            if Instant::now() > deadline {
-                return Err(format!("{} is still there", self.name).into());
+        for Self { name, .. } in topics {
+            while describe(&mut connection, name)?.topics.iter().any(|topic| !topic.partitions.is_empty()) {
+                if Instant::now() > deadline {
+                    return Err(format!("{name} is still there").into());
+                }
+                std::thread::sleep(Duration::from_millis(20));
             }
-            std::thread::sleep(Duration::from_millis(20));
         }
         if cluster.system() == System::Kafka {
             // It deletes the files a second later.
             std::thread::sleep(Duration::from_millis(1200));
         }
-        if self.leaders.len() >= MANY_PARTITIONS {
+        if topics.iter().any(|topic| topic.leaders.len() >= MANY_PARTITIONS) {
             wait_until_quiet(cluster)?;
         }
         rustix::fs::sync();

@@ -75,14 +75,26 @@ pub fn check(response: &ProduceResponse) -> Fallible<()> {
     }
 }
 
+/// Sends one Produce request and waits for its acknowledgement.
+pub fn send(connection: &mut Connection, request: &[u8]) -> Fallible<()> {
+    connection.send(request)?;
+    connection.response::<ProduceRequest, _>(VERSION, |response| check(&response))
+}
+
 /// Sends until the budget is used up. Returns the number of acknowledged requests.
 pub fn pump(address: &str, request: &[u8], budget: &RequestBudget) -> Fallible<u64> {
+    pump_in_turn(address, &[request], budget)
+}
+
+/// Like [`pump`], cycling through several requests.
+pub fn pump_in_turn(address: &str, requests: &[impl AsRef<[u8]>], budget: &RequestBudget) -> Fallible<u64> {
+    let mut requests = requests.iter().cycle();
     let mut connection = Connection::open(address)?;
     let mut in_flight = 0;
     let mut response_count = 0;
     loop {
         while in_flight < IN_FLIGHT && budget.take() {
-            connection.send(request)?;
+            connection.send(requests.next().ok_or("there is no request to send")?.as_ref())?;
             in_flight += 1;
         }
         if in_flight == 0 {

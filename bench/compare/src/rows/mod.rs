@@ -9,6 +9,7 @@
 //! | `latency` | single records, beside the disk's own syncs |
 //! | `background`, `compaction`, `moves` | a steady load while another topic is compacted or moved |
 //! | `mix`, `events` | many partitions, compression and three consumer groups at once |
+//! | `mirror` | mirroring from Kafka, compared with MirrorMaker 2 |
 //! | `grpc` | the gRPC listener, relative to the Kafka listener |
 //! | `groups`, `loading`, `rebalance` | commits, coordinators, members |
 //! | `share`, `members` | share groups, with Kafka's Java client |
@@ -27,6 +28,7 @@ mod grpc;
 mod latency;
 mod loading;
 mod members;
+mod mirror;
 mod mix;
 mod moves;
 mod rebalance;
@@ -45,20 +47,29 @@ pub struct Column {
     pub system: System,
     /// Whether a record is on the disk before it is acknowledged.
     pub is_synced: bool,
+    /// Whether MirrorMaker copies into the system, instead of its own mirroring.
+    pub uses_mirror_maker: bool,
 }
 
 impl Column {
-    pub const KAFKA: Self = Self { system: System::Kafka, is_synced: false };
+    pub const KAFKA: Self = Self { system: System::Kafka, is_synced: false, uses_mirror_maker: false };
     /// Kafka that syncs each record before it acknowledges it.
-    pub const KAFKA_SYNCED: Self = Self { system: System::Kafka, is_synced: true };
-    const VLTAVA: Self = Self { system: System::Vltava, is_synced: true };
-    const VLTAVA_UNSYNCED: Self = Self { system: System::Vltava, is_synced: false };
+    pub const KAFKA_SYNCED: Self = Self { system: System::Kafka, is_synced: true, uses_mirror_maker: false };
+    const VLTAVA: Self = Self { system: System::Vltava, is_synced: true, uses_mirror_maker: false };
+    const VLTAVA_UNSYNCED: Self = Self { system: System::Vltava, is_synced: false, uses_mirror_maker: false };
+    const MIRROR_MAKER: Self = Self { uses_mirror_maker: true, ..Self::VLTAVA };
 
     /// In the order of the table.
     pub const ALL: [Self; 4] = [Self::KAFKA, Self::KAFKA_SYNCED, Self::VLTAVA_UNSYNCED, Self::VLTAVA];
 
+    /// The one of [`Self::ALL`] under which it is shown.
+    pub const fn place(self) -> Self {
+        if self.uses_mirror_maker { Self::KAFKA } else { self }
+    }
+
     pub const fn name(self) -> &'static str {
         match (self.system, self.is_synced) {
+            _ if self.uses_mirror_maker => "MirrorMaker 2",
             (System::Kafka, false) => "Kafka",
             (System::Kafka, true) => "Kafka, synced",
             (System::Vltava, true) => "Vltava, synced",
@@ -195,6 +206,19 @@ const GRPC_FIGURES: &[Figure] = &[
     figure("broker's CPU", "CPU-s/GB", Target::Unset),
     figure("broker's CPU with the Kafka listener", "CPU-s/GB", Target::Unset),
 ];
+
+const COPIERS: &[Column] = &[Column::MIRROR_MAKER, Column::VLTAVA];
+pub const MIRROR_SETTINGS: &[&str] = &["mirror.sources.dir = \"{dir}\"", "auto.create.topics.enable = false"];
+
+const fn mirror_backlog_figures(speedup: f64) -> [Figure; 5] {
+    [
+        figure("rate", "MB/s", Target::RatioAtLeast(speedup)),
+        figure("CPU", "CPU-s/GB", Target::RatioAtMost(0.5)),
+        figure("rate relative to direct producers", "", Target::AtLeast(0.8)),
+        figure("CPU relative to direct producers", "", Target::AtMost(1.2)),
+        figure("MirrorMaker's memory", "MB", Target::Unset),
+    ]
+}
 
 /// All rows. Those that can share a cluster are adjacent.
 pub const ALL: &[Row] = &[
@@ -621,6 +645,112 @@ pub const ALL: &[Row] = &[
         settings: &["offsets.topic.num.partitions=1", "auto.leader.rebalance.enable=false"],
         warm_up: WarmUp::Load,
         take: loading::load,
+    },
+    Row {
+        id: "mirror-backlog",
+        about: "copying 500 MB of uncompressed 1 KiB records from Kafka into 3 replicas",
+        nodes: 3,
+        columns: COPIERS,
+        figures: &mirror_backlog_figures(1.2),
+        settings: MIRROR_SETTINGS,
+        warm_up: WarmUp::Load,
+        take: mirror::backlog::uncompressed,
+    },
+    Row {
+        id: "mirror-distant",
+        about: "copying 250 MB in 6 partitions from one broker with a round trip of 100 ms",
+        nodes: 3,
+        columns: COPIERS,
+        figures: &[
+            figure("rate", "MB/s", Target::RatioAtLeast(1.0)),
+            figure("rate relative to 40 MB/s", "", Target::AtLeast(1.0)),
+        ],
+        settings: MIRROR_SETTINGS,
+        warm_up: WarmUp::Load,
+        take: mirror::backlog::distant,
+    },
+    Row {
+        id: "mirror-lz4",
+        about: "copying 250 MB of 100-byte records, compressed with lz4",
+        nodes: 3,
+        columns: COPIERS,
+        figures: &mirror_backlog_figures(2.0),
+        settings: MIRROR_SETTINGS,
+        warm_up: WarmUp::Load,
+        take: mirror::backlog::compressed,
+    },
+    Row {
+        id: "mirror-lag",
+        about: "1,000 records/s from a producer of the source to a consumer of the target",
+        nodes: 3,
+        columns: COPIERS,
+        figures: &[
+            figure("p50", "ms", Target::Unset),
+            figure("p99", "ms", Target::RatioAtMost(1.0)),
+            figure("p99 relative to 50 ms", "", Target::AtMost(1.0)),
+        ],
+        settings: MIRROR_SETTINGS,
+        warm_up: WarmUp::Load,
+        take: mirror::lag,
+    },
+    Row {
+        id: "mirror-group",
+        about: "from a group's last commit at the source until the target has an offset for it",
+        nodes: 3,
+        columns: COPIERS,
+        figures: &[
+            figure("wait", "s", Target::AtMost(10.0)),
+            figure("repeated", "records", Target::AtMost(0.0)),
+        ],
+        settings: MIRROR_SETTINGS,
+        warm_up: WarmUp::None,
+        take: mirror::group,
+    },
+    Row {
+        id: "mirror-leader-killed",
+        about: "kill -9 of the target's leader at 1,000 records/s: until copying continues",
+        nodes: 3,
+        columns: COPIERS,
+        figures: &[
+            figure("gap", "s", Target::AtMost(2.0)),
+            figure("duplicates", "records", Target::AtMost(0.0)),
+        ],
+        settings: MIRROR_SETTINGS,
+        warm_up: WarmUp::None,
+        take: mirror::leader_killed,
+    },
+    Row {
+        id: "mirror-promote",
+        about: "promoting 1,000 partitions, with the quiet period: until a write is accepted",
+        nodes: 3,
+        columns: VLTAVA_ALONE,
+        figures: &[figure("duration", "s", Target::AtMost(15.0))],
+        settings: MIRROR_SETTINGS,
+        warm_up: WarmUp::None,
+        take: mirror::promote,
+    },
+    Row {
+        id: "mirror-failover",
+        about: "failing over 1,000 partitions: until a write is accepted",
+        nodes: 3,
+        columns: VLTAVA_ALONE,
+        figures: &[figure("duration", "s", Target::AtMost(2.0))],
+        settings: MIRROR_SETTINGS,
+        warm_up: WarmUp::None,
+        take: mirror::failover,
+    },
+    Row {
+        id: "mirror-memory",
+        about: "following 10,000 nearly idle partitions, compared with the same mirror paused",
+        nodes: 3,
+        columns: VLTAVA_ALONE,
+        figures: &[
+            figure("added per broker", "MB", Target::AtMost(100.0)),
+            figure("total per broker", "MB", Target::Unset),
+        ],
+        settings: MIRROR_SETTINGS,
+        warm_up: WarmUp::None,
+        take: mirror::memory,
     },
 ];
 
