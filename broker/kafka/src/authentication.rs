@@ -210,7 +210,8 @@ async fn log_in(
 fn pieces(reply: Reply) -> Vec<Bytes> {
     match reply {
         Reply::Send(pieces, _) => pieces.into_vec(),
-        Reply::Nothing | Reply::Close(_) => Vec::new(),
+        // Only Fetch responses are streamed.
+        Reply::Stream(..) | Reply::Nothing | Reply::Close(_) => Vec::new(),
     }
 }
 

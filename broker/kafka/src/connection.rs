@@ -16,12 +16,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use vltava_access::{Caller, ListenerAccess};
 use vltava_broker_core::request_memory::{self, MemoryPermit};
+use vltava_broker_core::requests::read::YIELD_BYTES;
 use vltava_broker_core::state::BrokerState;
+use vltava_commitlog::log::ReadError;
 use vltava_kafka::{ApiKey, Request};
 use vltava_transport::{Connection, client_log};
 
 use super::authentication::{self, AuthenticatedClient, AuthenticationError, FAILED_LOGIN_DELAY};
 use super::context::{Context, PendingReply, Reply};
+use super::deferred_records::ResponsePart;
 use super::frames::{self, FrameError};
 use super::login::{LoginAction, Reauthentication, RequestRole};
 use super::request::{self, RequestError};
@@ -314,6 +317,17 @@ async fn write_responses(
         drop(shared_permits);
         let (mut parts, _permit) = match reply {
             Reply::Send(pieces, permit) => (BufferChain::from(pieces.into_vec()), permit),
+            Reply::Stream(parts, _permit) => match stream(&mut output, parts, idle_max).await {
+                Ok(()) => continue,
+                Err(StreamError::Read(error)) => {
+                    tracing::info!(client, %error, "closing a Kafka client's connection: the records of its fetch response were removed or are unreadable");
+                    break;
+                }
+                Err(StreamError::Write(error)) => {
+                    tracing::debug!(client, %error, "a Kafka client's connection broke");
+                    return;
+                }
+            },
             Reply::Nothing => continue,
             Reply::Close(refusal) => {
                 tracing::debug!(client, %refusal, "closing a Kafka client's connection: a request with acks=0 failed");
@@ -342,6 +356,43 @@ async fn send(
     }
     // TLS may still have bytes in its buffer.
     tokio::time::timeout(timeout, output.flush()).await.map_err(timed_out)?
+}
+
+/// Why a response was sent only in part.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StreamError {
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Write(#[from] io::Error),
+}
+
+/// Sends a response, and reads each piece of its records once the socket has accepted the previous one.
+pub(crate) async fn stream(
+    output: &mut (impl AsyncWrite + Unpin),
+    parts: Vec<ResponsePart>,
+    timeout: Duration,
+) -> Result<(), StreamError> {
+    let mut unsent = BufferChain(VecDeque::new());
+    let mut since_yield = 0;
+    for part in parts {
+        match part {
+            ResponsePart::Encoded(bytes) => unsent.0.push_back(bytes),
+            ResponsePart::Records(mut records) => {
+                while let Some(pieces) = records.next_pieces().await? {
+                    unsent.0.extend(pieces);
+                    since_yield += unsent.remaining();
+                    send(output, &mut unsent, timeout).await?;
+                    // Yielding between a read and its write would let other connections evict the piece.
+                    if since_yield >= YIELD_BYTES {
+                        since_yield = 0;
+                        tokio::task::yield_now().await;
+                    }
+                }
+            }
+        }
+    }
+    send(output, &mut unsent, timeout).await.map_err(StreamError::Write)
 }
 
 fn timed_out(_: tokio::time::error::Elapsed) -> io::Error {

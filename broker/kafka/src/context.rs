@@ -5,8 +5,10 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use vltava_access::Caller;
 use vltava_broker_core::request_memory::{self, MemoryPermit};
+use vltava_broker_core::requests::read::DeferredRead;
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::groups::GroupCoordinators;
 use vltava_broker_services::transactions::TransactionCoordinators;
@@ -14,6 +16,7 @@ use vltava_kafka::{ApiKey, Encode, Pieces, frame_response};
 use vltava_model::access::QuotaKey;
 use vltava_model::{ErrorCode, Refusal};
 
+use super::deferred_records::{DeferredRecords, ResponsePart};
 use super::handled_errors;
 use super::server::KafkaServer;
 use super::throttle::Throttle;
@@ -31,6 +34,8 @@ pub struct Context {
     pub throttle: Throttle,
     /// The memory permit for the response, if one was taken.
     pub memory: Mutex<Option<MemoryPermit>>,
+    /// The records that are read while the response is sent.
+    pub deferred: Mutex<DeferredRecords>,
 }
 
 impl Context {
@@ -92,7 +97,18 @@ impl Context {
             body.throttle(wait);
         }
         let permit = self.memory.lock().unwrap_or_else(PoisonError::into_inner).take();
-        Reply::Send(frame_response(self.key, self.version, self.correlation_id, body), permit)
+        let frame = frame_response(self.key, self.version, self.correlation_id, body);
+        let deferred = std::mem::take(&mut *self.deferred.lock().unwrap_or_else(PoisonError::into_inner));
+        if deferred.is_empty() {
+            Reply::Send(frame, permit)
+        } else {
+            Reply::Stream(deferred.into_parts(frame), permit)
+        }
+    }
+
+    /// Returns a placeholder for records that are read while the response is sent.
+    pub fn defer(&self, read: DeferredRead) -> Bytes {
+        self.deferred.lock().unwrap_or_else(PoisonError::into_inner).add(read)
     }
 
     /// Shrinks the permit to `bytes` and holds it until the response is sent.
@@ -105,6 +121,8 @@ impl Context {
 pub enum Reply {
     /// A response, and the memory permit that is held until it is sent.
     Send(Pieces, Option<MemoryPermit>),
+    /// Like `Send`, but some records are read as the socket drains.
+    Stream(Vec<ResponsePart>, Option<MemoryPermit>),
     /// The client expects no response.
     Nothing,
     /// The client expects no response: closing the connection is the only way to report the error.

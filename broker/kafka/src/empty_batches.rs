@@ -24,15 +24,18 @@ const FIRST_VERSION_THAT_HIDES_MARKERS: i16 = 11;
 /// Clients add 1 to a batch's last offset delta in 32 bits.
 const MARKER_OFFSETS_MAX: u64 = 1 << 30;
 
-/// Rewrites the results of one Fetch request, which may have `max_bytes` in all.
+/// Rewrites the results of one Fetch request, which may have `max_bytes` in all, including the `deferred_bytes`
+/// that are not in `results`.
 pub async fn omit(
     state: &Arc<BrokerState>,
     version: i16,
     positions: &[Position],
     results: &mut [Result<Slice, Refusal>],
     max_bytes: usize,
+    deferred_bytes: usize,
 ) {
     let mut total_bytes: usize = results.iter().flatten().map(|slice| slice.bytes.len()).sum();
+    total_bytes += deferred_bytes;
     let mut reads_left = READS_MAX;
     for (position, result) in positions.iter().zip(results) {
         let Ok(slice) = result else { continue };

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use vltava_broker_core::requests::read::{self, Isolation, Limits, Position, ReadRole, Slice};
+use vltava_broker_core::requests::read::{
+    self, DeferredRead, DeferredReads, Isolation, Limits, Position, ReadRole, Slice,
+};
 use vltava_broker_core::requests::read_routing::{self, ClientLocation, Route};
 use vltava_broker_core::requests::{Operation, TopicRef, inspect, target};
 use vltava_kafka::messages::fetch_request::FetchRequest;
@@ -23,10 +25,11 @@ use super::fields;
 use super::fields::offset;
 use super::fields::{epoch, isolation, partition};
 use super::redirect_history::ReaderKey;
-use super::{empty_batches, errors, metadata};
+use super::{deferred_records, empty_batches, errors, metadata};
 
 /// The largest response, whatever the client allows. A single batch may exceed it.
 pub const MAX_BYTES: usize = 64 * 1024 * 1024;
+const _: () = assert!(MAX_BYTES <= deferred_records::READS_MAX * DeferredRead::PIECE_BYTES);
 
 pub const MAX_WAIT: Duration = Duration::from_secs(300);
 
@@ -166,8 +169,20 @@ async fn read(
         granted = context.state.memory.take_for_records(bytes, &mut permit);
         granted
     };
-    let mut slices = read::read_any(&context.state, &positions, limits, grant).await;
-    empty_batches::omit(&context.state, context.version, &positions, &mut slices, granted).await;
+    // A request quota must include the time for reading, and the throttle time precedes the records.
+    let may_defer = context.caller.access.burst_limit(QuotaKey::RequestPercentage, &context.caller).is_none();
+    let mut deferred = DeferredReads::new();
+    let mut slices =
+        read::read_or_defer(&context.state, &positions, limits, grant, may_defer.then_some(&mut deferred))
+            .await;
+    let deferred_bytes: usize = deferred.values().map(DeferredRead::bytes).sum();
+    empty_batches::omit(&context.state, context.version, &positions, &mut slices, granted, deferred_bytes)
+        .await;
+    for (index, planned) in deferred {
+        if let Ok(slice) = &mut slices[index] {
+            slice.bytes = context.defer(planned);
+        }
+    }
     let bytes = slices.iter().flatten().map(|slice| slice.bytes.len()).sum();
     context.hold_memory(permit, bytes);
     context.record_usage(QuotaKey::ConsumerByteRate, bytes as f64);

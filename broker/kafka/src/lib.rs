@@ -17,6 +17,7 @@
 //! | [`apis`], [`dispatch`] | the supported APIs with their handlers |
 //! | [`fetch_sessions`] | fetch sessions |
 //! | [`empty_batches`] | keeps batches without records out of Fetch responses |
+//! | [`deferred_records`] | records that are read while their Fetch response is sent |
 //! | [`fields`] | numbers of Kafka's messages as types of `model` |
 //! | [`errors`] | refusals as Kafka's error codes |
 //! | [`handled_errors`] | the codes that clients of each API handle |
@@ -30,6 +31,7 @@ pub mod cluster;
 pub mod configs;
 pub mod connection;
 pub mod context;
+pub mod deferred_records;
 pub mod dispatch;
 pub mod empty_batches;
 pub mod errors;

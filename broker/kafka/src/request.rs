@@ -78,6 +78,7 @@ pub fn decode(
         length,
         throttle: Throttle::new(mute.clone()),
         memory: Mutex::default(),
+        deferred: Mutex::default(),
     };
     if key == ApiKey::ApiVersions && !key.versions().contains(&header.api_version) {
         return Ok((context, None));

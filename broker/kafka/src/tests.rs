@@ -6,6 +6,7 @@ mod authorisation;
 mod broker;
 mod errors;
 mod quotas;
+mod streamed_fetch;
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
 //! Reads committed batches without involving the shard, from one partition or from several at once.
 
+mod deferred;
+
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -13,6 +15,7 @@ use vltava_model::batch::BatchHeader;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal};
 
+pub use self::deferred::{DeferredRead, DeferredReads};
 use super::remote;
 use super::target::explain;
 use crate::shard::handle::PartitionHandle;
@@ -20,7 +23,7 @@ pub use crate::shard::shared::{Isolation, ReadRole};
 use crate::state::BrokerState;
 
 /// A read from several partitions lets the worker's other connections run after so many bytes.
-const YIELD_BYTES: usize = 512 << 10;
+pub const YIELD_BYTES: usize = 512 << 10;
 /// For how many of its partitions one read has downloads from the remote store under way.
 pub const DOWNLOADS_MAX: usize = 8;
 
@@ -103,7 +106,19 @@ pub async fn read_any(
     state: &Arc<BrokerState>,
     positions: &[Position],
     limits: Limits,
+    grant: impl FnMut(usize) -> usize,
+) -> Vec<Result<Slice, Refusal>> {
+    read_or_defer(state, positions, limits, grant, None).await
+}
+
+/// Like [`read_any`], but adds large reads from segment files to `deferred` instead of performing them. Their
+/// slices are complete except for the bytes.
+pub async fn read_or_defer(
+    state: &Arc<BrokerState>,
+    positions: &[Position],
+    limits: Limits,
     mut grant: impl FnMut(usize) -> usize,
+    mut deferred: Option<&mut DeferredReads>,
 ) -> Vec<Result<Slice, Refusal>> {
     let mut measured: Vec<_> =
         positions.iter().map(|position| AvailableBytes { bytes: 0, up_to: position.offset }).collect();
@@ -125,8 +140,9 @@ pub async fn read_any(
             positions.iter().map(|position| Box::pin(position.handle.shared().changed())).collect();
         let is_expired = is_downloaded || limits.deadline <= Instant::now();
         if is_expired || is_enough(positions, &mut measured, limits).await {
-            let results = read_all(state, positions, grant(limits.max_bytes)).await;
-            if is_expired || limits.min_bytes == 0 || !results.iter().all(is_empty) {
+            let results = read_all(state, positions, grant(limits.max_bytes), deferred.as_deref_mut()).await;
+            let has_deferred = deferred.as_ref().is_some_and(|reads| !reads.is_empty());
+            if is_expired || has_deferred || limits.min_bytes == 0 || !results.iter().all(is_empty) {
                 return results;
             }
         }
@@ -213,6 +229,7 @@ async fn read_all(
     state: &Arc<BrokerState>,
     positions: &[Position],
     max_bytes: usize,
+    mut deferred: Option<&mut DeferredReads>,
 ) -> Vec<Result<Slice, Refusal>> {
     let mut results = Vec::with_capacity(positions.len());
     let mut bytes = 0;
@@ -230,6 +247,15 @@ async fn read_all(
             continue;
         }
         let position = Position { max_bytes: position.max_bytes.min(remaining), ..position.clone() };
+        if let Some(deferred) = &mut deferred
+            && let Some((slice, planned)) = DeferredRead::plan(state, &position)
+        {
+            // A plan has several batches, so it never exceeds the position's limit.
+            bytes += planned.bytes();
+            deferred.insert(results.len(), planned);
+            results.push(Ok(slice));
+            continue;
+        }
         let result = if position.is_remote() {
             let at_hand =
                 (downloads < DOWNLOADS_MAX).then(|| read(state, &position).now_or_never()).flatten();

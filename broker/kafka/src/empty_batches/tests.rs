@@ -51,7 +51,7 @@ impl Log {
             results.push(read::read(&self.state, &position).await);
             positions.push(position);
         }
-        omit(&self.state, version, &positions, &mut results, max_bytes).await;
+        omit(&self.state, version, &positions, &mut results, max_bytes, 0).await;
         results.into_iter().map(|result| result.unwrap().bytes).collect()
     }
 }

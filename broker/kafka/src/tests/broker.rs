@@ -178,6 +178,11 @@ impl Broker {
         let response = tokio::time::timeout(TIMEOUT, response).await;
         match response.unwrap_or_else(|_| panic!("{} gets no response in time", key.name())) {
             Reply::Send(pieces, _) => Bytes::from(pieces.into_vec().concat()).slice(4..),
+            Reply::Stream(parts, _) => {
+                let mut sent = Vec::new();
+                connection::stream(&mut sent, parts, TIMEOUT).await.expect("the records are readable");
+                Bytes::from(sent).slice(4..)
+            }
             Reply::Nothing | Reply::Close(_) => panic!("{} gets no response", key.name()),
         }
     }

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `log`, `append`, `truncate`, `retention` | the writer |
 //! | `compaction` | keeps the last record of each key |
-//! | `reader`, `tail` | reading |
+//! | `reader`, `planned_read`, `tail` | reading |
 //! | `recovery`, `replay`, `scan` | opening |
 //! | `segment`, `check`, `index`, `location` | files |
 //! | `producers`, `producer_snapshot`, `producers_at_start` | idempotence and open transactions |
@@ -40,6 +40,7 @@ mod leader_epoch_file;
 mod location;
 #[expect(clippy::module_inception, reason = "the module is named after the type that it is about")]
 mod log;
+mod planned_read;
 mod producer_snapshot;
 mod producers;
 mod producers_at_start;
@@ -69,6 +70,7 @@ pub use inspect::{AbortedFile, CheckFile, CheckedBatch, IndexFile, IndexedBatch,
 pub use kept_frames::keep_frames;
 pub use leader_epoch_file::UnsavedEpochs;
 pub use log::{Log, LogContext, SyncPoint};
+pub use planned_read::PlannedRead;
 pub use producers::{
     EpochRule, LastMarker, ProducedBatch, ProducerCheck, ProducerState, Producers, REMEMBERED_BATCHES,
 };

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::ops::{Range, RangeInclusive};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use arc_swap::ArcSwap;
@@ -48,6 +49,8 @@ pub(crate) struct LogShared {
     /// How far the log is compacted.
     pub compaction: Mutex<CompactionProgress>,
     aborted: Mutex<AbortedIndex>,
+    /// Reads below this offset are not planned, because a planned read has failed there.
+    pub plannable_from: AtomicU64,
 }
 
 impl LogShared {
@@ -64,6 +67,7 @@ impl LogShared {
             tail: Mutex::new(tail),
             compaction: Mutex::new(compaction),
             aborted: Mutex::new(aborted),
+            plannable_from: AtomicU64::new(0),
         })
     }
 

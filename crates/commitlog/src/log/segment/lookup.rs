@@ -28,7 +28,7 @@ pub(crate) struct Span {
 }
 
 /// The most that [`Segment::read_cached`] reads: copying and verifying it takes well below a millisecond.
-const CACHED_READ_MAX: usize = 2 << 20;
+pub(crate) const CACHED_READ_MAX: usize = 2 << 20;
 
 /// Where a search for a batch begins.
 struct SearchStart {
@@ -189,6 +189,19 @@ impl Segment {
     /// [`Self::locate`] and [`Self::read`] in one, without waiting for the disk. `None` if that takes the disk,
     /// if it is too much work for the caller's thread, and whatever goes wrong: those two then tell.
     pub(crate) fn read_cached(&self, from: Offset, bytes_max: usize, limit: Offset) -> Option<(Span, Bytes)> {
+        let span = self.locate_cached(from, bytes_max, limit)?;
+        let bytes = self.read_span_cached(&span)?;
+        Some((span, bytes))
+    }
+
+    /// Like [`Self::read`], but returns `None` instead of waiting for the disk or failing.
+    pub(crate) fn read_span_cached(&self, span: &Span) -> Option<Bytes> {
+        let files = self.lock_files().clone()?;
+        self.read_span(&files, ReadMode::Cached, span).ok()
+    }
+
+    /// Finds the batches that [`Self::read_cached`] would read.
+    pub(crate) fn locate_cached(&self, from: Offset, bytes_max: usize, limit: Offset) -> Option<Span> {
         let mode = ReadMode::Cached;
         let files = self.lock_files().clone()?;
         let relative = self.relative(from);
@@ -201,8 +214,7 @@ impl Segment {
         if is_cut_short || span.bytes as usize > CACHED_READ_MAX {
             return None;
         }
-        let bytes = self.read_span(&files, mode, &span).ok()?;
-        Some((span, bytes))
+        Some(span)
     }
 
     fn locate_from(
@@ -258,7 +270,7 @@ impl Segment {
         Ok(Some(Span { position, bytes: stop - position, first, end, entries }))
     }
 
-    pub(super) fn end_of(&self, entry: &CheckEntry) -> Offset {
+    pub(crate) fn end_of(&self, entry: &CheckEntry) -> Offset {
         Offset::new(self.base.get() + u64::from(entry.last) + 1)
     }
 

@@ -24,7 +24,7 @@ use vltava_storage::StorageFile;
 
 use files::ReadMode;
 pub(crate) use files::{SegmentFiles, remove_files, remove_if_exists};
-pub(crate) use lookup::Span;
+pub(crate) use lookup::{CACHED_READ_MAX, Span};
 
 use super::check::{self, CheckEntry, CheckSeed, ENTRY_BYTES};
 use super::damage::{Damage, SegmentError};

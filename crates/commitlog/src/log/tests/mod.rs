@@ -6,6 +6,7 @@ mod cached;
 mod damage;
 mod full_disk;
 mod model;
+mod planned;
 mod producers_at_start;
 mod resync;
 mod retention;
