@@ -5,9 +5,11 @@
 //! ([`vltava_broker_core::request_memory`]): a client that sends more waits.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -49,6 +51,8 @@ const INPUT_BUFFER_BYTES: usize = 2048;
 /// A request that has started, with its memory permits.
 struct InFlightRequest {
     reply: PendingReply,
+    /// A Produce request is already running, so its reply may be polled before earlier responses are sent.
+    is_produce: bool,
     /// Memory permits shared by all clients, released when the response is ready.
     shared_permits: Vec<MemoryPermit>,
     /// The connection's own permit, released when the response is sent.
@@ -210,7 +214,12 @@ async fn read_requests(
                     (begin(context, request).await, None)
                 }
             };
-        slot.send(InFlightRequest { reply, shared_permits, _connection_permit });
+        slot.send(InFlightRequest {
+            reply,
+            is_produce: key == ApiKey::Produce,
+            shared_permits,
+            _connection_permit,
+        });
         if let Some(cause) = refused {
             return Err(RequestError::ReauthenticationFailed(cause));
         }
@@ -312,7 +321,14 @@ async fn write_responses(
     mut in_flight: mpsc::Receiver<InFlightRequest>,
     idle_max: Duration,
 ) {
-    while let Some(InFlightRequest { reply, shared_permits, _connection_permit }) = in_flight.recv().await {
+    let mut next = None;
+    loop {
+        if next.is_none() {
+            next = in_flight.recv().await;
+        }
+        let Some(InFlightRequest { reply, shared_permits, _connection_permit, .. }) = next.take() else {
+            break;
+        };
         let reply = reply.await;
         drop(shared_permits);
         let (mut parts, _permit) = match reply {
@@ -334,6 +350,8 @@ async fn write_responses(
                 break;
             }
         };
+        let mut permits = Vec::new();
+        next = append_ready_acks(&mut in_flight, &mut parts, &mut permits).await;
         if let Err(error) = send(&mut output, &mut parts, idle_max).await {
             tracing::debug!(client, %error, "a Kafka client's connection broke");
             return;
@@ -341,6 +359,35 @@ async fn write_responses(
     }
     // The client may have disconnected first.
     let _ = output.shutdown().await;
+}
+
+/// Appends the Produce responses that are ready, so that requests which shared an fsync also share a write.
+/// Never waits. Returns the request that it took from the queue but could not append.
+async fn append_ready_acks(
+    in_flight: &mut mpsc::Receiver<InFlightRequest>,
+    parts: &mut BufferChain,
+    permits: &mut Vec<OwnedSemaphorePermit>,
+) -> Option<InFlightRequest> {
+    for _ in 0..IN_FLIGHT_MAX {
+        let mut request = in_flight.try_recv().ok()?;
+        if !request.is_produce {
+            return Some(request);
+        }
+        let polled = poll_fn(|context| Poll::Ready(request.reply.as_mut().poll(context))).await;
+        match polled {
+            Poll::Ready(Reply::Send(pieces, permit)) => {
+                parts.0.extend(pieces.into_vec());
+                permits.extend(permit);
+                permits.push(request._connection_permit);
+            }
+            Poll::Ready(other) => {
+                request.reply = Box::pin(std::future::ready(other));
+                return Some(request);
+            }
+            Poll::Pending => return Some(request),
+        }
+    }
+    None
 }
 
 /// Sends a response. Fails if the client reads nothing for as long as `timeout`.
@@ -432,5 +479,56 @@ impl Buf for BufferChain {
             self.0.pop_front();
         }
         assert_eq!(bytes, 0, "advanced past the end of the response");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+    use vltava_kafka::Pieces;
+
+    use super::*;
+
+    fn response(text: &str) -> Reply {
+        let mut pieces = Pieces::default();
+        pieces.put(text.as_bytes());
+        Reply::Send(pieces, None)
+    }
+
+    fn produce(reply: impl Future<Output = Reply> + Send + 'static) -> InFlightRequest {
+        let _connection_permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("it is free");
+        InFlightRequest {
+            reply: Box::pin(reply),
+            is_produce: true,
+            shared_permits: Vec::new(),
+            _connection_permit,
+        }
+    }
+
+    #[tokio::test]
+    async fn ready_acks_are_batched_in_order_without_waiting_for_later_ones() {
+        let (queue, mut in_flight) = mpsc::channel(IN_FLIGHT_MAX);
+        let (finish, finished) = oneshot::channel::<&'static str>();
+        for request in [
+            produce(async { response("a") }),
+            produce(async { response("b") }),
+            produce(async move { response(finished.await.unwrap()) }),
+            produce(async { response("d") }),
+            produce(async { Reply::Nothing }),
+            InFlightRequest { is_produce: false, ..produce(async { response("e") }) },
+            produce(async { response("f") }),
+        ] {
+            assert!(queue.try_send(request).is_ok());
+        }
+        drop(queue);
+        let mut parts = BufferChain(VecDeque::new());
+        let pending = append_ready_acks(&mut in_flight, &mut parts, &mut Vec::new()).await.unwrap();
+        assert_eq!(Vec::from(parts.0).concat(), b"ab");
+        finish.send("c").unwrap();
+        assert!(matches!(pending.reply.await, Reply::Send(..)));
+
+        let mut sent = Vec::<u8>::new();
+        write_responses("test", &mut sent, in_flight, Duration::from_secs(30)).await;
+        assert_eq!(sent, b"def");
     }
 }
