@@ -133,7 +133,7 @@ impl Outline {
 
     pub fn has_schema_registry(&self) -> bool {
         let mut endpoints = self.metadata.brokers.iter().flat_map(|broker| &broker.endpoints);
-        endpoints.any(|endpoint| endpoint.listener == vltava_model::schema_registry::LISTENER)
+        endpoints.any(|endpoint| endpoint.listener == vltava_model::schema_registry::ENDPOINT)
     }
 
     /// For data that only the active controller has: better an error now than after all retries.

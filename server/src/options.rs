@@ -199,7 +199,7 @@ fn advertised(config: &Config) -> Vec<AdvertisedEndpoint> {
         listener.name.is_kafka() || matches!(listener.name, ListenerName::Grpc | ListenerName::SchemaRegistry)
     };
     let told = config.advertised.iter().filter(is_told).map(|listener| AdvertisedEndpoint {
-        listener: listener.name.as_str().to_owned(),
+        listener: listener.name.endpoint_name().to_owned(),
         host: listener.address.host.clone(),
         port: listener.address.port,
     });

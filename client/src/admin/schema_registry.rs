@@ -1,7 +1,7 @@
 //! The calls of the built-in schema registry.
 
 use tonic::{Request, Response};
-use vltava_model::schema_registry::LISTENER;
+use vltava_model::schema_registry::ENDPOINT;
 use vltava_proto::schema_records;
 use vltava_proto::v1::schema_registry_client::SchemaRegistryClient;
 use vltava_proto::v1::{
@@ -20,7 +20,7 @@ impl Admin {
     /// When no server responds.
     pub async fn has_schema_registry(&self) -> Result<bool, ClientError> {
         let brokers = self.known_brokers().await?.brokers;
-        Ok(brokers.iter().flat_map(|broker| &broker.endpoints).any(|endpoint| endpoint.listener == LISTENER))
+        Ok(brokers.iter().flat_map(|broker| &broker.endpoints).any(|endpoint| endpoint.listener == ENDPOINT))
     }
 
     /// Runs a call of the registry's REST API with this client's login. Check the status of the response.

@@ -1,14 +1,14 @@
 //! What the metadata says about the built-in schema registry.
 
 use vltava_model::configs::table::SCHEMA_REGISTRY_OWNER;
-use vltava_model::schema_registry::{LISTENER, TOPIC};
+use vltava_model::schema_registry::{ENDPOINT, TOPIC};
 
 use crate::{Image, TopicImage};
 
 impl Image {
     /// Whether a registered broker has a registry listener.
     pub fn has_schema_registry(&self) -> bool {
-        self.brokers().any(|broker| broker.endpoint(LISTENER).is_some())
+        self.brokers().any(|broker| broker.endpoint(ENDPOINT).is_some())
     }
 
     /// The value of `schema.registry.owner`, if this topic stores a built-in registry.

@@ -8,6 +8,10 @@ pub const TOPIC: &str = "_schemas";
 /// The listener that serves the REST API.
 pub const LISTENER: &str = "SCHEMA_REGISTRY";
 
+/// That listener's name among a broker's endpoints. A Kafka listener can be named [`LISTENER`] too, but its name is
+/// always in capitals.
+pub const ENDPOINT: &str = "schema-registry";
+
 /// A part of a record that can have a schema.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Part {

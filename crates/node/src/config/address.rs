@@ -45,6 +45,14 @@ impl ListenerName {
         }
     }
 
+    /// As registered in the cluster's metadata.
+    pub fn endpoint_name(&self) -> &str {
+        match self {
+            Self::SchemaRegistry => vltava_model::schema_registry::ENDPOINT,
+            name => name.as_str(),
+        }
+    }
+
     pub const fn is_kafka(&self) -> bool {
         matches!(self, Self::Kafka(_))
     }
