@@ -228,6 +228,7 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     gated(&table::VALUE_SCHEMA_VALIDATION, Level::SCHEMA_REGISTRY),
     gated(&table::VALUE_SUBJECT_NAME_STRATEGY, Level::SCHEMA_REGISTRY),
     gated(&table::SCHEMA_REGISTRY_OWNER, Level::SCHEMA_REGISTRY),
+    gated(&table::SCHEMA_REGISTRY_RESERVED_IDS, Level::SCHEMA_REGISTRY),
     gated(&table::UNSAFE_PARTITION_GROWTH_ENABLE, Level::UNSAFE_CONFIGS),
     gated(&table::UNSAFE_REDRIVE_ENABLE, Level::UNSAFE_CONFIGS),
     gated(&vltava_model::configs::share::ACQUIRE_POLICY, Level::ACQUIRE_POLICY),

@@ -127,6 +127,7 @@ pub(super) fn settings(assign: &Assign) -> PartitionSettings {
         default_replication_factor: _,
         // Read by `quorum/deleted_topics.rs`, and the controller.
         deleted_topic_retention_ms: _,
+        reserved_schema_ids: _,
         // Read by `queues/dead_letters.rs`.
         auto_create_dead_letter_topics: _,
         // Read by the controller.

@@ -15,6 +15,8 @@ pub struct ClusterConfig {
     pub auto_create_dead_letter_topics: bool,
     /// `deleted.topic.retention.ms`.
     pub deleted_topic_retention_ms: u64,
+    /// `schema.registry.reserved.ids`.
+    pub reserved_schema_ids: u32,
     /// `auto.leader.rebalance.enable`.
     pub auto_leader_rebalance: bool,
     /// `leader.imbalance.check.interval.seconds`, in milliseconds.
@@ -43,6 +45,7 @@ impl ClusterConfig {
             auto_create_topics: layers.boolean(&table::AUTO_CREATE_TOPICS_ENABLE)?,
             auto_create_dead_letter_topics: layers.boolean(&table::DEAD_LETTER_AUTO_CREATE)?,
             deleted_topic_retention_ms: layers.integer(&table::DELETED_TOPIC_RETENTION_MS)?,
+            reserved_schema_ids: layers.count(&table::SCHEMA_REGISTRY_RESERVED_IDS)?,
             auto_leader_rebalance: layers.boolean(&table::AUTO_LEADER_REBALANCE_ENABLE)?,
             leader_imbalance_check_interval_ms: seconds.saturating_mul(1000),
             replica_lag_time_max_ms: layers.integer(&table::REPLICA_LAG_TIME_MAX_MS)?,

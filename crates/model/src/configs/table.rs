@@ -258,6 +258,9 @@ keys! {
     DELETED_TOPIC_RETENTION_MS = cluster("deleted.topic.retention.ms", integer(0, i64::MAX), "86400000", "3d",
         "The time that a deleted topic stays on disk and can be restored, in milliseconds; 0 makes deletion \
          immediate. A change also applies to topics that are already deleted. Kafka has no such config.");
+    SCHEMA_REGISTRY_RESERVED_IDS = cluster("schema.registry.reserved.ids", integer(0, i32::MAX as i64), "0", "500000",
+        "An upper bound for the ids that the built-in schema registry has assigned. The registry raises it, and \
+         continues above it when `_schemas` is new or has had an unclean election. Kafka has no such config.");
     AUTO_LEADER_REBALANCE_ENABLE = cluster("auto.leader.rebalance.enable", ConfigKind::Boolean, "true",
         "true",
         "Whether leadership returns to the preferred replica automatically once that is in sync again.");
