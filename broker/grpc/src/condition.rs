@@ -147,6 +147,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
         expiring_dead_letters: services.groups.open_dead_letters.load().expiring(state),
         delivery_problems: schedules::status::problems(&services.schedules),
         mirror_problems: local_status::all_problems(&services.mirror_control),
+        read_only_partitions: local_status::read_only_partitions(&state.image()),
         tiering_problems: tiering::status::problems(state),
         remote_requests: tiering::status::requests(state),
         catalog_error: tiering::status::catalog_error(state).unwrap_or_default(),

@@ -37,6 +37,7 @@ pub fn decide(view: &View, request: &ChangeMirrorRequest) -> Result<Decision<Cha
         }
         Change::Transitions(changes) => transitions::apply(view, mirror?, &changes.topics)?,
         Change::Missed(report) => transitions::record_missed(view, mirror?, report)?,
+        Change::LateWrites(report) => transitions::record_late_writes(view, mirror?, report)?,
     };
     if request.validate_only {
         records.clear();

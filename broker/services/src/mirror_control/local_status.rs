@@ -80,6 +80,11 @@ pub fn all_problems(control: &MirrorControl) -> Vec<MirrorProblem> {
     views.flat_map(|view| problems(control, &view)).collect()
 }
 
+pub fn read_only_partitions(image: &Image) -> u32 {
+    let topics = image.mirrors().topics().filter(|topic| topic.state.is_read_only());
+    topics.filter_map(|topic| image.topic(topic.id)).map(|topic| topic.partition_count()).sum()
+}
+
 pub fn is_visible(caller: &Caller, problem: &MirrorProblem) -> bool {
     (problem.topic.is_empty() || may(caller, Operation::Describe, &Resource::Topic(&problem.topic)))
         && (problem.group_id.is_empty()

@@ -1,10 +1,12 @@
-//! Changes the states of a mirror's topics, and records the offsets that they missed.
+//! Changes the states of a mirror's topics, and records their missed offsets and late writes.
 
 use std::collections::BTreeSet;
 
 use vltava_metadata::{Mirror, MirroredTopic, MissedRange, TopicImage, record};
 use vltava_model::{ErrorCode, MirrorState, TopicId};
-use vltava_proto::v1::{MetadataRecord, MirrorTransition, MirroredTopicRecord, MissedOffsetsReport};
+use vltava_proto::v1::{
+    LateWritesReport, MetadataRecord, MirrorTransition, MirroredTopicRecord, MissedOffsetsReport,
+};
 
 use super::{FORMER_IDS_MAX, forbidden, invalid};
 use crate::decide::mirror_rules::next_version;
@@ -67,20 +69,23 @@ fn find_state<'a>(
     }
 }
 
+fn truncated(text: &str) -> String {
+    let kept = text.char_indices().take_while(|(at, next)| at + next.len_utf8() <= REASON_BYTES_MAX);
+    kept.map(|(_, next)| next).collect()
+}
+
 fn successor(
     view: &View,
     mirror: &Mirror,
     topic: &TopicImage,
     transition: &MirrorTransition,
 ) -> Result<MirroredTopic, Refusal> {
-    let reason =
-        transition.reason.char_indices().take_while(|(at, next)| at + next.len_utf8() <= REASON_BYTES_MAX);
     let mut after = MirroredTopic::from_record(&MirroredTopicRecord {
         topic_id: transition.topic_id.clone(),
         mirror: mirror.name.to_string(),
         state: transition.state,
         source_topic_id: transition.source_topic_id.clone(),
-        reason: reason.map(|(_, next)| next).collect(),
+        reason: truncated(&transition.reason),
         ends: transition.ends.clone(),
         failover: transition.failover,
         time_ms: transition.time_ms,
@@ -175,4 +180,15 @@ pub(super) fn record_missed(
         after.missed.remove(0);
     }
     Ok(if after == *before { Vec::new() } else { vec![record::mirrored_topic(&after)] })
+}
+
+pub(super) fn record_late_writes(
+    view: &View,
+    mirror: &Mirror,
+    report: &LateWritesReport,
+) -> Result<Vec<MetadataRecord>, Refusal> {
+    let before = find_state(view, mirror, find_topic(view, &report.topic_id)?)?;
+    let after = MirroredTopic { late_writes: truncated(&report.description), ..before.clone() };
+    let is_current = before.state == MirrorState::Promoted && before.version == report.version;
+    Ok(if is_current && after != *before { vec![record::mirrored_topic(&after)] } else { Vec::new() })
 }

@@ -43,6 +43,7 @@ pub struct MirroredTopic {
     pub is_failover: bool,
     pub is_demoted: bool,
     pub missed: Vec<MissedRange>,
+    pub late_writes: String,
     pub time_ms: Option<i64>,
     pub version: u64,
 }
@@ -200,6 +201,7 @@ impl MirroredTopic {
             ends: record.ends.iter().copied().map(offset).collect::<Result<_, _>>()?,
             is_failover: record.failover,
             is_demoted: record.demoted,
+            late_writes: record.late_writes.clone(),
             time_ms: record.time_ms,
             missed: record.missed.iter().map(MissedRange::from_proto).collect::<Result<_, _>>()?,
             version: record.version,
@@ -217,6 +219,7 @@ impl MirroredTopic {
             ends: self.ends.iter().map(|end| end.get()).collect(),
             failover: self.is_failover,
             demoted: self.is_demoted,
+            late_writes: self.late_writes.clone(),
             time_ms: self.time_ms,
             missed: self.missed.iter().map(|range| range.to_proto()).collect(),
             version: self.version,

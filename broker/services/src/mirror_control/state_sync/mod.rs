@@ -152,6 +152,7 @@ impl Round<'_> {
             state: verdict.state.into(),
             reason: verdict.reason,
             has_source_members: group.has_members,
+            ..MirrorGroupStatus::default()
         });
     }
 }
