@@ -42,9 +42,6 @@ impl Cluster {
         if !protocols.is_empty() {
             let _ = writeln!(text, "listener.security.protocol.map = [{}]", protocols.join(", "));
         }
-        if self.options.has_registry {
-            text.push_str("schema.registry.enable = true\n");
-        }
         let _ = writeln!(text, "{}\n{}", self.options.extra, node.lines);
         fs::write(self.config(id), text).expect("the config file can be written");
     }

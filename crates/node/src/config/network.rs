@@ -248,7 +248,7 @@ fn is_loopback(address: &Address) -> bool {
     })
 }
 
-pub(super) const fn default_port(name: &ListenerName) -> u16 {
+const fn default_port(name: &ListenerName) -> u16 {
     match name {
         ListenerName::Kafka(_) => 9092,
         ListenerName::Grpc => 7092,

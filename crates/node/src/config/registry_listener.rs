@@ -3,7 +3,6 @@
 
 use super::address::{Listener, ListenerName, ProtocolMapping};
 use super::build::ConfigBuilder;
-use super::network::default_port;
 
 const ENABLE: &str = "schema.registry.enable";
 const NAME: ListenerName = ListenerName::SchemaRegistry;
@@ -28,10 +27,8 @@ impl ConfigBuilder {
 
     fn may_predate_registry(&self) -> bool {
         let is_mapped = |text: &String| ProtocolMapping::parse(text).is_ok_and(|it| it.name == NAME);
-        let has_other_port = |text: &String| {
-            Listener::parse(text).is_ok_and(|it| it.name == NAME && it.address.port != default_port(&NAME))
-        };
+        let is_bound = |text: &String| Listener::parse(text).is_ok_and(|it| it.name == NAME);
         self.list("listener.security.protocol.map").iter().any(is_mapped)
-            && self.list("listeners").iter().any(has_other_port)
+            && self.list("listeners").iter().any(is_bound)
     }
 }

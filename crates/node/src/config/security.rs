@@ -75,7 +75,7 @@ impl SecurityConfig {
         let has_users = self.listeners.values().any(|listener| listener.protocol.has_logins());
         (has_users && !has_certificates).then_some(
             "SCHEMA_REGISTRY accepts clients without authentication, unlike other listeners: add \
-             \"SCHEMA_REGISTRY:SASL_SSL\" to `listener.security.protocol.map`",
+             \"SCHEMA_REGISTRY:SASL_SSL\" to `listener.security.protocol.map`, and set `schema.registry.enable = true`",
         )
     }
 }

@@ -336,7 +336,9 @@ fn the_schema_registry_needs_its_own_listener_on_a_broker() {
     assert!(error.contains("SCHEMA_REGISTRY listener, and this node is not a broker"), "{error}");
     for (secured, warning) in [("KAFKA", "without authentication"), ("SCHEMA_REGISTRY", "HTTP has no SCRAM")]
     {
-        let map = format!("listener.security.protocol.map = [\"{secured}:SASL_PLAINTEXT\"]");
+        let map = format!(
+            "schema.registry.enable = true\nlistener.security.protocol.map = [\"{secured}:SASL_PLAINTEXT\"]"
+        );
         let warnings = with(&format!("{map}\nsasl.enabled.mechanisms = \"SCRAM-SHA-512\"")).unwrap().warnings;
         assert!(warnings.concat().contains(warning), "{warnings:?}");
     }
@@ -344,7 +346,7 @@ fn the_schema_registry_needs_its_own_listener_on_a_broker() {
 
 #[test]
 fn an_earlier_kafka_listener_named_schema_registry_keeps_serving_kafka_clients() {
-    let earlier = r#"listeners = ["GRPC://h:2", "CONTROLLER://127.0.0.1:7093", "SCHEMA_REGISTRY://h:9094"]
+    let earlier = r#"listeners = ["GRPC://h:2", "CONTROLLER://127.0.0.1:7093", "SCHEMA_REGISTRY://h:8081"]
 listener.security.protocol.map = ["SCHEMA_REGISTRY:PLAINTEXT"]"#;
     let config = parse(&format!("{MINIMAL}\n{earlier}")).unwrap();
     assert!(config.advertised.get(&ListenerName::Kafka("SCHEMA_REGISTRY".into())).is_some());

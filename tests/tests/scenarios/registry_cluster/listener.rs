@@ -2,12 +2,14 @@
 
 use serde_json::json;
 use vltava_client::{Admin, Client, ClientOptions};
+use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_model::ErrorCode;
 use vltava_proto::v1::CallSchemaRegistryRequest;
 use vltava_tests::cluster::READY;
+use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
-use super::{options, run, schema};
+use super::{assert_refused, options, run, schema};
 
 const PASSWORD: &str = "a-long-password";
 
@@ -59,4 +61,15 @@ fn a_secured_cluster_secures_its_registry() {
         let merged = admin.import_schemas(&snapshot, false).await.unwrap();
         assert_eq!([merged.added, merged.present], [0, 1]);
     });
+}
+
+#[test]
+fn a_kafka_listener_with_the_registrys_name_is_no_registry() {
+    let kafka = &["SCHEMA_REGISTRY"];
+    let cluster = Cluster::with(ClusterOptions { kafka, has_registry: false, ..options(&[Role::Both]) });
+    let port = cluster.node(1).kafka[0];
+    let metadata = Connection::open(port).unwrap().call(9, &MetadataRequest::default()).unwrap();
+    assert_eq!(metadata.brokers[0].port, i32::from(port));
+    assert_refused(&cluster, "schemas list", "no schema registry");
+    run(&cluster, "topics create _schemas --partitions 3");
 }
