@@ -19,7 +19,7 @@ use vltava_proto::v1::{
 };
 
 use super::topic_rules::TopicRules;
-use super::{Decision, Refusal, View};
+use super::{Decision, Refusal, View, schema_topic_rules};
 use crate::elections::ElectionRules;
 
 /// Changes ISRs; each partition succeeds or fails by itself.
@@ -46,6 +46,11 @@ pub fn decide(
         let result = alter(view, node, proposal);
         partitions.push(match result {
             Ok(altered) => {
+                records.extend(schema_topic_rules::mark_unclean_election(
+                    view,
+                    altered.of,
+                    &altered.partition,
+                ));
                 records.extend(altered.record);
                 match altered.new_leader {
                     None => AlterPartitionResult {

@@ -1,9 +1,10 @@
-//! Refuses changes that would make the built-in schema registry lose schemas.
+//! Refuses changes that would make the built-in schema registry lose schemas, and tells it when it may have lost some.
 
-use vltava_metadata::TopicImage;
-use vltava_model::ErrorCode;
+use vltava_metadata::{ConfigTarget, LeaderRecovery, PartitionImage, TopicImage, record};
 use vltava_model::configs::table::{CLEANUP_POLICY, SCHEMA_REGISTRY_OWNER};
 use vltava_model::schema_registry::TOPIC;
+use vltava_model::{ErrorCode, TopicPartition};
+use vltava_proto::v1::MetadataRecord;
 
 use super::{Refusal, View};
 
@@ -33,6 +34,21 @@ pub(super) fn check_new_topic(view: &View, topic: &str, partitions: usize) -> Re
         return Ok(());
     }
     Err(needs_single_partition())
+}
+
+/// Changes the owner when a leader has recovered from an unclean election. The registry then takes its topic over again,
+/// and skips the ids that the lost records may have had.
+pub(super) fn mark_unclean_election(
+    view: &View,
+    partition: TopicPartition,
+    after: &PartitionImage,
+) -> Option<MetadataRecord> {
+    let topic = view.image.topic(partition.topic)?;
+    view.image.schema_registry_owner(topic)?;
+    let has_recovered = topic.partition(partition.partition)?.leader_recovery == LeaderRecovery::Recovering
+        && after.leader_recovery == LeaderRecovery::Recovered;
+    let target = ConfigTarget::Topic(topic.name.clone());
+    has_recovered.then(|| record::config(&target, SCHEMA_REGISTRY_OWNER.name(), Some("unclean-election")))
 }
 
 fn needs_single_partition() -> Refusal {

@@ -129,14 +129,14 @@ impl SchemaLeader {
     }
 }
 
-/// A deleted registry is not an empty one: producers would register again at once, and get ids that are in use.
+/// A deleted registry is not an empty one: producers would create the topic again at once, which prevents undeleting it.
 fn check_not_deleted(image: &Image) -> Result<(), Refusal> {
     if image.deleted_topics_named(TOPIC).all(|(topic, _)| image.schema_registry_owner(topic).is_none()) {
         return Ok(());
     }
     Err(unavailable(format!(
         "topic {TOPIC} was deleted: `vltava topics undelete {TOPIC}` restores the schemas, and `vltava topics purge \
-         {TOPIC}` starts an empty registry that assigns their ids again"
+         {TOPIC}` starts an empty registry"
     )))
 }
 

@@ -7,11 +7,13 @@
 //! | `store` | what the REST API reads from and writes to; forwards writes to the leader |
 //! | `writer` | runs one change at a time on the leader |
 //! | `topic` | creation, ownership and configs of the topic |
+//! | `id_reservation` | prevents the reuse of ids after the topic has lost records |
 //! | `external` | detects another registry that writes to the topic |
 //! | [`snapshots`] | export and import for backups |
 //! | [`status`] | metrics, and the warning for `cluster health` |
 
 mod external;
+mod id_reservation;
 mod reader;
 pub mod snapshots;
 pub mod status;

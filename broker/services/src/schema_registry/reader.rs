@@ -88,7 +88,7 @@ async fn advance(
     let may_miss_tombstones = replay.fetched_at.elapsed() > tombstone_retention.max(INTERRUPTION_MIN);
     if response.has_diverged {
         tracing::warn!("{TOPIC} has lost committed records: the schema registry reads it again");
-        // The ids of the lost schemas can be assigned again.
+        // Validation must no longer accept the ids of the lost schemas.
         state.schemas.snapshot.send_replace(None);
     }
     if response.has_diverged || may_miss_tombstones {

@@ -1,9 +1,10 @@
 //! The topic `_schemas`: its configs, and when the built-in registry may write to it.
 
 use vltava_broker_core::options::BrokerOptions;
-use vltava_broker_core::requests::schema_log::SchemaLeader;
+use vltava_broker_core::requests::schema_log::{PARTITION, SchemaLeader};
 use vltava_broker_core::requests::{Caller, admin};
 use vltava_broker_core::state::BrokerState;
+use vltava_metadata::LeaderRecovery;
 use vltava_model::configs::table::SCHEMA_REGISTRY_OWNER;
 use vltava_model::schema_registry::TOPIC;
 use vltava_model::{ErrorCode, Level, Refusal, TopicId};
@@ -64,7 +65,8 @@ pub async fn find_writer(state: &BrokerState) -> Result<SchemaLeader, Refusal> {
         .ok_or_else(|| Refusal::new(ErrorCode::LeaderNotAvailable, format!("{TOPIC} is being created")))
 }
 
-/// What must happen before this cluster's first write to a topic that is new, or that others have written.
+/// What must happen before this cluster's first write to a topic that is new, that others have written, or that has
+/// had an unclean election.
 pub struct Takeover {
     /// The new value of `schema.registry.owner`. It names a failover, so that each one skips ids once.
     owner: String,
@@ -77,10 +79,16 @@ impl Takeover {
         let image = state.image();
         let config = state.topic_config(topic);
         let failover = image.mirrors().topic(topic).filter(|topic| topic.is_failover);
-        let owner = match failover {
+        let mut owner = match failover {
             Some(failover) => format!("{}:failover-{}", state.cluster_id(), failover.version),
             None => state.cluster_id().to_string(),
         };
+        // The metadata shows an unclean election until the ISR grows, and then the controller changes the owner.
+        if let Some(partition) = image.topic(topic).and_then(|topic| topic.partition(PARTITION))
+            && partition.leader_recovery == LeaderRecovery::Recovering
+        {
+            owner = format!("{owner}:unclean-{}", partition.leader_epoch.get());
+        }
         let is_restored = config.restore_source.is_some() && config.schema_registry_owner.is_empty();
         (config.schema_registry_owner != owner)
             .then(|| Self { owner, is_incomplete_copy: failover.is_some() || is_restored })

@@ -17,9 +17,9 @@ use vltava_model::schema_registry::TOPIC;
 use vltava_model::{ErrorCode, Offset, Refusal};
 use vltava_registry::{Error, ID_SKIP, Plan, Record, Registry};
 
-use super::SchemaRegistry;
 use super::external::ExternalRegistry;
 use super::topic::{self, Takeover};
+use super::{SchemaRegistry, id_reservation};
 use crate::coordinators::log::StateLog;
 
 /// The limit for replicating one batch, and for applying the log.
@@ -84,7 +84,12 @@ impl<'a> Writer<'a> {
             Change::Takeover => return Ok(Ok(Bytes::new())),
         };
         match &plan {
-            Ok(plan) if !plan.records.is_empty() => log.append(&plan.records).await?,
+            Ok(plan) if !plan.records.is_empty() => {
+                id_reservation::extend(state, &log.snapshot.registry).await?;
+                log.append(&plan.records).await?;
+                // Imports and restores choose their own ids.
+                id_reservation::extend(state, &log.snapshot.registry).await.map_err(in_doubt)?;
+            }
             _ => log.confirm_leadership().await?,
         }
         Ok(plan.map(|plan| plan.response))
@@ -105,6 +110,13 @@ impl<'a> Writer<'a> {
             let records = log.snapshot.registry.skip_ids(ID_SKIP);
             log.append(&records).await?;
             tracing::info!("skipped {ID_SKIP} schema ids, which the original of {TOPIC} may have assigned");
+        }
+        let reserved = id_reservation::current(state);
+        if let Some(record) = log.snapshot.registry.skip_ids_through(reserved) {
+            log.append(&[record]).await?;
+            tracing::info!(
+                "schema ids continue above {reserved}, because {TOPIC} may lack some that were assigned"
+            );
         }
         takeover.record(state).await
     }

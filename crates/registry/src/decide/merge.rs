@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::record::Key;
+use crate::subject::GLOBAL_CONTEXT;
 use crate::{DEFAULT_CONTEXT, Error, NUMBER_MAX, Record, Registry, Subject, Version};
 
 impl Registry {
@@ -14,6 +15,11 @@ impl Registry {
     /// Raises the highest id of every context by `count`.
     pub fn skip_ids(&self, count: u32) -> Vec<Record> {
         self.raise_highest_ids(self, count)
+    }
+
+    /// Makes every context continue above `id`.
+    pub fn skip_ids_through(&self, id: u32) -> Option<Record> {
+        (id > self.highest_id(GLOBAL_CONTEXT)).then(|| Record::highest_id(GLOBAL_CONTEXT, id))
     }
 
     /// Adds the versions that `backup` has and this registry lacks, and reserves `skip` ids after the backup's
@@ -89,7 +95,7 @@ impl Registry {
 
     fn raise_highest_ids(&self, source: &Self, skip: u32) -> Vec<Record> {
         let names: BTreeSet<&str> =
-            source.contexts.keys().map(String::as_str).chain([DEFAULT_CONTEXT]).collect();
+            source.contexts.keys().map(String::as_str).chain([DEFAULT_CONTEXT, GLOBAL_CONTEXT]).collect();
         let records = names.into_iter().filter_map(|name| {
             let id = source.highest_id(name).saturating_add(skip).min(NUMBER_MAX);
             (id > self.highest_id(name)).then(|| Record::highest_id(name, id))

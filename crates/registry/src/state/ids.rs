@@ -3,12 +3,19 @@
 use std::sync::Arc;
 
 use super::Context;
+use crate::subject::GLOBAL_CONTEXT;
 use crate::{Registry, Schema, Subject, Version, Visibility};
 
 impl Registry {
     /// The highest id that was ever assigned or skipped; 0 if there is none.
     pub fn highest_id(&self, context: &str) -> u32 {
-        self.contexts.get(context).map_or(0, |context| context.highest_id)
+        let highest = |name: &str| self.contexts.get(name).map_or(0, |context| context.highest_id);
+        // The global context has no schemas. Its ids are skipped in all contexts, including future ones.
+        highest(context).max(highest(GLOBAL_CONTEXT))
+    }
+
+    pub fn highest_id_of_any_context(&self) -> u32 {
+        self.contexts.values().map(|context| context.highest_id).max().unwrap_or(0)
     }
 
     pub fn schema(&self, context: &str, id: u32) -> Option<&Arc<Schema>> {

@@ -29,6 +29,19 @@ fn a_restore_keeps_ids_and_skips_a_range_once() {
     assert_eq!(target.registry.mode(&Subject::new("live")), Some(Mode::ReadOnly));
     assert_eq!(target.register("new", "x").unwrap().id, 104);
     assert_eq!(target.register(":.test:new", "x").unwrap().id, 102);
+    assert_eq!(target.register(":.unseen:new", "x").unwrap().id, 101);
+}
+
+#[test]
+fn reserved_ids_are_skipped_in_every_context_and_can_still_be_restored() {
+    let mut log = Log::of(Vec::from_iter(Registry::default().skip_ids_through(50))).compacted();
+    assert_eq!(log.registry.skip_ids_through(50), None);
+    for subject in ["new", ":.test:new"] {
+        assert_eq!(log.register(subject, "x").unwrap().id, 51);
+    }
+    assert_eq!(Vec::from_iter(log.registry.contexts()), [".", ".test"]);
+    log.append(log.registry.merge(&source().registry, 0).unwrap());
+    assert!(log.registry.has_id("live", 1));
 }
 
 #[test]

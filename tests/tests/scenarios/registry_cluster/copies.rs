@@ -33,6 +33,23 @@ fn ids_are_skipped_once_after_a_restore() {
 }
 
 #[test]
+fn a_restore_continues_above_the_reserved_ids() {
+    let source = single();
+    create(&source, "orders", 1, 1, &[]);
+    register(&source, 1, "s", "a");
+    let store = source.scratch().join("backups").display().to_string();
+    run(&source, &format!("backup create --to {store}"));
+    let without_schemas = single();
+    run(&without_schemas, &format!("backup restore --from {store} --skip schemas"));
+    assert_eq!(register(&without_schemas, 1, "s", "b"), 1_001);
+    let restored_again = single();
+    run(&restored_again, "configs alter --cluster --add-config schema.registry.reserved.ids=500000");
+    run(&restored_again, &format!("backup restore --from {store}"));
+    assert_eq!(register(&restored_again, 1, "s", "a"), 1);
+    assert_eq!(register(&restored_again, 1, "s", "b"), 500_001);
+}
+
+#[test]
 fn the_remote_store_has_the_schemas() {
     let (store, config) = tiered_storage::directory();
     let extra = format!("{config}\nremote.log.catalog.interval.ms = 100");

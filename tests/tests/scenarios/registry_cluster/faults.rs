@@ -168,10 +168,38 @@ fn an_outage_is_retriable_and_an_unclean_election_reloads_every_copy() {
     cluster.wait_ready_node(3);
     run(&cluster, "topics elect-leaders _schemas --partition 0 --election-type unclean");
     let next = register(&cluster, 1, "next", "next");
-    assert_eq!(next, lost, "the manual warns of this");
+    assert!(next > lost, "id {next} was assigned again");
+    assert_eq!(register(&cluster, 1, "next", "later"), next + 1);
     for node in [1, 3] {
         assert_eq!(get(&cluster, node, "/subjects"), json!(["next", "orders-value"]));
         assert_eq!(get(&cluster, node, &format!("/schemas/ids/{next}"))["schema"], schema("next"));
     }
     assert!(metric(&cluster, 1, "vltava_schema_registry_stale_seconds") <= 0.0);
+
+    // This time a follower rejoins, which ends the leader's recovery, before anything is registered.
+    cluster.spawn(2);
+    cluster.wait_isr(TOPIC, 0, 2);
+    cluster.terminate(2);
+    cluster.wait_isr(TOPIC, 0, 1);
+    let lost = register(&cluster, 1, "lost", "lost");
+    cluster.kill(3);
+    cluster.spawn(2);
+    cluster.wait_ready_node(2);
+    cluster.eventually("node 2 is elected", || {
+        let election = cluster.cli(&[
+            "topics",
+            "elect-leaders",
+            TOPIC,
+            "--partition",
+            "0",
+            "--election-type",
+            "unclean",
+        ]);
+        let subjects = cluster.rest(1, "GET", "/subjects", &Value::Null)?;
+        if subjects.status == 200 { Ok(()) } else { Err(format!("{election:?}")) }
+    });
+    cluster.spawn(3);
+    cluster.wait_isr(TOPIC, 0, 2);
+    assert_eq!(get(&cluster, 1, "/subjects"), json!(["next", "orders-value"]));
+    assert!(register(&cluster, 1, "next", "last") > lost);
 }

@@ -71,7 +71,9 @@ fn the_topic_is_created_by_the_first_write_and_protected() {
 
     run(&cluster, "topics delete _schemas --yes");
     run(&cluster, "topics purge _schemas");
-    assert_eq!(register(&cluster, added, "new", "new"), 1);
+    for subject in ["new", ":.context:new"] {
+        assert_eq!(register(&cluster, added, subject, "new"), 1_001);
+    }
     cluster.assert_healthy();
 }
 

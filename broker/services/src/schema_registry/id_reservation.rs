@@ -1,0 +1,31 @@
+//! Keeps an upper bound of the assigned ids in the cluster's metadata, where it survives the loss of `_schemas` or
+//! of its last records.
+
+use vltava_broker_core::configs;
+use vltava_broker_core::requests::{Caller, admin};
+use vltava_broker_core::state::BrokerState;
+use vltava_model::Refusal;
+use vltava_model::configs::table::SCHEMA_REGISTRY_RESERVED_IDS;
+use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget};
+use vltava_registry::{NUMBER_MAX, Registry};
+
+/// One in this many registrations waits for the controller.
+const BLOCK: u32 = 1_000;
+
+pub fn current(state: &BrokerState) -> u32 {
+    configs::cluster(&state.image(), &state.options).reserved_schema_ids
+}
+
+/// Makes the reservation cover the next id of every context.
+pub async fn extend(state: &BrokerState, registry: &Registry) -> Result<(), Refusal> {
+    let needed = (registry.highest_id_of_any_context() / BLOCK + 1).saturating_mul(BLOCK).min(NUMBER_MAX);
+    if needed <= current(state) {
+        return Ok(());
+    }
+    let request = AlterConfigsRequest {
+        target: Some(ConfigTarget { resource: ConfigResource::Cluster.into(), name: String::new() }),
+        set: [(SCHEMA_REGISTRY_RESERVED_IDS.name().to_owned(), needed.to_string())].into(),
+        ..AlterConfigsRequest::default()
+    };
+    admin::alter_configs(state, &Caller::node(), request).await.map(drop)
+}
