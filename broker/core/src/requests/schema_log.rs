@@ -130,7 +130,7 @@ impl SchemaLeader {
 }
 
 /// A deleted registry is not an empty one: producers would create the topic again at once, which prevents undeleting it.
-fn check_not_deleted(image: &Image) -> Result<(), Refusal> {
+pub fn check_not_deleted(image: &Image) -> Result<(), Refusal> {
     if image.deleted_topics_named(TOPIC).all(|(topic, _)| image.schema_registry_owner(topic).is_none()) {
         return Ok(());
     }

@@ -25,6 +25,11 @@ pub async fn export(state: &Arc<BrokerState>, caller: &Caller) -> Result<Vec<Sch
     }
     schema_log::confirm_metadata(state).await?;
     let image = state.image();
+    if image.topic_named(TOPIC).is_none() {
+        // Retries can't help: an operator has to undelete or purge the topic.
+        schema_log::check_not_deleted(&image)
+            .map_err(|refusal| Refusal { code: ErrorCode::PolicyViolation, ..refusal })?;
+    }
     if image.topic_named(TOPIC).and_then(|topic| image.schema_registry_owner(topic)).is_none() {
         return Ok(Vec::new());
     }

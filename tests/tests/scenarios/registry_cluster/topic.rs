@@ -44,6 +44,11 @@ fn the_topic_is_created_by_the_first_write_and_protected() {
     let refused =
         cluster.rest(1, "POST", "/subjects/new/versions", &json!({"schema": schema("new")})).unwrap();
     assert!(refused.status == 503 && refused.body.to_string().contains("topics undelete"), "{refused:?}");
+    create(&cluster, "orders", 1, 1, &[]);
+    let backup = format!("backup create --to {}", cluster.scratch().join("backups").display());
+    assert_refused(&cluster, &backup, "topics undelete");
+    run(&cluster, &format!("{backup} --allow-partial"));
+    run(&cluster, &format!("{backup} --without-schemas"));
     cluster.eventually("the registry's reader notices the deletion", || {
         let seconds = metric(&cluster, 1, "vltava_schema_registry_stale_seconds");
         if seconds > 0.0 { Ok(()) } else { Err("it is not stale".into()) }
