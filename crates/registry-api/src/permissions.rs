@@ -3,7 +3,7 @@
 
 use vltava_access::{Caller, Operation, Resource, authorise, may};
 use vltava_model::ErrorCode::{ClusterAuthorizationFailed, TopicAuthorizationFailed};
-use vltava_registry::{Error, ErrorCode, Subject, Version};
+use vltava_registry::{Error, ErrorCode, Registry, Subject, Version, Visibility};
 
 /// `T-key` and `T-value` belong to the topic `T`, in every context. A context belongs to the cluster.
 fn resource(scope: &Subject) -> Resource<'_> {
@@ -25,6 +25,26 @@ pub fn require(caller: &Caller, operation: Operation, scope: &Subject) -> Result
 
 pub fn require_on_cluster(caller: &Caller, operation: Operation) -> Result<(), Error> {
     require(caller, operation, &Subject::default())
+}
+
+/// A record does not name the context of its id. Starting a topic's subject in a second context thus avoids its
+/// compatibility level, and needs the same permission as changing that level.
+pub fn require_for_second_context(
+    caller: &Caller,
+    registry: &Registry,
+    subject: &Subject,
+) -> Result<(), Error> {
+    let is_live = |subject: &Subject| registry.latest(subject, Visibility::Live).is_some();
+    let name = Subject::new(subject.name());
+    let is_topic_subject = ["-key", "-value"].iter().any(|suffix| name.as_str().ends_with(suffix));
+    if !is_topic_subject || is_live(subject) || !registry.search_path(&name).any(is_live) {
+        return Ok(());
+    }
+    require(caller, Operation::AlterConfigs, subject).map_err(|error| {
+        let message =
+            format!("Subject '{name}' exists in another context, so register there: {}", error.message);
+        Error::new(error.code, message)
+    })
 }
 
 /// Producers look schemas up, too, so `write` is enough. Nothing is logged.

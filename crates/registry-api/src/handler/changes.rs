@@ -6,7 +6,7 @@ use vltava_registry::{Deletion, Error, Mode, Subject, VersionSelector};
 use super::{Handler, Outcome};
 use crate::bodies::{ConfigBody, parse_mode};
 use crate::command::{Command, Stage};
-use crate::permissions::{require, require_on_cluster};
+use crate::permissions::{require, require_for_second_context, require_on_cluster};
 use crate::registration::RegisterCommand;
 
 impl Handler<'_> {
@@ -31,6 +31,7 @@ impl Handler<'_> {
 
     pub(super) async fn register(self, subject: &Subject) -> Result<Outcome, Error> {
         let subject = self.authorised(Operation::Write, subject)?;
+        require_for_second_context(self.caller, self.registry, &subject)?;
         let _permit = self.workers.parsing_permit().await;
         let body = self.schema_body()?;
         let normalize = self.target.query.flag("normalize");

@@ -167,6 +167,18 @@ async fn other_subjects_are_not_revealed_or_affected() {
 }
 
 #[tokio::test]
+async fn a_producer_cannot_avoid_its_compatibility_level_in_another_context() {
+    let client = secured().await;
+    let writer = client.user("writer");
+    let message = writer.register(":.c:orders-value", record(&["a"])).await.fails(40301);
+    assert!(message.contains("another context"), "{message}");
+    client.user("admin").register(":.c:orders-value", record(&["a"])).await.ok();
+    writer.register(":.c:orders-value", record(&["a", "b?"])).await.ok();
+    writer.register(":.c:orders-key", record(&[])).await.ok();
+    writer.register("orders-key", record(&["a"])).await.fails(40301);
+}
+
+#[tokio::test]
 async fn changes_and_refusals_are_audited() {
     // With a single subscriber, a test without one could disable a log statement for all threads.
     let _second = tracing::Dispatch::new(tracing_subscriber::registry());

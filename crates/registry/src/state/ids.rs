@@ -62,6 +62,10 @@ impl Registry {
         std::iter::once(subject).chain(self.search_path(subject).take(if is_live { 0 } else { usize::MAX }))
     }
 
+    fn is_hidden(&self, subject: &Subject) -> bool {
+        subject.is_qualified() && self.latest(&Subject::new(subject.name()), Visibility::Live).is_some()
+    }
+
     fn has_own_id(&self, subject: &Subject, id: u32) -> bool {
         self.all_versions(subject).iter().rev().any(|version| version.id == id)
     }
@@ -81,13 +85,17 @@ impl Registry {
         })
     }
 
-    /// The names, without contexts, of the subjects that have this id in any context.
+    /// The names, without contexts, of the subjects for which validation accepts this id.
     pub fn subjects_of_id(&self, id: u32) -> Vec<&str> {
-        self.contexts.values().flat_map(|context| context.usages(id)).map(|key| key.subject.name()).collect()
+        let usages = self.contexts.values().flat_map(|context| context.usages(id));
+        usages.filter(|key| !self.is_hidden(&key.subject)).map(|key| key.subject.name()).collect()
     }
 
-    /// The names, without contexts, of the subjects that have this GUID.
+    /// The names, without contexts, of the subjects for which validation accepts this GUID.
     pub fn subjects_of_guid(&self, guid: u128) -> Vec<&str> {
-        self.versions_of_guid(guid).map(|version| version.subject.name()).collect()
+        self.versions_of_guid(guid)
+            .filter(|version| !self.is_hidden(&version.subject))
+            .map(|version| version.subject.name())
+            .collect()
     }
 }

@@ -93,6 +93,7 @@ fn another_context_cannot_add_valid_ids_to_a_live_subject() {
     log.register(":.c:s", "b").unwrap();
     let guid = log.register(":.c:s", "c").unwrap().schema.guid();
     assert!(!log.registry.has_id("s", 2) && !log.registry.has_guid("s", guid));
+    assert!(log.registry.subjects_of_id(2).is_empty() && log.registry.subjects_of_guid(guid).is_empty());
 }
 
 #[test]

@@ -39,7 +39,8 @@ fn a_secured_cluster_secures_its_registry() {
     cluster.command_as(login.to_str());
     let alice = connect(&cluster);
     assert!(runtime.block_on(alice.has_schema_registry()).unwrap());
-    for (subject, expected) in [("orders-value", 200), ("payments-value", 403)] {
+    for (subject, expected) in [("orders-value", 200), ("payments-value", 403), (":.mine:orders-value", 403)]
+    {
         let request = CallSchemaRegistryRequest {
             method: "POST".into(),
             path_and_query: format!("/subjects/{subject}/versions"),
