@@ -132,9 +132,9 @@ function editable(part) {
   return isReversible ? { text: part.text, format: part.format } : { text: hexOf(part.stored_base64), format: "hex" };
 }
 
-/** @type {(part: string, title: string, topic: string) => Field[]} */
-const schemaFields = (part, title, topic) => [
-  { name: `${part}Subject`, label: `${title} subject`, placeholder: `${topic}-${part}`, width: "major" },
+/** @type {(part: string, title: string) => Field[]} */
+const schemaFields = (part, title) => [
+  { name: `${part}Subject`, label: `${title} subject`, placeholder: "by the topic", width: "major" },
   { name: `${part}Version`, label: `${title} version`, type: "number", min: 1, placeholder: "latest", width: "minor" },
   { name: `${part}Message`, label: `${title} message`, placeholder: "the first", hint: "Only for Protobuf" },
 ];
@@ -156,10 +156,10 @@ export function sendRecord(topic, original) {
     fields: ({ tombstone, keyFormat, valueFormat }) => [
       { name: "key", label: "Key", placeholder: "none", width: "major" },
       { name: "keyFormat", label: "Key format", options: ENCODINGS, width: "minor" },
-      ...(keyFormat === "registry" ? schemaFields("key", "Key", topic) : []),
+      ...(keyFormat === "registry" ? schemaFields("key", "Key") : []),
       !tombstone && { name: "value", label: "Value", type: "textarea", width: "major" },
       !tombstone && { name: "valueFormat", label: "Value format", options: ENCODINGS, width: "minor" },
-      ...(valueFormat === "registry" && !tombstone ? schemaFields("value", "Value", topic) : []),
+      ...(valueFormat === "registry" && !tombstone ? schemaFields("value", "Value") : []),
       { name: "tombstone", label: "Null, a tombstone", type: "checkbox" },
       oldHeaders.length > 0 && { name: "keepsHeaders", label: "Keep the original headers", type: "checkbox" },
       { name: "headers", label: "Headers", type: "textarea", placeholder: "trace=42", hint: "One per line" },

@@ -68,3 +68,13 @@ test("JSON is sent as Avro and shown as JSON", async () => {
   assert.equal(await cluster.cli("consume", "orders", "--from-beginning", "--to-end"), "\0\0\0\0\x01\x0e\n".repeat(2));
   await tab.sees("Avro #1", '{"id":7}');
 });
+
+test("a scheduled topic uses the subject of its target", async () => {
+  await cluster.cli("topics", "create", "later", "--config", "deliver.to=orders");
+  await tab.visit("records", { name: "later" });
+  await tab.press("Send a record");
+  await tab.preview({ "Value": '{"id":8}', "Value format": { label: "Registry" } });
+  await tab.sees("encoded with version 2 of orders-value");
+  await tab.apply("Send");
+  await tab.press("Close");
+});

@@ -36,12 +36,13 @@ pub async fn encode(
     text: &str,
 ) -> Result<EncodedPart, ApiError> {
     let name = part.name();
+    let topic = vltava_search::subject_topic(&session.admin, topic).await?;
     let topic_subject = format!("{topic}-{name}");
     let subject = selection.subject.unwrap_or_else(|| topic_subject.clone());
     let outside = session.settings.decoder.as_ref().and_then(|decoder| decoder.registry());
     if outside.is_some() {
         // That registry sees the node's credentials, and encoding errors reveal a schema's fields.
-        let resource = if subject == topic_subject { topic } else { &subject };
+        let resource = if subject == topic_subject { &topic } else { &subject };
         session.require(AclOperation::Write, Resource::Topic(resource)).await?;
     }
     let choice = SchemaChoice {

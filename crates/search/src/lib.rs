@@ -20,7 +20,7 @@ mod ranges;
 mod request;
 mod search;
 
-pub use cluster_registry::ClusterRegistry;
+pub use cluster_registry::{ClusterRegistry, subject_topic};
 pub use decoded_records::{DecodedRecord, DecodedRecords};
 pub use merge::Order;
 pub use ranges::{InvalidRanges, PartitionRange, Ranges};

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clap::Args;
 use vltava_client::ClientError;
-use vltava_model::configs::table::DELIVER_TO;
 use vltava_schemas::client::Version;
 use vltava_schemas::{EncoderError, EngineError, Format, Part, RecordEncoder, SchemaChoice, SchemaEngine};
 
@@ -101,7 +100,8 @@ impl SerializationArgs {
                 Format::String => continue,
                 Format::Registry => {
                     let registry = schema_registry::connect(self.schema_registry.as_ref(), context).await?;
-                    let choice = flags.choice(&final_topic(topic, context).await?);
+                    let choice =
+                        flags.choice(&vltava_search::subject_topic(&client::admin(context)?, topic).await?);
                     let subject = choice.subject.clone();
                     RecordEncoder::of_subject(&engine, &registry, choice)
                         .await
@@ -188,21 +188,6 @@ impl Serializer {
         let schema = self.encoder.registration().map(|it| format!(" with {}", it.key)).unwrap_or_default();
         one_line(&format!("has a {} that cannot be encoded{schema}: {reason}", self.part.name()))
     }
-}
-
-/// The records of a scheduled topic are validated and consumed with the subjects of its target.
-async fn final_topic(topic: &str, context: &Context) -> CliResult<String> {
-    let admin = client::admin(context)?;
-    let mut visited = std::collections::BTreeSet::new();
-    let mut name = topic.to_owned();
-    while visited.insert(name.clone()) {
-        let described = admin.describe_topics(vec![name.clone()]).await?;
-        let target = described.first().and_then(|topic| topic.configs.get(DELIVER_TO.name()));
-        if let Some(target) = target.map(|target| target.trim()).filter(|target| !target.is_empty()) {
-            name = target.to_owned();
-        }
-    }
-    Ok(name)
 }
 
 /// Names the flag that helps if the topic validates schema ids.
