@@ -76,7 +76,7 @@ impl DecodingArgs {
     }
 
     /// Returns `None` if all records stay as they are stored.
-    pub fn decoder(
+    pub async fn decoder(
         &self,
         context: &Context,
         default_output: DefaultOutput,
@@ -90,16 +90,18 @@ impl DecodingArgs {
         let urls = self.registry_urls(context, &properties, default_output)?;
         let has_outside_registry = urls.is_some() || properties.has_urls();
         let mut decoder = Decoder::new(urls.map(|urls| properties.options(urls, context)), Priority::Normal);
-        if !has_outside_registry && let Some(registry) = self.built_in_registry(context, default_output)? {
+        if !has_outside_registry
+            && let Some(registry) = self.built_in_registry(context, default_output).await?
+        {
             decoder = decoder.with_built_in_registry(registry);
         }
         if !formats.is_automatic() {
-            decoder = wait_for(decoder.with_formats(formats))?;
+            decoder = decoder.with_formats(formats).await?;
         }
         Ok((!decoder.is_passthrough()).then(|| Arc::new(decoder)))
     }
 
-    fn built_in_registry(
+    async fn built_in_registry(
         &self,
         context: &Context,
         default_output: DefaultOutput,
@@ -111,11 +113,11 @@ impl DecodingArgs {
         }
         let client = client::connect(context)?;
         let admin = client::admin_of(client.clone(), context);
+        // As a task it outlasts the limit, so that progress messages and `--timeout` count an outage from its start.
+        let discovery = tokio::spawn(async move { admin.has_schema_registry().await });
+        let limit = context.timeout.map_or(DISCOVERY_TIMEOUT, |timeout| DISCOVERY_TIMEOUT.min(timeout / 4));
         // Without an answer, the first lookup of a schema finds out. The command's own requests report an outage.
-        if matches!(
-            wait_for(tokio::time::timeout(DISCOVERY_TIMEOUT, admin.has_schema_registry())),
-            Ok(Ok(false))
-        ) {
+        if matches!(tokio::time::timeout(limit, discovery).await, Ok(Ok(Ok(false)))) {
             return Ok(None);
         }
         let registry = ClusterRegistry(client);

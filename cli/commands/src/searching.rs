@@ -28,9 +28,9 @@ pub struct ReadArgs {
 }
 
 impl ReadArgs {
-    pub fn searcher(&self, context: &Context, default_output: DefaultOutput) -> CliResult<Searcher> {
+    pub async fn searcher(&self, context: &Context, default_output: DefaultOutput) -> CliResult<Searcher> {
         let isolation = self.isolation.into();
-        let decoder = self.decoding.decoder(context, default_output)?;
+        let decoder = self.decoding.decoder(context, default_output).await?;
         Ok(Searcher {
             client: client::connect(context)?,
             isolation,

@@ -298,7 +298,7 @@ pub async fn run(args: ConsumeArgs, context: &Context) -> CliResult {
     }
     let is_terminal = std::io::stdout().is_terminal();
     let default_output = if is_terminal { DefaultOutput::Decoded } else { DefaultOutput::StoredBytes };
-    let decoder = args.decoding.decoder(context, default_output)?;
+    let decoder = args.decoding.decoder(context, default_output).await?;
     let format = RecordFormat { decoder, is_terminal, ..args.record_format(context.format) };
     args.print_times();
     let signals = Signals::handle()?;

@@ -62,7 +62,7 @@ pub async fn run(args: ShowArgs, context: &Context) -> CliResult {
     if found.is_empty() && args.selection.ids.is_empty() {
         return Err(CliError::new(Failure::NotFound, "there is no such dead letter"));
     }
-    let decoder = args.decoding.decoder(context, DefaultOutput::Decoded)?;
+    let decoder = args.decoding.decoder(context, DefaultOutput::Decoded).await?;
     let headers: Vec<_> = found.iter().map(|(_, letter)| headers(letter)).collect();
     let shown = found.iter().zip(&headers).map(|((summary, letter), headers)| Shown {
         summary,

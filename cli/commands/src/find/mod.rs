@@ -49,7 +49,7 @@ pub async fn run(mut args: FindArgs, output: OutputFlag, context: &Context) -> C
     // Piped JSON may be the input of `produce`.
     let is_replayable = output == OutputFlag::Json && !printer.is_terminal;
     let default_output = if is_replayable { DefaultOutput::SearchResults } else { DefaultOutput::Decoded };
-    let searcher = args.read.searcher(context, default_output)?;
+    let searcher = args.read.searcher(context, default_output).await?;
     let key_format = searcher.decoder.as_ref().map(|decoder| &decoder.formats().key);
     key_format.map_or(Ok(()), |format| args.check_keys(format))?;
     let signals = Signals::handle()?;

@@ -71,8 +71,10 @@ struct Runner {
 }
 
 pub async fn run(args: QueryArgs, output: OutputFlag, context: &Context) -> CliResult {
-    let topics =
-        Arc::new(ClusterTopics::new(args.read.searcher(context, DefaultOutput::Decoded)?, context.clone()));
+    let topics = Arc::new(ClusterTopics::new(
+        args.read.searcher(context, DefaultOutput::Decoded).await?,
+        context.clone(),
+    ));
     let (kept_bytes_max, is_interrupted) =
         (args.join_memory.try_into().unwrap_or(usize::MAX), topics.is_interrupted.clone());
     let engine = Engine {
