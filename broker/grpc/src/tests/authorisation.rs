@@ -573,7 +573,7 @@ async fn each_method_needs_its_permissions_and_no_others() {
         let rows: Vec<Row> = rows.into_iter().flatten().collect();
         let mut member = Member::join(&broker).await;
         // Refusals first: accepted requests keep having effects for a while.
-        for row in &rows {
+        for row in rows.iter().filter(|row| !row.grants.is_empty()) {
             assert_refused(&broker, row).await;
             let kept = member.commit().await;
             assert!(kept.is_ok(), "{} has thrown a member out of its group: {kept:?}", row.method);
