@@ -160,6 +160,8 @@ impl Rule {
         Ok(())
     }
 
+    /// Runs about once per batch, and is kept out of the loop over its records.
+    #[cold]
     fn accepts(&self, registry: &Registry, id: SchemaId) -> bool {
         let subject = || registry.resolve_alias(&Subject::new(&self.subject()));
         let subjects = match (self.strategy, id) {
