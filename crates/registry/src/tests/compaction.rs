@@ -57,12 +57,14 @@ fn an_id_is_not_reused_after_deletion_and_compaction() {
 
 #[test]
 fn deleted_subjects_leave_nothing_behind() {
-    const ROUNDS: u32 = 5_000;
+    const ROUNDS: u32 = 100_000;
     let mut log = Log::default();
     for round in 0..ROUNDS {
         let subject = format!("s{round}");
         log.register(&subject, "a").unwrap();
-        log.append(log.registry.set_mode(&Subject::new(&subject), Mode::ReadWrite, false).unwrap());
+        if round % 100 == 0 {
+            log.append(log.registry.set_mode(&Subject::new(&subject), Mode::ReadWrite, false).unwrap());
+        }
         log.purge(&subject);
     }
     let restarted = log.compacted();

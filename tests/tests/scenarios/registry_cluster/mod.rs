@@ -1,5 +1,6 @@
 //! The schema registry as a part of the cluster.
 
+mod authentication;
 mod copies;
 mod faults;
 mod listener;
