@@ -10,7 +10,7 @@ use vltava_threads::lock;
 
 use crate::error::excerpt;
 use crate::metadata::metadata_request;
-use crate::{Connection, Error, Source};
+use crate::{Connection, Error, Reservation, ResponseBudget, Source};
 
 const IDLE_CONNECTIONS_MAX: usize = 64;
 /// How many advertised brokers are remembered in case all bootstrap servers are down.
@@ -24,6 +24,7 @@ pub struct Cluster {
     source: Source,
     client_id: String,
     expected_id: Option<String>,
+    budget: Option<Arc<ResponseBudget>>,
     state: Arc<Mutex<State>>,
 }
 
@@ -38,7 +39,13 @@ struct State {
 
 impl Cluster {
     pub fn new(source: Source, client_id: &str) -> Self {
-        Self { source, client_id: client_id.to_owned(), expected_id: None, state: Arc::default() }
+        Self {
+            source,
+            client_id: client_id.to_owned(),
+            expected_id: None,
+            budget: None,
+            state: Arc::default(),
+        }
     }
 
     /// Refuses every broker of another cluster with [`Error::OtherCluster`].
@@ -48,6 +55,17 @@ impl Cluster {
         Self { expected_id: Some(id.to_owned()), state: Arc::default(), ..self }
     }
 
+    /// Requests then wait for each other, so the caller must keep polling each one that it has started.
+    #[must_use]
+    pub fn with_budget(self, budget: Arc<ResponseBudget>) -> Self {
+        Self { budget: Some(budget), state: Arc::default(), ..self }
+    }
+
+    /// Charges the budget for a value that is about to be built from a response.
+    pub fn reserve(&self, bytes: usize) -> Result<Reservation, Error> {
+        self.budget.as_ref().map_or_else(|| Ok(Reservation::default()), |budget| budget.reserve_result(bytes))
+    }
+
     pub fn source(&self) -> &Source {
         &self.source
     }
@@ -55,13 +73,20 @@ impl Cluster {
     /// Opens a dedicated connection to `HOST:PORT`.
     pub async fn connect(&self, address: &str) -> Result<Connection, Error> {
         // Boxed, so that the handshakes do not enlarge the future of every request.
-        Box::pin(self.open_and_identify(address)).await
+        Box::pin(self.open_and_identify(address)).await.map_err(|error| match error {
+            // A fetch would take this for an oversized batch.
+            Error::TooLarge { bytes, .. } => {
+                Error::malformed(address, format!("its handshake has {bytes} bytes"))
+            }
+            other => other,
+        })
     }
 
     async fn open_and_identify(&self, address: &str) -> Result<Connection, Error> {
         let settings = self.source.connection_settings().await?;
         let has_login = settings.login.is_some();
-        let mut connection = Connection::open(address, &self.client_id, settings).await?;
+        let mut connection =
+            Connection::open(address, &self.client_id, settings, self.budget.clone()).await?;
         let metadata = connection.call(&metadata_request(Some(&[]))).await.map_err(|error| match error {
             Error::Unreachable { reason, .. } if !has_login => {
                 Error::unreachable(address, format!("{reason}; if it requires SASL, set security.protocol"))

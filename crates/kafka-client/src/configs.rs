@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use vltava_kafka::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use vltava_kafka::messages::describe_configs_response::DescribeConfigsResult;
 
-use crate::{Cluster, Error};
+use crate::budget::entry_bytes;
+use crate::{Cluster, Error, Reservation};
 
 const RESOURCES_PER_REQUEST: usize = 200;
 
@@ -17,6 +18,7 @@ pub struct ConfigValue {
     pub value: String,
     /// Whether it is set on the topic or group itself, and not inherited from a broker.
     pub is_explicit: bool,
+    pub memory: Reservation,
 }
 
 #[derive(Clone, Copy)]
@@ -48,7 +50,8 @@ impl Cluster {
             let (address, response) = self.call_any_with_address(&request(kind, names)).await?;
             for result in response.results {
                 if names.contains(&result.resource_name) {
-                    configs.insert(result.resource_name.clone(), convert(kind, result));
+                    let memory = self.reserve(converted_bytes(&result))?;
+                    configs.insert(result.resource_name.clone(), convert(kind, result, &memory));
                 }
             }
             if let Some(name) = names.iter().find(|name| !configs.contains_key(*name)) {
@@ -71,11 +74,21 @@ fn request(kind: ResourceKind, names: &[String]) -> DescribeConfigsRequest {
     DescribeConfigsRequest { resources: resources.collect(), ..Default::default() }
 }
 
-fn convert(kind: ResourceKind, result: DescribeConfigsResult) -> Result<Configs, Error> {
+fn converted_bytes(result: &DescribeConfigsResult) -> usize {
+    let texts =
+        result.configs.iter().map(|config| config.name.len() + config.value.as_ref().map_or(0, String::len));
+    texts.sum::<usize>() + result.configs.len() * entry_bytes::<(String, ConfigValue)>()
+}
+
+fn convert(
+    kind: ResourceKind,
+    result: DescribeConfigsResult,
+    memory: &Reservation,
+) -> Result<Configs, Error> {
     Error::check(result.error_code, format_args!("the configs of {} {}", kind.name, result.resource_name))?;
     let configs = result.configs.into_iter().filter_map(|config| {
         let is_explicit = config.config_source == kind.explicit_source;
-        Some((config.name, ConfigValue { value: config.value?, is_explicit }))
+        Some((config.name, ConfigValue { value: config.value?, is_explicit, memory: memory.clone() }))
     });
     Ok(configs.collect())
 }

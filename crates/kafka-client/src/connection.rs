@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
@@ -14,6 +14,7 @@ use vltava_kafka::client::{Call, decode_response_within, frame_request};
 use vltava_kafka::messages::api_versions_request::ApiVersionsRequest;
 use vltava_transport::ByteStream;
 
+use crate::budget::{FRAME_BYTES_MAX, ResponseBudget};
 use crate::source::ConnectionSettings;
 use crate::{Error, sasl};
 
@@ -31,15 +32,13 @@ pub(crate) struct ResponseLimits {
 
 impl ResponseLimits {
     fn of(key: ApiKey) -> Self {
-        let bytes = match key {
+        let decoded_bytes = match key {
             ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => 128 << 10,
             // Enough for the metadata of 200,000 partitions.
-            ApiKey::Metadata | ApiKey::DescribeGroups | ApiKey::DescribeAcls | ApiKey::VltavaExport => {
-                32 << 20
-            }
+            ApiKey::Metadata | ApiKey::DescribeAcls => 32 << 20,
             _ => 16 << 20,
         };
-        Self { frame_bytes: bytes, decoded_bytes: bytes, wait: Duration::ZERO }
+        Self { frame_bytes: FRAME_BYTES_MAX.min(decoded_bytes), decoded_bytes, wait: Duration::ZERO }
     }
 }
 
@@ -68,6 +67,7 @@ pub struct Connection {
     /// Stays set if a call fails or is cancelled, because the stream may then be in the middle of a frame.
     has_pending_response: bool,
     reconnect_at: Option<Instant>,
+    budget: Option<Arc<ResponseBudget>>,
 }
 
 impl Connection {
@@ -75,6 +75,7 @@ impl Connection {
         address: &str,
         client_id: &str,
         settings: ConnectionSettings,
+        budget: Option<Arc<ResponseBudget>>,
     ) -> Result<Self, Error> {
         let stream = within(CONNECT_TIMEOUT, settings.dialer.dial(address)).await;
         let mut connection = Self {
@@ -87,11 +88,16 @@ impl Connection {
             correlation_id: 0,
             has_pending_response: false,
             reconnect_at: None,
+            budget,
         };
         let versions = connection.call(&ApiVersionsRequest::default()).await.map_err(explain_first_error)?;
         Error::check(versions.error_code, "ApiVersions")?;
-        connection.broker_versions =
-            versions.api_keys.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect();
+        connection.broker_versions = versions
+            .api_keys
+            .iter()
+            .filter(|api| ApiKey::ALL.iter().any(|key| key.number() == api.api_key))
+            .map(|api| (api.api_key, api.min_version..=api.max_version))
+            .collect();
         if let Some(login) = &settings.login {
             let start = Instant::now();
             let lifetime = sasl::authenticate(&mut connection, login).await?;
@@ -121,7 +127,13 @@ impl Connection {
         let version = self.version(R::KEY)?;
         let limits = ResponseLimits::of(R::KEY);
         let length = self.send(version, request, limits).await?;
-        self.receive::<R>(version, length, limits).await
+        let Some(budget) = self.budget.clone() else {
+            return self.receive::<R>(version, length, limits).await;
+        };
+        let _frame_permit = budget.reserve_frame(length).await;
+        let frame = self.receive_frame(length).await?;
+        let _decoder_permit = budget.reserve_decoder().await;
+        self.decode::<R>(version, frame, limits)
     }
 
     /// Sends a request, and returns the length of its response as soon as that is known.
@@ -157,9 +169,22 @@ impl Connection {
         length: usize,
         limits: ResponseLimits,
     ) -> Result<R::Response, Error> {
+        let frame = self.receive_frame(length).await?;
+        self.decode::<R>(version, frame, limits)
+    }
+
+    async fn receive_frame(&mut self, length: usize) -> Result<Bytes, Error> {
         let time_limit = self.request_timeout + Duration::from_secs((length / BYTES_PER_SECOND_MIN) as u64);
         let frame = within(time_limit, self.read_frame(length)).await;
-        let frame = frame.map_err(|error| self.io_error(&error))?;
+        frame.map_err(|error| self.io_error(&error))
+    }
+
+    fn decode<R: Call>(
+        &mut self,
+        version: i16,
+        frame: Bytes,
+        limits: ResponseLimits,
+    ) -> Result<R::Response, Error> {
         let (correlation_id, response) = decode_response_within::<R>(version, frame, limits.decoded_bytes)
             .map_err(|error| Error::malformed(&self.address, format!("{}: {error}", R::KEY.name())))?;
         if correlation_id != self.correlation_id {

@@ -23,6 +23,10 @@ pub enum Error {
     Malformed { address: String, reason: String },
     #[error("source broker {address} sent a response of {bytes} bytes, and the limit is {limit}")]
     TooLarge { address: String, bytes: usize, limit: usize },
+    #[error(
+        "a response of the source needs {bytes} bytes of memory, more than is left of the {limit} that all mirrors share"
+    )]
+    OverBudget { bytes: usize, limit: usize },
     /// An error code in a response. It may be newer than [`ErrorCode`].
     #[error("the source returned {} for {subject}", code_name(*.code))]
     Refused { code: i16, subject: String },
@@ -48,7 +52,7 @@ impl Error {
     /// Whether a retry with fresh metadata may succeed without an operator's help.
     pub fn is_retriable(&self) -> bool {
         match self {
-            Self::Unreachable { .. } => true,
+            Self::Unreachable { .. } | Self::OverBudget { .. } => true,
             Self::Refused { .. } => self.code().is_none_or(|code| code.class() != ErrorClass::GiveUp),
             _ => false,
         }

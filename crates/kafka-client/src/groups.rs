@@ -12,12 +12,14 @@ use vltava_kafka::messages::list_groups_request::ListGroupsRequest;
 use vltava_kafka::messages::offset_fetch_request::OffsetFetchRequest;
 use vltava_model::Offset;
 
-use crate::{CONCURRENT_BROKERS, Cluster, Error, Metadata, TopicPartition};
+use crate::budget::entry_bytes;
+use crate::{CONCURRENT_BROKERS, Cluster, Error, Metadata, Reservation, TopicPartition};
 
 const GROUPS_PER_REQUEST: usize = 100;
 const TOPIC_NAME_BYTES_MAX: usize = 255;
 /// Each offset has a copy of its topic's name, so the size of the response does not bound their memory.
 const OFFSETS_PER_GROUP_MAX: usize = 200_000;
+const OFFSET_BYTES: usize = entry_bytes::<(TopicPartition, CommittedOffset)>();
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Group {
@@ -27,6 +29,7 @@ pub struct Group {
     pub kind: GroupKind,
     /// Also true if the source does not say.
     pub has_members: bool,
+    pub memory: Reservation,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,6 +47,7 @@ pub enum GroupKind {
 pub struct CommittedOffset {
     pub offset: Offset,
     pub metadata: String,
+    pub memory: Reservation,
 }
 
 type GroupOffsets = BTreeMap<TopicPartition, CommittedOffset>;
@@ -67,6 +71,9 @@ impl Cluster {
         let response = self.call(address, &ListGroupsRequest::default()).await?;
         Error::check(response.error_code, "the list of groups")?;
         let lacks_states = response.groups.iter().any(|group| group.group_state.is_empty());
+        let sizes =
+            response.groups.iter().map(|group| entry_bytes::<Group>() + address.len() + group.group_id.len());
+        let memory = self.reserve(sizes.sum())?;
         let mut groups = Vec::new();
         for group in response.groups {
             let kind = match group.protocol_type.as_str() {
@@ -76,7 +83,13 @@ impl Cluster {
                 _ => GroupKind::Other,
             };
             let has_members = has_members(&group.group_state);
-            groups.push(Group { id: group.group_id, coordinator: address.to_owned(), kind, has_members });
+            groups.push(Group {
+                id: group.group_id,
+                coordinator: address.to_owned(),
+                kind,
+                has_members,
+                memory: memory.clone(),
+            });
         }
         if lacks_states {
             for groups in groups.chunks_mut(GROUPS_PER_REQUEST) {
@@ -116,6 +129,11 @@ impl Cluster {
         let mut offsets = GroupOffsets::new();
         for topic in response.topics {
             group.check_size(&topic.name, offsets.len() + topic.partitions.len())?;
+            let texts = topic
+                .partitions
+                .iter()
+                .map(|it| topic.name.len() + it.metadata.as_ref().map_or(0, String::len));
+            let memory = self.reserve(texts.sum::<usize>() + topic.partitions.len() * OFFSET_BYTES)?;
             for partition in topic.partitions {
                 group.check(partition.error_code)?;
                 if let Some(offset) = Offset::from_wire(partition.committed_offset) {
@@ -123,7 +141,11 @@ impl Cluster {
                         TopicPartition { topic: topic.name.clone(), partition: partition.partition_index };
                     offsets.insert(
                         key,
-                        CommittedOffset { offset, metadata: partition.metadata.unwrap_or_default() },
+                        CommittedOffset {
+                            offset,
+                            metadata: partition.metadata.unwrap_or_default(),
+                            memory: memory.clone(),
+                        },
                     );
                 }
             }
@@ -141,6 +163,7 @@ impl Cluster {
         let mut offsets = GroupOffsets::new();
         for topic in response.topics {
             group.check_size(&topic.topic_name, offsets.len() + topic.partitions.len())?;
+            let memory = self.reserve(topic.partitions.len() * (OFFSET_BYTES + topic.topic_name.len()))?;
             for partition in topic.partitions {
                 group.check(partition.error_code)?;
                 if let Some(offset) = Offset::from_wire(partition.start_offset) {
@@ -148,7 +171,10 @@ impl Cluster {
                         topic: topic.topic_name.clone(),
                         partition: partition.partition_index,
                     };
-                    offsets.insert(key, CommittedOffset { offset, metadata: String::new() });
+                    offsets.insert(
+                        key,
+                        CommittedOffset { offset, metadata: String::new(), memory: memory.clone() },
+                    );
                 }
             }
         }

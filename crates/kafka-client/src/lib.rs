@@ -10,9 +10,11 @@
 //! | `source` | the properties file with addresses and credentials |
 //! | `connection`, `sasl` | framing, version negotiation and authentication |
 //! | `cluster` | bootstrapping, the cluster id check and idle connections |
+//! | `budget` | the memory that the responses of several clients share |
 //! | `fetch` | fetch sessions |
 //! | `metadata`, `offsets`, `configs`, `groups` | typed requests that hide the differences between versions |
 
+mod budget;
 mod cluster;
 mod configs;
 mod connection;
@@ -26,6 +28,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 
+pub use budget::{Reservation, ResponseBudget};
 pub use cluster::Cluster;
 pub use configs::{ConfigValue, Configs};
 pub use connection::Connection;

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use vltava_kafka::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
-use vltava_kafka::messages::metadata_response::MetadataResponseTopic;
+use vltava_kafka::messages::metadata_response::{MetadataResponse, MetadataResponseTopic};
 use vltava_model::{ErrorCode, TopicId};
 
+use crate::budget::entry_bytes;
 use crate::source::join_address;
-use crate::{Cluster, Error};
+use crate::{Cluster, Error, Reservation};
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TopicPartition {
@@ -28,6 +29,7 @@ pub struct Metadata {
     /// The live brokers' `HOST:PORT`, by node id.
     pub brokers: BTreeMap<i32, String>,
     pub topics: BTreeMap<String, Result<Topic, Error>>,
+    pub memory: Reservation,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -88,7 +90,8 @@ impl Cluster {
         if response.brokers.is_empty() {
             return Err(Error::unreachable(&address, "it is starting and has no metadata yet"));
         }
-        let mut metadata = Metadata { cluster_id: response.cluster_id, ..Metadata::default() };
+        let memory = self.reserve(converted_bytes(&address, &response))?;
+        let mut metadata = Metadata { cluster_id: response.cluster_id, memory, ..Metadata::default() };
         for broker in response.brokers {
             let advertised = join_address(&broker.host, broker.port).ok_or_else(|| {
                 Error::malformed(&address, format!("broker {} advertises an invalid address", broker.node_id))
@@ -108,6 +111,18 @@ impl Cluster {
         self.remember_brokers(&metadata.brokers);
         Ok(metadata)
     }
+}
+
+fn converted_bytes(address: &str, response: &MetadataResponse) -> usize {
+    let brokers = response.brokers.iter().map(|broker| entry_bytes::<(i32, String)>() + broker.host.len());
+    let topics = response.topics.iter().map(|topic| {
+        // A topic's error has the address, and the name again.
+        let text = address.len() + 2 * topic.name.as_ref().map_or(0, String::len);
+        entry_bytes::<(String, Result<Topic, Error>)>()
+            + text
+            + topic.partitions.len() * size_of::<Partition>()
+    });
+    brokers.chain(topics).sum()
 }
 
 fn convert_topic(address: &str, name: &str, mut topic: MetadataResponseTopic) -> Result<Topic, Error> {

@@ -343,3 +343,24 @@ async fn invalid_source_files_name_the_remedy_but_no_secret() {
         );
     }
 }
+
+#[tokio::test]
+async fn clients_share_a_budget_for_frames_and_for_the_results_that_they_hold() {
+    let broker = Broker::start().await;
+    let budget = Arc::new(ResponseBudget::new(2_000));
+    let [first, second] = [(); 2].map(|()| broker.cluster().with_budget(budget.clone()));
+    let mut held = Vec::new();
+    while let Ok(metadata) = first.metadata(None).await {
+        held.push(metadata);
+        assert!(held.len() < 20, "the results are not charged");
+    }
+    let error = second.metadata(None).await.unwrap_err();
+    assert!(matches!(error, Error::OverBudget { .. }) && error.is_retriable(), "{error}");
+    held.pop();
+
+    let all_frames = budget.reserve_frame(usize::MAX).await;
+    let mut request = Box::pin(second.metadata(None));
+    assert!(tokio::time::timeout(Duration::from_millis(100), &mut request).await.is_err());
+    drop(all_frames);
+    request.await.unwrap();
+}

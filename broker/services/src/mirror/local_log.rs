@@ -95,7 +95,7 @@ impl LocalLog {
     }
 
     /// Queues the batches. [`Self::failure`] reports if they are not replicated.
-    pub async fn append(&mut self, batches: Vec<Batch>, memory: Arc<OwnedSemaphorePermit>) {
+    pub async fn append(&mut self, batches: Vec<Batch>, memory: [Arc<OwnedSemaphorePermit>; 2]) {
         let mut rest = batches.into_iter();
         while !rest.as_slice().is_empty() {
             let batches: Vec<_> = rest.by_ref().take(BATCHES_PER_APPEND).collect();

@@ -41,7 +41,8 @@ impl Mirrors {
                 self.state.node_id
             )),
         };
-        Ok(Cluster::new(source.map_err(|what| Refusal::new(ErrorCode::InvalidConfig, what))?, CLIENT_ID))
+        let source = source.map_err(|what| Refusal::new(ErrorCode::InvalidConfig, what))?;
+        Ok(Cluster::new(source, CLIENT_ID).with_budget(self.budget.other_responses.clone()))
     }
 
     /// The shared client of a mirror's source. It refuses brokers of any other cluster.

@@ -33,8 +33,6 @@ use crate::supervisor::partitions::LedPartition;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// How long a [`Severity::Suspicious`] error must persist.
 const CONFIRMATION_TIME: Duration = Duration::from_secs(5);
-/// For a smaller response, switching threads costs more than the conversion.
-const INLINE_BYTES_MAX: usize = 16 << 10;
 
 pub(super) struct PartitionTask {
     state: Arc<BrokerState>,
@@ -110,15 +108,17 @@ impl PartitionTask {
             };
             let response = source_response(records);
             let offsets = response.offsets;
-            let is_small = response.records.len() <= INLINE_BYTES_MAX;
+            let bytes = response.records.len();
             let convert = move || (copier.accept(response), copier);
-            let step;
-            (step, copier) =
-                if is_small { convert() } else { Box::pin(self.link.budget.compute(convert)).await };
+            let conversion = Box::pin(
+                self.link.budget.convert(bytes, convert, |(step, _)| step.as_ref().map_or(0, appended_bytes)),
+            );
+            let ((step, advanced), growth) = conversion.await;
+            copier = advanced;
             match step? {
                 CopyStep::Append(batches) => {
                     self.record_progress(&copier, offsets, &batches);
-                    Box::pin(self.log.append(batches, memory)).await;
+                    Box::pin(self.log.append(batches, [memory, Arc::new(growth)])).await;
                     if !copier.is_comparing() {
                         self.suspicious_since = None;
                         self.log.follow_log_start(offsets.log_start.min(copier.end()));
@@ -288,6 +288,13 @@ impl PartitionTask {
 impl Drop for PartitionTask {
     fn drop(&mut self) {
         lock(&self.status).interrupt(None);
+    }
+}
+
+fn appended_bytes(step: &CopyStep) -> usize {
+    match step {
+        CopyStep::Append(batches) => batches.iter().map(|batch| batch.bytes().len()).sum(),
+        CopyStep::CompareAgain | CopyStep::SourceBehind => 0,
     }
 }
 

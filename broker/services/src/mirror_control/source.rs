@@ -92,9 +92,9 @@ pub(super) async fn export(
             response.error_message.unwrap_or_default().chars().take(MESSAGE_CHARS_MAX).collect();
         return Err(blocked(format!("at the source: {message}")));
     }
-    if !export_limits::is_acceptable(&response.body) {
-        return Err(blocked("the source's export is too large"));
-    }
+    let bytes = export_limits::decoded_bytes(&response.body)
+        .ok_or_else(|| blocked("the source's export is malformed"))?;
+    let _memory = source.reserve(bytes).map_err(source_error)?;
     let export = MirrorExportResponse::decode(response.body);
     export.map(Some).map_err(|error| blocked(format!("the source's export is malformed: {error}")))
 }

@@ -119,6 +119,7 @@ fn compare_offsets(
 
 #[cfg(test)]
 mod tests {
+    use vltava_kafka_client::Reservation;
     use vltava_model::Offset;
 
     use super::*;
@@ -126,7 +127,11 @@ mod tests {
     #[test]
     fn a_commit_beyond_the_end_of_the_source_matches_that_end() {
         let partition = TopicPartition { topic: "t".to_owned(), partition: 0 };
-        let committed = CommittedOffset { offset: Offset::new(500), metadata: String::new() };
+        let committed = CommittedOffset {
+            offset: Offset::new(500),
+            metadata: String::new(),
+            memory: Reservation::default(),
+        };
         let source = Offsets::from([(partition.clone(), committed)]);
         let copy = [GroupPartition {
             topic: "t".to_owned(),
