@@ -33,7 +33,7 @@ pub use cluster::Cluster;
 pub use configs::{ConfigValue, Configs};
 pub use connection::Connection;
 pub use error::Error;
-pub use fetch::{FetchLimits, FetchPosition, FetchSession, Fetched, FetchedRecords};
+pub use fetch::{FetchLimits, FetchPosition, FetchSession, Fetched, FetchedRecords, LogEnds};
 pub use groups::{CommittedOffset, Group, GroupKind};
 pub use metadata::{Metadata, Partition, Topic, TopicPartition};
 pub use offsets::OffsetKind;

@@ -49,7 +49,7 @@ impl Cluster {
         offsets
     }
 
-    async fn list_offsets_at(
+    pub(crate) async fn list_offsets_at(
         &self,
         address: &str,
         partitions: &BTreeSet<&TopicPartition>,

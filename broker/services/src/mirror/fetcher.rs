@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use vltava_kafka_client::{
-    Error, FetchLimits, FetchPosition, FetchSession, Fetched, FetchedRecords, TopicPartition,
+    Error, FetchLimits, FetchPosition, FetchSession, Fetched, FetchedRecords, LogEnds, TopicPartition,
 };
 use vltava_threads::lock;
 
 use super::budget::Budget;
-use super::throttle::Throttle;
+use super::throttle::{Pause, Throttle};
 
 /// How long the source may hold a fetch. A partition that joins meanwhile has to wait.
 const IDLE_WAIT: Duration = Duration::from_millis(500);
@@ -26,6 +26,8 @@ const CONVERSION_WAIT: Duration = Duration::from_millis(100);
 const LINGER: Duration = Duration::from_millis(5);
 const LINGER_PER_PARTITION: Duration = Duration::from_micros(4);
 const SMALL_FETCH_BYTES: usize = 256 << 10;
+/// At a low rate, one large batch pauses fetching for minutes. Reading the log ends meanwhile keeps the lag known.
+const PAUSED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const QUEUE_LENGTH: usize = 1024;
 
 /// When a fetch from a source broker last succeeded. A session confirms idle partitions by omitting them.
@@ -37,7 +39,13 @@ pub(super) struct PartitionResponse {
     pub memory: Arc<OwnedSemaphorePermit>,
 }
 
-type Reply = oneshot::Sender<Result<PartitionResponse, Error>>;
+pub(super) enum FetchOutcome {
+    Response(PartitionResponse),
+    /// Nothing was fetched yet, and the request has to be repeated.
+    Throttled(LogEnds),
+}
+
+type Reply = oneshot::Sender<Result<FetchOutcome, Error>>;
 
 struct Request {
     position: FetchPosition,
@@ -64,6 +72,7 @@ impl Fetcher {
             positions: Vec::new(),
             converting: 0,
             single_fetches: 0,
+            pause: None,
             changed_at: Instant::now(),
         };
         tokio::spawn(task.run(receiver));
@@ -72,7 +81,7 @@ impl Fetcher {
 
     /// Waits until the source has records or other offsets for the partition. With `is_first` it reports the offsets
     /// even if they have not changed.
-    pub async fn fetch(&self, position: FetchPosition, is_first: bool) -> Result<PartitionResponse, Error> {
+    pub async fn fetch(&self, position: FetchPosition, is_first: bool) -> Result<FetchOutcome, Error> {
         let (reply, replied) = oneshot::channel();
         // A request that cannot be sent drops its reply.
         let _ = self.requests.send(Request { position, is_first, reply }).await;
@@ -104,12 +113,16 @@ struct FetcherTask {
     converting: usize,
     /// How many partitions are still to be fetched alone, to find the one whose batch made a response too large.
     single_fetches: usize,
+    pause: Option<Pause>,
     changed_at: Instant,
 }
 
 impl FetcherTask {
     async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
         loop {
+            if let Some(pause) = self.pause.take() {
+                self.pause = pause.wait(PAUSED_POLL_INTERVAL).await;
+            }
             let before = self.members.len();
             if before == 0 {
                 let Some(request) = requests.recv().await else { return };
@@ -130,7 +143,12 @@ impl FetcherTask {
             if self.positions.len() != before || self.members.len() != before {
                 self.rebuild_positions();
             }
-            if !self.members.is_empty() {
+            if self.members.is_empty() {
+                continue;
+            }
+            if self.pause.is_some() {
+                self.report_log_ends().await;
+            } else {
                 self.fetch().await;
             }
         }
@@ -163,6 +181,16 @@ impl FetcherTask {
         self.changed_at = Instant::now();
     }
 
+    async fn report_log_ends(&mut self) {
+        let results = self.session.log_ends(&self.positions).await;
+        for (index, result) in results.into_iter().enumerate() {
+            // The partition would take this error for an oversized batch. Without a reply its lag becomes unknown.
+            if !matches!(result, Err(Error::TooLarge { .. })) {
+                self.respond(index, result.map(FetchOutcome::Throttled));
+            }
+        }
+    }
+
     async fn fetch(&mut self) {
         let started_at = Instant::now();
         let mut range = 0..self.positions.len();
@@ -183,7 +211,7 @@ impl FetcherTask {
             Ok((fetched, memory)) => {
                 *lock(&self.last_success) = Some(Instant::now());
                 let bytes = self.distribute(range.start, fetched, memory);
-                self.throttle.pay(bytes).await;
+                self.pause = self.throttle.pause(bytes, self.session.throttled_until());
                 if bytes < SMALL_FETCH_BYTES {
                     sleep_until(started_at + LINGER + LINGER_PER_PARTITION * range.len() as u32).await;
                 }
@@ -206,13 +234,15 @@ impl FetcherTask {
             bytes += result.as_ref().map_or(0, |fetched| fetched.records.len());
             self.respond(
                 first_index + position,
-                result.map(|records| PartitionResponse { records, memory: memory.clone() }),
+                result.map(|records| {
+                    FetchOutcome::Response(PartitionResponse { records, memory: memory.clone() })
+                }),
             );
         }
         bytes
     }
 
-    fn respond(&mut self, index: usize, result: Result<PartitionResponse, Error>) {
+    fn respond(&mut self, index: usize, result: Result<FetchOutcome, Error>) {
         let is_ok = result.is_ok();
         let reply =
             self.members.get_mut(&self.positions[index].partition).and_then(|member| member.reply.take());

@@ -21,7 +21,7 @@ use vltava_proto::v1::{MirrorState, MirrorTransition, MirrorTransitions, MissedO
 use vltava_threads::lock;
 
 use super::changes::change;
-use super::fetcher::PartitionResponse;
+use super::fetcher::{FetchOutcome, PartitionResponse};
 use super::interruption::{Interruption, Severity};
 use super::link::Link;
 use super::local_log::LocalLog;
@@ -167,24 +167,29 @@ impl PartitionTask {
         offset: Offset,
         is_first: bool,
     ) -> Result<Option<PartitionResponse>, Interruption> {
-        let position = FetchPosition {
-            partition: self.source.clone(),
-            topic_id: route.topic_id,
-            offset,
-            leader_epoch: route.leader_epoch,
-        };
-        lock(&self.status).enter_session(&route.fetcher.last_success);
-        let result = tokio::select! {
-            biased;
-            refusal = self.log.failure() => return Err(refusal.into()),
-            result = route.fetcher.fetch(position, is_first) => result,
-        };
-        lock(&self.status).leave_session();
-        match result {
-            Ok(response) => Ok(Some(response)),
-            Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => Ok(None),
-            Err(Error::TooLarge { .. }) => Err(CopyError::BatchTooLarge { offset }.into()),
-            Err(error) => Err(error.into()),
+        loop {
+            let position = FetchPosition {
+                partition: self.source.clone(),
+                topic_id: route.topic_id,
+                offset,
+                leader_epoch: route.leader_epoch,
+            };
+            lock(&self.status).enter_session(&route.fetcher.last_success);
+            let result = tokio::select! {
+                biased;
+                refusal = self.log.failure() => return Err(refusal.into()),
+                result = route.fetcher.fetch(position, is_first) => result,
+            };
+            lock(&self.status).leave_session();
+            match result {
+                Ok(FetchOutcome::Response(response)) => return Ok(Some(response)),
+                Ok(FetchOutcome::Throttled(ends)) => {
+                    lock(&self.status).observe_ends(ends, self.log.handle.shared().high_watermark())
+                }
+                Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => return Ok(None),
+                Err(Error::TooLarge { .. }) => return Err(CopyError::BatchTooLarge { offset }.into()),
+                Err(error) => return Err(error.into()),
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_kafka_client::LogEnds;
 use vltava_mirror::{LagTracker, SourceOffsets};
 use vltava_model::Offset;
 use vltava_threads::lock;
@@ -72,6 +73,17 @@ impl PartitionStatus {
         self.contact_at = Some(Instant::now());
         self.is_current = true;
         self.error = None;
+    }
+
+    /// Records the source's ends while fetching is throttled. They keep a known lag current, but only a fetch can show
+    /// that the logs match.
+    pub fn observe_ends(&mut self, ends: LogEnds, local_end: Offset) {
+        let LogEnds { high_watermark, last_stable } = ends;
+        self.contact_at = Some(Instant::now());
+        match self.source.filter(|source| self.is_current && source.high_watermark <= high_watermark) {
+            Some(source) => self.observe(SourceOffsets { high_watermark, last_stable, ..source }, local_end),
+            None => self.is_current = false,
+        }
     }
 
     pub fn enter_session(&mut self, session: &LastSuccess) {

@@ -1,8 +1,10 @@
 //! This broker's share of a mirror's rate limit.
 
 use std::num::NonZeroU64;
+use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 use vltava_broker_core::rate_limiter::RateLimiter;
 
 /// With one request in flight, a round trip of 100 ms limits a source broker to 80 MiB/s.
@@ -37,22 +39,30 @@ impl Throttle {
             as usize
     }
 
-    /// Waits as long as the bytes take at the rate, or until the rate changes.
-    pub async fn pay(&self, bytes: usize) {
+    /// The pause after a fetch: as long as its bytes take at the rate, or as long as the source's quota demands.
+    pub fn pause(&self, bytes: usize, source_pause_end: Option<Instant>) -> Option<Pause> {
         let mut rates = self.0.subscribe();
-        let until = rates.borrow_and_update().as_ref().map(|rate| rate.limiter.reserve(bytes));
-        if let Some(until) = until {
-            let _ = tokio::time::timeout_at(until, rates.changed()).await;
-        }
+        let end = rates.borrow_and_update().as_ref().map(|rate| rate.limiter.reserve(bytes));
+        Some(Pause { end: end.max(source_pause_end)?, rates })
+    }
+}
+
+pub(super) struct Pause {
+    end: Instant,
+    rates: watch::Receiver<Option<Rate>>,
+}
+
+impl Pause {
+    /// Waits at most for `limit`, and returns the rest of the pause. A new rate ends it.
+    pub async fn wait(mut self, limit: Duration) -> Option<Self> {
+        let until = self.end.min(Instant::now() + limit);
+        let has_new_rate = timeout_at(until, self.rates.changed()).await.is_ok();
+        (!has_new_rate && until < self.end).then_some(self)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use tokio::time::Instant;
-
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -60,12 +70,15 @@ mod tests {
         let throttle = Throttle::default();
         let start = Instant::now();
         throttle.set_rate(NonZeroU64::new(1_000));
-        throttle.pay(2_000).await;
-        tokio::join!(throttle.pay(1_000_000), async {
+        let limit = Duration::from_millis(1_500);
+        let rest = throttle.pause(2_000, None).unwrap().wait(limit).await.unwrap();
+        assert!(rest.wait(limit).await.is_none());
+        let (rest, ()) = tokio::join!(throttle.pause(1_000_000, None).unwrap().wait(limit), async {
             throttle.set_rate(NonZeroU64::new(1_000));
             tokio::time::sleep(Duration::from_secs(1)).await;
             throttle.set_rate(None);
         });
+        assert!(rest.is_none());
         assert_eq!(start.elapsed().as_secs(), 3);
     }
 }

@@ -2,6 +2,7 @@
 
 mod session_state;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use vltava_model::{Offset, TopicId};
 
 use self::session_state::SessionState;
 use crate::connection::ResponseLimits;
-use crate::{AbortedTransaction, Cluster, Connection, Error, TopicPartition};
+use crate::{AbortedTransaction, Cluster, Connection, Error, OffsetKind, TopicPartition};
 
 const LAST_VERSION_WITH_NAMES: i16 = 12;
 /// A broker returns the first batch whole, whatever the request's limits are. No log accepts a larger one.
@@ -57,6 +58,12 @@ pub struct FetchedRecords {
     pub records: Bytes,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub struct LogEnds {
+    pub high_watermark: Offset,
+    pub last_stable: Offset,
+}
+
 /// An incremental fetch session with its own connection. After an error or a cancelled fetch, the next fetch
 /// reconnects and starts a new session.
 pub struct FetchSession {
@@ -75,6 +82,23 @@ impl FetchSession {
     /// Makes the next fetch a full one, which reports every partition unless it is throttled.
     pub fn reset(&mut self) {
         self.state.reset();
+    }
+
+    /// When the source's quota allows the next fetch.
+    pub fn throttled_until(&self) -> Option<Instant> {
+        self.throttled_until
+    }
+
+    /// One result for each position. A fetch cannot ask for these alone, because it always returns a batch.
+    pub async fn log_ends(&self, positions: &[FetchPosition]) -> Vec<Result<LogEnds, Error>> {
+        let partitions: BTreeSet<_> = positions.iter().map(|position| &position.partition).collect();
+        let ends = self.cluster.list_offsets_at(&self.address, &partitions, OffsetKind::HighWatermark).await;
+        let stable = self.cluster.list_offsets_at(&self.address, &partitions, OffsetKind::LastStable).await;
+        let results = positions.iter().map(|FetchPosition { partition, .. }| {
+            let high_watermark = ends[partition].clone()?;
+            Ok(LogEnds { high_watermark, last_stable: stable[partition].clone()?.min(high_watermark) })
+        });
+        results.collect()
     }
 
     /// `positions` lists every partition to fetch, each once. The result may omit those that have no records

@@ -257,3 +257,16 @@ fn a_tiered_copy_uploads_and_waits_for_disk_space() {
     fixture.wait_until_equal("orders");
     fixture.cluster.assert_healthy();
 }
+
+#[test]
+fn the_lag_stays_current_while_a_large_batch_exhausts_the_rate() {
+    let fixture = Fixture::start(1, false, "");
+    fixture.source.state().create("orders", 1, &[]);
+    fixture.source.state().log("orders", 0).produce_bytes(8 << 20);
+    fixture.run("mirror create old --topics orders --rate 64KiB");
+    fixture.wait_for_metric("copied_records_total", Some(1));
+    fixture.source.state().log("orders", 0).produce(7);
+    fixture.wait_for_metric("lag_offsets", Some(7));
+    fixture.run("mirror alter old --rate 1GiB");
+    fixture.wait_until_equal("orders");
+}
