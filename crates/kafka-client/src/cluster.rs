@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 use vltava_kafka::client::Call;
 use vltava_threads::lock;
 
@@ -17,6 +17,9 @@ const IDLE_CONNECTIONS_MAX: usize = 64;
 const FALLBACK_BROKERS_MAX: usize = 8;
 /// For this long after a failure, a broker is the last choice.
 const AVOID_FOR: Duration = Duration::from_secs(60);
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
+/// Another address may lead to the same silent broker.
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Clones share their connections.
 #[derive(Clone)]
@@ -136,7 +139,7 @@ impl Cluster {
                 Ok(response) => return Ok((address, response)),
                 Err(error @ (Error::Properties(_) | Error::Unsupported { .. })) => return Err(error),
                 Err(error) => {
-                    lock(&self.state).failures.insert(address, Instant::now());
+                    self.avoid(&address);
                     errors.push(error);
                 }
             }
@@ -144,6 +147,38 @@ impl Cluster {
         // A rejected password says more than a broker that is down.
         let error = errors.into_iter().min_by_key(Error::is_retriable);
         Err(error.unwrap_or_else(|| Error::Properties("bootstrap.servers is empty".to_owned())))
+    }
+
+    /// Runs an exchange with a broker, which may hold it for `wait`, and abandons it once the cluster no longer lists
+    /// that broker. A host that loses power closes no connections, and its partitions have new leaders long before the
+    /// request times out.
+    pub(crate) async fn while_live<T>(
+        &self,
+        address: &str,
+        wait: Duration,
+        exchange: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let departure = async {
+            sleep(wait).await;
+            loop {
+                sleep(LIVENESS_INTERVAL).await;
+                self.avoid(address);
+                if let Ok(Ok(metadata)) = timeout(LIVENESS_TIMEOUT, Box::pin(self.metadata(Some(&[])))).await
+                    && metadata.brokers.values().all(|live| live != address)
+                {
+                    return Error::unreachable(address, "it does not respond, and has left its cluster");
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = exchange => result,
+            error = departure => Err(error),
+        }
+    }
+
+    fn avoid(&self, address: &str) {
+        lock(&self.state).failures.insert(address.to_owned(), Instant::now());
     }
 
     pub(crate) fn remember_brokers(&self, brokers: &BTreeMap<i32, String>) {

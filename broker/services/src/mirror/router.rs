@@ -16,6 +16,8 @@ use super::throttle::Throttle;
 
 const LOOKUPS_PER_ROUND: usize = 4096;
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
+const QUICK_ATTEMPTS: usize = 2;
+const QUICK_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Route {
     pub topic_id: Option<TopicId>,
@@ -88,14 +90,26 @@ impl RouterTask {
         let bounded: BTreeSet<_> =
             lookups.iter().filter(|lookup| lookup.needs_bounds).map(|lookup| &lookup.partition).collect();
         let bounded: Vec<_> = bounded.into_iter().cloned().collect();
-        let metadata = self.cluster.metadata(Some(&topics)).await?;
+        let metadata = self.metadata(&topics).await?;
         if bounded.is_empty() {
             return Ok(Survey { metadata, ..Survey::default() });
         }
         let starts = self.cluster.list_offsets(&metadata, &bounded, OffsetKind::LogStart).await;
         let ends = self.cluster.list_offsets(&metadata, &bounded, OffsetKind::HighWatermark).await;
         // ListOffsets knows only names. Topic ids that are read afterwards show whose offsets these are.
-        Ok(Survey { metadata: self.cluster.metadata(Some(&topics)).await?, starts, ends })
+        Ok(Survey { metadata: self.metadata(&topics).await?, starts, ends })
+    }
+
+    /// Lookups often follow a broker's failure, and must not wait for that broker. Each attempt begins with the next
+    /// bootstrap server.
+    async fn metadata(&self, topics: &[String]) -> Result<Metadata, Error> {
+        for _ in 0..QUICK_ATTEMPTS {
+            if let Ok(result) = tokio::time::timeout(QUICK_TIMEOUT, self.cluster.metadata(Some(topics))).await
+            {
+                return result;
+            }
+        }
+        self.cluster.metadata(Some(topics)).await
     }
 
     fn route(&mut self, survey: &Survey, partition: &TopicPartition) -> Result<Route, Error> {

@@ -121,6 +121,19 @@ impl FetchSession {
         if let Some(time) = self.throttled_until {
             sleep_until(time).await;
         }
+        let cluster = self.cluster.clone();
+        let address = self.address.clone();
+        cluster
+            .while_live(&address, limits.max_wait, Box::pin(self.exchange(positions, limits, reserve)))
+            .await
+    }
+
+    async fn exchange<F: Future>(
+        &mut self,
+        positions: &[FetchPosition],
+        limits: FetchLimits,
+        reserve: impl FnOnce(usize) -> F,
+    ) -> Result<(Vec<Fetched>, F::Output), Error> {
         let mut connection = match self.connection.take().filter(Connection::is_usable) {
             Some(connection) => connection,
             None => {
