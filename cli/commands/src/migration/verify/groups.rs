@@ -41,19 +41,31 @@ pub async fn compare(
     let mut copies = Vec::new();
     for group in before.keys() {
         copies.push(match admin.describe_group(group).await {
-            Err(error) if error.code() == ErrorCode::GroupIdNotFound => Vec::new(),
-            result => result?.partitions,
+            Err(error) if error.code() == ErrorCode::GroupIdNotFound => Ok(Vec::new()),
+            result => result.map(|group| group.partitions).map_err(|error| error.to_string()),
         });
     }
     let after = source.retry(async || source_offsets(source, &selection, topics).await).await?;
-    for ((group, offsets), copy) in before.iter().zip(copies) {
+    for ((group, original), copy) in before.iter().zip(copies) {
         let state = states.get(group).copied();
         if state == Some(MirrorGroupState::Moved) {
             report.notes.push(format!("group {group} has moved, so its offsets are no longer copied"));
             continue;
         }
+        let (offsets, copy) = match (original.as_ref().map_err(explain), copy) {
+            (Ok(offsets), Ok(copy)) => (offsets, copy),
+            (Err(reason), _) | (_, Err(reason)) => {
+                report
+                    .groups
+                    .entry(group.clone())
+                    .or_default()
+                    .not_compared
+                    .push(format!("group {group}: {reason}"));
+                continue;
+            }
+        };
         let findings = compare_offsets(group, offsets, &copy, &source_ends);
-        let is_committing = after.get(group) != Some(offsets);
+        let is_committing = after.get(group) != Some(original) && after.get(group).is_none_or(Result::is_ok);
         if is_committing && findings.records < offsets.len() as u64 {
             report
                 .notes
@@ -65,20 +77,35 @@ pub async fn compare(
     Ok(())
 }
 
-/// Share groups have no committed offsets.
+fn explain(error: &Error) -> String {
+    if error.code() == Some(ErrorCode::GroupAuthorizationFailed) {
+        format!(
+            "{error}: grant Describe on the group, or leave it out with `vltava mirror alter --exclude-groups`"
+        )
+    } else {
+        error.to_string()
+    }
+}
+
+/// Share groups have no committed offsets. A lasting error affects only its own group.
 async fn source_offsets(
     source: &SourceCluster,
     selection: &Selection,
     topics: &[&str],
-) -> Result<BTreeMap<String, Offsets>, Error> {
+) -> Result<BTreeMap<String, Result<Offsets, Error>>, Error> {
     let metadata = source.cluster.metadata(Some(&[])).await?;
     let mut groups = BTreeMap::new();
     for group in source.cluster.list_groups(&metadata).await? {
         if group.kind != GroupKind::Share && selection.matches(&group.id) {
-            let mut offsets = source.cluster.group_offsets(&group, false).await?;
-            offsets.retain(|partition, _| topics.contains(&partition.topic.as_str()));
-            if !offsets.is_empty() {
-                groups.insert(group.id, offsets);
+            match source.cluster.group_offsets(&group, false).await {
+                Ok(mut offsets) => {
+                    offsets.retain(|partition, _| topics.contains(&partition.topic.as_str()));
+                    if !offsets.is_empty() {
+                        groups.insert(group.id, Ok(offsets));
+                    }
+                }
+                Err(error) if error.is_retriable() => return Err(error),
+                Err(error) => _ = groups.insert(group.id, Err(error)),
             }
         }
     }

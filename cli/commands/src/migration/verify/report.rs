@@ -60,7 +60,7 @@ impl Report {
         }
         if self.findings().any(|findings| !findings.not_compared.is_empty()) {
             return Err(CliError::failed(
-                "the comparison is incomplete: fix any error listed above, and repeat it when `vltava mirror status` shows no lag",
+                "the comparison is incomplete: fix the causes listed above and repeat it; --wait allows more time for records that are not copied yet",
             ));
         }
         Ok(())
