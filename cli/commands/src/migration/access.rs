@@ -10,15 +10,16 @@ use vltava_kafka::messages::describe_client_quotas_response::EntityData;
 use vltava_kafka::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
 use vltava_kafka::messages::vltava_export_request::VltavaExportRequest;
 use vltava_kafka_client::{Cluster, Error};
-use vltava_metadata::access::{acl_from_proto, canonical_host, quota_from_proto};
+use vltava_metadata::access::quota_from_proto;
 use vltava_model::ErrorCode;
-use vltava_model::access::{Acl, QuotaEntity, QuotaKey};
+use vltava_model::access::{QuotaEntity, QuotaKey};
 use vltava_proto::v1::mirror_export_request::Subject;
 use vltava_proto::v1::{
     self, ExportCatalogRequest, MirrorExportRequest, MirrorExportResponse, QuotaName, QuotaRecord,
     ScramRecord,
 };
 
+use super::acl_plan::SourceAcls;
 use crate::exit::{CliError, CliResult};
 
 /// The wildcard of every enum in an ACL filter.
@@ -27,14 +28,14 @@ const ANY: i8 = 1;
 pub type Quotas = BTreeMap<(QuotaEntity, QuotaKey), f64>;
 
 #[derive(Default)]
-pub struct Listing<T> {
-    pub supported: T,
+pub struct SourceQuotas {
+    pub supported: Quotas,
     /// Describes each entry that has no equivalent in Vltava.
     pub unsupported: Vec<String>,
 }
 
 /// `None` if the source has no authorizer.
-pub async fn acls(cluster: &Cluster) -> Result<Option<Listing<BTreeSet<Acl>>>, Error> {
+pub async fn acls(cluster: &Cluster) -> Result<Option<SourceAcls>, Error> {
     let request = DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -49,7 +50,7 @@ pub async fn acls(cluster: &Cluster) -> Result<Option<Listing<BTreeSet<Acl>>>, E
         return Ok(None);
     }
     Error::check(response.error_code, "its ACLs, which need Describe on the cluster")?;
-    let mut listing = Listing::<BTreeSet<Acl>>::default();
+    let mut listing = SourceAcls::default();
     for resource in response.resources {
         for entry in resource.acls {
             let acl = v1::Acl {
@@ -61,27 +62,19 @@ pub async fn acls(cluster: &Cluster) -> Result<Option<Listing<BTreeSet<Acl>>>, E
                 operation: entry.operation.into(),
                 permission: entry.permission_type.into(),
             };
-            match acl_from_proto(&acl) {
-                Ok(acl) if acl.host.contains('/') && canonical_host(&acl.host).is_none() => {
-                    listing.unsupported.push(format!("ACL {acl}: address ranges are not supported"));
-                }
-                Ok(acl) => _ = listing.supported.insert(acl),
-                Err(error) => {
-                    listing.unsupported.push(format!("ACL of {} on {}: {error}", acl.principal, acl.name))
-                }
-            }
+            listing.insert(acl);
         }
     }
     Ok(Some(listing))
 }
 
 /// `None` before Kafka 2.6.
-pub async fn quotas(cluster: &Cluster) -> Result<Option<Listing<Quotas>>, Error> {
+pub async fn quotas(cluster: &Cluster) -> Result<Option<SourceQuotas>, Error> {
     let response = cluster.call_any(&DescribeClientQuotasRequest::default()).await;
     let Some(response) = if_supported(response)? else { return Ok(None) };
     Error::check(response.error_code, "its quotas, which need DescribeConfigs on the cluster")?;
     let Some(entries) = response.entries else { return Ok(None) };
-    let mut listing = Listing::<Quotas>::default();
+    let mut listing = SourceQuotas::default();
     for entry in entries {
         for quota in entry.values {
             match quota_subject(&entry.entity, &quota.key, quota.value) {

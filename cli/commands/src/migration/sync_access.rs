@@ -8,6 +8,7 @@ use serde::Serialize;
 use vltava_client::Admin;
 use vltava_kafka_client::Cluster;
 use vltava_metadata::access::{acl_from_proto, acl_to_proto, quota_from_proto, quota_to_proto};
+use vltava_model::access::Permission::{Allow, Deny};
 use vltava_model::access::{Acl, Permission, ResourceType};
 use vltava_proto::v1::{self, AclFilter, AlterUsersRequest, ErrorDetail, ScramRecord};
 
@@ -63,6 +64,8 @@ enum Part {
 struct Plan {
     added_acls: Vec<Acl>,
     removed_acls: Vec<Acl>,
+    /// Whether everybody may administer this cluster, because it has no ACL of its own.
+    is_cluster_open: bool,
     set_quotas: Quotas,
     removed_quotas: Quotas,
     credentials: Vec<ScramRecord>,
@@ -108,7 +111,7 @@ pub async fn run(args: SyncAccessArgs, context: &Context) -> CliResult {
     output::print(context.format, &plan.report(args.dry_run), render)?;
     match plan.unsupported.len() {
         0 => Ok(()),
-        count => Err(CliError::failed(format!("{count} of the source's entries cannot be copied"))),
+        count => Err(CliError::failed(format!("{count} of the changes cannot be made"))),
     }
 }
 
@@ -125,15 +128,15 @@ impl Plan {
         let local = admin.describe_acls(AclFilter::default()).await?;
         let local: BTreeSet<Acl> =
             local.iter().map(acl_from_proto).collect::<Result<_, _>>().map_err(CliError::failed)?;
-        self.added_acls = listing.supported.difference(&local).cloned().collect();
-        // No topic has this name, so it shows what applies to topics without ACLs.
-        if !self.added_acls.is_empty() && acls::is_open(admin, ResourceType::Topic, "?").await? {
+        let is_open = listing.supported != local && allows_without_acls(admin).await?;
+        let plan = listing.plan(&local, prunes, is_open);
+        self.added_acls = plan.added;
+        self.removed_acls = plan.removed;
+        self.is_cluster_open = is_open && local.iter().all(|acl| acl.resource != ResourceType::Cluster);
+        if !self.added_acls.is_empty() && is_open {
             self.notes.push("This cluster has allow.everyone.if.no.acl.found=true. A resource's first ACL locks out all other clients.");
         }
-        if prunes {
-            self.removed_acls = local.difference(&listing.supported).cloned().collect();
-        }
-        self.unsupported.extend(listing.unsupported);
+        self.unsupported.extend(listing.unsupported.into_iter().chain(plan.withheld));
         Ok(())
     }
 
@@ -185,7 +188,7 @@ impl Plan {
         Ok(())
     }
 
-    /// A removal can lock clients out, and a Deny ACL that is left behind widens access.
+    /// A removal or an omission can lock clients out.
     async fn confirm(&self) -> CliResult {
         if self.removed_acls.is_empty() && self.removed_quotas.is_empty() && self.unsupported.is_empty() {
             return Ok(());
@@ -200,6 +203,7 @@ impl Plan {
         if is_confirmed { Ok(()) } else { Err(CliError::failed("nothing was changed")) }
     }
 
+    /// Each ACL of a request fails by itself, so Deny ACLs have their own requests, before Allow ACLs and users.
     /// ACLs on the cluster come last, because they may take away the caller's own permission to continue.
     async fn apply(&self, admin: &Admin) -> CliResult {
         let set =
@@ -208,16 +212,29 @@ impl Plan {
         for records in set.chain(removed).collect::<Vec<_>>().chunks(ITEMS_PER_REQUEST) {
             admin.alter_quotas(records.to_vec(), false).await?;
         }
+        for permission in [Deny, Allow] {
+            create_acls(admin, &select(&self.added_acls, false, &[permission])).await?;
+        }
+        self.remove_acls(admin, false).await?;
+        // In an open cluster an Allow ACL widens nothing, and a Deny ACL alone would lock the caller out.
+        let cluster_rest: &[Permission] = if self.is_cluster_open {
+            &[Deny, Allow]
+        } else {
+            create_acls(admin, &select(&self.added_acls, true, &[Deny])).await?;
+            &[Allow]
+        };
         for set in self.credentials.chunks(ITEMS_PER_REQUEST) {
             let results =
                 admin.alter_users(AlterUsersRequest { set: set.to_vec(), delete: Vec::new() }).await?;
             first_error(results.into_iter().map(|result| result.error))?;
         }
-        for is_cluster in [false, true] {
-            for acls in ordered(&self.added_acls, is_cluster, Permission::Deny).chunks(ITEMS_PER_REQUEST) {
-                first_error(admin.create_acls(acls.to_vec()).await?.into_iter().map(|result| result.error))?;
-            }
-            for acls in ordered(&self.removed_acls, is_cluster, Permission::Allow).chunks(ITEMS_PER_REQUEST) {
+        create_acls(admin, &select(&self.added_acls, true, cluster_rest)).await?;
+        self.remove_acls(admin, true).await
+    }
+
+    async fn remove_acls(&self, admin: &Admin, is_cluster: bool) -> CliResult {
+        for permission in [Allow, Deny] {
+            for acls in select(&self.removed_acls, is_cluster, &[permission]).chunks(ITEMS_PER_REQUEST) {
                 let results = admin.delete_acls(acls.iter().map(exact_filter).collect(), false).await?;
                 first_error(results.into_iter().map(|result| result.error))?;
             }
@@ -240,12 +257,30 @@ impl Plan {
     }
 }
 
-/// Puts the changes that narrow access first, so that an interrupted copy grants nothing that the source denies.
-fn ordered(acls: &[Acl], is_cluster: bool, first: Permission) -> Vec<v1::Acl> {
-    let mut acls: Vec<&Acl> =
-        acls.iter().filter(|acl| (acl.resource == ResourceType::Cluster) == is_cluster).collect();
-    acls.sort_by_key(|acl| acl.permission != first);
-    acls.into_iter().map(acl_to_proto).collect()
+/// Whether this cluster has `allow.everyone.if.no.acl.found=true`. A wildcard ACL hides that for its resource type.
+async fn allows_without_acls(admin: &Admin) -> CliResult<bool> {
+    for resource in [ResourceType::Topic, ResourceType::TransactionalId, ResourceType::User] {
+        if acls::is_open(admin, resource, "?").await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn select(acls: &[Acl], is_cluster: bool, permissions: &[Permission]) -> Vec<v1::Acl> {
+    acls.iter()
+        .filter(|acl| {
+            (acl.resource == ResourceType::Cluster) == is_cluster && permissions.contains(&acl.permission)
+        })
+        .map(acl_to_proto)
+        .collect()
+}
+
+async fn create_acls(admin: &Admin, acls: &[v1::Acl]) -> CliResult {
+    for acls in acls.chunks(ITEMS_PER_REQUEST) {
+        first_error(admin.create_acls(acls.to_vec()).await?.into_iter().map(|result| result.error))?;
+    }
+    Ok(())
 }
 
 fn exact_filter(acl: &v1::Acl) -> AclFilter {
@@ -295,7 +330,7 @@ fn render(report: &Report<'_>) -> String {
         sections
             .push(format!("Passwords are not copied. Add these users with `vltava users create`: {names}\n"));
     }
-    sections.extend(report.unsupported.iter().map(|entry| format!("Not supported: {}\n", one_line(entry))));
+    sections.extend(report.unsupported.iter().map(|entry| format!("Left out: {}\n", one_line(entry))));
     sections.extend(report.notes.iter().map(|note| format!("{note}\n")));
     sections.join("\n")
 }
