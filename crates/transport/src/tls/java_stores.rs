@@ -48,7 +48,6 @@ impl Format {
                 Ok(KeyEntry { key, certificates: chain.map(|bag| bag.cert.as_der().to_vec()).collect() })
             }
             Self::Jks => {
-                // The library panics on a corrupted key, so the store's digest has to be checked first.
                 let store_password = passwords.store.as_deref().ok_or(Problem::NoStorePassword)?;
                 let entry = only_key(JksStore::open(bytes, Some(store_password))?.keys)?;
                 let password = utf_16(passwords.key.as_deref().unwrap_or(store_password));
@@ -67,11 +66,11 @@ impl Format {
     ) -> Result<Vec<Vec<u8>>, Problem> {
         match self {
             Self::Pkcs12 => {
-                let bags = open_pkcs12(bytes, passwords)?.certs;
-                // OpenSSL marks no certificate as trusted. Such a store is read like a PEM file.
-                let has_marks = bags.iter().any(|bag| bag.trusted);
+                let archive = open_pkcs12(bytes, passwords)?;
+                // OpenSSL marks no certificate as trusted. Without a key, such a store is read like a PEM file.
+                let is_bundle = archive.keys.is_empty() && archive.certs.iter().all(|bag| !bag.trusted);
                 let trusted =
-                    bags.iter().filter(|bag| !has_marks || bag.trusted || bag.local_key_id.is_some());
+                    archive.certs.iter().filter(|bag| is_bundle || bag.trusted || bag.local_key_id.is_some());
                 Ok(trusted.map(|bag| bag.cert.as_der().to_vec()).collect())
             }
             Self::Jks => {
@@ -144,6 +143,7 @@ impl JksStore {
                 TRUSTED_CERT_TAG => store.trusted.push(fields.certificate()?),
                 PRIVATE_KEY_TAG => {
                     let key = fields.bytes()?;
+                    check_protected_key(&key)?;
                     let count = fields.number()?;
                     let certificates = (0..count).map(|_| fields.certificate()).collect::<Option<_>>()?;
                     store.keys.push(KeyEntry { key, certificates });
@@ -153,6 +153,15 @@ impl JksStore {
         }
         Some(store)
     }
+}
+
+/// The library panics if a length in the key's `EncryptedPrivateKeyInfo` is wrong.
+fn check_protected_key(key: &[u8]) -> Option<()> {
+    let mut info = JksFields(key).der_value()?;
+    let algorithm = info.der_value()?;
+    let encrypted = info.der_value()?;
+    let has_oid = matches!(algorithm.0, [6, length, rest @ ..] if usize::from(*length) <= rest.len());
+    (has_oid && !encrypted.0.is_empty()).then_some(())
 }
 
 struct JksFields<'a>(&'a [u8]);
@@ -174,6 +183,18 @@ impl<'a> JksFields<'a> {
     fn bytes(&mut self) -> Option<Vec<u8>> {
         let length = self.number()?;
         self.take(length as usize).map(<[u8]>::to_vec)
+    }
+
+    fn der_value(&mut self) -> Option<Self> {
+        let length = match *self.take(2)? {
+            [_tag, short @ 0..=0x7f] => usize::from(short),
+            [_tag, long @ 0x81..=0x83] => self
+                .take(usize::from(long - 0x80))?
+                .iter()
+                .fold(0, |length, byte| length * 256 + usize::from(*byte)),
+            _ => return None,
+        };
+        self.take(length).map(Self)
     }
 
     fn certificate(&mut self) -> Option<Vec<u8>> {
@@ -222,7 +243,7 @@ mod tests {
         let server = server(keystore.clone()).unwrap();
         for (keys, trust) in [
             ("openssl.p12", "trust.jks"),
-            ("legacy.p12", "legacy.p12"),
+            ("legacy.p12", "trust.jks"),
             ("keytool.p12", "trust.jks"),
             ("keytool.jks", "trust.p12"),
         ] {
@@ -251,6 +272,30 @@ mod tests {
         ] {
             let error = server(Pem::file(path(name), passwords(store, key))).unwrap_err().to_string();
             assert!(error.contains(name) && error.contains(remedy) && !error.contains("hush"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_keystore_used_as_a_truststore_does_not_trust_its_issuer() {
+        let passwords = passwords(PASSWORD, KEY_PASSWORD);
+        for name in ["keytool.jks", "keytool.p12", "legacy.p12"] {
+            let bytes = std::fs::read(path(name)).unwrap();
+            let trusted = Format::detect(&bytes).unwrap().trusted_certificates(&bytes, &passwords);
+            assert_eq!(trusted.ok().map(|certificates| certificates.len()), Some(1), "{name}");
+        }
+    }
+
+    #[test]
+    fn no_key_that_passes_the_check_makes_the_library_panic() {
+        let key = JksStore::parse(&std::fs::read(path("keytool.jks")).unwrap()).unwrap().keys.remove(0).key;
+        for index in 0..24 {
+            for byte in 0..=u8::MAX {
+                let mut corrupted = key.clone();
+                corrupted[index] = byte;
+                if check_protected_key(&corrupted).is_some() {
+                    assert!(jks::keyprotector::decrypt(&corrupted, b"wrong", <[u8]>::to_vec).is_err());
+                }
+            }
         }
     }
 
