@@ -135,6 +135,9 @@ mod tests {
         commands.retain(|command| !command.starts_with("cluster watch") && !command.starts_with("work "));
         let store_only = ["backup list", "backup verify", "backup prune"];
         commands.retain(|command| !store_only.iter().any(|it| command.starts_with(it)));
+        // These need the file or the context of a second cluster.
+        let two_clusters = ["mirror check", "mirror verify", "mirror sync-access", "mirror reverse"];
+        commands.retain(|command| !two_clusters.iter().any(|it| command.contains(it)));
         // A test must not reach for somebody's bucket.
         let store = tempfile::tempdir().unwrap();
         for command in &mut commands {
