@@ -10,6 +10,7 @@
 //! | `lag` | how long the oldest record that is not copied has waited |
 //! | [`configs`] | which topic configs are copied |
 //! | [`deferred`] | when the copied state of a queue or schedule may be stored |
+//! | [`retention`] | which config changes delete records |
 //! | `selection` | the patterns of topics and groups |
 //!
 //! The caller appends the batches in order, and makes a new [`Copier`] from the local log after any error.
@@ -22,6 +23,7 @@ mod copier;
 pub mod deferred;
 mod error;
 mod lag;
+pub mod retention;
 mod selection;
 mod source_batches;
 #[cfg(test)]

@@ -73,6 +73,20 @@ impl Reports {
         self.ends(topic)
     }
 
+    /// The log start offsets of all partitions.
+    pub fn starts(&self, topic: &TopicImage) -> Result<Vec<u64>, Refusal> {
+        let starts = topic.partitions().map(|(index, _)| {
+            let start = self.partitions.get(&topic.topic_partition(index)).and_then(|it| it.log_start_offset);
+            start.ok_or_else(|| {
+                blocked(format!(
+                    "the log start of {}-{index} is unknown: see `vltava cluster health`",
+                    topic.name
+                ))
+            })
+        });
+        starts.collect()
+    }
+
     fn add(&mut self, response: MirrorTaskResponse) {
         for status in response.partitions {
             if let Some(topic) = TopicId::from_slice(&status.topic_id) {
@@ -132,12 +146,27 @@ async fn run_at(
 
 /// Reads stopped partitions once they have settled, or as they are after a few seconds.
 pub(super) async fn read_settled(state: &BrokerState, mirror: &str, topics: &[Arc<TopicImage>]) -> Reports {
+    read_until(state, mirror, topics, |reports, topic| reports.settled_ends(topic).is_ok()).await
+}
+
+/// Also waits for the log starts, which the leader of a tiered partition reads again in each epoch.
+pub(super) async fn read_bounds(state: &BrokerState, mirror: &str, topics: &[Arc<TopicImage>]) -> Reports {
+    read_until(state, mirror, topics, |reports, topic| {
+        reports.settled_ends(topic).is_ok() && reports.starts(topic).is_ok()
+    })
+    .await
+}
+
+async fn read_until(
+    state: &BrokerState,
+    mirror: &str,
+    topics: &[Arc<TopicImage>],
+    is_complete: fn(&Reports, &TopicImage) -> bool,
+) -> Reports {
     let started_at = tokio::time::Instant::now();
     loop {
         let reports = run(state, mirror, MirrorTask::ReadPartitions, topics).await;
-        if topics.iter().all(|topic| reports.settled_ends(topic).is_ok())
-            || started_at.elapsed() > SETTLE_TIMEOUT
-        {
+        if topics.iter().all(|topic| is_complete(&reports, topic)) || started_at.elapsed() > SETTLE_TIMEOUT {
             return reports;
         }
         tokio::time::sleep(SETTLE_INTERVAL).await;

@@ -97,6 +97,14 @@ pub async fn describe(
     }
     description.groups = reports.groups.into_values().collect();
     description.groups.retain(|group| may(caller, Operation::Describe, &Resource::Group(&group.group_id)));
+    for group in &mut description.groups {
+        group.queue_topics.retain(|topic| may(caller, Operation::Describe, &Resource::Topic(topic)));
+        if !group.dead_letter_topic.is_empty()
+            && !may(caller, Operation::Describe, &Resource::Topic(&group.dead_letter_topic))
+        {
+            group.dead_letter_topic.clear();
+        }
+    }
     if is_silent {
         rounds::set_unknown(&mut description.groups, SILENT);
     }
@@ -134,6 +142,7 @@ fn set_unknown(partition: &mut MirrorPartitionStatus, reason: &str) {
 }
 
 struct CurrentEnds {
+    log_starts: SourceEnds,
     last_stable: SourceEnds,
     high_watermarks: SourceEnds,
 }
@@ -145,15 +154,19 @@ impl CurrentEnds {
         // In this order, a write between the two requests does not look like an open transaction.
         let high_watermarks = SourceEnds::read(&source, &names, OffsetKind::HighWatermark).await?;
         let last_stable = SourceEnds::read(&source, &names, OffsetKind::LastStable).await?;
-        Ok(Self { last_stable, high_watermarks })
+        let log_starts = SourceEnds::read(&source, &names, OffsetKind::LogStart).await?;
+        Ok(Self { log_starts, last_stable, high_watermarks })
     }
 
     fn fill(&self, topic: &LocalTopic, status: &mut MirrorTopicStatus) -> Result<(), Refusal> {
         let ends = self.high_watermarks.of(topic)?;
         let stable = self.last_stable.of(topic)?;
+        // The lag is known even while the source can't read its tier.
+        let starts = self.log_starts.of(topic).unwrap_or_default();
         let added = status.partitions.len() as u32..ends.len() as u32;
         status.partitions.extend(added.map(|index| missing(topic, index, "it is not created here yet")));
         for (index, partition) in status.partitions.iter_mut().enumerate() {
+            partition.source_log_start_offset = starts.get(index).copied();
             partition.source_stable_offset = stable.get(index).copied();
             partition.source_end_offset = ends.get(index).copied().max(partition.source_stable_offset);
         }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use vltava_broker_core::requests::{Caller, Operation, Resource, may};
 use vltava_metadata::{Image, TopicImage};
-use vltava_model::{LeaderEpoch, MirrorState, TopicId, TopicPartition};
+use vltava_model::{LeaderEpoch, MirrorState, Offset, TopicId, TopicPartition};
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_proto::v1::MirrorProblemKind as Kind;
 use vltava_proto::v1::{MirrorPartitionStatus, MirrorProblem};
 
-use super::MirrorControl;
 use super::view::{LocalTopic, MirrorView, id_bytes};
+use super::{MirrorControl, log_starts};
 
 const PROBLEMS_MAX: usize = 100;
 /// An election at the source is not a problem.
@@ -58,6 +58,7 @@ fn partition_status(
         partition: partition.partition.get(),
         // A new leader's high watermark may be below its predecessor's.
         end_offset: (end >= epoch_start).then_some(end.get()),
+        log_start_offset: shared.known_log_start().map(Offset::get),
         is_settled: shared.last_stable() == end && shared.log_end() == end,
         ..MirrorPartitionStatus::default()
     };
@@ -67,6 +68,7 @@ fn partition_status(
         status.source_stable_offset = current.map(|source| source.last_stable.get());
         status.last_source_end_offset = progress.source.as_ref().map(|source| source.high_watermark.get());
         status.last_contact_ms = progress.last_contact.map(|ago| ago.as_millis() as u64);
+        status.source_log_start_offset = progress.source.as_ref().map(|source| source.log_start.get());
         status.lag_ms = progress.lag_ms;
         status.error = progress.error.unwrap_or_default();
     }
@@ -106,6 +108,7 @@ pub(super) fn problems(control: &MirrorControl, view: &MirrorView) -> Vec<Mirror
         problems.extend(missed_offsets(view, topic));
         if topic.record.state == MirrorState::Following {
             problems.extend(fetch_problem(control, view, &topic.image));
+            problems.extend(log_starts::warning(control, view, &topic.image));
         }
     }
     problems.sort_by_key(|problem| problem.kind() == Kind::Warning);

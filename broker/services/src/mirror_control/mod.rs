@@ -9,6 +9,7 @@
 //! | [`export`], `export_limits` | what a Vltava source tells its mirror, and how much of it a mirror accepts |
 //! | [`rounds`], [`peer_tasks`] | the periodic rounds, and the tasks that other brokers request |
 //! | `topic_sync` | copies topics, partitions and configs; finds writes after a promotion |
+//! | `log_starts` | finds copies that lack the oldest records of their source |
 //! | `state_sync` | copies the state of consumer groups, share groups and schedules |
 //! | [`local_status`] | this broker's partitions and problems |
 //! | `transitions`, `brokers`, `source` | requests to the controller, to all local brokers, and to the source |
@@ -21,6 +22,7 @@ pub mod describe;
 pub mod export;
 mod export_limits;
 pub mod local_status;
+mod log_starts;
 mod memory;
 pub mod peer_tasks;
 pub mod promotion;

@@ -12,15 +12,21 @@ use vltava_proto::v1::{
     self, MirrorChange, MirrorProblem, MirrorProblemKind, MirrorTask, MirrorTopicsRequest, MirrorTransition,
 };
 
-use super::MirrorControl;
 use super::brokers::{self, Reports};
 use super::source::{SourceEnds, check_coordinators};
 use super::topic_sync::TopicSync;
 use super::transitions::{self, audit, blocked_change, topic_change, transition};
 use super::view::{LocalTopic, MirrorView, blocked, images, names};
+use super::{MirrorControl, log_starts};
 
 /// The high watermarks that the caller has seen unchanged, by topic.
 type QuietEnds = BTreeMap<String, Vec<u64>>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cutover {
+    Promotion,
+    Failover,
+}
 
 pub async fn promote(
     control: &MirrorControl,
@@ -33,7 +39,7 @@ pub async fn promote(
         return Err(Refusal::new(ErrorCode::InvalidRequest, "a promotion needs topics with their ends"));
     }
     let topics = unpromoted(control, &view, &request)?;
-    if let Some(topic) = topics.iter().find(|topic| !topic.is_synced()) {
+    if let Some(topic) = topics.iter().find(|topic| !topic.is_synced() || topic.record.is_failover) {
         return Err(blocked(format!(
             "topic {} does not follow the source: see `vltava mirror status`",
             topic.name()
@@ -42,17 +48,25 @@ pub async fn promote(
     if topics.is_empty() {
         return recorded_ends(&view, &request);
     }
+    if !request.dry_run && topics.iter().any(|topic| topic.record.state == MirrorState::Stopped) {
+        // Only the fetchers compare records, and the source may have changed since they were stopped.
+        let blocker = blocked("an earlier promotion was interrupted, so the logs are compared again");
+        return keep_following(control, &request, &topics, blocker).await;
+    }
     let source = control.mirrors.cluster(&view.mirror)?;
     let quiet: QuietEnds = request.topics.iter().map(|it| (it.name.clone(), it.ends.clone())).collect();
     let reports = brokers::read_settled(state, view.name(), &images(&topics)).await;
     if let Err(refusal) = compare(&source, &topics, &reports, &quiet).await {
-        return keep_following(control, &request, &topics, refusal).await;
+        return Ok(blocked_change(refusal));
+    }
+    if let Err(refusal) = log_starts::check(control, &source, &topics, &reports).await {
+        return Ok(blocked_change(refusal));
     }
     if request.dry_run {
         let topics = quiet.into_iter().map(|(name, ends)| topic_change(&name, ends)).collect();
         return Ok(MirrorChange { topics, ..MirrorChange::default() });
     }
-    let (view, topics) = stop(control, &view, &topics, "a promotion has not finished").await?;
+    let (view, topics) = stop(control, &view, &topics, Cutover::Promotion).await?;
     let reports = match Box::pin(finish_copy(control, &view, &source, &topics, &quiet)).await {
         Ok(reports) => reports,
         Err(refusal) => return keep_following(control, &request, &topics, refusal).await,
@@ -103,12 +117,18 @@ async fn stop(
     control: &MirrorControl,
     view: &MirrorView,
     topics: &[LocalTopic],
-    reason: &str,
+    cutover: Cutover,
 ) -> Result<(MirrorView, Vec<LocalTopic>), Refusal> {
+    let reason = match cutover {
+        Cutover::Promotion => "a promotion has not finished",
+        Cutover::Failover => "a failover has not finished",
+    };
     let mut stops = Vec::new();
     for topic in topics.iter().filter(|topic| topic.record.state != MirrorState::Stopped) {
         stops.push(MirrorTransition {
             reason: reason.to_owned(),
+            // A failover also stops failed topics, which a promotion must not take for complete.
+            failover: cutover == Cutover::Failover,
             ..transition(topic, v1::MirrorState::Stopped)
         });
     }
@@ -233,7 +253,7 @@ pub async fn fail_over(
     let reports = if request.dry_run {
         brokers::run(state, view.name(), MirrorTask::ReadPartitions, &images(&topics)).await
     } else {
-        (_, topics) = stop(control, &view, &topics, "a failover has not finished").await?;
+        (_, topics) = stop(control, &view, &topics, Cutover::Failover).await?;
         brokers::read_settled(state, view.name(), &images(&topics)).await
     };
     let mut openings = Vec::new();

@@ -1,12 +1,15 @@
 //! Makes topics follow the source again. A former primary's topic continues from its end if that is where its standby
-//! was promoted. Any other topic is deleted and copied again, because committed logs are never truncated.
+//! was promoted, and it has the source's oldest records. Any other topic is deleted and copied again, because committed
+//! logs are never truncated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vltava_broker_core::configs;
 use vltava_broker_core::requests::{Caller, Operation, Resource, admin, authorise};
+use vltava_kafka_client::{Cluster, Configs, Error, OffsetKind};
 use vltava_metadata::{ConfigTarget, TopicImage};
+use vltava_mirror::retention::deletes_sooner;
 use vltava_model::configs::table::DELETE_PROTECTION;
 use vltava_model::{MirrorState, Refusal};
 use vltava_proto::v1::change_mirror_request::Change;
@@ -15,13 +18,13 @@ use vltava_proto::v1::{
     MirrorTask, MirrorTopicChange, MirrorTopicsRequest, MirroredTopicRecord,
 };
 
-use super::MirrorControl;
 use super::brokers::{self, Reports};
 use super::demotion::attachment;
-use super::source::{self, Lineage, source_error};
-use super::topic_sync::TopicSync;
+use super::source::{self, Lineage, SourceEnds, source_error};
+use super::topic_sync::{TOPICS_PER_STEP, TopicSync};
 use super::transitions::{self, audit, topic_change, transition};
-use super::view::{MirrorView, TopicFilter, blocked, id_bytes, images, surplus};
+use super::view::{MirrorView, TopicFilter, blocked, id_bytes, images, names, surplus};
+use super::{MirrorControl, log_starts};
 use crate::mirror;
 
 struct Candidate {
@@ -37,6 +40,7 @@ struct Resync<'a> {
     caller: &'a Caller,
     request: &'a MirrorTopicsRequest,
     view: MirrorView,
+    source: Cluster,
     change: MirrorChange,
 }
 
@@ -46,13 +50,17 @@ pub async fn resync(
     request: MirrorTopicsRequest,
 ) -> Result<MirrorChange, Refusal> {
     let view = MirrorView::for_request(&control.state, caller, Operation::Alter, &request.name).await?;
-    let mut resync = Resync { control, caller, request: &request, view, change: MirrorChange::default() };
+    let source = control.mirrors.cluster(&view.mirror)?;
+    let mut resync =
+        Resync { control, caller, request: &request, view, source, change: MirrorChange::default() };
     let mut candidates = resync.find_candidates().await?;
-    resync.plan(&mut candidates).await;
+    resync.check_retention(&mut candidates).await?;
+    resync.plan(&mut candidates).await?;
     if !request.dry_run {
         resync.stop_primaries(&candidates).await?;
         // Only now are the ends final.
-        resync.plan(&mut candidates).await;
+        resync.plan(&mut candidates).await?;
+        resync.check_confirmed();
         resync.follow().await?;
         Box::pin(resync.replace(&candidates)).await?;
     }
@@ -72,9 +80,15 @@ impl Resync<'_> {
     }
 
     async fn find_candidates(&mut self) -> Result<Vec<Candidate>, Refusal> {
-        let source = self.control.mirrors.cluster(&self.view.mirror)?;
-        let metadata = source.metadata(None).await.map_err(source_error)?;
-        let lineages = source::lineages(&source).await?.unwrap_or_default();
+        let metadata = self.source.metadata(None).await.map_err(|error| match error {
+            Error::OtherCluster { .. } => blocked(format!(
+                "{error}. If the source was rebuilt, this copy may be newer: keep it with `vltava mirror failover`. To \
+                 follow the new cluster after that, delete the mirror, create it again, and resync each topic with --topic"
+            )),
+            _ => source_error(error),
+        })?;
+        let lineages = source::lineages(&self.source).await?.unwrap_or_default();
+        let incomplete = self.find_incomplete().await?;
         let filter = TopicFilter::of(&self.view.mirror)?;
         let mut names: BTreeSet<String> =
             self.request.topics.iter().map(|topic| topic.name.clone()).collect();
@@ -87,7 +101,7 @@ impl Resync<'_> {
             let is_selected = filter.matches(&name)
                 || self.view.mirror.deleted_topics.contains(&name)
                 || self.view.topics.contains_key(name.as_str());
-            match (self.candidate(&name, &lineages), metadata.topic(&name)) {
+            match (self.candidate(&name, &lineages, incomplete.contains(&name)), metadata.topic(&name)) {
                 _ if !is_selected => self.block(&name, "the mirror's patterns do not select it"),
                 // It is no blocker, because a repeated resync finds its topics following.
                 (Ok(None), _) if self.is_explicit() => self.change.warnings.push(format!(
@@ -114,6 +128,88 @@ impl Resync<'_> {
         Ok(candidates)
     }
 
+    /// The requested copies that have not failed, but lack the source's oldest records.
+    async fn find_incomplete(&self) -> Result<BTreeSet<String>, Refusal> {
+        let topics = self.view.filter(|topic| {
+            matches!(topic.record.state, MirrorState::Following | MirrorState::Paused)
+                && self.request.topics.iter().any(|it| it.name == topic.name())
+                && log_starts::is_comparable(self.control, &topic.image)
+        });
+        let mut incomplete = BTreeSet::new();
+        if topics.is_empty() || !self.request.allow_deletion {
+            return Ok(incomplete);
+        }
+        let reports = brokers::read_bounds(&self.control.state, self.view.name(), &images(&topics)).await;
+        let starts = SourceEnds::read(&self.source, &names(&topics), OffsetKind::LogStart).await?;
+        for topic in &topics {
+            if !log_starts::missing(&topic.image, &reports, &starts)?.is_empty() {
+                incomplete.insert(topic.name().to_owned());
+            }
+        }
+        Ok(incomplete)
+    }
+
+    /// Drops a former primary's topics that would inherit a shorter retention, such as an override of the standby's mirror.
+    async fn check_retention(&mut self, candidates: &mut Vec<Candidate>) -> Result<(), Refusal> {
+        // A reversal has compared the configs before it stopped the primary.
+        if !self.request.allow_deletion {
+            return Ok(());
+        }
+        let primaries: Vec<_> =
+            candidates.iter().filter(|it| it.cutover.is_some()).map(|it| it.name.clone()).collect();
+        for names in primaries.chunks(TOPICS_PER_STEP) {
+            let all = self.source.topic_configs(names).await.map_err(source_error)?;
+            for (name, source) in all {
+                if let Err(refusal) =
+                    source.map_err(source_error).and_then(|it| self.compare_retention(&name, &it))
+                {
+                    self.block(&name, &refusal.message);
+                    candidates.retain(|candidate| candidate.name != name);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn compare_retention(&self, topic: &str, source: &Configs) -> Result<(), Refusal> {
+        let target = ConfigTarget::Topic(topic.into());
+        for local in configs::describe(&self.view.image, &self.control.state.options, &target) {
+            if let Some(new) = source.get(local.name.as_str())
+                && deletes_sooner(&local.name, &local.value, &new.value)
+            {
+                return Err(blocked(format!(
+                    "it has {}={} here and {} at the source, so following would delete records: set the value that \
+                     you want in both clusters",
+                    local.name, local.value, new.value
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps the topics whose deletion the caller has not seen with their present ends.
+    fn check_confirmed(&mut self) {
+        for plan in std::mem::take(&mut self.change.topics) {
+            let request = self.request.topics.iter().find(|topic| topic.name == plan.name);
+            let confirmed = request.map(|topic| topic.ends.as_slice()).unwrap_or_default();
+            // What a following topic has gained since then comes from the source.
+            let follows = self
+                .view
+                .topics
+                .get(plan.name.as_str())
+                .is_some_and(|it| it.record.state == MirrorState::Following);
+            if !plan.is_replaced
+                || plan.ends.is_empty()
+                || plan.ends == confirmed
+                || (follows && !confirmed.is_empty())
+            {
+                self.change.topics.push(plan);
+            } else {
+                self.block(&plan.name, "it has changed since the preview, so it is kept: repeat the command");
+            }
+        }
+    }
+
     fn block(&mut self, topic: &str, reason: &str) {
         self.change.blockers.push(format!("topic {topic}: {reason}"));
     }
@@ -123,6 +219,7 @@ impl Resync<'_> {
         &self,
         name: &str,
         lineages: &BTreeMap<String, Lineage>,
+        is_incomplete: bool,
     ) -> Result<Option<Candidate>, &'static str> {
         let local = self.view.image.topic_named(name);
         let candidate = Candidate { name: name.to_owned(), local: local.cloned(), cutover: None };
@@ -134,7 +231,7 @@ impl Resync<'_> {
                 return refuse("it belongs to another mirror");
             }
             if !record.is_demoted {
-                return Ok((record.state == MirrorState::Failed).then_some(candidate));
+                return Ok((record.state == MirrorState::Failed || is_incomplete).then_some(candidate));
             }
         }
         let copy =
@@ -165,7 +262,7 @@ impl Resync<'_> {
     }
 
     /// Decides what happens to each topic, and drops those that are blocked.
-    async fn plan(&mut self, candidates: &mut Vec<Candidate>) {
+    async fn plan(&mut self, candidates: &mut Vec<Candidate>) -> Result<(), Refusal> {
         let state = &self.control.state;
         let image = state.image();
         for local in candidates.iter_mut().filter_map(|it| it.local.as_mut()) {
@@ -175,27 +272,51 @@ impl Resync<'_> {
             }
         }
         let topics: Vec<_> = candidates.iter().filter_map(|it| it.local.clone()).collect();
-        let reports = brokers::read_settled(state, &self.request.name, &topics).await;
+        let reports = brokers::read_bounds(state, &self.request.name, &topics).await;
+        let names: Vec<_> = topics.iter().map(|topic| topic.name.to_string()).collect();
+        let source_starts = SourceEnds::read(&self.source, &names, OffsetKind::LogStart).await?;
         self.change.topics.clear();
         candidates.retain(|candidate| {
-            let plan = self.plan_topic(candidate, &reports);
+            let plan = self.plan_topic(candidate, &reports, &source_starts);
             match &plan {
                 Ok(plan) => self.change.topics.push(plan.clone()),
                 Err(refusal) => self.block(&candidate.name, &refusal.message),
             }
             plan.is_ok()
         });
+        Ok(())
     }
 
-    fn plan_topic(&self, candidate: &Candidate, reports: &Reports) -> Result<MirrorTopicChange, Refusal> {
+    fn plan_topic(
+        &self,
+        candidate: &Candidate,
+        reports: &Reports,
+        source_starts: &SourceEnds,
+    ) -> Result<MirrorTopicChange, Refusal> {
         let mut plan = MirrorTopicChange { is_replaced: true, ..topic_change(&candidate.name, Vec::new()) };
         let Some(local) = &candidate.local else { return Ok(plan) };
         plan.ends = reports.ends(local)?;
         if let Some(cutover) = &candidate.cutover {
-            if plan.ends == cutover.ends {
-                return Ok(topic_change(&candidate.name, reports.settled_ends(local)?));
+            // In a reversal the starts differ only by the last moments of retention, which must not hold it up.
+            if self.request.allow_deletion {
+                plan.missing = log_starts::missing(local, reports, source_starts)?;
+                let starts = source_starts.of_name(&candidate.name)?;
+                let expired: Vec<_> = starts
+                    .iter()
+                    .zip(&cutover.ends)
+                    .zip(&plan.ends)
+                    .map(|((start, promoted_at), end)| *start.min(promoted_at).min(end))
+                    .collect();
+                plan.surplus = surplus(&expired, &reports.starts(local)?);
             }
-            plan.surplus = surplus(&plan.ends, &cutover.ends);
+            if plan.ends == cutover.ends && plan.missing.is_empty() {
+                return Ok(MirrorTopicChange {
+                    is_replaced: false,
+                    ends: reports.settled_ends(local)?,
+                    ..plan
+                });
+            }
+            plan.surplus.extend(surplus(&plan.ends, &cutover.ends));
         }
         if !self.request.allow_deletion {
             return Err(blocked("it differs from the source: replace it with `vltava mirror resync`"));
@@ -270,7 +391,7 @@ impl Resync<'_> {
         settings.deleted_topics.retain(|name| !names.contains(name));
         mirror::change(&control.state, &self.request.name, Change::Put(settings)).await?;
         let view = MirrorView::find(&control.state, &self.request.name)?;
-        let source = control.mirrors.cluster(&view.mirror)?;
+        let source = self.source.clone();
         let mut sync = TopicSync::begin(control, &view, &source).await?;
         sync.copy(&Vec::from_iter(names)).await?;
         for problem in sync.problems.iter().filter(|problem| problem.kind() != MirrorProblemKind::Warning) {

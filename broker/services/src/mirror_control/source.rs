@@ -37,7 +37,7 @@ pub(super) fn check_coordinators(metadata: &Metadata) -> Result<(), Refusal> {
     }
 }
 
-/// The log ends of some of the source's topics.
+/// The log ends, or starts, of some of the source's topics.
 pub(super) struct SourceEnds {
     metadata: Metadata,
     offsets: BTreeMap<SourcePartition, Result<Offset, Error>>,
@@ -67,6 +67,12 @@ impl SourceEnds {
         if !topic.has_source(self.metadata.topic(name).map_err(source_error)?) {
             return Err(blocked(format!("topic {name} was deleted and created again at the source")));
         }
+        self.of_name(name)
+    }
+
+    /// The same, whichever topic has this name at the source.
+    pub fn of_name(&self, name: &str) -> Result<Vec<u64>, Refusal> {
+        self.metadata.topic(name).map_err(source_error)?;
         let ends = self.offsets.range(source_partition(name, 0)..).take_while(|(key, _)| key.topic == name);
         ends.map(|(_, end)| end.clone().map(Offset::get).map_err(source_error)).collect()
     }

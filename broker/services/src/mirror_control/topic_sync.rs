@@ -21,7 +21,7 @@ use super::view::{LocalTopic, MirrorView, TopicFilter, blocked, id_bytes, names,
 use crate::mirror;
 
 /// Bounds the memory of configs.
-const TOPICS_PER_STEP: usize = 200;
+pub(super) const TOPICS_PER_STEP: usize = 200;
 /// In one request to the controller, unless one topic has more.
 const PARTITIONS_PER_REQUEST: u32 = 500;
 

@@ -1,6 +1,6 @@
 //! `vltava mirror failover`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
@@ -11,7 +11,7 @@ use vltava_proto::v1::{MirrorChange, MirrorDescription, MirrorTopicsRequest};
 use super::report::{Report, confirm, some_of};
 use super::selection::{TopicArgs, uncopied_topics};
 use super::waiting::Waiting;
-use super::{Refresh, Session};
+use super::{Refresh, Session, checks};
 use crate::context::Context;
 use crate::exit::CliResult;
 use crate::output::{self, grouped};
@@ -62,11 +62,13 @@ pub async fn run(args: FailoverArgs, context: &Context) -> CliResult {
     let session = Session::open(context).await?;
     let selection = &args.selection;
     let mut mirror = session.describe(&selection.name, Refresh::Nothing).await?;
-    let request = selection.request(&selection.for_cutover(&mirror)?);
+    let topics = selection.for_cutover(&mirror)?;
+    let request = selection.request(&topics);
     if !args.yes && !selection.dry_run {
         let plan =
             session.admin.fail_over_mirror(MirrorTopicsRequest { dry_run: true, ..request.clone() }).await?;
-        confirm(&render(&losses(&mirror, &plan)), "Fail over?").await?;
+        confirm(&render(&losses(&mirror, &plan)), &warnings(selection, &mirror, &topics), "Fail over?")
+            .await?;
         mirror = session.describe(&selection.name, Refresh::Nothing).await?;
     }
     let mut waiting = Waiting::new(if selection.dry_run { Duration::ZERO } else { RETRY_TIME });
@@ -82,27 +84,34 @@ pub async fn run(args: FailoverArgs, context: &Context) -> CliResult {
         }
     };
     drop(waiting);
-    change.warnings.extend(uncopied_topics(&mirror));
-    if let Some(settings) = &mirror.settings
-        && !settings.deleted_topics.is_empty()
-        && selection.topics.is_empty()
-    {
-        let names = some_of(&settings.deleted_topics, ", ");
-        change
-            .warnings
-            .push(format!("these topics were deleted here, and have not been copied since: {names}"));
-    }
-    if mirror.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.source_end_offset.is_some()) {
-        change
-            .warnings
-            .push("the source has responded recently: make sure that no client still uses it".to_owned());
-    }
+    change.warnings.extend(warnings(selection, &mirror, &topics));
     let report = Report::new(&selection.name, selection.dry_run, &change);
     let view = FailoverView { report: &report, partitions: losses(&mirror, &change) };
     output::print(context.format, &view, |view| {
         render(&view.partitions) + &report.summary("opened for writes")
     })?;
     report.finish()
+}
+
+fn warnings(selection: &TopicArgs, mirror: &MirrorDescription, topics: &BTreeSet<String>) -> Vec<String> {
+    let mut warnings = uncopied_topics(mirror);
+    warnings.extend(checks::warnings(selection, mirror, topics));
+    warnings.extend(checks::retention_overrides(mirror));
+    let late_starts = checks::late_starts(mirror, topics);
+    if !late_starts.is_empty() {
+        warnings.push(format!("old records are lost too: {}", some_of(&late_starts, ", ")));
+    }
+    if let Some(settings) = &mirror.settings
+        && !settings.deleted_topics.is_empty()
+        && selection.topics.is_empty()
+    {
+        let names = some_of(&settings.deleted_topics, ", ");
+        warnings.push(format!("these topics were deleted here, and have not been copied since: {names}"));
+    }
+    if mirror.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.source_end_offset.is_some()) {
+        warnings.push("the source has responded recently: make sure that no client still uses it".to_owned());
+    }
+    warnings
 }
 
 fn losses<'a>(before: &MirrorDescription, change: &'a MirrorChange) -> Vec<PartitionLoss<'a>> {

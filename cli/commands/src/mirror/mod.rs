@@ -1,5 +1,6 @@
 //! `vltava mirror`: copies topics from another cluster with the same offsets, and cuts over to the copy.
 
+mod checks;
 pub mod diagnostics;
 mod failover;
 mod promote;

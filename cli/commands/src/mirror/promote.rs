@@ -9,12 +9,12 @@ use vltava_health::mirrors::state_of;
 use vltava_health::shell::CommandLine;
 use vltava_model::MirrorState;
 use vltava_model::durations::parse_duration;
-use vltava_proto::v1::{MirrorChange, MirrorDescription, MirrorPartitionStatus, MirrorProblemKind};
+use vltava_proto::v1::{MirrorChange, MirrorDescription, MirrorPartitionStatus};
 
 use super::report::{Report, some_of};
 use super::selection::{TopicArgs, uncopied_topics};
 use super::waiting::Waiting;
-use super::{Refresh, Session};
+use super::{Refresh, Session, checks};
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
 use crate::global_flags::seconds;
@@ -46,7 +46,8 @@ pub async fn run(args: PromoteArgs, context: &Context) -> CliResult {
     let topics = selection.for_cutover(&mirror)?;
     check_promotable(selection, &mirror, &topics)?;
     let waiting = Waiting::new(if selection.dry_run { Duration::ZERO } else { args.wait });
-    let change = promote(&session, selection, &topics, args.quiet_period, waiting).await?;
+    let mut change = promote(&session, selection, &topics, args.quiet_period, waiting).await?;
+    change.warnings.extend(checks::retention_overrides(&mirror));
     let advice = format!(
         "Start the producers on this cluster. Writes to the source are a health problem until you run `{}`.\n",
         CommandLine::new("mirror delete").operand(&selection.name)
@@ -70,7 +71,21 @@ pub fn check_promotable(
     for topic in mirror.topics.iter().filter(|topic| topics.contains(&topic.name)) {
         if let state @ (MirrorState::Paused | MirrorState::Failed) = state_of(topic) {
             blockers.push(format!("topic {} is {state}: resume or resync it first", topic.name));
+        } else if state_of(topic) == MirrorState::Stopped
+            && topic.record.as_ref().is_some_and(|it| it.failover)
+        {
+            blockers.push(format!(
+                "the failover of topic {} has not finished: repeat it, or resume the topic first",
+                topic.name
+            ));
         }
+    }
+    let late_starts = checks::late_starts(mirror, topics);
+    if !late_starts.is_empty() {
+        blockers.push(format!(
+            "the copy lacks old records ({}): run `vltava mirror resync --topic`, or delete them at the source",
+            some_of(&late_starts, ", ")
+        ));
     }
     if blockers.is_empty() { Ok(()) } else { Err(CliError::failed(some_of(&blockers, "; "))) }
 }
@@ -85,6 +100,7 @@ pub(super) async fn promote(
     let mut watch = QuietWatch { ends: BTreeMap::new(), changed_at: Instant::now() };
     loop {
         let mut mirror = session.describe(&selection.name, Refresh::Ends).await?;
+        let warnings = checks::warnings(selection, &mirror, topics);
         mirror
             .topics
             .retain(|topic| topics.contains(&topic.name) && state_of(topic) != MirrorState::Promoted);
@@ -109,17 +125,7 @@ pub(super) async fn promote(
                 topic.ends = watch.ends.get(&topic.name).cloned().unwrap_or_default();
             }
             if let Some(mut change) = waiting.check(session.admin.promote_mirror(request).await).await? {
-                let notable = mirror.problems.iter().filter(|problem| {
-                    let is_in_whole_mirror = selection.topics.is_empty() && !problem.topic.is_empty();
-                    (is_in_whole_mirror || topics.contains(&problem.topic))
-                        && matches!(
-                            problem.kind(),
-                            MirrorProblemKind::MissedOffsets | MirrorProblemKind::Warning
-                        )
-                });
-                change
-                    .warnings
-                    .extend(notable.map(|problem| format!("topic {}: {}", problem.topic, problem.cause)));
+                change.warnings.extend(warnings);
                 return Ok(change);
             }
         }

@@ -1,7 +1,7 @@
 //! Prints the outcome of a change, and asks before a destructive one.
 
 use serde::Serialize;
-use vltava_proto::v1::MirrorChange;
+use vltava_proto::v1::{MirrorChange, MissedOffsets};
 
 use crate::confirmation;
 use crate::context::Context;
@@ -26,6 +26,7 @@ struct TopicView<'a> {
     ends: &'a [u64],
     replaced: bool,
     surplus: Vec<RangeView>,
+    missing: Vec<RangeView>,
 }
 
 #[derive(Serialize)]
@@ -36,19 +37,20 @@ struct RangeView {
     end_offset: u64,
 }
 
+impl RangeView {
+    fn of(range: &MissedOffsets) -> Self {
+        Self { partition: range.partition, start_offset: range.start, end_offset: range.end }
+    }
+}
+
 impl<'a> Report<'a> {
     pub fn new(name: &'a str, dry_run: bool, change: &'a MirrorChange) -> Self {
         let topics = change.topics.iter().map(|topic| TopicView {
             name: &topic.name,
             ends: &topic.ends,
             replaced: topic.is_replaced,
-            surplus: (topic.surplus.iter())
-                .map(|range| RangeView {
-                    partition: range.partition,
-                    start_offset: range.start,
-                    end_offset: range.end,
-                })
-                .collect(),
+            surplus: topic.surplus.iter().map(RangeView::of).collect(),
+            missing: topic.missing.iter().map(RangeView::of).collect(),
         });
         Self {
             name,
@@ -99,11 +101,12 @@ pub fn some_of(items: &[impl AsRef<str>], separator: &str) -> String {
     shown.join(separator)
 }
 
-pub async fn confirm(consequences: &str, question: &str) -> CliResult {
+pub async fn confirm(consequences: &str, warnings: &[String], question: &str) -> CliResult {
     if !confirmation::is_possible() {
         return Err(CliError::usage("this can lose records: review it with --dry-run, then add --yes"));
     }
-    match confirmation::ask(format!("{consequences}{question} [y/N] ")).await? {
+    let warnings = Vec::from_iter(warnings.iter().map(|it| format!("Warning: {}.\n", one_line(it)))).concat();
+    match confirmation::ask(format!("{consequences}{warnings}{question} [y/N] ")).await? {
         true => Ok(()),
         false => Err(CliError::failed("nothing was changed")),
     }

@@ -10,21 +10,27 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use vltava_client::Security;
 use vltava_health::mirrors::state_of;
+use vltava_mirror::configs::copied_configs;
+use vltava_mirror::retention::deletes_sooner;
 use vltava_model::{ClusterId, MirrorState};
 use vltava_proto::v1::{
-    DeleteMirrorRequest, MirrorChange, MirrorDescription, MirrorProblemKind, MirrorRecord, MirrorTopicChange,
-    MirrorTopicsRequest, PutMirrorRequest,
+    ConfigDescription, ConfigEntry, ConfigResource, ConfigTarget, DeleteMirrorRequest, MirrorChange,
+    MirrorDescription, MirrorProblemKind, MirrorRecord, MirrorTopicChange, MirrorTopicsRequest,
+    PutMirrorRequest,
 };
 
 use super::promote::{check_promotable, promote};
 use super::report::{Report, some_of};
 use super::selection::TopicArgs;
 use super::waiting::Waiting;
-use super::{Refresh, Session};
+use super::{Refresh, Session, checks};
 use crate::context::Context;
 use crate::contexts;
 use crate::exit::{CliError, CliResult};
 use crate::global_flags::{read_command_config, seconds, server_address};
+
+/// Bounds the size of a response with configs.
+const TOPICS_PER_REQUEST: usize = 100;
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("primary").required(true)), after_help = "\
@@ -94,17 +100,16 @@ async fn cluster_id(session: &Session) -> CliResult<String> {
     id.map(|id| id.to_string()).ok_or_else(|| CliError::failed("the cluster has no id yet"))
 }
 
-/// The known log start offsets, by partition name.
-async fn log_starts(session: &Session, topics: Vec<String>) -> CliResult<BTreeMap<String, u64>> {
-    let mut starts = BTreeMap::new();
-    for topic in session.admin.describe_topics(topics).await? {
-        for partition in &topic.partitions {
-            if let (Some(metadata), Some(start)) = (&partition.metadata, partition.log_start_offset) {
-                starts.insert(format!("{}-{}", topic.name, metadata.partition), start);
-            }
-        }
+/// The effective configs of the topics.
+async fn topic_configs(session: &Session, topics: &[&String]) -> CliResult<Vec<ConfigDescription>> {
+    let targets = topics
+        .iter()
+        .map(|name| ConfigTarget { resource: ConfigResource::Topic.into(), name: (*name).clone() });
+    let descriptions = session.admin.describe_configs(targets.collect()).await?;
+    if let Some(error) = descriptions.iter().find_map(|description| description.error.as_ref()) {
+        return Err(CliError::failed(format!("the configs can't be compared: {}", error.message)));
     }
-    Ok(starts)
+    Ok(descriptions)
 }
 
 pub async fn run(args: ReverseArgs, context: &Context) -> CliResult {
@@ -159,11 +164,13 @@ impl Reversal<'_> {
         let pending: BTreeSet<_> =
             unpromoted.map(|topic| &topic.name).filter(|name| topics.contains(*name)).collect();
         check_groups(&mirror, &pending)?;
+        let override_warnings = self.check_overrides(&settings, &pending).await?;
         self.wait_for_backlog(mirror.clone(), &pending).await?;
-        self.check_log_starts(&mirror, &pending).await?;
         self.create_return_mirror(settings, standby_id).await.map_err(at_primary)?;
         if selection.dry_run {
-            return Ok(change_of(topics));
+            let mut warnings = checks::warnings(selection, &mirror, &topics);
+            warnings.extend(override_warnings);
+            return Ok(MirrorChange { warnings, ..change_of(topics) });
         }
         let switch = async {
             self.stop_primary(&pending).await.map_err(at_primary)?;
@@ -177,6 +184,7 @@ impl Reversal<'_> {
         self.follow(&topics).await.map_err(|error| {
             error.context("this cluster accepts writes, but the former primary does not follow it yet")
         })?;
+        change.warnings.extend(override_warnings);
         self.delete_old_mirror(&mut change).await?;
         Ok(change)
     }
@@ -218,34 +226,43 @@ impl Reversal<'_> {
         }
     }
 
-    /// The primary will follow this cluster's log starts, which can be later ones from before a failover. Scheduled
-    /// topics are exempt, because delivery moves their starts.
-    async fn check_log_starts(&self, mirror: &MirrorDescription, topics: &BTreeSet<&String>) -> CliResult {
-        let names: Vec<String> = mirror
-            .topics
-            .iter()
-            .filter(|topic| topics.contains(&topic.name) && topic.deliver_to.is_empty())
-            .map(|topic| topic.name.clone())
-            .collect();
-        if names.is_empty() {
-            return Ok(());
+    /// The topics keep the values of the mirror's overrides, and the primary will copy them. Fails if that would delete
+    /// records, and returns a warning for each other value that changes there.
+    async fn check_overrides(
+        &self,
+        settings: &MirrorRecord,
+        topics: &BTreeSet<&String>,
+    ) -> CliResult<BTreeSet<String>> {
+        let lookup =
+            |name: &str| settings.configs.iter().find(|it| it.name == name).map(|it| it.value.as_str());
+        let copied = copied_configs(lookup, &BTreeMap::new());
+        let mut warnings = BTreeSet::new();
+        if copied.values.is_empty() && copied.unset.is_empty() {
+            return Ok(warnings);
         }
-        // In this order, retention at the primary between the two requests is no difference.
-        let standby = log_starts(&self.standby, names.clone()).await?;
-        let primary = log_starts(&self.primary, names).await.map_err(at_primary)?;
-        let mut differences = Vec::new();
-        for (partition, start) in standby {
-            if let Some(earlier) = primary.get(&partition).filter(|other| **other < start) {
-                differences.push(format!("{partition} starts at offset {start} here and at {earlier} there"));
+        let mut losses = Vec::new();
+        for topics in Vec::from_iter(topics.iter().copied()).chunks(TOPICS_PER_REQUEST) {
+            for description in topic_configs(&self.primary, topics).await.map_err(at_primary)? {
+                let topic = description.target.unwrap_or_default().name;
+                for ConfigEntry { name, value: old, .. } in &description.entries {
+                    let Some(new) = lookup(name).filter(|new| *new != old.as_str()) else { continue };
+                    if deletes_sooner(name, old, new) {
+                        losses.push(format!("topic {topic} has {name}={new} here and {old} at the primary"));
+                    } else if copied.values.contains_key(name) || copied.unset.contains(name) {
+                        warnings.insert(format!(
+                            "the former primary also gets the mirror's override {name}={new}"
+                        ));
+                    }
+                }
             }
         }
-        if differences.is_empty() {
-            return Ok(());
+        if losses.is_empty() {
+            return Ok(warnings);
         }
         Err(CliError::failed(format!(
-            "a reversal would delete records that only the primary has: {}. Delete the topic here and run `vltava \
-             mirror resync --topic`, or run `vltava topics delete-records` at the primary",
-            some_of(&differences, "; ")
+            "the mirror's overrides would delete records in both clusters: {}. Remove them with `vltava mirror alter \
+             --delete-config`, or set the same values at the primary",
+            some_of(&losses, "; ")
         )))
     }
 

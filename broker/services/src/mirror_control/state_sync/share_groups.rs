@@ -28,6 +28,8 @@ struct SourceGroup<'a> {
     positions: Vec<GroupPosition>,
     /// The logs that have its jobs, its dead letters and its redriven records.
     topics: BTreeSet<String>,
+    /// Empty if it has none.
+    dead_letter_topic: String,
 }
 
 pub(super) async fn copy(round: &Round<'_>, groups: &[Group], outcome: &mut Outcome) -> Result<(), Refusal> {
@@ -46,8 +48,14 @@ pub(super) async fn copy(round: &Round<'_>, groups: &[Group], outcome: &mut Outc
         let ends = round.read_ends(topics).await?;
         for source in step {
             let group = source.group;
+            let dead_letter_topic = source.dead_letter_topic.clone();
+            let queue_topics = source.topics.iter().filter(|it| **it != dead_letter_topic).cloned().collect();
             let result = store_when_copied(round, source, &ends).await;
             round.report(outcome, group, result);
+            if let Some(status) = outcome.groups.last_mut() {
+                status.queue_topics = queue_topics;
+                status.dead_letter_topic = dead_letter_topic;
+            }
         }
     }
     Ok(())
@@ -55,7 +63,12 @@ pub(super) async fn copy(round: &Round<'_>, groups: &[Group], outcome: &mut Outc
 
 /// Also copies the group's configs. Returns `None` if it reads none of the round's topics.
 async fn read<'a>(round: &Round<'_>, group: &'a Group) -> Result<Option<SourceGroup<'a>>, Refusal> {
-    let mut source = SourceGroup { group, positions: Vec::new(), topics: BTreeSet::new() };
+    let mut source = SourceGroup {
+        group,
+        positions: Vec::new(),
+        topics: BTreeSet::new(),
+        dead_letter_topic: String::new(),
+    };
     let subject = Subject::ShareGroup(group.id.clone());
     if let Some(export) = source::export(&round.source, Some(&group.coordinator), Some(subject)).await? {
         let by_source_id: BTreeMap<_, _> =
@@ -81,9 +94,10 @@ async fn read<'a>(round: &Round<'_>, group: &'a Group) -> Result<Option<SourceGr
     let all = round.source.group_configs(std::slice::from_ref(&group.id)).await.map_err(group_error)?;
     for configs in all.into_values() {
         let configs = configs.map_err(source_error)?;
-        source
-            .topics
-            .extend(configs.get(DEAD_LETTER_TOPIC).map(|it| it.value.clone()).filter(|it| !it.is_empty()));
+        if let Some(config) = configs.get(DEAD_LETTER_TOPIC).filter(|it| !it.value.is_empty()) {
+            source.topics.insert(config.value.clone());
+            source.dead_letter_topic.clone_from(&config.value);
+        }
         copy_configs(round, &group.id, configs).await?;
     }
     Ok(Some(source))
