@@ -11,7 +11,7 @@ use vltava_proto::v1::MirrorProblemKind as Kind;
 use vltava_proto::v1::{MirrorPartitionStatus, MirrorProblem};
 
 use super::view::{LocalTopic, MirrorView, id_bytes};
-use super::{MirrorControl, log_starts};
+use super::{MirrorControl, late_writes, log_starts};
 
 const PROBLEMS_MAX: usize = 100;
 /// An election at the source is not a problem.
@@ -99,6 +99,7 @@ pub(super) fn problems(control: &MirrorControl, view: &MirrorView) -> Vec<Mirror
         let contents = memory.contents();
         [&contents.topic_problems[..], &contents.state_problems[..]].concat()
     };
+    late_writes::add_recorded(control, view, &mut problems);
     if view.is_promoted() {
         // A round from before a failover may still be waiting for the lost source.
         problems.retain(|problem| problem.kind() != Kind::Stalled);

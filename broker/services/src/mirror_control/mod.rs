@@ -8,7 +8,8 @@
 //! | [`demotion`], [`resync`] | turn a primary's topics into a mirror's |
 //! | [`export`], `export_limits` | what a Vltava source tells its mirror, and how much of it a mirror accepts |
 //! | [`rounds`], [`peer_tasks`] | the periodic rounds, and the tasks that other brokers request |
-//! | `topic_sync` | copies topics, partitions and configs; finds writes after a promotion |
+//! | `topic_sync` | copies topics, partitions and configs |
+//! | `late_writes` | finds and records writes at the source after a promotion |
 //! | `log_starts` | finds copies that lack the oldest records of their source |
 //! | `state_sync` | copies the state of consumer groups, share groups and schedules |
 //! | [`local_status`] | this broker's partitions and problems |
@@ -21,6 +22,7 @@ pub mod demotion;
 pub mod describe;
 pub mod export;
 mod export_limits;
+mod late_writes;
 pub mod local_status;
 mod log_starts;
 mod memory;

@@ -9,11 +9,11 @@ use tokio::time::Instant;
 use vltava_model::{MirrorState, Refusal};
 use vltava_proto::v1::{MirrorGroupState, MirrorGroupStatus, MirrorProblem, MirrorProblemKind as Kind};
 
-use super::MirrorControl;
 use super::memory::Contents;
 use super::state_sync::{self, RoundKind};
 use super::topic_sync::TopicSync;
 use super::view::MirrorView;
+use super::{MirrorControl, late_writes};
 use crate::groups::topic::OFFSETS;
 use crate::supervisor::Tasks;
 
@@ -106,7 +106,8 @@ async fn copy_topics(control: &MirrorControl, view: &MirrorView) -> Result<Vec<M
     let source = control.mirrors.cluster(&view.mirror)?;
     let mut sync = TopicSync::begin(control, view, &source).await?;
     sync.copy_all().await?;
-    sync.find_late_writes().await?;
+    let late_writes = late_writes::find(control, view, &source, &sync).await?;
+    sync.problems.extend(late_writes);
     Ok(sync.problems)
 }
 

@@ -127,9 +127,21 @@ pub async fn delete(
     request: DeleteMirrorRequest,
 ) -> Result<MirrorChange, Refusal> {
     authorise(caller, Operation::Alter, &Resource::Cluster)?;
+    control.state.read_index.catch_up_once().await;
+    let mut change = MirrorChange::default();
+    // An unknown mirror counts as deleted.
+    if let Ok(view) = MirrorView::find(&control.state, &request.name) {
+        for topic in view.filter(|topic| !topic.record.late_writes.is_empty()) {
+            change.warnings.push(format!(
+                "topic {}: at the last check, {}",
+                topic.name(),
+                topic.record.late_writes
+            ));
+        }
+    }
     mirror::change(&control.state, &request.name, Change::Delete(true)).await?;
     caller.log_change("delete_mirror", &format!("mirror {}", request.name), "deleted");
-    Ok(MirrorChange::default())
+    Ok(change)
 }
 
 pub async fn pause(

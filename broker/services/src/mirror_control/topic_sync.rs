@@ -1,9 +1,9 @@
-//! Copies the source's topics, partitions and configs, and finds writes at the source after a promotion.
+//! Copies the source's topics, partitions and configs.
 
 use std::collections::BTreeMap;
 
 use vltava_broker_core::requests::{Caller, admin};
-use vltava_kafka_client::{Cluster, Configs, Metadata, OffsetKind, Topic};
+use vltava_kafka_client::{Cluster, Configs, Metadata, Topic};
 use vltava_metadata::ConfigTarget;
 use vltava_mirror::configs::{CopiedConfigs, copied_configs};
 use vltava_model::configs::RestoreSource;
@@ -16,8 +16,8 @@ use vltava_proto::v1::{
 };
 
 use super::MirrorControl;
-use super::source::{self, Lineage, SourceEnds, source_error};
-use super::view::{LocalTopic, MirrorView, TopicFilter, blocked, id_bytes, names, surplus};
+use super::source::{self, Lineage, source_error};
+use super::view::{LocalTopic, MirrorView, TopicFilter, blocked, id_bytes};
 use crate::mirror;
 
 /// Bounds the memory of configs.
@@ -123,7 +123,7 @@ impl<'a> TopicSync<'a> {
     }
 
     /// Mirrors in both directions must not copy a topic back to its origin.
-    fn follows_this_cluster(&self, name: &str) -> bool {
+    pub fn follows_this_cluster(&self, name: &str) -> bool {
         self.lineage(name).is_some_and(|lineage| {
             lineage.record.state() != v1::MirrorState::Promoted
                 && *lineage.origin_cluster_id == self.control.state.cluster_id().to_string()
@@ -255,52 +255,4 @@ impl<'a> TopicSync<'a> {
         }
         Ok(())
     }
-
-    /// Kafka is not fenced, so a forgotten producer keeps writing where nobody reads.
-    pub async fn find_late_writes(&mut self) -> Result<(), Refusal> {
-        let promoted = self.view.filter(|topic| {
-            topic.record.state == MirrorState::Promoted
-                && self.metadata.topics.contains_key(topic.name())
-                && !self.follows_this_cluster(topic.name())
-        });
-        if promoted.is_empty() {
-            return Ok(());
-        }
-        let source_ends = SourceEnds::read(self.source, &names(&promoted), OffsetKind::HighWatermark).await?;
-        for topic in &promoted {
-            // A forgotten producer auto-creates a deleted topic, and the recorded ends do not apply to that one.
-            let is_recreated =
-                self.metadata.topic(topic.name()).is_ok_and(|source| !topic.has_source(source));
-            let partitions = self.metadata.partitions_of(topic.name());
-            if is_recreated && partitions.iter().filter_map(|it| source_ends.get(it)).any(|end| end.get() > 0)
-            {
-                let cause =
-                    "it was created again at the source, and the records written there were not copied";
-                self.report(Kind::LateWrites, topic.name(), cause.to_owned());
-                continue;
-            }
-            match source_ends.of(topic).map(|ends| late_writes(topic, &ends)) {
-                Ok(Some(cause)) => self.report(Kind::LateWrites, topic.name(), cause),
-                Ok(None) => {}
-                Err(refusal) => self.report(Kind::Warning, topic.name(), refusal.message),
-            }
-        }
-        Ok(())
-    }
-}
-
-fn late_writes(topic: &LocalTopic, source_ends: &[u64]) -> Option<String> {
-    let recorded: Vec<u64> = topic.record.ends.iter().map(|end| end.get()).collect();
-    let ranges = surplus(source_ends, &recorded);
-    let first = ranges.first()?;
-    let others = match ranges.len() - 1 {
-        0 => String::new(),
-        count => format!(" (more partitions: {count})"),
-    };
-    Some(format!(
-        "the source has offsets {} to {} of partition {}{others}, which were not copied before the cutover",
-        first.start,
-        first.end - 1,
-        first.partition
-    ))
 }

@@ -221,6 +221,7 @@ pub async fn resume(args: TopicArgs, context: &Context) -> CliResult {
 pub async fn delete(name: String, context: &Context) -> CliResult {
     let session = Session::open(context).await?;
     session.settings(&name)?;
-    session.admin.delete_mirror(DeleteMirrorRequest { name: name.clone() }).await?;
+    let change = session.admin.delete_mirror(DeleteMirrorRequest { name: name.clone() }).await?;
+    Report::new(&name, false, &change).finish()?;
     output::print_deleted(context.format, "mirror", vec![name])
 }
