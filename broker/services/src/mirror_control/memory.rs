@@ -7,7 +7,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use vltava_kafka_client::TopicPartition as SourcePartition;
 use vltava_mirror::deferred::Deferred;
-use vltava_model::TopicId;
+use vltava_model::{TopicId, TopicPartition};
 use vltava_proto::v1::{CatalogPartition, GroupPosition, MirrorGroupStatus, MirrorProblem};
 
 #[derive(Default)]
@@ -25,6 +25,7 @@ pub(super) struct Contents {
     pub groups: Vec<MirrorGroupStatus>,
     pub state_problems: Vec<MirrorProblem>,
     pub topic_problems: Vec<MirrorProblem>,
+    pub paused_ends: BTreeMap<TopicPartition, SourceEnd>,
     pub last_commits: BTreeMap<String, LastCommit>,
     pub share_groups: BTreeMap<String, Deferred<SourcePartition, Vec<GroupPosition>>>,
     pub schedules: BTreeMap<TopicId, Deferred<SourcePartition, Vec<CatalogPartition>>>,
@@ -33,6 +34,12 @@ pub(super) struct Contents {
 /// When a group's offsets at the source were first seen as they are now.
 pub(super) struct LastCommit {
     pub offsets_hash: u64,
+    pub seen_at: Instant,
+}
+
+/// A high watermark of the source.
+pub(super) struct SourceEnd {
+    pub end: u64,
     pub seen_at: Instant,
 }
 

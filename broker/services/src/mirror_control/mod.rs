@@ -11,6 +11,7 @@
 //! | `topic_sync` | copies topics, partitions and configs |
 //! | `late_writes` | finds and records writes at the source after a promotion |
 //! | `log_starts` | finds copies that lack the oldest records of their source |
+//! | `paused_ends` | how far paused topics are behind |
 //! | `state_sync` | copies the state of consumer groups, share groups and schedules |
 //! | [`local_status`] | this broker's partitions and problems |
 //! | `transitions`, `brokers`, `source` | requests to the controller, to all local brokers, and to the source |
@@ -26,6 +27,7 @@ mod late_writes;
 pub mod local_status;
 mod log_starts;
 mod memory;
+mod paused_ends;
 pub mod peer_tasks;
 pub mod promotion;
 pub mod resync;

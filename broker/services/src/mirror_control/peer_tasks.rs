@@ -13,7 +13,7 @@ use vltava_proto::v1::{
 use super::rounds::{set_unknown, sync_states, sync_topics};
 use super::state_sync::{self, RoundKind};
 use super::view::{MirrorView, blocked};
-use super::{MirrorControl, local_status};
+use super::{MirrorControl, local_status, paused_ends};
 use crate::groups::requests;
 use crate::groups::topic::OFFSETS;
 
@@ -73,8 +73,10 @@ fn report(control: &MirrorControl, view: &MirrorView) -> MirrorTaskResponse {
     let mut groups = control.memories.of(&view.mirror.name).contents().groups.clone();
     groups.retain(|group| OFFSETS.coordinator(&view.image, &group.group_id) == Some(control.state.node_id));
     let topics = view.topics.values().map(|topic| topic.image.id).collect();
+    let mut partitions = local_status::partitions(control, &view.image, &topics);
+    paused_ends::apply(control, view, &mut partitions);
     MirrorTaskResponse {
-        partitions: local_status::partitions(control, &view.image, &topics),
+        partitions,
         groups,
         problems: local_status::problems(control, view),
         group_partitions: Vec::new(),

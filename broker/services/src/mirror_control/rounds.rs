@@ -13,7 +13,7 @@ use super::memory::Contents;
 use super::state_sync::{self, RoundKind};
 use super::topic_sync::TopicSync;
 use super::view::MirrorView;
-use super::{MirrorControl, late_writes};
+use super::{MirrorControl, late_writes, paused_ends};
 use crate::groups::topic::OFFSETS;
 use crate::supervisor::Tasks;
 
@@ -115,11 +115,18 @@ pub(super) async fn sync_states(control: &MirrorControl, name: &Arc<str>) {
     let memory = control.memories.of(name);
     let _turn = memory.state_turn.acquire().await;
     let Ok(view) = MirrorView::find(&control.state, name) else { return };
+    if let Err(refusal) = Box::pin(paused_ends::read(control, &view)).await {
+        // The round of topics reports an unavailable source.
+        tracing::debug!(mirror = %name, error = refusal.message, "the lag of paused topics is unknown");
+    }
     let topics = view.filter(|topic| topic.record.state == MirrorState::Following);
     if topics.is_empty() {
         let mut contents = memory.contents();
-        *contents =
-            Contents { topic_problems: std::mem::take(&mut contents.topic_problems), ..Contents::default() };
+        *contents = Contents {
+            topic_problems: std::mem::take(&mut contents.topic_problems),
+            paused_ends: std::mem::take(&mut contents.paused_ends),
+            ..Contents::default()
+        };
         return;
     }
     let result = Box::pin(state_sync::run(control, &view, topics, RoundKind::Periodic)).await;
