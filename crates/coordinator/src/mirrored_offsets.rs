@@ -60,6 +60,14 @@ impl Coordinator {
         Ok(result)
     }
 
+    /// The groups that have a mirrored offset in one of the selected partitions.
+    pub fn mirrored_groups(&self, is_selected: impl Fn(&OffsetKey) -> bool) -> Vec<GroupId> {
+        let groups = self.groups.iter().filter(|(_, group)| {
+            group.offsets.committed().iter().any(|(key, value)| value.is_mirrored && is_selected(key))
+        });
+        groups.map(|(id, _)| id.clone()).collect()
+    }
+
     /// Hands all groups' offsets in the selected partitions to a mirror, when a former primary begins to follow.
     pub fn mark_offsets_mirrored(&mut self, is_selected: impl Fn(&OffsetKey) -> bool, output: &mut Output) {
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();

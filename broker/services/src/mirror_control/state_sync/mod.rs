@@ -4,6 +4,7 @@
 //! the state refers to, and every result of the work that it calls done.
 
 mod consumer_groups;
+mod hidden_groups;
 mod schedules;
 mod share_groups;
 
@@ -80,6 +81,7 @@ pub(super) async fn run(
     }
     let selection = Selection::new(&view.mirror.groups, &view.mirror.exclude_groups)?;
     let mut groups = round.source.list_groups(&metadata).await.map_err(source_error)?;
+    hidden_groups::report(&round, &selection, &groups, &mut outcome).await?;
     let node = Some(control.state.node_id);
     groups
         .retain(|group| OFFSETS.coordinator(&view.image, &group.id) == node && selection.matches(&group.id));

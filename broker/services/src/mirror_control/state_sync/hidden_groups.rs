@@ -1,0 +1,68 @@
+//! Finds consumer groups whose copied offsets are stale because the source's user may no longer describe them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use vltava_kafka::messages::describe_groups_request::DescribeGroupsRequest;
+use vltava_kafka_client::Group;
+use vltava_mirror::Selection;
+use vltava_model::{ErrorCode, Refusal};
+use vltava_proto::v1::{MirrorGroupStatus, MirrorProblem, MirrorProblemKind};
+
+use super::{Outcome, Round, RoundKind};
+use crate::groups::requests;
+use crate::mirror_control::source::source_error;
+use crate::mirror_control::view::blocked;
+
+const GROUPS_PER_REQUEST: usize = 1_000;
+const CAUSE: &str = "the source's user may no longer describe it, so its offsets here may be stale";
+
+/// ListGroups omits deleted and forbidden groups alike. DescribeGroups tells them apart at any broker, because it
+/// authorizes a group before it looks for its coordinator.
+pub(super) async fn report(
+    round: &Round<'_>,
+    selection: &Selection,
+    listed: &[Group],
+    outcome: &mut Outcome,
+) -> Result<(), Refusal> {
+    let mut unlisted = copied_groups(round).await?;
+    for group in listed {
+        unlisted.remove(&group.id);
+    }
+    unlisted.retain(|id| selection.matches(id));
+    for ids in Vec::from_iter(unlisted).chunks(GROUPS_PER_REQUEST) {
+        let request = DescribeGroupsRequest { groups: ids.to_vec(), ..DescribeGroupsRequest::default() };
+        let response = round.source.call_any(&request).await.map_err(source_error)?;
+        let forbidden =
+            response.groups.iter().filter(|it| it.error_code == ErrorCode::GroupAuthorizationFailed.number());
+        let forbidden: BTreeSet<_> = forbidden.map(|group| &group.group_id).collect();
+        for id in ids.iter().filter(|id| forbidden.contains(id)) {
+            let problem = round.view.problem(MirrorProblemKind::NotCopied, "", CAUSE);
+            outcome.problems.push(MirrorProblem { group_id: id.clone(), ..problem });
+            outcome.groups.push(MirrorGroupStatus {
+                group_id: id.clone(),
+                reason: CAUSE.to_owned(),
+                ..MirrorGroupStatus::default()
+            });
+        }
+    }
+    Ok(())
+}
+
+/// The groups that this broker coordinates and that have mirrored offsets in the round's topics.
+async fn copied_groups(round: &Round<'_>) -> Result<BTreeSet<String>, Refusal> {
+    let topics: Arc<BTreeSet<String>> = Arc::new(round.topics.keys().cloned().collect());
+    let results = requests::ask_each(&round.control.groups, move |turn| {
+        turn.groups.mirrored_groups(|key| topics.contains(&*key.topic))
+    })
+    .await;
+    let mut groups = BTreeSet::new();
+    for (_, result) in results {
+        match result {
+            Ok(ids) => groups.extend(ids.iter().map(ToString::to_string)),
+            Err(_) if round.kind == RoundKind::Periodic => {}
+            Err(code) => return Err(blocked(format!("a group coordinator here is not ready: {code}"))),
+        }
+    }
+    Ok(groups)
+}
