@@ -22,9 +22,11 @@ const OTHERS: [&str; 9] = [
     "segment.ms",
 ];
 /// These are set only on topics that use the feature.
-const FEATURES: [&str; 10] = [
+const FEATURES: [&str; 12] = [
     "confluent.key.schema.validation",
+    "confluent.key.subject.name.strategy",
     "confluent.value.schema.validation",
+    "confluent.value.subject.name.strategy",
     "delete.protection",
     "deliver.after.ms",
     "deliver.set.by",

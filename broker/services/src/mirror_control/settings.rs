@@ -106,6 +106,7 @@ async fn copy_topics(
     let mut sync = TopicSync::begin(control, view, &source).await?;
     sync.is_dry_run = is_dry_run;
     sync.copy_all().await?;
+    change.warnings.extend(sync.schema_warning());
     let mut names = sync.new_topics;
     names.extend(view.topics.keys().map(ToString::to_string));
     names.sort();

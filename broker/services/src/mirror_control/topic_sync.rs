@@ -7,8 +7,11 @@ use vltava_kafka_client::{Cluster, Configs, Metadata, Topic};
 use vltava_metadata::ConfigTarget;
 use vltava_mirror::configs::{CopiedConfigs, copied_configs};
 use vltava_model::configs::RestoreSource;
-use vltava_model::configs::table::{DELIVER_SET_BY, DELIVER_TO, RESTORE_IN_PROGRESS, RESTORE_SOURCE};
-use vltava_model::{MirrorState, Refusal};
+use vltava_model::configs::table::{
+    DELIVER_SET_BY, DELIVER_TO, KEY_SCHEMA_VALIDATION, RESTORE_IN_PROGRESS, RESTORE_SOURCE,
+    VALUE_SCHEMA_VALIDATION,
+};
+use vltava_model::{MirrorState, Refusal, schema_registry};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{
     self, AlterConfigsRequest, ConfigResource, MirrorProblem, MirrorProblemKind as Kind, NewMirroredTopic,
@@ -24,6 +27,9 @@ use crate::mirror;
 pub(super) const TOPICS_PER_STEP: usize = 200;
 /// In one request to the controller, unless one topic has more.
 const PARTITIONS_PER_REQUEST: u32 = 500;
+
+const SCHEMA_ADVICE: &str = "a registry in this cluster would resolve their schema ids wrongly or not at all. Add _schemas \
+                             to the mirror's --topics, unless clients keep using the source's registry";
 
 pub(super) struct TopicSync<'a> {
     control: &'a MirrorControl,
@@ -118,6 +124,27 @@ impl<'a> TopicSync<'a> {
         self.problems.push(self.view.problem(kind, topic, cause));
     }
 
+    /// Whether this mirror selects the registry's topic, or one cluster has its own from the other.
+    fn has_schemas(&self) -> bool {
+        let image = &self.view.image;
+        let Some(local) = image.topic_named(schema_registry::TOPIC) else {
+            return self.filter.matches(schema_registry::TOPIC);
+        };
+        let source_id = self.metadata.topic(schema_registry::TOPIC).ok().and_then(|topic| topic.id);
+        self.filter.matches(schema_registry::TOPIC)
+            || image.mirrors().topic(local.id).is_some_and(|record| record.source_topic_id == source_id)
+            || self
+                .lineage(schema_registry::TOPIC)
+                .is_some_and(|it| it.record.source_topic_id == id_bytes(local.id))
+    }
+
+    /// Producers can use schemas in any topic, without a config that shows it.
+    pub fn schema_warning(&self) -> Option<String> {
+        (self.metadata.topics.contains_key(schema_registry::TOPIC) && !self.has_schemas()).then(|| {
+            format!("the source's _schemas is not mirrored: if the records use schemas, {SCHEMA_ADVICE}")
+        })
+    }
+
     fn lineage(&self, name: &str) -> Option<&Lineage> {
         self.lineages.as_ref()?.get(name)
     }
@@ -170,6 +197,16 @@ impl<'a> TopicSync<'a> {
                 return Err(blocked(cause));
             }
             self.report(Kind::Warning, name, cause);
+        }
+        let validations = [KEY_SCHEMA_VALIDATION.name(), VALUE_SCHEMA_VALIDATION.name()];
+        if validations.into_iter().any(|key| copy.values.get(key).is_some_and(|value| value == "true"))
+            && !self.has_schemas()
+        {
+            self.report(
+                Kind::Warning,
+                name,
+                format!("its records use schemas that are not mirrored: {SCHEMA_ADVICE}"),
+            );
         }
         if let Some(target) = copy.values.get(DELIVER_TO.name()) {
             if self.lineages.is_none() {
