@@ -197,6 +197,7 @@ impl Health {
         let mirrors =
             mirrors::MirrorFindings::of(snapshot.conditions.iter().flat_map(|it| &it.mirror_problems));
         others.extend(mirrors.problems);
+        let read_only = snapshot.conditions.iter().map(|it| it.read_only_partitions).max().unwrap_or(0);
         // Without an active controller other requests fail as well: its absence is reported already.
         problems.extend(others.into_iter().filter(|it| active_controller.is_some() || it.kind != UNKNOWN));
         let tolerance = quorum.as_ref().zip(partitions.as_ref()).map(|(quorum, partitions)| {
@@ -207,7 +208,7 @@ impl Health {
         Self {
             healthy: problems.is_empty(),
             state: State::of(&problems),
-            clients: clients(partitions.as_ref(), &problems),
+            clients: clients(partitions.as_ref(), read_only, &problems),
             nodes_that_may_fail: tolerance.as_ref().map(|tolerance| tolerance.nodes),
             redundancy: redundancy(tolerance.as_ref()),
             racks: RackHealth::of(snapshot, quorum.as_ref(), partitions.as_ref()),
@@ -264,7 +265,7 @@ fn value_or_problem<'a, T>(
     answer.as_ref().map_err(|error| problems.push(Problem::unknown(what, error))).ok()
 }
 
-fn clients(partitions: Option<&partitions::Partitions<'_>>, problems: &[Problem]) -> String {
+fn clients(partitions: Option<&partitions::Partitions<'_>>, read_only: u32, problems: &[Problem]) -> String {
     let Some(partitions) = partitions else {
         return "it is not known whether clients can work".to_owned();
     };
@@ -290,6 +291,9 @@ fn clients(partitions: Option<&partitions::Partitions<'_>>, problems: &[Problem]
     match (refused.is_empty(), all) {
         (true, _) if problems.iter().any(|problem| problem.kind == links::UNREACHABLE) => {
             "clients can read and write, but transactions, queues and scheduled delivery may stall".to_owned()
+        }
+        (true, _) if read_only > 0 => {
+            format!("clients can work, but mirrored topics are read-only: {read_only} of {all} partitions")
         }
         (true, 0) => "clients can work".to_owned(),
         (true, 1) => "clients can work: the partition accepts reads and writes".to_owned(),
