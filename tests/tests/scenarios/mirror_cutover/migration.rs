@@ -114,7 +114,8 @@ fn topics_and_configs_follow_the_source() {
     assert_eq!(config("retention.ms"), "5000000");
     assert_eq!(west.describe("app.users").unwrap()["partition_count"], 3);
     assert_eq!(records(west, "app.new"), records(east, "app.new"));
-    run(west, "cluster health --wait").ok();
+    let health = run(west, "cluster health --wait").ok();
+    assert!(health.contains("mirrored topics are read-only: 4 of"), "{health}");
 
     west.eventually("the metric that the lag alert uses", || {
         let metrics = west.page(1, "/metrics")?;
@@ -129,6 +130,8 @@ fn topics_and_configs_follow_the_source() {
     assert_eq!(west.describe("app.taken").unwrap().get("mirror"), None);
     produce(east, "app.new", numbered(3..7));
     assert_eq!(json_of(west, "mirror status east")["lag"], 4);
+    let preview = json_of(west, "mirror failover east --topic app.new --dry-run");
+    assert_eq!(preview["partitions"][0]["last_known_lag"], 4);
     assert!(west.page(1, "/api/mirrored-topics").unwrap().contains(r#""name":"app.new","state":"paused""#));
     assert_fails(run(west, "mirror promote east"), 1, "is paused");
     assert_fails(run(west, "mirror delete east"), 1, "promote or delete");

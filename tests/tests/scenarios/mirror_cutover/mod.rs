@@ -3,6 +3,7 @@
 //! The source is `east` and the standby is `west`. Each mirror is named for the cluster that it copies from.
 
 mod migration;
+mod safeguards;
 mod standby;
 
 use std::process::Child;
@@ -53,6 +54,15 @@ fn run(cluster: &Cluster, line: &str) -> CommandOutput {
 #[track_caller]
 fn json_of(cluster: &Cluster, line: &str) -> Value {
     run(cluster, &format!("{line} --output json")).json()
+}
+
+fn reverse_command(mirror: &str, primary: &Cluster, return_mirror: &str) -> String {
+    format!("mirror reverse {mirror} --primary-server {} --as {return_mirror}", primary.servers())
+}
+
+#[track_caller]
+fn assert_warns(output: CommandOutput, warning: &str) {
+    assert!(output.code == Some(0) && output.err.contains(warning), "no warning {warning:?}: {output:?}");
 }
 
 /// A command in the background, which is killed when this is dropped.

@@ -11,7 +11,10 @@ use vltava_client::{Admin, Client};
 use vltava_proto::v1::ExportCatalogRequest;
 use vltava_tests::{Cluster, ClusterOptions, Role, cli};
 
-use super::{Background, Sites, catch_up, json_of, named, run, wait_health_problem, wait_status};
+use super::{
+    Background, Sites, assert_warns, catch_up, json_of, named, reverse_command, run, wait_health_problem,
+    wait_status,
+};
 use crate::backups::{assert_fails, backup, directory, numbered, positions, produce, records};
 use crate::dead_letters::{TOPIC_NAME, create_dead_letter_topic, wait_count};
 use crate::scheduled_delivery::{self, LATER, ORDERS, TO_ORDERS, record, wait_waiting};
@@ -20,10 +23,6 @@ use crate::share_groups::{self, JOBS, WORKERS, configure, wait_position};
 use crate::support::{create, rng};
 use crate::transactional_producer::{Producer, Protocol, committed};
 
-fn reverse_command(mirror: &str, primary: &Cluster, return_mirror: &str) -> String {
-    format!("mirror reverse {mirror} --primary-server {} --as {return_mirror}", primary.servers())
-}
-
 /// Schedules one record for each delay, with that delay as its value.
 fn schedule(cluster: &Cluster, delays: &[impl AsRef<str>]) {
     let lines: String = delays
@@ -31,28 +30,6 @@ fn schedule(cluster: &Cluster, delays: &[impl AsRef<str>]) {
         .map(|delay| record(None, Some(delay.as_ref()), &[("deliver-after", delay.as_ref())]))
         .collect();
     cluster.cli_with(&["produce", LATER, "--input", "json"], lines.as_bytes()).ok();
-}
-
-#[test]
-fn a_reversal_keeps_records_that_only_the_primary_has() {
-    let sites = Sites::start(1);
-    let Sites { east, west, .. } = &sites;
-    create(east, "clicks", 1, 1, &[]);
-    produce(east, "clicks", numbered(0..10));
-    run(west, "mirror create east --topics .*").ok();
-    catch_up(west, "east");
-    run(west, "mirror failover east --yes").ok();
-    run(east, "topics delete-records clicks --partition 0 --before-offset 8").ok();
-    run(east, "mirror create west --topics .*").ok();
-    run(east, "mirror resync west --yes").ok();
-    run(west, "mirror delete east").ok();
-    let reverse = reverse_command("west", west, "east");
-    assert_fails(run(east, &reverse), 1, "clicks-0 starts at offset 8 here and at 0 there");
-
-    run(east, "topics delete clicks --yes").ok();
-    run(east, "mirror resync west --topic clicks").ok();
-    run(east, &reverse).ok();
-    assert_eq!(records(east, "clicks").len(), 10);
 }
 
 #[test]
@@ -158,7 +135,10 @@ fn a_redrive_that_a_standby_refuses_is_not_carried_out_later() {
     assert_fails(run(west, &redrive), 1, "read-only copy");
     assert_fails(run(west, &discard), 1, "read-only copy");
     let (_, dead_letters) = TOPIC_NAME.split_once('=').unwrap();
-    run(west, &format!("mirror failover east --topic {dead_letters} --yes")).ok();
+    let promote = format!("mirror promote east --topic {JOBS} --quiet-period 0s --dry-run");
+    assert_warns(run(west, &promote), &format!("dead-letter topic {dead_letters} stays read-only"));
+    let failover = format!("mirror failover east --topic {dead_letters} --yes");
+    assert_warns(run(west, &failover), &format!("topic {JOBS} stays at the source"));
     assert_fails(run(west, &redrive), 1, "read-only copy");
 
     run(west, "mirror failover east --yes").ok();
@@ -316,6 +296,9 @@ fn the_documented_permissions_at_the_source_are_enough() {
     run(&east, &format!("consume {JOBS} --share-group {WORKERS} --max-messages 1")).ok();
     schedule(&east, &["1h", "1ms"]);
     scheduled_delivery::records(&east, ORDERS, 1);
+    for group in ["billing", "retired"] {
+        run(&east, &format!("consume {JOBS} --group {group} --from-beginning --max-messages 1")).ok();
+    }
     east.cli_with(&["users", "create", "mirror"], b"a long password").ok();
     let allow = |operation: &str, resource: &str| {
         run(&east, &format!("acls add --allow mirror --operation {operation} {resource}")).ok()
@@ -345,6 +328,21 @@ fn the_documented_permissions_at_the_source_are_enough() {
     assert_eq!(json_of(&west, "mirror list")[0]["states"], json!({"following": 3}));
 
     allow("describe-configs", "--group *");
+    catch_up(&west, "east");
+
+    // Neither group is listed any more, but only one of them may have newer offsets.
+    run(&east, "groups delete retired").ok();
+    run(&east, "acls add --deny mirror --operation describe --group billing").ok();
+    let status = wait_status(&west, "east", "the hidden group", |it| {
+        it["problems"].to_string().contains("may be stale")
+    });
+    assert_eq!(named(&status["groups"], "billing")["state"], "unknown");
+    assert_warns(run(&west, "mirror failover east --dry-run"), "group billing");
+    west.eventually("the blocked promotion", || {
+        let output = run(&west, &promote);
+        (output.code == Some(1) && output.err.contains("group billing")).then_some(()).ok_or(output.err)
+    });
+    run(&west, "mirror alter east --exclude-groups billing").ok();
     run(&west, "mirror promote east --quiet-period 0s").ok();
     wait_position(&west, WORKERS, (1, 0));
     wait_waiting(&west, LATER, 1);

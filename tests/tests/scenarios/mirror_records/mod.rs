@@ -119,7 +119,7 @@ fn the_log_start_follows_the_source_and_missed_offsets_are_reported() {
 
 #[test]
 fn late_writes_are_still_reported_when_the_source_is_down() {
-    let fixture = Fixture::start(1, false, "");
+    let mut fixture = Fixture::start(1, false, "");
     fixture.create_topics(&["orders", "clicks"]);
     fixture.run("mirror create old --topics .*");
     fixture.wait_until_equal("orders");
@@ -132,6 +132,11 @@ fn late_writes_are_still_reported_when_the_source_is_down() {
     fixture.run("mirror failover old --yes");
     fixture.wait_for_problem("if its source is retired");
     fixture.wait_for_problem(late_writes);
+    fixture.cluster.restart(1);
+    fixture.cluster.wait_ready();
+    fixture.wait_for_problem(late_writes);
+    let deletion = fixture.cluster.cli(&["mirror", "delete", "old"]);
+    assert!(deletion.code == Some(0) && deletion.err.contains(late_writes), "{deletion:?}");
 }
 
 #[test]

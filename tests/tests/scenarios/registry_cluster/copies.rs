@@ -68,12 +68,16 @@ fn the_remote_store_has_the_schemas() {
     assert_eq!(register(&target, 1, "s", "b"), ID_SKIP + 2);
 }
 
-fn start_mirror(source: &Cluster) -> Cluster {
+fn start_standby(source: &Cluster) -> Cluster {
     let properties = format!("bootstrap.servers=127.0.0.1:{}\n", source.node(1).kafka[0]);
     std::fs::write(source.scratch().join("primary.properties"), properties).expect("the file can be written");
     let options = options(&[Role::Both]);
     let extra = format!("{}\nmirror.sources.dir = {:?}", options.extra, source.scratch());
-    let target = Cluster::with(ClusterOptions { extra, ..options });
+    Cluster::with(ClusterOptions { extra, ..options })
+}
+
+fn start_mirror(source: &Cluster) -> Cluster {
+    let target = start_standby(source);
     run(&target, "mirror create primary --topics _schemas");
     target
 }
@@ -98,4 +102,30 @@ fn a_mirrored_registry_is_read_only_and_skips_ids_only_after_a_failover() {
         target.wait_ready();
         assert_eq!(register(&target, 1, "s", "d"), skip + 4);
     }
+}
+
+#[test]
+fn a_mirror_warns_until_it_includes_the_schemas() {
+    let source = single();
+    register(&source, 1, "s", "a");
+    let strategy = "confluent.value.subject.name.strategy";
+    let by_record = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
+    run(&source, "topics create plain");
+    run(
+        &source,
+        &format!(
+            "topics create checked --config confluent.value.schema.validation=true --config {strategy}={by_record}"
+        ),
+    );
+    let target = start_standby(&source);
+    let warnings = |command: &str| {
+        let line = format!("mirror {command} --output json");
+        target.cli(&Vec::from_iter(line.split(' '))).json()["warnings"].to_string()
+    };
+    assert!(warnings("create primary --topics plain").contains("_schemas is not mirrored"));
+    let unknown_ids = "topic checked: its records use schemas that are not mirrored";
+    assert!(warnings("alter primary --topics plain|checked").contains(unknown_ids));
+    assert!(warnings("status primary").contains(unknown_ids));
+    assert_eq!(target.describe("checked").unwrap()["configs"][strategy], by_record);
+    assert_eq!(warnings("alter primary --topics .*"), "[]");
 }
