@@ -13,6 +13,7 @@ pub struct Deferred<P, S> {
 struct Snapshot<P, S> {
     state: S,
     ends: Vec<(P, Offset)>,
+    memory: Option<Box<dyn Send>>,
 }
 
 #[derive(PartialEq, Eq, Debug)]
@@ -43,7 +44,7 @@ impl<P: Ord, S> Deferred<P, S> {
         ends: Option<Vec<(P, Offset)>>,
         local: &BTreeMap<P, Offset>,
     ) -> Release<S> {
-        let mut latest = ends.map(|ends| Snapshot { state, ends });
+        let mut latest = ends.map(|ends| Snapshot { state, ends, memory: None });
         if let Some(latest) = latest.take_if(|latest| latest.is_covered(local)) {
             self.pending = None;
             return Release { state: Some(latest.state), is_latest: true };
@@ -51,6 +52,15 @@ impl<P: Ord, S> Deferred<P, S> {
         let earlier = self.pending.take_if(|pending| pending.is_covered(local));
         self.pending = self.pending.take().or(latest);
         Release { state: earlier.map(|earlier| earlier.state), is_latest: false }
+    }
+
+    /// Reserves memory for a state that has just begun to wait, or else drops it, which only delays the copy.
+    pub fn charge<M: Send + 'static>(&mut self, reserve: impl FnOnce(&S) -> Option<M>) {
+        if let Some(snapshot) = self.pending.take_if(|snapshot| snapshot.memory.is_none())
+            && let Some(memory) = reserve(&snapshot.state)
+        {
+            self.pending = Some(Snapshot { memory: Some(Box::new(memory)), ..snapshot });
+        }
     }
 }
 
@@ -62,6 +72,20 @@ mod tests {
     fn offer(deferred: &mut Deferred<u8, u64>, source: u64, local: Option<u64>) -> Option<u64> {
         let local = local.map(|end| (0, Offset::new(end))).into_iter().collect();
         deferred.offer(source, Some(vec![(0, Offset::new(source))]), &local).state
+    }
+
+    #[test]
+    fn a_state_waits_only_if_it_gets_memory() {
+        for (memory, released) in [(Some(()), Some("first")), (None, None)] {
+            let mut deferred = Deferred::default();
+            deferred.offer("first", Some(vec![(0, Offset::new(5))]), &BTreeMap::new());
+            deferred.charge(|_| memory);
+            deferred.charge(|_| None::<()>);
+            assert_eq!(
+                deferred.offer("second", None, &BTreeMap::from([(0, Offset::new(5))])).state,
+                released
+            );
+        }
     }
 
     #[test]

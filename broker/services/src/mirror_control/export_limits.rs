@@ -9,6 +9,7 @@ use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FileDescriptorSet};
+use vltava_proto::v1::{CatalogPartition, GroupPosition};
 
 /// The largest inline size of a string, a byte string or a vector.
 const HANDLE_BYTES: usize = 32;
@@ -19,19 +20,30 @@ const NUMBER_BYTES: usize = 16;
 /// A vector starts with room for this many elements, and then doubles.
 const FIRST_CAPACITY: usize = 4;
 
-static EXPORT: LazyLock<Layout> = LazyLock::new(|| {
+static EXPORT: LazyLock<Layout> = LazyLock::new(|| layout(".vltava.v1.MirrorExportResponse"));
+static POSITION: LazyLock<Layout> = LazyLock::new(|| layout(".vltava.v1.GroupPosition"));
+static PARTITION: LazyLock<Layout> = LazyLock::new(|| layout(".vltava.v1.CatalogPartition"));
+
+/// An upper bound of the memory of a decoded `MirrorExportResponse`; `None` if its framing is malformed.
+pub(super) fn decoded_bytes(export: &[u8]) -> Option<usize> {
+    EXPORT.decoded_bytes(export)
+}
+
+pub(super) fn share_group_bytes(positions: &[GroupPosition]) -> Option<usize> {
+    positions.iter().map(|position| POSITION.decoded_bytes(&position.encode_to_vec())).sum()
+}
+
+pub(super) fn schedule_bytes(partitions: &[CatalogPartition]) -> Option<usize> {
+    partitions.iter().map(|partition| PARTITION.decoded_bytes(&partition.encode_to_vec())).sum()
+}
+
+fn layout(name: &str) -> Layout {
     let files = FileDescriptorSet::decode(vltava_proto::DESCRIPTORS).expect("the build encoded them").file;
     let mut messages = BTreeMap::new();
     for file in &files {
         index(&format!(".{}", file.package()), &file.message_type, &mut messages);
     }
-    Layout::of(".vltava.v1.MirrorExportResponse", &messages)
-});
-
-/// An upper bound of the memory of a decoded `MirrorExportResponse`; `None` if its framing is malformed.
-pub(super) fn decoded_bytes(export: &[u8]) -> Option<usize> {
-    // Strings are copied, and byte strings keep the whole input alive.
-    Some(2 * export.len() + EXPORT.collection_bytes(export)?)
+    Layout::of(name, &messages)
 }
 
 type Messages<'a> = BTreeMap<String, &'a DescriptorProto>;
@@ -85,6 +97,11 @@ impl Layout {
         layout
     }
 
+    fn decoded_bytes(&self, input: &[u8]) -> Option<usize> {
+        // The message may itself be in a vector, and all of its input may be strings.
+        Some(2 * self.struct_bytes + input.len() + self.collection_bytes(input)?)
+    }
+
     fn collection_bytes(&self, mut input: &[u8]) -> Option<usize> {
         let mut total = 0;
         let mut previous_tag = None;
@@ -114,7 +131,7 @@ impl Layout {
 
 #[cfg(test)]
 mod tests {
-    use vltava_proto::v1::{CatalogGroup, GroupPosition, MirrorExportResponse};
+    use vltava_proto::v1::{CatalogGroup, MirrorExportResponse};
 
     use super::*;
 

@@ -3,15 +3,26 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use vltava_kafka_client::TopicPartition as SourcePartition;
 use vltava_mirror::deferred::Deferred;
 use vltava_model::{TopicId, TopicPartition};
 use vltava_proto::v1::{CatalogPartition, GroupPosition, MirrorGroupStatus, MirrorProblem};
 
-#[derive(Default)]
-pub(super) struct Memories(Mutex<BTreeMap<Arc<str>, Arc<Memory>>>);
+/// For the deferred states of all mirrors. It is apart from the budget of the responses that release them.
+const DEFERRED_BYTES: usize = 32 << 20;
+
+pub(super) struct Memories {
+    by_mirror: Mutex<BTreeMap<Arc<str>, Arc<Memory>>>,
+    deferred_bytes: Arc<Semaphore>,
+}
+
+impl Default for Memories {
+    fn default() -> Self {
+        Self { by_mirror: Mutex::default(), deferred_bytes: Arc::new(Semaphore::new(DEFERRED_BYTES)) }
+    }
+}
 
 pub(super) struct Memory {
     /// Rounds take turns, so that an older state never overwrites a newer one.
@@ -45,12 +56,16 @@ pub(super) struct SourceEnd {
 
 impl Memories {
     pub fn of(&self, mirror: &Arc<str>) -> Arc<Memory> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.by_mirror.lock().unwrap_or_else(PoisonError::into_inner);
         all.entry(mirror.clone()).or_insert_with(Memory::new).clone()
     }
 
+    pub fn reserve_deferred(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.deferred_bytes.clone().try_acquire_many_owned(bytes.try_into().ok()?).ok()
+    }
+
     pub fn forget(&self, mirror: &str) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(mirror);
+        self.by_mirror.lock().unwrap_or_else(PoisonError::into_inner).remove(mirror);
     }
 }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use prost::Message;
 use vltava_kafka::messages::vltava_export_request::VltavaExportRequest;
-use vltava_kafka_client::{Cluster, Error, Metadata, OffsetKind, TopicPartition as SourcePartition};
+use vltava_kafka_client::{
+    Cluster, Error, Metadata, OffsetKind, Reservation, TopicPartition as SourcePartition,
+};
 use vltava_model::{ErrorCode, Offset, Refusal};
 use vltava_proto::v1::mirror_export_request::Subject;
 use vltava_proto::v1::{MirrorExportRequest, MirrorExportResponse, MirroredTopicRecord};
@@ -78,12 +80,17 @@ impl SourceEnds {
     }
 }
 
+pub(super) struct Export {
+    pub contents: MirrorExportResponse,
+    pub memory: Reservation,
+}
+
 /// Asks the broker at `address`, or any. Returns `None` if the source is not Vltava 0.4.0 or later.
 pub(super) async fn export(
     source: &Cluster,
     address: Option<&str>,
     subject: Option<Subject>,
-) -> Result<Option<MirrorExportResponse>, Refusal> {
+) -> Result<Option<Export>, Refusal> {
     let request = VltavaExportRequest { body: MirrorExportRequest { subject }.encode_to_vec().into() };
     let response = match address {
         Some(address) => source.call(address, &request).await,
@@ -100,9 +107,12 @@ pub(super) async fn export(
     }
     let bytes = export_limits::decoded_bytes(&response.body)
         .ok_or_else(|| blocked("the source's export is malformed"))?;
-    let _memory = source.reserve(bytes).map_err(source_error)?;
-    let export = MirrorExportResponse::decode(response.body);
-    export.map(Some).map_err(|error| blocked(format!("the source's export is malformed: {error}")))
+    let memory = source.reserve(bytes).map_err(source_error)?;
+    // From a slice, so that no field keeps the whole response alive.
+    let export = MirrorExportResponse::decode(&response.body[..]);
+    export
+        .map(|contents| Some(Export { contents, memory }))
+        .map_err(|error| blocked(format!("the source's export is malformed: {error}")))
 }
 
 /// A topic that the source itself mirrors, or has mirrored.
@@ -116,7 +126,7 @@ pub(super) struct Lineage {
 pub(super) async fn lineages(source: &Cluster) -> Result<Option<BTreeMap<String, Lineage>>, Refusal> {
     let Some(export) = export(source, None, None).await? else { return Ok(None) };
     let mut lineages = BTreeMap::new();
-    for mirror in export.mirrors {
+    for mirror in export.contents.mirrors {
         let origin: Arc<str> = mirror.settings.unwrap_or_default().source_cluster_id.into();
         for topic in mirror.topics {
             let record = topic.record.unwrap_or_default();

@@ -8,6 +8,7 @@ use vltava_proto::v1::mirror_export_request::Subject;
 use vltava_proto::v1::{CatalogPartition, ExportCatalogRequest, MirrorProblemKind};
 
 use super::{LogEnds, Outcome, Round, RoundKind};
+use crate::mirror_control::export_limits::schedule_bytes;
 use crate::mirror_control::source::{self, source_partition};
 use crate::mirror_control::view::{LocalTopic, blocked};
 use crate::schedules::{records, state_requests};
@@ -33,8 +34,8 @@ pub(super) async fn copy(round: &Round<'_>, outcome: &mut Outcome) {
 
 async fn copy_topic(round: &Round<'_>, topic: &LocalTopic) -> Result<(), Refusal> {
     let request = ExportCatalogRequest { topics: vec![topic.name().to_owned()], with_passwords: false };
-    let export = source::export(&round.source, None, Some(Subject::Catalog(request))).await?;
-    let source = export.and_then(|export| export.catalog?.topics.pop());
+    let mut export = source::export(&round.source, None, Some(Subject::Catalog(request))).await?;
+    let source = export.as_mut().and_then(|export| export.contents.catalog.as_mut()?.topics.pop());
     let mut source = source.ok_or_else(|| blocked("the source does not export it"))?;
     let has_open_step =
         source.partitions.iter().filter_map(|it| it.schedule.as_ref()).any(|it| it.step.is_some());
@@ -44,7 +45,10 @@ async fn copy_topic(round: &Round<'_>, topic: &LocalTopic) -> Result<(), Refusal
     let required = round.required_ends(&topics, &ends);
     let release = {
         let mut contents = round.memory.contents();
-        contents.schedules.entry(topic.image.id).or_default().offer(source.partitions, required, &ends.local)
+        let deferred = contents.schedules.entry(topic.image.id).or_default();
+        let release = deferred.offer(source.partitions, required, &ends.local);
+        deferred.charge(|state| round.control.memories.reserve_deferred(schedule_bytes(state)?));
+        release
     };
     if round.kind == RoundKind::Final && (has_open_step || !release.is_latest) {
         return Err(blocked("the source is delivering records, or its deliveries are not copied yet"));

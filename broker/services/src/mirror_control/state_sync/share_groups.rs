@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_broker_core::requests::{Caller, Operation, admin};
 use vltava_coordinator::GroupId;
 use vltava_coordinator::share_partition::StoredState;
-use vltava_kafka_client::{Configs, Group};
+use vltava_kafka_client::{Configs, Group, Reservation};
 use vltava_metadata::ConfigTarget;
 use vltava_model::configs::{self, ConfigScope};
 use vltava_model::{Offset, OffsetRanges, PartitionIndex, Refusal, TopicId};
@@ -16,6 +16,7 @@ use vltava_proto::v1::{self, AlterConfigsRequest, ConfigResource, GroupPosition,
 use super::{LogEnds, Outcome, Round, RoundKind, Verdict, check_current, group_error};
 use crate::groups::requests;
 use crate::groups::share_records::{records_from_proto, records_to_proto};
+use crate::mirror_control::export_limits::share_group_bytes;
 use crate::mirror_control::source::{self, source_error};
 use crate::mirror_control::view::{LocalTopic, blocked, id_bytes};
 
@@ -30,6 +31,7 @@ struct SourceGroup<'a> {
     topics: BTreeSet<String>,
     /// Empty if it has none.
     dead_letter_topic: String,
+    _memory: Option<Reservation>,
 }
 
 pub(super) async fn copy(round: &Round<'_>, groups: &[Group], outcome: &mut Outcome) -> Result<(), Refusal> {
@@ -68,12 +70,14 @@ async fn read<'a>(round: &Round<'_>, group: &'a Group) -> Result<Option<SourceGr
         positions: Vec::new(),
         topics: BTreeSet::new(),
         dead_letter_topic: String::new(),
+        _memory: None,
     };
     let subject = Subject::ShareGroup(group.id.clone());
     if let Some(export) = source::export(&round.source, Some(&group.coordinator), Some(subject)).await? {
         let by_source_id: BTreeMap<_, _> =
             round.view.topics.values().filter_map(|it| Some((it.record.source_topic_id?, it))).collect();
-        for position in export.share_group.unwrap_or_default().positions {
+        source._memory = Some(export.memory);
+        for position in export.contents.share_group.unwrap_or_default().positions {
             if let Some(topic) = TopicId::from_slice(&position.topic_id).and_then(|id| by_source_id.get(&id))
             {
                 source.add(round, topic, position);
@@ -144,11 +148,10 @@ async fn store_when_copied(
     let required = round.required_ends(&source.topics, ends);
     let release = {
         let mut contents = round.memory.contents();
-        contents.share_groups.entry(group.id.clone()).or_default().offer(
-            source.positions,
-            required,
-            &ends.local,
-        )
+        let deferred = contents.share_groups.entry(group.id.clone()).or_default();
+        let release = deferred.offer(source.positions, required, &ends.local);
+        deferred.charge(|state| round.control.memories.reserve_deferred(share_group_bytes(state)?));
+        release
     };
     let waiting = "its latest state waits for records that are not copied yet";
     if round.kind == RoundKind::Final && !release.is_latest {
