@@ -21,6 +21,7 @@
 //! | `backup_consistency` | backups during open transactions and deletions, after a rollback, and with other defaults |
 //! | `backup_omissions` | partial and interrupted backups and restores; stores that refuse requests |
 //! | `mirror_records` | mirrors of a model source: log shapes, log starts, faults of the source, kills, tiering |
+//! | `mirror_sources` | mirrors of a source whose leaders move, and of secured sources |
 //! | `point_in_time` | `vltava backup restore --until` |
 //! | `disaster_recovery` | restores from tiered storage that is shared, incomplete, or combined with a backup |
 //! | `compaction` | a topic that keeps the last record of each key |
@@ -125,6 +126,7 @@ mod members;
 mod migration_commands;
 mod mirror_cutover;
 mod mirror_records;
+mod mirror_sources;
 mod move_commands;
 mod moves;
 mod network_failures;

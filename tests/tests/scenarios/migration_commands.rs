@@ -5,22 +5,26 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use vltava_client::{Admin, Client, ClientOptions};
 use vltava_model::batch::TransactionResult;
+use vltava_proto::v1::{Acl, AclOperation, AclPattern, AclPermission, AclResource};
 use vltava_tests::cli::CommandOutput;
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
 use crate::mirror_records::fixture::Fixture;
+use crate::scheduled_delivery::single;
+use crate::support::RECOVERY;
 
 const PASSWORD: &str = "mirror-Sazava-225";
 const STORE_PASSWORD: &str = "changeit";
 const KEY_PASSWORD: &str = "key-secret";
 
-fn run(cluster: &Cluster, command: &str) -> CommandOutput {
+pub fn run(cluster: &Cluster, command: &str) -> CommandOutput {
     cluster.cli_with(&Vec::from_iter(command.split(' ')), b"a\nb\nc\n")
 }
 
 /// Waits until a command has this exit code and prints each of the texts.
-fn expect(cluster: &Cluster, command: &str, code: i32, texts: &[&str]) {
+pub fn expect(cluster: &Cluster, command: &str, code: i32, texts: &[&str]) {
     cluster.eventually(&format!("`{command}` exits with {code} and prints {texts:?}"), || {
         let output = run(cluster, command);
         let text = output.out + &output.err;
@@ -105,7 +109,83 @@ fn check_finds_overrides_that_conflict_with_the_configs_of_a_topic() {
     expect(&target, &check, 1, &["needs cleanup.policy=delete"]);
 }
 
-fn secured_cluster(config: &str) -> Cluster {
+#[test]
+fn check_reports_each_obstacle_with_its_severity() {
+    let fixture = Fixture::start(1, true, "");
+    fixture.create_topics(&["high", "ancient", "other"]);
+    {
+        let mut state = fixture.source.state();
+        state.log("high", 0).end = 1 << 50;
+        state.log("ancient", 0).trailing_bytes =
+            [&10_i64.to_be_bytes()[..], &22_i32.to_be_bytes(), &[0, 0, 0, 0, 1], &[0; 17]].concat();
+        state.create("policy", 1, &[("cleanup.policy", "archive"), ("segment.ms", "never")]);
+        state.create(
+            "risky",
+            1,
+            &[("unclean.leader.election.enable", "true"), ("remote.storage.enable", "true")],
+        );
+        state.group_protocol = Some("streams");
+    }
+    let file = fixture.cluster.scratch().join("old.properties");
+    fs::write(&file, format!("bootstrap.servers={}", fixture.source.address())).unwrap();
+    let output =
+        run(&fixture.cluster, &format!("mirror check {} --exclude other --output json", file.display()));
+    assert_eq!(output.code, Some(1), "{}", output.err);
+    let report: Value = serde_json::from_str(&output.out).unwrap();
+    for (severity, check, detail) in [
+        ("blocker", "high_offsets", "high-0"),
+        ("blocker", "record_format", "ancient-0"),
+        ("blocker", "refused_configs", "cleanup.policy"),
+        ("warning", "refused_configs", "segment.ms"),
+        ("warning", "unclean_elections", "risky"),
+        ("warning", "tiered_storage", "risky"),
+        ("warning", "partial_groups", "other"),
+        ("warning", "streams_groups", "source-group"),
+        ("note", "topic_ids", "before 2.8"),
+    ] {
+        let is_found = report["findings"].as_array().unwrap().iter().any(|finding| {
+            finding["severity"] == severity
+                && finding["check"] == check
+                && finding["details"].to_string().contains(detail)
+        });
+        assert!(is_found, "{severity} {check}: {report}");
+    }
+}
+
+#[test]
+fn queues_schedules_and_disk_space_are_checked_and_verified() {
+    let source = single("");
+    let mut target = single(&format!("mirror.sources.dir = {:?}", source.scratch()));
+    let path = source.scratch().join("old.properties");
+    fs::write(&path, format!("bootstrap.servers=127.0.0.1:{}", source.node(1).kafka[0])).unwrap();
+    let file = path.display();
+    for command in [
+        "topics create jobs --partitions 1",
+        "topics create later --partitions 1 --config deliver.to=jobs",
+        "produce later --header deliver-after=1h",
+        "produce later --header deliver-after=1ms",
+        "consume jobs --share-group workers --from-beginning --max-messages 3",
+    ] {
+        run(&source, command).ok();
+    }
+    expect(&target, &format!("mirror check {file} --target"), 0, &["share groups", "workers"]);
+    run(&target, "mirror create old --topics .*").ok();
+    let verify = format!("mirror verify {file}");
+    expect(&target, &verify, 0, &["later drops delivered records", "matches the source"]);
+    assert_eq!(run(&target, &format!("{verify} --output json")).json()["topics"]["later"]["identical"], 6);
+    run(&target, "mirror pause old").ok();
+    run(&source, "produce later --header deliver-after=1h").ok();
+    expect(&target, &verify, 1, &["later-0: offsets 6 to 8 are not copied yet"]);
+
+    run(&source, "topics create large --partitions 1").ok();
+    run(&source, "produce large").ok();
+    target.configure(1, "log.dir.free.bytes.min = 1000000000000000");
+    target.restart(1);
+    target.wait_ready();
+    expect(&target, &format!("mirror check {file} --target"), 1, &["BLOCKER: disk space"]);
+}
+
+pub fn secured_cluster(config: &str) -> Cluster {
     let mut cluster =
         Cluster::prepare(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
     let security = cluster.certify();
@@ -168,15 +248,41 @@ fn a_secured_source_is_checked_and_its_access_is_copied_without_leaking_secrets(
 
     run(&target, "mirror create primary --topics orders").ok();
     expect(&target, &format!("mirror verify {file}"), 0, &["billing", "matches the source"]);
+    run(&source, "consume orders --group hidden --from-beginning --max-messages 1").ok();
+    run(&source, "acls add --deny mirror --operation describe --group hidden").ok();
+    expect(&target, &format!("mirror verify {file}"), 1, &["billing", "group hidden", "grant Describe"]);
     run(&target, "mirror pause primary").ok();
     run(&source, "produce orders").ok();
     run(&source, "consume orders --group billing --max-messages 3").ok();
     expect(&target, &format!("mirror verify {file}"), 1, &["group billing is at offset 5"]);
     copy_access(&source, &target, &file);
+    deny_payroll_to_a_group(&source);
+    run(&source, "acls add --allow carol --operation read --topic pay --prefixed").ok();
+    expect(&target, &format!("mirror sync-access {file} --yes"), 1, &["an unsupported Deny ACL limits it"]);
+    assert!(!run(&target, "acls list").ok().contains("carol"));
     assert_no_secrets(&source);
     assert_no_secrets(&target);
     let bundle = fs::read(target.scratch().join("exports/bundle.tar")).unwrap();
     assert!(String::from_utf8_lossy(&bundle).contains("\"source_end_offset\""), "it has the mirror's status");
+}
+
+/// The command line creates ACLs only for users.
+fn deny_payroll_to_a_group(cluster: &Cluster) {
+    let acl = Acl {
+        resource: AclResource::Topic.into(),
+        pattern: AclPattern::Literal.into(),
+        name: "payroll".to_owned(),
+        principal: "Group:guests".to_owned(),
+        host: "*".to_owned(),
+        operation: AclOperation::Read.into(),
+        permission: AclPermission::Deny.into(),
+    };
+    let options = ClientOptions { servers: vec![cluster.servers()], request_timeout: RECOVERY };
+    let results = tokio::runtime::Runtime::new().expect("threads can be started").block_on(async {
+        let client = Client::secured(options, cluster.security()).expect("the options are valid");
+        Admin::new(client).create_acls(vec![acl]).await
+    });
+    assert_eq!(results.expect("the administrator may add ACLs")[0].error, None);
 }
 
 fn copy_access(source: &Cluster, target: &Cluster, file: &str) {

@@ -33,6 +33,8 @@ pub struct SourceState {
     pub is_down: bool,
     /// A fetch that includes this topic gets a response that claims to have 2 GB.
     pub oversized_topic: Option<&'static str>,
+    /// The protocol type of [`GROUP`], if it is not `consumer`.
+    pub group_protocol: Option<&'static str>,
     /// Connections of an earlier generation are closed.
     generation: u64,
     topics_created: u128,

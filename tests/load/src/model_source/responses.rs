@@ -207,10 +207,10 @@ pub(super) fn configs(state: &SourceState, request: &DescribeConfigsRequest) -> 
     DescribeConfigsResponse { results: results.collect(), ..Default::default() }
 }
 
-pub(super) fn groups() -> ListGroupsResponse {
+pub(super) fn groups(state: &SourceState) -> ListGroupsResponse {
     let group = ListedGroup {
         group_id: GROUP.to_owned(),
-        protocol_type: "consumer".to_owned(),
+        protocol_type: state.group_protocol.unwrap_or("consumer").to_owned(),
         group_state: "Empty".to_owned(),
         ..Default::default()
     };

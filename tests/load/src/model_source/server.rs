@@ -94,7 +94,7 @@ impl ModelSource {
             Request::Fetch(request) => encode(&responses::fetch(&state, request)),
             Request::ListOffsets(request) => encode(&responses::list_offsets(&state, request)),
             Request::DescribeConfigs(request) => encode(&responses::configs(&state, request)),
-            Request::ListGroups(_) => encode(&responses::groups()),
+            Request::ListGroups(_) => encode(&responses::groups(&state)),
             Request::OffsetFetch(_) => encode(&responses::group_offsets(&state)),
             request => panic!("a mirror sent a request that its source does not offer: {request:?}"),
         })
