@@ -1,6 +1,6 @@
 //! Committed offsets that a mirror copies from its source.
 
-use vltava_model::{ErrorCode, Refusal};
+use vltava_model::{ErrorCode, Refusal, TopicId};
 
 use crate::commits::is_longer;
 use crate::coordinator::Coordinator;
@@ -66,6 +66,14 @@ impl Coordinator {
             group.offsets.committed().iter().any(|(key, value)| value.is_mirrored && is_selected(key))
         });
         groups.map(|(id, _)| id.clone()).collect()
+    }
+
+    /// The share groups that have progress in one of the selected topics.
+    pub fn share_groups_of(&self, is_selected: impl Fn(TopicId) -> bool) -> Vec<GroupId> {
+        let ids = self.shares.groups.keys();
+        ids.filter(|id| self.all_share_progress(id).any(|(partition, _)| is_selected(partition.topic)))
+            .cloned()
+            .collect()
     }
 
     /// Hands all groups' offsets in the selected partitions to a mirror, when a former primary begins to follow.

@@ -330,6 +330,14 @@ fn the_documented_permissions_at_the_source_are_enough() {
     allow("describe-configs", "--group *");
     catch_up(&west, "east");
 
+    let denial = format!("--deny mirror --operation describe --group {WORKERS}");
+    run(&east, &format!("acls add {denial}")).ok();
+    wait_status(&west, "east", "the hidden share group", |it| {
+        named(&it["groups"], WORKERS)["reason"].to_string().contains("may be stale")
+    });
+    run(&east, &format!("acls remove {denial} --yes")).ok();
+    catch_up(&west, "east");
+
     // Neither group is listed any more, but only one of them may have newer offsets.
     run(&east, "groups delete retired").ok();
     run(&east, "acls add --deny mirror --operation describe --group billing").ok();

@@ -1,4 +1,4 @@
-//! Finds consumer groups whose copied offsets are stale because the source's user may no longer describe them.
+//! Finds groups whose copied offsets are stale because the source's user may no longer describe them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,8 +52,12 @@ pub(super) async fn report(
 /// The groups that this broker coordinates and that have mirrored offsets in the round's topics.
 async fn copied_groups(round: &Round<'_>) -> Result<BTreeSet<String>, Refusal> {
     let topics: Arc<BTreeSet<String>> = Arc::new(round.topics.keys().cloned().collect());
+    let ids: Arc<BTreeSet<_>> = Arc::new(round.topics.values().map(|topic| topic.image.id).collect());
     let results = requests::ask_each(&round.control.groups, move |turn| {
-        turn.groups.mirrored_groups(|key| topics.contains(&*key.topic))
+        let mut groups = turn.groups.mirrored_groups(|key| topics.contains(&*key.topic));
+        // A read-only topic serves no share group, so all progress in it is copied.
+        groups.extend(turn.groups.share_groups_of(|id| ids.contains(&id)));
+        groups
     })
     .await;
     let mut groups = BTreeSet::new();
