@@ -145,6 +145,10 @@ fn acknowledged_records_survive_when_one_rack_is_cut_off_and_the_other_destroyed
     let create = "topics create orders --config min.insync.racks=2 --replica-assignment";
     assert_fails(&cluster, &format!("{create} 1:2"), 1, "rack a (1, 2), rack b (3, 4)");
     run(&cluster, &format!("{create} 1:2:3:4")).ok();
+    run(&cluster, "topics create pair --config min.insync.racks=2 --replica-assignment 1:3").ok();
+    let preview = run(&cluster, "topics reassign pair --partition 0 --to 1,2 --dry-run");
+    assert!(preview.err.contains("would be refused"), "{}", preview.err);
+    run(&cluster, "topics delete pair").ok();
     cluster.cli_with(&["produce", TOPIC], b"acknowledged\n").ok();
     wait_health(&cluster, "the rack of the controller", |health| {
         health["racks"]["racks"][2]["nodes"] == json!([5])
@@ -155,7 +159,8 @@ fn acknowledged_records_survive_when_one_rack_is_cut_off_and_the_other_destroyed
     let produce = ["produce", TOPIC, "--timeout", "3s"];
     assert_ne!(cluster.cli_with(&produce, b"in doubt\n").code, Some(0));
     wait_health(&cluster, "an ISR in one rack", |health| has_kind(&health["problems"], "under-min-racks"));
-    assert_ne!(cluster.cli_with(&produce, b"in doubt\n").code, Some(0));
+    let refused = cluster.cli_with(&produce, b"in doubt\n");
+    assert!(refused.code != Some(0) && refused.err.contains("min.insync.racks"), "{}", refused.err);
     assert!(run(&cluster, "topics describe --only-problems").ok().contains("below-min-racks"));
 
     cluster.kill(1);
