@@ -7,7 +7,8 @@ use hdrhistogram::Histogram;
 use rdkafka::Message;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::message::BorrowedMessage;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 
 use super::bare;
@@ -99,6 +100,16 @@ impl Reader {
         Ok(Self(consumer))
     }
 
+    /// `None` after the timeout. A single poll also returns nothing when it has handled a rebalance or a commit.
+    fn next_record(&self) -> Option<KafkaResult<BorrowedMessage<'_>>> {
+        let began = Instant::now();
+        loop {
+            if let Some(result) = self.0.poll(TIMEOUT.checked_sub(began.elapsed())?) {
+                return Some(result);
+            }
+        }
+    }
+
     /// Reads so many records, at most `rate` per second. Returns their end-to-end latencies.
     pub fn read(&self, records: usize, rate: Option<usize>) -> Fallible<Histogram<u64>> {
         let mut latencies = bare::latencies()?;
@@ -110,7 +121,7 @@ impl Reader {
                 );
             }
             let record =
-                self.0.poll(TIMEOUT).ok_or_else(|| format!("only {at} of {records} records arrived"))??;
+                self.next_record().ok_or_else(|| format!("only {at} of {records} records arrived"))??;
             let due = record.payload().and_then(<[u8]>::first_chunk).ok_or("a record has no due time")?;
             latencies.saturating_record(
                 (EPOCH.elapsed().as_micros() as u64).saturating_sub(u64::from_be_bytes(*due)),

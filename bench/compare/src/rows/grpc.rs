@@ -64,9 +64,7 @@ pub fn consume(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     bare::fill(&topic, 1, &RequestBudget::new(backlog, bare::BATCH))?;
     // Keeps writeback out of the measurement.
     rustix::fs::sync();
-    let mut config = clients::config(&load.cluster.bootstrap());
-    // By default, librdkafka sleeps for a second whenever its queue is full, which would flatter gRPC.
-    config.set("fetch.queue.backoff.ms", "10");
+    let config = clients::config(&load.cluster.bootstrap());
     let (cost, bytes) = tls::read(load.cluster, &topic, config)?;
     let grpc = Runtime::new()?.block_on(read(load, &topic, bytes))?;
     topic.delete(load.cluster)?;

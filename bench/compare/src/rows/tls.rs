@@ -53,11 +53,16 @@ pub fn fetch(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
 /// Reads all partitions from start to end; fails unless every record arrives. Returns the cost and the bytes
 /// read.
 pub fn read(cluster: &Cluster<'_>, topic: &Topic, mut config: ClientConfig) -> Fallible<(Cost, u64)> {
+    // By default, librdkafka sleeps for a second whenever its queue is full, and the partitions that it then holds
+    // back also wait for the long poll of those that have ended.
+    config.set("fetch.queue.backoff.ms", "10").set("fetch.wait.max.ms", "10");
     let consumer: BaseConsumer =
         config.set("group.id", "none").set("enable.auto.commit", "false").create()?;
+    // An offset lookup before the leaders are known would be retried only after half a second.
+    consumer.fetch_metadata(Some(&topic.name), TIMEOUT)?;
     let mut from = TopicPartitionList::new();
     for partition in 0..PARTITIONS {
-        from.add_partition_offset(&topic.name, partition as i32, Offset::Beginning)?;
+        from.add_partition_offset(&topic.name, partition as i32, Offset::Offset(0))?;
     }
     let records = topic.records()?;
     let mut bytes = 0;
