@@ -47,6 +47,10 @@ impl Proxy {
         Ok(proxy)
     }
 
+    pub const fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     /// Switches the round trip of 100 ms on or off, also for open connections.
     pub fn set_delaying(&self, is_delaying: bool) {
         self.state.is_delaying.store(is_delaying, Ordering::SeqCst);

@@ -60,7 +60,8 @@ kept. \"Synced\" means that a record is on the disk of each replica that acknowl
 (flush.messages=1, Vltava's default), \"unsynced\" that it is in the page cache (Kafka's default).
 
 The mirror rows copy from one Kafka node into three Vltava replicas, with Vltava's own mirroring and
-with MirrorMaker 2, which is tuned: 4 tasks, batches of 256 KiB, and group offsets every 5 s.
+with MirrorMaker 2, which is tuned: 3 tasks, fetches of 8 MiB, an idempotent producer with five
+requests in flight and batches of 256 KiB, and group offsets every 5 s.
 
 Needs a JDK of Java 17, Maven, a C++ compiler, Perl, 8 GB of memory, 10 GB of disk, and a machine that
 does nothing else.
@@ -113,7 +114,7 @@ struct Args {
     /// Another `vltava` binary, such as the last release, that is measured beside it
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
-    /// Leaves Kafka out, to compare two binaries quickly
+    /// Measures neither Kafka nor MirrorMaker, to compare two binaries quickly
     #[arg(long)]
     without_kafka: bool,
     /// A folder with the jars of a Kafka release; without it Maven downloads them

@@ -32,7 +32,8 @@ pub fn all(
             let mut result = RowResult::new(row);
             let clusters = running.take().map_or_else(|| start(sites, plan, &rows[at..]), Ok);
             // A failed row may leave topics or stopped nodes behind, so its clusters are not used again.
-            match clusters.and_then(|mut clusters| take(&mut result, plan, &mut clusters).map(|()| clusters))
+            match clusters
+                .and_then(|mut clusters| take(&mut result, sites, plan, &mut clusters).map(|()| clusters))
             {
                 Ok(clusters) => running = Some(clusters),
                 Err(problem) => {
@@ -56,7 +57,8 @@ fn start<'a>(sites: &Contenders<&'a Site>, plan: &Plan, rows: &[&Row]) -> Fallib
     let mut kafka = sites.kafka.filter(|_| needs_kafka).map(|site| start(site, System::Kafka)).transpose()?;
     let mut vltava = start(sites.vltava, System::Vltava)?;
     // Releases without mirroring refuse its settings.
-    let baseline = sites.baseline.filter(|_| settings != rows::MIRROR_SETTINGS);
+    let baseline =
+        sites.baseline.filter(|site| settings != rows::MIRROR_SETTINGS || site.has_command(&["mirror"]));
     let mut baseline = baseline.map(|site| start(site, System::Vltava)).transpose()?;
     if rows.iter().any(|row| row.warm_up != WarmUp::None) {
         for cluster in kafka.iter_mut().chain([&mut vltava]).chain(&mut baseline) {
@@ -111,13 +113,25 @@ impl Series {
     }
 }
 
-fn take(result: &mut RowResult, plan: &Plan, clusters: &mut Contenders<Cluster<'_>>) -> Fallible<()> {
+fn take(
+    result: &mut RowResult,
+    sites: &Contenders<&Site>,
+    plan: &Plan,
+    clusters: &mut Contenders<Cluster<'_>>,
+) -> Fallible<()> {
     let row = result.row;
     let series = |index, column: &Column| Series { column: *column, index, rounds: Vec::new() };
     let mut all: Vec<_> =
         row.columns.iter().enumerate().map(|(at, column)| series(Some(at), column)).collect();
     all.extend(row.columns.last().map(|column| series(None, column)));
     all.retain(|series| series.cluster(clusters).is_some());
+    all.retain(|series| sites.kafka.is_some() || !series.column.uses_mirror_maker);
+    if let Some(source) = &mut clusters.vltava.source
+        && !all.iter().any(|series| series.column.uses_mirror_maker)
+    {
+        // An earlier row's MirrorMaker would keep listing the partitions of both clusters.
+        source.mirror_maker = None;
+    }
     let counted = plan.repetitions as usize;
     repeat(row, plan, &mut all, |series| {
         let began = Instant::now();
@@ -127,7 +141,8 @@ fn take(result: &mut RowResult, plan: &Plan, clusters: &mut Contenders<Cluster<'
         let mut load = Load { cluster, is_synced: series.column.is_synced, span: plan.measured };
         let round = run(row.take, &mut load).map_err(|error| format!("{name}: {error}"))?;
         let percent = 100.0 * warm_up::jit_share(std::slice::from_ref(&round));
-        println!("{} {name}: {}; JIT {percent:.0}%", row.id, report::line(row.figures, &round.figures));
+        let jit = if row.warm_up == WarmUp::Load { format!("; JIT {percent:.0}%") } else { String::new() };
+        println!("{} {name}: {}{jit}", row.id, report::line(row.figures, &round.figures));
         series.rounds.push(round);
         Ok(began.elapsed())
     })?;

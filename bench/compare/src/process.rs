@@ -62,6 +62,13 @@ impl Process {
     }
 }
 
+/// The last lines of a log, for an error message.
+pub fn log_end(log: &Path) -> String {
+    let log = fs::read_to_string(log).unwrap_or_default();
+    let lines: Vec<&str> = log.lines().collect();
+    lines[lines.len().saturating_sub(20)..].join("\n")
+}
+
 /// User and system time from the `stat` file of a process or thread.
 fn cpu_seconds(stat: &str) -> Fallible<f64> {
     // The name, in parentheses, may contain anything: count fields from after it.

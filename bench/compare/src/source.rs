@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 
 use crate::delay::Proxy;
-use crate::process::Process;
+use crate::process::{self, Process};
 use crate::systems::{Cluster, JVM_OPTIONS, Site, System};
 use crate::{Fallible, jars};
 
@@ -41,6 +41,11 @@ impl<'a> Source<'a> {
         Ok(Self { route, mirror_maker: None, proxy, kafka })
     }
 
+    /// The address for copiers, none of whose requests may bypass the proxy.
+    pub fn bootstrap(&self) -> String {
+        self.proxy.as_ref().map_or_else(|| self.kafka.bootstrap(), |proxy| proxy.address().to_string())
+    }
+
     /// Starts MirrorMaker unless it runs already.
     pub fn ensure_mirror_maker(&mut self, target: &str) -> Fallible<()> {
         if self.mirror_maker.is_none() {
@@ -59,13 +64,11 @@ impl<'a> Source<'a> {
 
     /// The end of MirrorMaker's log, which is deleted with the source. Empty if it has not run.
     pub fn log_end(&self) -> String {
-        let log = std::fs::read_to_string(self.log()).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
-        lines[lines.len().saturating_sub(20)..].join("\n")
+        process::log_end(&self.log())
     }
 
     fn mirror_maker_config(&self, target: &str) -> String {
-        let bootstrap = self.kafka.bootstrap();
+        let bootstrap = self.bootstrap();
         // The alias names MirrorMaker's group and internal topics, which an earlier one has left in the target.
         let source = format!("source{}", bootstrap.replace(['.', ':'], ""));
         let compression = if self.route.is_compressed { "lz4" } else { "none" };
@@ -80,7 +83,15 @@ emit.heartbeats.enabled = false
 topics = {MIRROR_MAKER_PREFIX}-.*
 groups = {MIRROR_MAKER_PREFIX}-.*
 replication.factor = 3
-tasks.max = 4
+# Each of Vltava's three brokers also fetches two partitions, 8 MiB at a time, with the kernel's socket buffers.
+tasks.max = 3
+{source}.consumer.fetch.max.bytes = 8388608
+{source}.consumer.max.partition.fetch.bytes = 4194304
+{source}.consumer.receive.buffer.bytes = -1
+target.producer.send.buffer.bytes = -1
+# Connect's default of one request in flight would wait for every fsync.
+target.producer.enable.idempotence = true
+target.producer.max.in.flight.requests.per.connection = 5
 sync.topic.acls.enabled = false
 # The source's flush.messages would switch the target's fsync off.
 config.properties.exclude = .*

@@ -15,7 +15,7 @@ use vltava_kafka::messages::metadata_request::MetadataRequest;
 use crate::Fallible;
 use crate::connection::Connection;
 use crate::load::CpuTime;
-use crate::process::Process;
+use crate::process::{self, Process};
 use crate::source::Source;
 
 /// How long a cluster may take to start.
@@ -66,11 +66,15 @@ pub struct Site {
 impl Site {
     /// Has the space of deleted topics freed before the next load, if the binary would keep them.
     pub fn without_deleted_topics(mut self) -> Self {
-        let help = Command::new(&self.vltava).args(["topics", "undelete", "--help"]).output();
-        if help.is_ok_and(|help| help.status.success()) {
+        if self.has_command(&["topics", "undelete"]) {
             self.vltava_config.push("deleted.topic.retention.ms = 0".to_owned());
         }
         self
+    }
+
+    /// Whether the `vltava` binary has a subcommand.
+    pub fn has_command(&self, words: &[&str]) -> bool {
+        Command::new(&self.vltava).args(words).arg("--help").output().is_ok_and(|help| help.status.success())
     }
 
     /// A command that runs a main class of Kafka.
@@ -208,15 +212,18 @@ impl<'a> Cluster<'a> {
                 let process = self.nodes[at].process.as_mut();
                 let has_ended = process.is_some_and(|process| process.has_ended().unwrap_or(true));
                 if has_ended || Instant::now() > deadline {
-                    let log = fs::read_to_string(self.file(at + 1, "log")).unwrap_or_default();
-                    let lines: Vec<&str> = log.lines().collect();
-                    let end = lines[lines.len().saturating_sub(20)..].join("\n");
+                    let end = self.log_end(at + 1);
                     return Err(format!("{:?}'s node {} did not start:\n{end}", self.system, at + 1).into());
                 }
                 std::thread::sleep(Duration::from_millis(20));
             }
         }
         Ok(())
+    }
+
+    /// The end of a node's log.
+    pub fn log_end(&self, id: usize) -> String {
+        process::log_end(&self.file(id, "log"))
     }
 
     pub const fn system(&self) -> System {

@@ -189,8 +189,9 @@ impl Topic {
     }
 }
 
-/// Waits up to half a minute for a second in which the brokers use less than a fifth of a core.
-fn wait_until_quiet(cluster: &Cluster) -> Fallible<()> {
+/// Waits up to half a minute for a second in which the brokers, with MirrorMaker if the load uses it, take less
+/// than a fifth of a core.
+pub fn wait_until_quiet(cluster: &Cluster) -> Fallible<()> {
     for _ in 0..30 {
         let before = cluster.cpu_time()?;
         std::thread::sleep(Duration::from_secs(1));

@@ -658,7 +658,7 @@ pub const ALL: &[Row] = &[
     },
     Row {
         id: "mirror-distant",
-        about: "copying 250 MB in 6 partitions from one broker with a round trip of 100 ms",
+        about: "copying 500 MB in 6 partitions from one broker with a round trip of 100 ms",
         nodes: 3,
         columns: COPIERS,
         figures: &[
@@ -695,7 +695,7 @@ pub const ALL: &[Row] = &[
     },
     Row {
         id: "mirror-group",
-        about: "from a group's last commit at the source until the target has an offset for it",
+        about: "from a group's last commit at the source until `mirror status` says ready, or MirrorMaker has copied it",
         nodes: 3,
         columns: COPIERS,
         figures: &[
@@ -731,7 +731,7 @@ pub const ALL: &[Row] = &[
     },
     Row {
         id: "mirror-failover",
-        about: "failing over 1,000 partitions: until a write is accepted",
+        about: "failing over 1,000 partitions of an unresponsive source: until a write is accepted",
         nodes: 3,
         columns: VLTAVA_ALONE,
         figures: &[figure("duration", "s", Target::AtMost(2.0))],

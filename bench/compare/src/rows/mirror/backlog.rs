@@ -28,7 +28,7 @@ pub fn uncompressed(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
 
 pub fn distant(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let rate =
-        copy(load, Route { is_compressed: false, is_distant: true }, bare::RECORD, load.span.bytes / 8)?[0];
+        copy(load, Route { is_compressed: false, is_distant: true }, bare::RECORD, load.span.bytes / 4)?[0];
     Ok(vec![rate, rate / 40.0])
 }
 

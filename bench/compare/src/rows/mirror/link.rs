@@ -10,11 +10,11 @@ use crate::connection::Connection;
 use crate::rows::{Load, bare};
 use crate::source::{MIRROR_MAKER_PREFIX, Route, Source};
 use crate::systems::Cluster;
-use crate::topics::Topic;
+use crate::topics::{Topic, wait_until_quiet};
 
 /// Kafka refuses to create 10,000 partitions with one request.
 const PARTITIONS_PER_TOPIC: usize = 1_000;
-const TIMEOUT: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct Link {
     /// At the source. The mirror is named after the first.
@@ -39,7 +39,7 @@ impl Link {
             source.ensure_mirror_maker(&cluster.bootstrap())?;
         } else {
             let properties = cluster.dir().join(format!("{}.properties", link.topic().name));
-            std::fs::write(properties, format!("bootstrap.servers={}\n", source.kafka.bootstrap()))?;
+            std::fs::write(properties, format!("bootstrap.servers={}\n", source.bootstrap()))?;
             let names: Vec<_> = link.topics.iter().flat_map(|topic| ["--topics", &topic.name]).collect();
             link.command(cluster, "create", &[&names[..], &["--replication-factor", "3"]].concat())?;
         }
@@ -90,10 +90,14 @@ impl Link {
     /// Deletes the topics on both sides, and the mirror.
     pub fn close(self, cluster: &Cluster<'_>) -> Fallible<()> {
         // The source goes first, or MirrorMaker would create the copies again.
-        for side in [&cluster.source()?.kafka, cluster] {
+        for side in cluster.source.iter().map(|source| &source.kafka).chain([cluster]) {
             Topic::delete_all(&self.topics, side)?;
         }
-        if cluster.uses_mirror_maker { Ok(()) } else { self.command(cluster, "delete", &[]) }
+        if cluster.uses_mirror_maker {
+            // It retries the deleted topics without a pause until its next refresh, which would slow the next load.
+            return wait_until_quiet(cluster);
+        }
+        self.command(cluster, "delete", &[])
     }
 }
 
@@ -105,12 +109,13 @@ pub fn wait_for_records(cluster: &Cluster<'_>, topic: &Topic, wanted: u64) -> Fa
         match Topic::find(cluster, &topic.name, partitions).and_then(|copy| copy.records()) {
             Ok(records) if records >= wanted => return Ok(records),
             last if began.elapsed() > TIMEOUT => {
-                let log = cluster.source()?.log_end();
+                let log =
+                    if cluster.uses_mirror_maker { cluster.source()?.log_end() } else { cluster.log_end(1) };
                 return Err(
                     format!("the copy of {} has {last:?} of {wanted} records\n{log}", topic.name).into()
                 );
             }
-            _ => std::thread::sleep(Duration::from_millis(50 + partitions as u64 / 4)),
+            _ => std::thread::sleep(Duration::from_millis(20 + partitions as u64 / 4)),
         }
     }
 }

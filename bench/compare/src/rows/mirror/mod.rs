@@ -4,6 +4,7 @@
 pub mod backlog;
 mod link;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use vltava_kafka::messages::offset_fetch_request::OffsetFetchRequest;
@@ -19,6 +20,7 @@ use crate::topics::Topic;
 use link::{Link, wait_for_records};
 
 const PARTITIONS: usize = 6;
+const CUTOVER_PARTITIONS: usize = 1_000;
 /// Records per second of the steady load.
 const RATE: usize = 1_000;
 const COMPRESSED: Route = Route { is_compressed: true, is_distant: false };
@@ -45,33 +47,51 @@ pub fn lag(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     Ok(vec![lag[0], lag[1], lag[1] / 50.0])
 }
 
-/// Seconds from the last commit at the source until the target has an offset, and the records that the group
-/// would read again if it moved then.
+/// Seconds from the last commit at the source until the group can move, and the records that it would read again
+/// if it moved then.
 pub fn group(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let link = Link::open(load, COMPRESSED, 1)?;
     let cluster = &*load.cluster;
+    let name = &link.topic().name;
+    // MirrorMaker restarts tasks when it discovers a group, which a real group has long behind it.
+    commit_end(cluster, link.topic())?;
+    let earlier = wait_for_offset(cluster, name, 0)?;
     writer(&link)?.write(RATE, Some(RATE))?;
     link.wait_until_copied(cluster)?;
-    let name = &link.topic().name;
-    let end = i64::try_from(link.topic().records()?)?;
-    groups::retry(|| {
-        let coordinator = groups::coordinator(&cluster.source()?.kafka, name)?;
-        groups::check(
-            &Connection::open(&coordinator)?
-                .call(groups::COMMIT_VERSION, &groups::commit(name, name, 1, end))?,
-        )
-    })?;
+    let end = commit_end(cluster, link.topic())?;
     let began = Instant::now();
-    let offset = groups::retry(|| {
-        std::thread::sleep(Duration::from_millis(50));
-        committed(cluster, name)
-    })?;
+    if !cluster.uses_mirror_maker {
+        // An operator waits for this, which takes longer than copying the offset.
+        link.command(cluster, "status", &["--group", name, "--wait", "1m"])?;
+    }
+    let offset = wait_for_offset(cluster, name, earlier + 1)?;
     let took = began.elapsed().as_secs_f64();
     if offset > end {
         return Err(format!("the group would skip records: offset {end} became {offset}").into());
     }
     link.close(cluster)?;
     Ok(vec![took, (end - offset) as f64])
+}
+
+/// Commits a source topic's end offset for the group of the same name, and returns that offset.
+fn commit_end(cluster: &Cluster<'_>, topic: &Topic) -> Fallible<i64> {
+    let end = i64::try_from(topic.records()?)?;
+    let request = groups::commit(&topic.name, &topic.name, 1, end);
+    groups::retry(|| {
+        let coordinator = groups::coordinator(&cluster.source()?.kafka, &topic.name)?;
+        groups::check(&Connection::open(&coordinator)?.call(groups::COMMIT_VERSION, &request)?)
+    })?;
+    Ok(end)
+}
+
+fn wait_for_offset(cluster: &Cluster<'_>, group: &str, minimum: i64) -> Fallible<i64> {
+    groups::retry(|| {
+        std::thread::sleep(Duration::from_millis(50));
+        match committed(cluster, group)? {
+            offset if offset >= minimum => Ok(offset),
+            offset => Err(format!("{group} is still at offset {offset}").into()),
+        }
+    })
 }
 
 fn committed(cluster: &Cluster<'_>, group: &str) -> Fallible<i64> {
@@ -112,28 +132,38 @@ pub fn leader_killed(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
 }
 
 pub fn promote(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
-    change_over(load, "promote", &[])
+    let link = Link::open(load, COMPRESSED, load.span.scale(CUTOVER_PARTITIONS))?;
+    let took = cut_over(load.cluster, &link, "promote", &[])?;
+    link.close(load.cluster)?;
+    Ok(vec![took])
 }
 
 pub fn failover(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
-    change_over(load, "failover", &["--yes"])
-}
-
-/// Seconds from the start of the command until the target accepts a record.
-fn change_over(load: &mut Load<'_, '_>, verb: &str, options: &[&str]) -> Fallible<Vec<f64>> {
-    let partitions = load.span.scale(1_000);
-    let link = Link::open(load, COMPRESSED, partitions)?;
-    let name = &link.topic().name;
-    let request = bare::request(name, partitions - 1, -1, 1, false)?;
-    let began = Instant::now();
-    link.command(load.cluster, verb, options)?;
-    groups::retry(|| {
-        let copy = Topic::find(load.cluster, name, partitions)?;
-        bare::send(&mut Connection::open(&copy.leaders[partitions - 1])?, &request)
-    })?;
-    let took = began.elapsed().as_secs_f64();
+    let link = Link::open(load, COMPRESSED, load.span.scale(CUTOVER_PARTITIONS))?;
+    // As in a real disaster, any request to the source would have to time out.
+    pause_source(load.cluster, true)?;
+    let took = cut_over(load.cluster, &link, "failover", &["--yes"])?;
+    pause_source(load.cluster, false)?;
     link.close(load.cluster)?;
     Ok(vec![took])
+}
+
+fn pause_source(cluster: &mut Cluster<'_>, is_paused: bool) -> Fallible<()> {
+    cluster.source.as_mut().ok_or("no source runs")?.kafka.pause(1, is_paused)
+}
+
+/// Seconds from the start of the command until each broker has accepted a record for its last partition.
+fn cut_over(cluster: &Cluster<'_>, link: &Link, verb: &str, options: &[&str]) -> Fallible<f64> {
+    let began = Instant::now();
+    link.command(cluster, verb, options)?;
+    groups::retry(|| {
+        let copy = Topic::find(cluster, &link.topic().name, link.topic().leaders.len())?;
+        let last_partitions: BTreeMap<_, _> = copy.leaders.iter().zip(0..).collect();
+        last_partitions.into_iter().try_for_each(|(leader, partition)| {
+            bare::send(&mut Connection::open(leader)?, &bare::request(&copy.name, partition, -1, 1, false)?)
+        })
+    })?;
+    Ok(began.elapsed().as_secs_f64())
 }
 
 /// The memory per broker that following adds to holding the same partitions, and the total.
@@ -155,6 +185,8 @@ pub fn memory(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     link.append_to_each_partition()?;
     link.pause(cluster, false)?;
     let following = settled_memory()?;
+    // Discarding the source saves the wait for Kafka to delete so many partitions.
+    cluster.source = None;
     link.close(cluster)?;
     Ok(vec![following - paused, following])
 }
