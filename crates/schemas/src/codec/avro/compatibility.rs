@@ -78,7 +78,12 @@ impl<'a> Pair<'a> {
     fn has_matching_name(self) -> bool {
         !self.reader().is_named()
             || self.reader().short_name() == self.writer().short_name()
-            || self.reader().aliases.contains(&self.writer().name)
+            || (self.can_alias() && self.reader().aliases.contains(&self.writer().name))
+    }
+
+    /// In Java, no alias of a type with a namespace matches a type without one, not even `.Old`.
+    fn can_alias(self) -> bool {
+        self.writer().name.contains('.') || !self.reader().name.contains('.')
     }
 
     fn compare_kinds(self, comparison: &Comparison) -> Findings {
@@ -108,9 +113,7 @@ impl<'a> Pair<'a> {
             return Findings::default();
         }
         let name = &self.writer().name;
-        // An alias without a namespace is in the reader's namespace.
-        let can_alias = name.contains('.') || !self.reader().name.contains('.');
-        let remedy = if comparison.pick(can_alias, false) {
+        let remedy = if comparison.pick(self.can_alias(), false) {
             format!(r#"keep the old name, or add "aliases": ["{name}"]"#)
         } else {
             "keep the old name".to_owned()

@@ -186,8 +186,7 @@ impl Declarations {
         self.names.insert(name.clone(), index);
         for alias in aliases(schema).map(|alias| full_name(alias, namespace)) {
             self.names.entry(alias.clone()).or_insert(index);
-            // Java's parser moves an alias without a namespace, written `.Old`, into that of its type.
-            self.types[index].aliases.insert(full_name(&alias, namespace));
+            self.types[index].aliases.insert(alias);
         }
         self.types[index].kind = match type_name {
             "fixed" => Kind::Fixed(schema["size"].as_integer().ok_or_else(|| invalid("size"))?),

@@ -133,7 +133,16 @@ impl Printer<'_> {
             Kind::Fixed(_) => self.print_member("size", &attributes["size"]),
             _ => self.print_member("symbols", &attributes["symbols"]),
         }
-        self.print_aliases(declared.aliases.iter().cloned());
+        // Java prints an alias without a namespace as if it were in the namespace of its type.
+        let prefix = if self.style.is_for_fingerprint { namespace } else { "" };
+        let aliases = declared.aliases.iter().map(|alias| {
+            if alias.contains('.') || namespace.is_empty() {
+                alias.clone()
+            } else {
+                format!("{prefix}.{alias}")
+            }
+        });
+        self.print_aliases(aliases.collect::<BTreeSet<_>>().into_iter());
         self.close_object(attributes, TYPE_KEYWORDS);
         Ok(())
     }

@@ -99,6 +99,7 @@ fn types_resolve_as_in_java() {
         (fixed, "{'type':'fixed','name':'b.F','size':1}", "", ""),
         (fixed, "{'type':'fixed','name':'F','size':2}", "from 1 to 2", "from 1 to 2"),
         (fixed, "{'type':'fixed','name':'a.G','size':1,'aliases':['F']}", "", "NAME_MISMATCH"),
+        (fixed, "{'type':'fixed','name':'a.G','size':1,'aliases':['.F']}", "NAME_MISMATCH", "NAME_MISMATCH"),
         (fixed, "{'type':'fixed','name':'b.G','size':1,'aliases':['F']}", "[\"a.F\"]", "NAME_MISMATCH"),
     ] {
         assert_change(&field(old), &field(new), backward, forward);
