@@ -177,11 +177,7 @@ fn start_shards(
         let handle = ShardHandle::new(sender);
         let worker =
             Worker::new(state.clone(), handle.clone(), proposals.clone(), (notifier, commands), origin);
-        let own = state.clone();
-        let run = move || {
-            own.shard_calls.attend();
-            worker.run();
-        };
+        let run = move || worker.run();
         let thread = vltava_threads::spawn(&format!("shard-{index}"), run).map_err(StartError::Thread)?;
         handles.push(handle);
         threads.push(thread);

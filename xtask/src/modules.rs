@@ -38,7 +38,7 @@ const LAYERS: &[&[&str]] = &[
         "wake_set",
     ],
     &["controller_client", "peers"],
-    &["shard/command", "shard/handle", "shard/proposal", "shard/shared"],
+    &["shard/command", "shard/handle", "shard/proposal", "shard/shared", "shard/standby"],
     &["replication/follower"],
     &["state"],
     &["shard"],

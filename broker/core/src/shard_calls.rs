@@ -18,11 +18,12 @@ pub struct ShardCalls {
 }
 
 impl ShardCalls {
-    /// Registers the calling thread as a shard's.
-    pub fn attend(&self) {
+    /// Registers the calling thread as a shard's, and returns its timer.
+    pub fn attend(&self) -> Arc<CallTimer> {
         let watch = Arc::new(CallTimer::default());
         watch.track_current_thread();
-        lock(&self.watches).push(watch);
+        lock(&self.watches).push(watch.clone());
+        watch
     }
 
     /// The duration of the oldest call in progress.

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
-use vltava_commitlog::durability::{JournalEntry, SubmitError};
+use vltava_commitlog::durability::{CommitClaim, JournalEntry, SubmitError};
 use vltava_commitlog::log::{SyncPoint, UnsavedEpochs};
 use vltava_model::{DirectoryId, TopicPartition};
 use vltava_partition::{LogPosition, RequestToken};
-use vltava_threads::queue::Sender;
 
+use super::standby::ShardSender;
 use crate::directories::Directories;
 
 /// The position up to which a group makes a partition durable.
@@ -82,8 +82,13 @@ impl JournalGroups {
         self.by_directory.is_empty()
     }
 
+    /// Claims the first idle journal that has a group here. The others commit in parallel, on their own threads.
+    pub fn claim(&self, directories: &Directories) -> Option<CommitClaim> {
+        self.by_directory.keys().find_map(|directory| directories.journal(*directory)?.claim())
+    }
+
     /// Submits all groups to their journals. A group that a full journal refuses stays for the next turn.
-    pub fn submit(&mut self, directories: &Directories, done: &Sender<Completion>) {
+    pub fn submit(&mut self, directories: &Directories, done: &ShardSender<Completion>) {
         let mut refused = BTreeMap::new();
         for (directory, group) in std::mem::take(&mut self.by_directory) {
             let Group { entries, durable } = group;

@@ -8,6 +8,7 @@ use vltava_threads::queue::{SendError, Sender};
 
 use super::command::Command;
 use super::shared::PartitionShared;
+use super::standby::{ShardSender, Standby};
 
 /// The delay before a full queue is retried.
 const RETRY_DELAY: Duration = Duration::from_micros(500);
@@ -20,12 +21,16 @@ pub struct QueueFull;
 /// Sends commands to one shard.
 #[derive(Clone)]
 pub struct ShardHandle {
-    queue: Sender<Command>,
+    queue: Arc<ShardSender<Command>>,
 }
 
 impl ShardHandle {
     pub fn new(queue: Sender<Command>) -> Self {
-        Self { queue }
+        Self { queue: Arc::new(ShardSender::new(queue, Arc::default())) }
+    }
+
+    pub(super) fn standby(&self) -> &Arc<Standby> {
+        self.queue.standby()
     }
 
     /// Queues a client's request, or fails if the queue is full. A closed shard drops the command, and with
@@ -52,7 +57,7 @@ impl ShardHandle {
 
     /// The number of queued commands.
     pub fn depth(&self) -> usize {
-        self.queue.len()
+        self.queue.depth()
     }
 }
 

@@ -11,6 +11,7 @@ pub mod handle;
 pub mod host;
 pub mod proposal;
 pub mod shared;
+pub mod standby;
 pub mod turn;
 pub mod worker;
 

@@ -11,11 +11,12 @@ use vltava_commitlog::durability::{JournalError, SyncPriority};
 use vltava_commitlog::log::{LogError, NewerFormat, SyncPoint, UnsavedEpochs};
 use vltava_model::{DirectoryId, ErrorCode, NodeId, Offset, TopicPartition};
 use vltava_partition::{AckOffsets, Effect, LogPosition, RequestToken, Time};
-use vltava_threads::queue::{Receiver, Sender};
+use vltava_threads::queue::Receiver;
 
 use super::group::{self, Completion, JournalGroups};
 use super::handle::ShardHandle;
 use super::shared::is_missing;
+use super::standby::ShardSender;
 use crate::damage_tracker::Cause;
 use crate::replication::follower::ProgressReport;
 use crate::shard::proposal::Proposals;
@@ -68,8 +69,8 @@ pub(super) struct TurnResources {
     pub effects: Vec<Effect>,
     pub acks: Vec<Ack>,
     pub deferred: Vec<DeferredWork>,
-    pub done: Sender<Completion>,
-    pub completions: Receiver<Completion>,
+    pub done: ShardSender<Completion>,
+    pub completions: Arc<Receiver<Completion>>,
     pub stash: VecDeque<Completion>,
     /// Flush deadlines: one for each relaxed log with unsynced records, and a few stale ones.
     pub flush_timers: BTreeSet<(Time, TopicPartition)>,

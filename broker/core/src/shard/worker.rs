@@ -1,13 +1,15 @@
-//! The thread of a shard: processes commands and completions in turns, and submits each turn's changes to the
+//! The state of a shard: processes commands and completions in turns, and submits each turn's changes to the
 //! journals.
 
 mod maintenance;
 mod open;
+mod threads;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use vltava_commitlog::durability::CommitClaim;
 use vltava_model::{DirectoryId, ErrorCode, Offset, TopicPartition};
 use vltava_partition::{Event, Time};
 use vltava_threads::Notifier;
@@ -17,6 +19,7 @@ use super::command::{Assign, Command, Produce, ProduceFailure, SubscribeOutcome}
 use super::group::{Completion, JournalGroups};
 use super::handle::ShardHandle;
 use super::host::{Host, Payload};
+use super::standby::ShardSender;
 use super::turn::{DeferredWork, RESUBMIT_DELAY, Turn, TurnResources};
 use crate::shard::proposal::Proposals;
 use crate::state::BrokerState;
@@ -36,7 +39,7 @@ pub struct Worker {
     proposals: Proposals,
     /// Notified for commands and for completions.
     notifier: Notifier,
-    commands: Receiver<Command>,
+    commands: Arc<Receiver<Command>>,
     resources: TurnResources,
     hosts: HashMap<TopicPartition, Host>,
     /// The assignments of offline replicas: damaged ones, and those that wait for disk space.
@@ -50,6 +53,13 @@ pub struct Worker {
     next_tick: Instant,
     /// The last [`crate::clock::Clock::corrected_ms`] that was applied to the logs.
     restamped_ms: Option<i64>,
+}
+
+/// What a shard waits for between turns, besides completions.
+#[derive(Clone, Copy)]
+struct Pause {
+    until: Instant,
+    is_accepting_commands: bool,
 }
 
 enum LoopControl {
@@ -73,8 +83,8 @@ impl Worker {
             effects: Vec::new(),
             acks: Vec::new(),
             deferred: Vec::new(),
-            done,
-            completions,
+            done: ShardSender::new(done, shard.standby().clone()),
+            completions: Arc::new(completions),
             stash: VecDeque::new(),
             flush_timers: BTreeSet::new(),
             wakes: Vec::new(),
@@ -85,7 +95,7 @@ impl Worker {
             shard,
             proposals,
             notifier,
-            commands,
+            commands: Arc::new(commands),
             resources,
             hosts: HashMap::new(),
             offline: BTreeMap::new(),
@@ -98,26 +108,23 @@ impl Worker {
         }
     }
 
-    /// Runs until [`Command::Close`], or until all senders are dropped.
-    pub fn run(mut self) {
-        loop {
-            if let LoopControl::Exit = self.turn() {
-                return;
-            }
-        }
+    fn next_timer(&self) -> Instant {
+        let alarm =
+            self.resources.flush_timers.first().map(|(at, _)| self.resources.origin + at.since_start());
+        alarm.map_or(self.next_tick, |alarm| alarm.min(self.next_tick))
     }
 
-    fn turn(&mut self) -> LoopControl {
+    fn pause(&self) -> Pause {
+        let is_blocked = !self.groups.is_empty();
+        let until = if is_blocked { Instant::now() + RESUBMIT_DELAY } else { self.next_timer() };
+        Pause { until, is_accepting_commands: !is_blocked }
+    }
+
+    /// Handles the queued messages. [`Self::end_turn`] or [`Self::end_turn_with_claim`] must follow.
+    fn begin_turn(&mut self) -> LoopControl {
         // Backpressure: while a journal is full, no commands are taken, so the queue fills and refuses
         // requests.
         let is_blocked = !self.groups.is_empty();
-        let alarm =
-            self.resources.flush_timers.first().map(|(at, _)| self.resources.origin + at.since_start());
-        let due = alarm.map_or(self.next_tick, |alarm| alarm.min(self.next_tick));
-        let wait = if is_blocked { RESUBMIT_DELAY } else { due.saturating_duration_since(Instant::now()) };
-        let completions = &self.resources.completions;
-        let commands = &self.commands;
-        self.notifier.wait(|| completions.is_ready() || (!is_blocked && commands.is_ready()), Some(wait));
         let mut was_idle = true;
         for _ in 0..TURN_COMMANDS_MAX {
             let mut idle = true;
@@ -145,17 +152,36 @@ impl Worker {
         self.append_produced();
         // Peers first: their latency is higher than the disk's.
         self.resources.notify_peers(&self.state);
+        if !was_idle {
+            self.next_tick = self.next_tick.min(Instant::now() + TICK);
+        }
+        LoopControl::Continue
+    }
+
+    /// Submits the turn's changes, and runs the timers that are due.
+    fn end_turn(&mut self) {
         self.groups.submit(&self.state.directories, &self.resources.done);
         self.fire_flush_timers();
-        let now = Instant::now();
-        if now >= self.next_tick {
+        if Instant::now() >= self.next_tick {
             let pause = self.tick();
             self.resources.notify_peers(&self.state);
             self.next_tick = Instant::now() + pause;
-        } else if !was_idle {
-            self.next_tick = self.next_tick.min(now + TICK);
         }
-        LoopControl::Continue
+    }
+
+    /// Like [`Self::end_turn`], but leaves the commit to the caller if both the shard and a journal are idle.
+    fn end_turn_with_claim(&mut self) -> Option<CommitClaim> {
+        // Timers must not run under a claim, because they may wait for the journal.
+        if !self.groups.is_empty()
+            && !self.commands.is_ready()
+            && Instant::now() < self.next_timer()
+            && let Some(claim) = self.groups.claim(&self.state.directories)
+        {
+            self.groups.submit(&self.state.directories, &self.resources.done);
+            return Some(claim);
+        }
+        self.end_turn();
+        None
     }
 
     fn next_completion(&mut self) -> Option<Completion> {

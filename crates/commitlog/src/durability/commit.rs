@@ -1,4 +1,4 @@
-//! The journal's committer thread: takes all submitted entries, makes them durable as one group, and reports
+//! The journal's committer: takes all submitted entries, makes them durable as one group, and reports
 //! that.
 //!
 //! One write and one sync for each group, whatever the number of partitions. Large writes of one partition
@@ -24,7 +24,7 @@ use super::shared::{GrowthRequest, JournalShared, SealedFile, SpareDemand, Stage
 use super::syncer::sync_segment;
 use vltava_storage::StorageFile;
 use vltava_threads::lock;
-use vltava_threads::queue::Receiver;
+use vltava_threads::queue::{Disconnected, Receiver};
 
 /// What one caller has submitted.
 pub(super) struct Submission {
@@ -66,7 +66,7 @@ impl Committer {
         pos: u64,
         next_sequence: u64,
     ) -> Self {
-        Self {
+        let mut committer = Self {
             shared,
             queue,
             deferred: None,
@@ -79,26 +79,47 @@ impl Committer {
             builder: GroupBuilder::default(),
             entries: Vec::new(),
             callbacks: Vec::new(),
-        }
+        };
+        committer.request_space();
+        committer
     }
 
-    /// Runs until the journal's handle is gone and the queue is empty.
-    pub fn run(mut self) {
-        self.request_space();
-        while let Some(first) = self.deferred.take().or_else(|| self.queue.recv().ok()) {
-            self.collect_group(first);
-            let outcome = self.shared.check().and_then(|()| self.commit());
-            if let Err(error) = &outcome {
-                self.shared.fail(error);
+    /// Whether a submission waits, or the queue is closed.
+    pub fn has_work(&self) -> bool {
+        self.deferred.is_some() || self.queue.is_ready()
+    }
+
+    /// Commits the next group if there is one, calls `after_io`, and then the group's callbacks.
+    pub fn commit_next(&mut self, after_io: impl FnOnce()) -> Result<(), Disconnected> {
+        let next = match self.deferred.take() {
+            Some(deferred) => Ok(Some(deferred)),
+            None => self.queue.try_recv(),
+        };
+        match next {
+            Ok(Some(first)) => self.collect_group(first),
+            nothing => {
+                after_io();
+                return nothing.map(drop);
             }
-            // Another thread may have failed meanwhile.
-            let outcome = outcome.and_then(|()| self.shared.check());
-            for (done, reservation) in self.callbacks.drain(..) {
-                drop(reservation);
-                done(outcome.clone());
-            }
-            self.entries.clear();
         }
+        let outcome = self.shared.check().and_then(|()| self.commit());
+        if let Err(error) = &outcome {
+            self.shared.fail(error);
+        }
+        // This may close the files of a deleted segment.
+        self.entries.clear();
+        after_io();
+        // Another thread may have failed meanwhile.
+        let outcome = outcome.and_then(|()| self.shared.check());
+        for (done, reservation) in self.callbacks.drain(..) {
+            drop(reservation);
+            done(outcome.clone());
+        }
+        Ok(())
+    }
+
+    /// Ends the current file if the journal is being emptied.
+    pub fn finish(&mut self) {
         if self.shared.state().stage == Stage::Closing && self.shared.check().is_ok() {
             self.seal();
         }

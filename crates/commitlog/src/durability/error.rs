@@ -17,7 +17,8 @@ pub struct JournalError {
     pub source: Arc<io::Error>,
 }
 
-/// Called once with the result, on a thread of the journal, so it must neither block nor panic.
+/// Called once with the result, on a thread of the journal or one that has claimed it, so it must neither
+/// block nor panic.
 pub type CompletionCallback = Box<dyn FnOnce(Result<(), JournalError>) + Send>;
 
 /// Why a submission was not taken.

@@ -24,6 +24,7 @@
 //! waits and everything later gets that error. The journal waits only for disk space. Knows nothing of logs,
 //! replication or configuration files.
 
+mod claim;
 mod commit;
 mod dirty;
 mod entry;
@@ -48,6 +49,7 @@ use vltava_model::{Offset, TopicPartition};
 use vltava_threads::queue::{self as channel, Sender};
 use vltava_threads::{JoinHandle, Notifier, lock};
 
+use claim::CommitterSlot;
 use commit::{Committer, Submission};
 use error::failed;
 use queue::Admission;
@@ -56,6 +58,7 @@ use shared::{
 };
 use vltava_storage::{Storage, StorageFile};
 
+pub use claim::CommitClaim;
 pub use entry::{EntryBody, JournalEntry, RecoveredBody, RecoveredFrame};
 pub use error::{CompletionCallback, JournalError, RecoverError, RefusedSubmission, SubmitError};
 pub use metrics::{JournalMetrics, JournalMetricsSnapshot};
@@ -69,6 +72,7 @@ pub struct Journal {
     admission: Arc<Admission>,
     /// `None` while it is being closed.
     queue: Option<Sender<Submission>>,
+    slot: Arc<CommitterSlot>,
     committer: Option<JoinHandle>,
     background_threads: Vec<JoinHandle>,
 }
@@ -122,7 +126,7 @@ impl Journal {
             resumed.next_generation,
             state,
         ));
-        // Bounded by the admission, which counts bytes as well.
+        // Bounded by the admission, which counts bytes as well. The slot wakes the thread, not the queue.
         let (queue, receiver) = channel::unbounded(&Notifier::new());
         let committer = Committer::new(
             Arc::clone(&shared),
@@ -131,13 +135,21 @@ impl Journal {
             resumed.pos,
             recovered.next_sequence,
         );
+        let slot = CommitterSlot::new(committer);
+        let committing = Arc::clone(&slot);
         let preparing = Arc::clone(&shared);
         let syncing = Arc::clone(&shared);
-        let mut journal =
-            Self { shared, admission, queue: Some(queue), committer: None, background_threads: Vec::new() };
+        let mut journal = Self {
+            shared,
+            admission,
+            queue: Some(queue),
+            slot,
+            committer: None,
+            background_threads: Vec::new(),
+        };
         journal.background_threads.push(journal.spawn("journal-prepare", move || preparer::run(&preparing))?);
         journal.background_threads.push(journal.spawn("journal-sync", move || syncer::run(&syncing))?);
-        journal.committer = Some(journal.spawn("journal-commit", move || committer.run())?);
+        journal.committer = Some(journal.spawn("journal-commit", move || committing.run())?);
         Ok(journal)
     }
 
@@ -183,7 +195,14 @@ impl Journal {
         let queue = self.queue.as_ref().expect("the queue is there until the journal is closed or dropped");
         let sent = queue.send(Submission { entries, done, reservation });
         assert!(sent.is_ok(), "the committer works until the queue is gone");
+        self.slot.notify();
         Ok(())
+    }
+
+    /// Lets the caller commit the next group on its own thread, which saves two thread hand-offs. Returns `None`
+    /// unless the journal is idle. Claim first, then [submit](Self::submit).
+    pub fn claim(&self) -> Option<CommitClaim> {
+        self.slot.claim()
     }
 
     /// Syncs files in the background, on the thread that syncs segments; `done` is called when all are on
@@ -254,6 +273,7 @@ impl Journal {
             self.shared.change(|state| state.stage = Stage::Closing);
         }
         self.queue = None;
+        self.slot.notify();
         join(self.committer.take());
         self.shared.change(|state| state.stage = last);
         self.background_threads.drain(..).for_each(|thread| join(Some(thread)));

@@ -1,6 +1,7 @@
 //! The journal from its users' point of view.
 
 mod basics;
+mod claim;
 mod crash;
 mod damage;
 mod faults;

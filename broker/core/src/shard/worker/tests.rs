@@ -6,6 +6,7 @@ mod full_disk;
 mod mirror_guard;
 mod produce;
 mod retention;
+mod standby;
 mod transactions;
 
 use rand::SeedableRng;
@@ -37,6 +38,16 @@ fn batch() -> Batch {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.append(1_000, None, Some(b"v"), &[]).unwrap();
     Batch::parse(builder.build()).unwrap()
+}
+
+impl Worker {
+    /// Waits for work and runs one turn.
+    fn turn(&mut self) -> LoopControl {
+        threads::Inbox::of(self).wait(self.pause());
+        let control = self.begin_turn();
+        self.end_turn();
+        control
+    }
 }
 
 /// A shard with one replica, which follows.

@@ -1,0 +1,99 @@
+//! Wakes a shard's standby thread, which runs the shard while its primary thread waits for an fsync.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use vltava_threads::queue::{SendError, Sender};
+use vltava_threads::{Notifier, lock};
+
+#[derive(Default)]
+pub struct Standby {
+    /// Set while the primary thread commits a journal group.
+    is_active: AtomicBool,
+    is_woken: AtomicBool,
+    is_stopped: AtomicBool,
+    /// When the thread wakes by itself. It outlasts a commit, so that most commits need not set it.
+    alarm: Mutex<Option<Instant>>,
+    notifier: Notifier,
+}
+
+impl Standby {
+    pub fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::SeqCst)
+    }
+
+    /// Messages that were queued before this call wake nobody, so the caller must check the queues afterwards.
+    pub fn activate(&self, next_timer: Instant) {
+        self.is_active.store(true, Ordering::SeqCst);
+        self.wake_by(next_timer);
+    }
+
+    pub fn deactivate(&self) {
+        self.is_active.store(false, Ordering::SeqCst);
+    }
+
+    pub fn wake(&self) {
+        self.is_woken.store(true, Ordering::SeqCst);
+        self.notifier.notify();
+    }
+
+    /// Ensures that the thread wakes no later than `deadline`.
+    pub fn wake_by(&self, deadline: Instant) {
+        let mut alarm = lock(&self.alarm);
+        if alarm.is_none_or(|at| deadline < at) {
+            *alarm = Some(deadline);
+            drop(alarm);
+            self.wake();
+        }
+    }
+
+    pub fn stop(&self) {
+        self.is_stopped.store(true, Ordering::SeqCst);
+        self.wake();
+    }
+
+    /// Sleeps until there may be work. Returns `false` if the thread must end.
+    pub fn wait(&self) -> bool {
+        let limit = lock(&self.alarm).map(|at| at.saturating_duration_since(Instant::now()));
+        self.notifier.wait(|| self.is_woken.load(Ordering::SeqCst), limit);
+        self.is_woken.store(false, Ordering::SeqCst);
+        let mut alarm = lock(&self.alarm);
+        *alarm = alarm.filter(|at| *at > Instant::now());
+        !self.is_stopped.load(Ordering::SeqCst)
+    }
+}
+
+/// Sends to one of a shard's queues, and wakes whichever of its threads is responsible.
+pub struct ShardSender<T> {
+    queue: Sender<T>,
+    standby: Arc<Standby>,
+}
+
+impl<T> ShardSender<T> {
+    pub fn new(queue: Sender<T>, standby: Arc<Standby>) -> Self {
+        Self { queue, standby }
+    }
+
+    pub fn send(&self, message: T) -> Result<(), SendError<T>> {
+        self.queue.send(message)?;
+        if self.standby.is_active() {
+            self.standby.wake();
+        }
+        Ok(())
+    }
+
+    pub fn depth(&self) -> usize {
+        self.queue.len()
+    }
+
+    pub fn standby(&self) -> &Arc<Standby> {
+        &self.standby
+    }
+}
+
+impl<T> Clone for ShardSender<T> {
+    fn clone(&self) -> Self {
+        Self::new(self.queue.clone(), self.standby.clone())
+    }
+}
