@@ -44,6 +44,9 @@ const JOIN_QUEUE: usize = 1024;
 /// The most subscriptions on one stream; more indicates a broken peer.
 const SLOTS_MAX: usize = 200_000;
 
+/// Up to this many progress reports of one message may be applied on this task. More are worth a shard's wake-up.
+const INLINE_REPORTS_MAX: usize = 4;
+
 /// Serves one stream until it ends, and returns the response stream. Fails if the first message is not a
 /// valid hello.
 pub async fn serve(
@@ -163,8 +166,9 @@ impl StreamReader {
         for follow in message.follow {
             self.follow(follow).await?;
         }
+        let is_short = message.progress.len() <= INLINE_REPORTS_MAX;
         for progress in message.progress {
-            self.progress(progress).await;
+            self.progress(progress, is_short).await;
         }
         Ok(())
     }
@@ -206,7 +210,7 @@ impl StreamReader {
         .await
     }
 
-    async fn progress(&self, progress: Progress) {
+    async fn progress(&self, progress: Progress, is_short_message: bool) {
         // An unknown slot was just unfollowed.
         let Some(accepted) = self.slots.get(&progress.slot) else { return };
         self.in_flight.synced(progress.slot, Offset::new(progress.synced_end_offset));
@@ -219,10 +223,12 @@ impl StreamReader {
             durable_end: Offset::new(progress.synced_end_offset),
         };
         let partition = accepted.handle.partition();
-        accepted
-            .handle
-            .send_waiting(Command::FollowerProgress { partition, progress, log_start, reads })
-            .await;
+        let command = Command::FollowerProgress { partition, progress, log_start, reads };
+        if is_short_message {
+            accepted.handle.run_or_send(command).await;
+        } else {
+            accepted.handle.send_waiting(command).await;
+        }
     }
 
     async fn follow(&mut self, follow: Follow) -> Result<(), Status> {

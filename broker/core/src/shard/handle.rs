@@ -1,6 +1,6 @@
 //! Access to a shard and its partitions for the rest of the broker. The channels themselves stay hidden.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use vltava_model::TopicPartition;
@@ -18,15 +18,34 @@ const RETRY_DELAY: Duration = Duration::from_micros(500);
 #[error("the shard's queue is full")]
 pub struct QueueFull;
 
+/// Runs a shard's commands on the caller's thread.
+pub(super) trait InlineRunner: Send + Sync {
+    /// Never blocks. Returns the command if it has to be queued instead.
+    fn try_run(&self, command: Command) -> Option<Command>;
+}
+
 /// Sends commands to one shard.
 #[derive(Clone)]
 pub struct ShardHandle {
     queue: Arc<ShardSender<Command>>,
+    /// Weak, because the shard holds its own handle.
+    runner: Arc<OnceLock<Weak<dyn InlineRunner>>>,
 }
 
 impl ShardHandle {
     pub fn new(queue: Sender<Command>) -> Self {
-        Self { queue: Arc::new(ShardSender::new(queue, Arc::default())) }
+        Self { queue: Arc::new(ShardSender::new(queue, Arc::default())), runner: Arc::default() }
+    }
+
+    pub(super) fn set_runner(&self, runner: Weak<dyn InlineRunner>) {
+        assert!(self.runner.set(runner).is_ok(), "a shard starts once");
+    }
+
+    fn try_run(&self, command: Command) -> Option<Command> {
+        match self.runner.get().and_then(Weak::upgrade) {
+            Some(runner) => runner.try_run(command),
+            None => Some(command),
+        }
     }
 
     pub(super) fn standby(&self) -> &Arc<Standby> {
@@ -90,5 +109,13 @@ impl PartitionHandle {
     /// As [`ShardHandle::send_waiting`].
     pub async fn send_waiting(&self, command: Command) {
         self.shard.send_waiting(command).await;
+    }
+
+    /// Like [`Self::send_waiting`], but an idle shard is not woken for a command that needs no I/O: that runs on
+    /// the caller's thread.
+    pub async fn run_or_send(&self, command: Command) {
+        if let Some(command) = self.shard.try_run(command) {
+            self.shard.send_waiting(command).await;
+        }
     }
 }

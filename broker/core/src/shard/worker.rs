@@ -184,6 +184,21 @@ impl Worker {
         None
     }
 
+    /// Handles a command between turns, on a runtime worker, or returns it. A follower's progress qualifies
+    /// because it only moves the high watermark, completes requests and proposes ISRs, all in memory.
+    fn run_inline(&mut self, command: Command) -> Option<Command> {
+        // It must not overtake a queued command, and a shard in a long sleep must wake to resume its ticks.
+        if !matches!(command, Command::FollowerProgress { .. })
+            || self.commands.is_ready()
+            || self.next_tick > Instant::now() + TICK
+        {
+            return Some(command);
+        }
+        self.handle(command);
+        self.resources.notify_peers(&self.state);
+        None
+    }
+
     fn next_completion(&mut self) -> Option<Completion> {
         // This thread holds a sender itself, so the queue never disconnects.
         let next = || self.resources.completions.try_recv().ok().flatten();

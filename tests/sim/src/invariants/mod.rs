@@ -116,11 +116,13 @@ impl PartialEq for ImageId {
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum ProcessStatus {
     Controller(QuorumView),
-    /// `activity` counts how often its threads ran: partitions change only on threads.
+    /// `activity` counts how often its threads ran. Elsewhere, only a follower's progress changes a partition,
+    /// which shows in `committed`, the sum of the high watermarks.
     Broker {
         epoch: BrokerEpoch,
         is_active: bool,
         activity: u64,
+        committed: u64,
     },
 }
 
@@ -207,8 +209,17 @@ impl Invariants {
     fn check_broker(&mut self, process: ProcessId, broker: &BrokerState, machine: &Machine) -> CheckResult {
         let image = broker.image();
         let activity = scheduler::resume_count(process.host);
-        let status =
-            ProcessStatus::Broker { epoch: broker.broker_epoch(), is_active: broker.is_active(), activity };
+        let committed = broker
+            .partitions()
+            .values()
+            .map(|handle| handle.shared().high_watermark().get())
+            .fold(0, u64::wrapping_add);
+        let status = ProcessStatus::Broker {
+            epoch: broker.broker_epoch(),
+            is_active: broker.is_active(),
+            activity,
+            committed,
+        };
         let fingerprint = Fingerprint { process, image: ImageId(image.clone()), status };
         if !self.has_changed(&fingerprint) {
             return Ok(());

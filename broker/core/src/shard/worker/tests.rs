@@ -3,6 +3,7 @@
 
 mod follower_reads;
 mod full_disk;
+mod inline;
 mod mirror_guard;
 mod produce;
 mod retention;

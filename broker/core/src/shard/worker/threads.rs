@@ -14,6 +14,7 @@ use vltava_threads::{Notifier, lock};
 use super::{LoopControl, Pause, Worker};
 use crate::shard::command::Command;
 use crate::shard::group::Completion;
+use crate::shard::handle::InlineRunner;
 use crate::shard::standby::Standby;
 
 /// Lets a thread watch the worker's queues without holding its lock.
@@ -64,8 +65,10 @@ impl Worker {
         let state = self.state.clone();
         let timer = state.shard_calls.attend();
         let inbox = Inbox::of(&self);
-        let standby = self.shard.standby().clone();
+        let shard = self.shard.clone();
+        let standby = shard.standby().clone();
         let shared = Arc::new(SharedWorker { worker: Mutex::new(Some(self)), inbox, standby });
+        shard.set_runner(Arc::<SharedWorker>::downgrade(&shared));
         let for_standby = shared.clone();
         let spawned = vltava_threads::spawn("shard-standby", move || {
             state.shard_calls.attend();
@@ -130,6 +133,16 @@ impl SharedWorker {
                     break;
                 }
             }
+        }
+    }
+}
+
+impl InlineRunner for SharedWorker {
+    fn try_run(&self, command: Command) -> Option<Command> {
+        let Ok(mut slot) = self.worker.try_lock() else { return Some(command) };
+        match slot.as_mut() {
+            Some(worker) => worker.run_inline(command),
+            None => Some(command),
         }
     }
 }
