@@ -154,6 +154,12 @@ impl Sender {
             }
             if !self.pending_watermarks.is_empty() {
                 let poll_at = Instant::now() + POLL_BACKOFF.delay(self.idle_polls);
+                // Data carries the watermark. If no other slot waits, the earlier timer would find nothing to send.
+                if self.pending_watermarks.len() == 1
+                    && message.data.last().is_some_and(|data| self.pending_watermarks.contains(&data.slot))
+                {
+                    flush_at = None;
+                }
                 flush_at = Some(flush_at.map_or(poll_at, |at| at.min(poll_at)));
             }
             if message != LeaderMessage::default() && self.out.send(Ok(message)).await.is_err() {

@@ -167,3 +167,21 @@ async fn the_follower_is_told_when_the_shard_ends_its_subscription() {
     assert!(next(&mut responses).await.is_none(), "nothing is sent for it");
     sending.await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn data_restarts_the_watermark_timer() {
+    let mut stream = start_stream().await;
+    tokio::time::advance(Duration::from_millis(2)).await;
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.append(1, None, Some(b"v"), &[]).unwrap();
+    let batch = Batch::parse(builder.build()).unwrap().with_position(Offset::new(1), EPOCH);
+    stream.log.append(&batch, 1).unwrap();
+    let end = stream.log.log_end();
+    stream.shared.set_offsets(Offset::ZERO, Offset::ZERO, end);
+    stream.wake.mark(3);
+    assert_eq!(next(&mut stream.responses).await.unwrap().data.len(), 1);
+    let sent_at = Instant::now();
+    stream.shared.set_offsets(Offset::ZERO, end, end);
+    assert_eq!(next(&mut stream.responses).await.unwrap().watermarks[0].high_watermark, 2);
+    assert!(sent_at.elapsed() < 2 * WATERMARK_DELAY, "the paused clock advanced past an empty poll");
+}
