@@ -13,7 +13,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use vltava_access::{Caller, ListenerAccess};
@@ -164,17 +164,19 @@ async fn read_requests(
 ) -> Result<(), RequestError> {
     let state = &server.services.state;
     let connection_memory = Arc::new(Semaphore::new(CONNECTION_KIB_MAX));
+    let mut prefix = Vec::<u8>::new();
     loop {
         // Reserve a slot first: a request that was read must start, and one that has started must get its
         // response.
         let Ok(slot) = queue.reserve().await else { return Ok(()) };
         // A client that waits for a response is not idle.
         let is_idle = || connection_memory.available_permits() == CONNECTION_KIB_MAX;
-        let length = next_length(state, input, is_idle).await?;
+        let mut head = AsyncReadExt::chain(prefix.as_slice(), &mut *input);
+        let length = next_length(state, &mut head, is_idle).await?;
         let Some(length) = length else { return Ok(()) };
         let muted = tokio::time::timeout(state.options.connections_idle_max, peer.mute.wait_until_unmuted());
         muted.await.map_err(|_| RequestError::Muted)?;
-        let number = frames::read_key(input, length).await?;
+        let number = frames::read_key(&mut head, length).await?;
         let key = request::key(number, length)?;
         let weight = request::memory(key, length);
         let kib = request_memory::kib(weight);
@@ -189,7 +191,7 @@ async fn read_requests(
         if !is_small {
             shared_permits.push(state.memory.acquire(weight).await);
         }
-        let frame = frames::read_rest(input, number, length).await?;
+        let frame = frames::read_rest_and_prefix(input, number, length, &mut prefix).await?;
         let (context, request) = request::decode(server, &mut peer.caller, &peer.mute, key, frame)?;
         let (reply, refused) =
             match (peer.reauthentication.classify(key, context.version, Instant::now()), request) {

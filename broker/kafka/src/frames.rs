@@ -13,6 +13,9 @@ const PREALLOCATION_MAX: usize = 64 * 1024;
 /// The shortest request: API key, version and correlation id.
 const REQUEST_MIN: usize = 8;
 
+/// The length and the API key of a request.
+const PREFIX_BYTES: usize = 6;
+
 /// The longest pause within a request, and the lowest transfer rate beyond that.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const BYTES_PER_SECOND_MIN: u64 = 16 * 1024;
@@ -83,8 +86,35 @@ pub async fn read_rest(
     key: i16,
     length: usize,
 ) -> Result<Bytes, FrameError> {
+    Ok(read_in_time(stream, key, length, 0).await?.freeze())
+}
+
+/// Like [`read_rest`], but also takes as much of the next request's length and key as has arrived, and replaces
+/// `prefix` with it. This saves a system call: either the next body can be read at once, or the short read
+/// tells the runtime that the socket is empty.
+pub async fn read_rest_and_prefix(
+    stream: &mut (impl AsyncRead + Unpin),
+    key: i16,
+    length: usize,
+    prefix: &mut Vec<u8>,
+) -> Result<Bytes, FrameError> {
+    let mut body = read_in_time(stream, key, length, PREFIX_BYTES).await?;
+    // A copy, because a batch in a shared buffer could not get its offset in place.
+    prefix.clear();
+    prefix.extend_from_slice(&body[length..]);
+    body.truncate(length);
+    Ok(body.freeze())
+}
+
+/// Reads a frame, and up to `extra` bytes after it without waiting for them.
+async fn read_in_time(
+    stream: &mut (impl AsyncRead + Unpin),
+    key: i16,
+    length: usize,
+    extra: usize,
+) -> Result<BytesMut, FrameError> {
     let timeout = STALL_TIMEOUT + Duration::from_secs(length as u64 / BYTES_PER_SECOND_MIN);
-    let arrived = tokio::time::timeout(timeout, read_body(stream, key, length)).await;
+    let arrived = tokio::time::timeout(timeout, read_body(stream, key, length, extra)).await;
     arrived.map_err(|_| FrameError::Stalled(length))?
 }
 
@@ -92,20 +122,21 @@ async fn read_body(
     stream: &mut (impl AsyncRead + Unpin),
     key: i16,
     length: usize,
-) -> Result<Bytes, FrameError> {
-    let mut body = BytesMut::with_capacity(length.min(PREALLOCATION_MAX));
+    extra: usize,
+) -> Result<BytesMut, FrameError> {
+    let mut body = BytesMut::with_capacity((length + extra).min(PREALLOCATION_MAX));
     body.put_i16(key);
     while body.len() < length {
         if body.len() == body.capacity() {
             body.reserve((length - body.len()).min(body.len().max(PREALLOCATION_MAX)));
         }
-        let left = (length - body.len()) as u64;
+        let left = (length + extra - body.len()) as u64;
         let more = tokio::time::timeout(STALL_TIMEOUT, (&mut *stream).take(left).read_buf(&mut body)).await;
         if more.map_err(|_| FrameError::Stalled(length))?? == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
     }
-    Ok(body.freeze())
+    Ok(body)
 }
 
 #[cfg(test)]
@@ -150,5 +181,25 @@ mod tests {
         client.write_all(b"abcdefgh").await.unwrap();
         let key = read_key(&mut server, 9).await.unwrap();
         assert!(matches!(read_rest(&mut server, key, 9).await, Err(FrameError::Stalled(9))));
+    }
+
+    #[tokio::test]
+    async fn pipelined_requests_are_intact_wherever_a_read_ends() {
+        let sent = b"\0\0\0\x08abcdefgh\0\0\0\x09ijklmnopq";
+        for cut in 0..=sent.len() {
+            let mut stream = AsyncReadExt::chain(&sent[..cut], &sent[cut..]);
+            let mut prefix = Vec::<u8>::new();
+            for expected in ["abcdefgh", "ijklmnopq"] {
+                let mut head = AsyncReadExt::chain(prefix.as_slice(), &mut stream);
+                let length = read_length(&mut head, 100).await.unwrap().unwrap();
+                let key = read_key(&mut head, length).await.unwrap();
+                let frame = read_rest_and_prefix(&mut stream, key, length, &mut prefix).await.unwrap();
+                assert_eq!(frame, expected, "cut at {cut}");
+                if cut == 0 && length == 8 {
+                    assert_eq!(prefix.len(), PREFIX_BYTES);
+                }
+            }
+            assert!(prefix.is_empty());
+        }
     }
 }
