@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
 use vltava_access::{Caller, ListenerAccess};
 use vltava_broker_core::request_memory::{self, MemoryPermit};
 use vltava_broker_core::requests::read::YIELD_BYTES;
@@ -28,6 +29,7 @@ use super::authentication::{self, AuthenticatedClient, AuthenticationError, FAIL
 use super::context::{Context, PendingReply, Reply};
 use super::deferred_records::ResponsePart;
 use super::frames::{self, FrameError};
+use super::lazy_timeout::lazy_timeout;
 use super::login::{LoginAction, Reauthentication, RequestRole};
 use super::request::{self, RequestError};
 use super::server::KafkaServer;
@@ -47,6 +49,9 @@ const SMALL_REQUEST_KIB: usize = 64;
 /// A small request arrives by one system call, instead of one each for its length, its key and its body. The
 /// body of a larger one bypasses the buffer.
 const INPUT_BUFFER_BYTES: usize = 2048;
+
+/// Keeps the deadline of an unlimited `connections.max.idle.ms` from overflowing.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 
 /// A request that has started, with its memory permits.
 struct InFlightRequest {
@@ -164,6 +169,7 @@ async fn read_requests(
 ) -> Result<(), RequestError> {
     let state = &server.services.state;
     let connection_memory = Arc::new(Semaphore::new(CONNECTION_KIB_MAX));
+    let mut idle_timer = pin!(tokio::time::sleep(state.options.connections_idle_max));
     let mut prefix = Vec::<u8>::new();
     loop {
         // Reserve a slot first: a request that was read must start, and one that has started must get its
@@ -172,9 +178,9 @@ async fn read_requests(
         // A client that waits for a response is not idle.
         let is_idle = || connection_memory.available_permits() == CONNECTION_KIB_MAX;
         let mut head = AsyncReadExt::chain(prefix.as_slice(), &mut *input);
-        let length = next_length(state, &mut head, is_idle).await?;
+        let length = next_length(state, &mut head, idle_timer.as_mut(), is_idle).await?;
         let Some(length) = length else { return Ok(()) };
-        let muted = tokio::time::timeout(state.options.connections_idle_max, peer.mute.wait_until_unmuted());
+        let muted = lazy_timeout(state.options.connections_idle_max, peer.mute.wait_until_unmuted());
         muted.await.map_err(|_| RequestError::Muted)?;
         let number = frames::read_key(&mut head, length).await?;
         let key = request::key(number, length)?;
@@ -259,14 +265,20 @@ impl ConnectionState {
 async fn next_length(
     state: &BrokerState,
     input: &mut (impl AsyncRead + Unpin),
+    mut idle_timer: Pin<&mut Sleep>,
     is_idle: impl Fn() -> bool,
 ) -> Result<Option<usize>, RequestError> {
-    let mut next = std::pin::pin!(frames::read_length(input, state.options.max_request_bytes));
+    let mut next = pin!(frames::read_length(input, state.options.max_request_bytes));
     loop {
-        match tokio::time::timeout(state.options.connections_idle_max, &mut next).await {
-            Ok(length) => return Ok(length?),
-            Err(_) if is_idle() => return Err(RequestError::Idle),
-            Err(_) => {}
+        // Postponing a timer is an atomic update, whereas a new one locks the runtime's timer wheel twice.
+        idle_timer.as_mut().reset(Instant::now() + state.options.connections_idle_max.min(IDLE_TIME_MAX));
+        tokio::select! {
+            biased;
+            length = &mut next => return Ok(length?),
+            () = idle_timer.as_mut() => {}
+        }
+        if is_idle() {
+            return Err(RequestError::Idle);
         }
     }
 }
@@ -399,12 +411,12 @@ async fn send(
     timeout: Duration,
 ) -> io::Result<()> {
     while parts.has_remaining() {
-        if tokio::time::timeout(timeout, output.write_buf(parts)).await.map_err(timed_out)?? == 0 {
+        if lazy_timeout(timeout, output.write_buf(parts)).await.map_err(timed_out)?? == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
     }
     // TLS may still have bytes in its buffer.
-    tokio::time::timeout(timeout, output.flush()).await.map_err(timed_out)?
+    lazy_timeout(timeout, output.flush()).await.map_err(timed_out)?
 }
 
 /// Why a response was sent only in part.

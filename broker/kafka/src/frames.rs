@@ -7,6 +7,8 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
+use super::lazy_timeout::lazy_timeout;
+
 /// The most that is allocated ahead of the bytes received.
 const PREALLOCATION_MAX: usize = 64 * 1024;
 
@@ -75,7 +77,7 @@ pub async fn read_key(stream: &mut (impl AsyncRead + Unpin), length: usize) -> R
     if length < REQUEST_MIN {
         return Err(FrameError::TooShort(length));
     }
-    let key = tokio::time::timeout(STALL_TIMEOUT, stream.read_i16()).await;
+    let key = lazy_timeout(STALL_TIMEOUT, stream.read_i16()).await;
     Ok(key.map_err(|_| FrameError::Stalled(length))??)
 }
 
@@ -114,7 +116,7 @@ async fn read_in_time(
     extra: usize,
 ) -> Result<BytesMut, FrameError> {
     let timeout = STALL_TIMEOUT + Duration::from_secs(length as u64 / BYTES_PER_SECOND_MIN);
-    let arrived = tokio::time::timeout(timeout, read_body(stream, key, length, extra)).await;
+    let arrived = lazy_timeout(timeout, read_body(stream, key, length, extra)).await;
     arrived.map_err(|_| FrameError::Stalled(length))?
 }
 
@@ -131,7 +133,7 @@ async fn read_body(
             body.reserve((length - body.len()).min(body.len().max(PREALLOCATION_MAX)));
         }
         let left = (length + extra - body.len()) as u64;
-        let more = tokio::time::timeout(STALL_TIMEOUT, (&mut *stream).take(left).read_buf(&mut body)).await;
+        let more = lazy_timeout(STALL_TIMEOUT, (&mut *stream).take(left).read_buf(&mut body)).await;
         if more.map_err(|_| FrameError::Stalled(length))?? == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }

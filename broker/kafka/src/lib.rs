@@ -42,6 +42,7 @@ pub mod frames;
 pub mod groups;
 pub mod handled_errors;
 pub mod known_topics;
+pub mod lazy_timeout;
 pub mod login;
 pub mod metadata;
 pub mod mirror_export;
