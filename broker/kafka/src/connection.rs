@@ -4,40 +4,30 @@
 //! The number of requests in flight and their memory are limited, per connection and in total
 //! ([`vltava_broker_core::request_memory`]): a client that sends more waits.
 
-use std::collections::VecDeque;
-use std::future::poll_fn;
-use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, Sleep};
 use vltava_access::{Caller, ListenerAccess};
 use vltava_broker_core::request_memory::{self, MemoryPermit};
-use vltava_broker_core::requests::read::YIELD_BYTES;
 use vltava_broker_core::state::BrokerState;
-use vltava_commitlog::log::ReadError;
 use vltava_kafka::{ApiKey, Request};
 use vltava_transport::{Connection, client_log};
 
 use super::authentication::{self, AuthenticatedClient, AuthenticationError, FAILED_LOGIN_DELAY};
 use super::context::{Context, PendingReply, Reply};
-use super::deferred_records::ResponsePart;
 use super::frames::{self, FrameError};
 use super::lazy_timeout::lazy_timeout;
 use super::login::{LoginAction, Reauthentication, RequestRole};
 use super::request::{self, RequestError};
+use super::response_writer::{IN_FLIGHT_MAX, InFlightRequest, write_responses};
 use super::server::KafkaServer;
 use super::throttle::Mute;
 use super::{dispatch, known_topics, produce, versions};
-
-/// The most requests in flight on one connection. Clients send five at once.
-const IN_FLIGHT_MAX: usize = 64;
 
 /// Memory for one connection's requests in flight, in KiB; a larger request is accepted alone.
 const CONNECTION_KIB_MAX: usize = 32 * 1024;
@@ -52,17 +42,6 @@ const INPUT_BUFFER_BYTES: usize = 2048;
 
 /// Keeps the deadline of an unlimited `connections.max.idle.ms` from overflowing.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
-
-/// A request that has started, with its memory permits.
-struct InFlightRequest {
-    reply: PendingReply,
-    /// A Produce request is already running, so its reply may be polled before earlier responses are sent.
-    is_produce: bool,
-    /// Memory permits shared by all clients, released when the response is ready.
-    shared_permits: Vec<MemoryPermit>,
-    /// The connection's own permit, released when the response is sent.
-    _connection_permit: OwnedSemaphorePermit,
-}
 
 struct ConnectionState {
     listener_access: Arc<ListenerAccess>,
@@ -188,7 +167,7 @@ async fn read_requests(
         let kib = request_memory::kib(weight);
         let is_small = kib <= SMALL_REQUEST_KIB && is_idle();
         let permits = u32::try_from(kib.min(CONNECTION_KIB_MAX)).unwrap_or(u32::MAX);
-        let _connection_permit = connection_memory
+        let connection_permit = connection_memory
             .clone()
             .acquire_many_owned(permits)
             .await
@@ -226,7 +205,7 @@ async fn read_requests(
             reply,
             is_produce: key == ApiKey::Produce,
             shared_permits,
-            _connection_permit,
+            connection_permit,
         });
         if let Some(cause) = refused {
             return Err(RequestError::ReauthenticationFailed(cause));
@@ -327,222 +306,4 @@ pub async fn begin(context: Context, request: Request) -> PendingReply {
         state.read_index.catch_up().await;
         dispatch::begin(context, request).await
     })
-}
-
-async fn write_responses(
-    client: &str,
-    mut output: impl AsyncWrite + Unpin,
-    mut in_flight: mpsc::Receiver<InFlightRequest>,
-    idle_max: Duration,
-) {
-    let mut next = None;
-    loop {
-        if next.is_none() {
-            next = in_flight.recv().await;
-        }
-        let Some(InFlightRequest { reply, shared_permits, _connection_permit, .. }) = next.take() else {
-            break;
-        };
-        let reply = reply.await;
-        drop(shared_permits);
-        let (mut parts, _permit) = match reply {
-            Reply::Send(pieces, permit) => (BufferChain::from(pieces.into_vec()), permit),
-            Reply::Stream(parts, _permit) => match stream(&mut output, parts, idle_max).await {
-                Ok(()) => continue,
-                Err(StreamError::Read(error)) => {
-                    tracing::info!(client, %error, "closing a Kafka client's connection: the records of its fetch response were removed or are unreadable");
-                    break;
-                }
-                Err(StreamError::Write(error)) => {
-                    tracing::debug!(client, %error, "a Kafka client's connection broke");
-                    return;
-                }
-            },
-            Reply::Nothing => continue,
-            Reply::Close(refusal) => {
-                tracing::debug!(client, %refusal, "closing a Kafka client's connection: a request with acks=0 failed");
-                break;
-            }
-        };
-        let mut permits = Vec::new();
-        next = append_ready_acks(&mut in_flight, &mut parts, &mut permits).await;
-        if let Err(error) = send(&mut output, &mut parts, idle_max).await {
-            tracing::debug!(client, %error, "a Kafka client's connection broke");
-            return;
-        }
-    }
-    // The client may have disconnected first.
-    let _ = output.shutdown().await;
-}
-
-/// Appends the Produce responses that are ready, so that requests which shared an fsync also share a write.
-/// Never waits. Returns the request that it took from the queue but could not append.
-async fn append_ready_acks(
-    in_flight: &mut mpsc::Receiver<InFlightRequest>,
-    parts: &mut BufferChain,
-    permits: &mut Vec<OwnedSemaphorePermit>,
-) -> Option<InFlightRequest> {
-    for _ in 0..IN_FLIGHT_MAX {
-        let mut request = in_flight.try_recv().ok()?;
-        if !request.is_produce {
-            return Some(request);
-        }
-        let polled = poll_fn(|context| Poll::Ready(request.reply.as_mut().poll(context))).await;
-        match polled {
-            Poll::Ready(Reply::Send(pieces, permit)) => {
-                parts.0.extend(pieces.into_vec());
-                permits.extend(permit);
-                permits.push(request._connection_permit);
-            }
-            Poll::Ready(other) => {
-                request.reply = Box::pin(std::future::ready(other));
-                return Some(request);
-            }
-            Poll::Pending => return Some(request),
-        }
-    }
-    None
-}
-
-/// Sends a response. Fails if the client reads nothing for as long as `timeout`.
-async fn send(
-    output: &mut (impl AsyncWrite + Unpin),
-    parts: &mut BufferChain,
-    timeout: Duration,
-) -> io::Result<()> {
-    while parts.has_remaining() {
-        if lazy_timeout(timeout, output.write_buf(parts)).await.map_err(timed_out)?? == 0 {
-            return Err(io::ErrorKind::WriteZero.into());
-        }
-    }
-    // TLS may still have bytes in its buffer.
-    lazy_timeout(timeout, output.flush()).await.map_err(timed_out)?
-}
-
-/// Why a response was sent only in part.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum StreamError {
-    #[error(transparent)]
-    Read(#[from] ReadError),
-    #[error(transparent)]
-    Write(#[from] io::Error),
-}
-
-/// Sends a response, and reads each piece of its records once the socket has accepted the previous one.
-pub(crate) async fn stream(
-    output: &mut (impl AsyncWrite + Unpin),
-    parts: Vec<ResponsePart>,
-    timeout: Duration,
-) -> Result<(), StreamError> {
-    let mut unsent = BufferChain(VecDeque::new());
-    let mut since_yield = 0;
-    for part in parts {
-        match part {
-            ResponsePart::Encoded(bytes) => unsent.0.push_back(bytes),
-            ResponsePart::Records(mut records) => {
-                while let Some(pieces) = records.next_pieces().await? {
-                    unsent.0.extend(pieces);
-                    since_yield += unsent.remaining();
-                    send(output, &mut unsent, timeout).await?;
-                    // Yielding between a read and its write would let other connections evict the piece.
-                    if since_yield >= YIELD_BYTES {
-                        since_yield = 0;
-                        tokio::task::yield_now().await;
-                    }
-                }
-            }
-        }
-    }
-    send(output, &mut unsent, timeout).await.map_err(StreamError::Write)
-}
-
-fn timed_out(_: tokio::time::error::Elapsed) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "the client does not read its responses")
-}
-
-/// Buffers that are sent in sequence without being copied into one.
-struct BufferChain(VecDeque<Bytes>);
-
-impl From<Vec<Bytes>> for BufferChain {
-    fn from(parts: Vec<Bytes>) -> Self {
-        Self(parts.into())
-    }
-}
-
-impl Buf for BufferChain {
-    fn remaining(&self) -> usize {
-        self.0.iter().map(Bytes::len).sum()
-    }
-
-    fn chunk(&self) -> &[u8] {
-        self.0.front().map_or(&[], |part| part)
-    }
-
-    fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
-        let filled = slices.iter_mut().zip(&self.0);
-        filled.map(|(slice, part)| *slice = IoSlice::new(part)).count()
-    }
-
-    fn advance(&mut self, mut bytes: usize) {
-        while let Some(first) = self.0.front_mut() {
-            if first.len() > bytes {
-                first.advance(bytes);
-                return;
-            }
-            bytes -= first.len();
-            self.0.pop_front();
-        }
-        assert_eq!(bytes, 0, "advanced past the end of the response");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::sync::oneshot;
-    use vltava_kafka::Pieces;
-
-    use super::*;
-
-    fn response(text: &str) -> Reply {
-        let mut pieces = Pieces::default();
-        pieces.put(text.as_bytes());
-        Reply::Send(pieces, None)
-    }
-
-    fn produce(reply: impl Future<Output = Reply> + Send + 'static) -> InFlightRequest {
-        let _connection_permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("it is free");
-        InFlightRequest {
-            reply: Box::pin(reply),
-            is_produce: true,
-            shared_permits: Vec::new(),
-            _connection_permit,
-        }
-    }
-
-    #[tokio::test]
-    async fn ready_acks_are_batched_in_order_without_waiting_for_later_ones() {
-        let (queue, mut in_flight) = mpsc::channel(IN_FLIGHT_MAX);
-        let (finish, finished) = oneshot::channel::<&'static str>();
-        for request in [
-            produce(async { response("a") }),
-            produce(async { response("b") }),
-            produce(async move { response(finished.await.unwrap()) }),
-            produce(async { response("d") }),
-            produce(async { Reply::Nothing }),
-            InFlightRequest { is_produce: false, ..produce(async { response("e") }) },
-            produce(async { response("f") }),
-        ] {
-            assert!(queue.try_send(request).is_ok());
-        }
-        drop(queue);
-        let mut parts = BufferChain(VecDeque::new());
-        let pending = append_ready_acks(&mut in_flight, &mut parts, &mut Vec::new()).await.unwrap();
-        assert_eq!(Vec::from(parts.0).concat(), b"ab");
-        finish.send("c").unwrap();
-        assert!(matches!(pending.reply.await, Reply::Send(..)));
-
-        let mut sent = Vec::<u8>::new();
-        write_responses("test", &mut sent, in_flight, Duration::from_secs(30)).await;
-        assert_eq!(sent, b"def");
-    }
 }

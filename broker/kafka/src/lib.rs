@@ -9,6 +9,7 @@
 //! | [`connection`] | one connection: frames in, responses out, in request order |
 //! | [`unsupported_clients`] | warnings about clients that send unsupported versions |
 //! | [`frames`] | reads one request from a stream, within limits |
+//! | [`response_writer`] | batches and streams the responses of a connection |
 //! | [`server`] | what all connections share |
 //! | [`request`], [`context`] | decodes a request; the context of its handler |
 //! | [`throttle`] | throttling by quotas |
@@ -54,6 +55,7 @@ pub mod reassignments;
 pub mod redirect_history;
 pub mod replicas;
 pub mod request;
+pub mod response_writer;
 pub mod server;
 pub mod share;
 #[cfg(test)]

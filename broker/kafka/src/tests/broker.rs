@@ -180,7 +180,9 @@ impl Broker {
             Reply::Send(pieces, _) => Bytes::from(pieces.into_vec().concat()).slice(4..),
             Reply::Stream(parts, _) => {
                 let mut sent = Vec::new();
-                connection::stream(&mut sent, parts, TIMEOUT).await.expect("the records are readable");
+                crate::response_writer::stream(&mut sent, parts, TIMEOUT)
+                    .await
+                    .expect("the records are readable");
                 Bytes::from(sent).slice(4..)
             }
             Reply::Nothing | Reply::Close(_) => panic!("{} gets no response", key.name()),

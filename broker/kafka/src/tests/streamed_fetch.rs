@@ -16,9 +16,10 @@ use vltava_model::ErrorCode;
 use vltava_model::batch::Batch;
 use vltava_storage::{Fault, FaultPoint, MemoryStorage};
 
-use crate::connection::{self, StreamError};
+use crate::connection;
 use crate::context::Reply;
 use crate::request;
+use crate::response_writer::{self, StreamError};
 use crate::server::KafkaServer;
 use crate::throttle::Mute;
 
@@ -54,7 +55,7 @@ async fn a_streamed_response_has_every_batch() {
     let server = server_with_backlog(&MemoryStorage::new()).await;
     let Reply::Stream(parts, _) = fetch(&server).await else { panic!("a backlog is streamed") };
     let mut sent = Vec::new();
-    connection::stream(&mut sent, parts, TIMEOUT).await.unwrap();
+    response_writer::stream(&mut sent, parts, TIMEOUT).await.unwrap();
     let records = only_partition(sent).records.unwrap();
     assert!(read::headers(&records).map(|header| header.base_offset.get()).eq(0..8));
     assert!(Batch::split(records, usize::MAX).is_ok());
@@ -68,7 +69,7 @@ async fn the_retry_of_an_aborted_response_gets_an_error_code() {
     storage.inject(Fault { at: FaultPoint::Read, path, after: 0, times: 100, error: ErrorKind::Other });
     let Reply::Stream(parts, _) = fetch(&server).await else { panic!("a backlog is streamed") };
     let mut sent = Vec::<u8>::new();
-    assert!(matches!(connection::stream(&mut sent, parts, TIMEOUT).await, Err(StreamError::Read(_))));
+    assert!(matches!(response_writer::stream(&mut sent, parts, TIMEOUT).await, Err(StreamError::Read(_))));
     assert!(sent.is_empty());
 
     let Reply::Send(frame, _) = fetch(&server).await else { panic!("the retry is read in advance") };
