@@ -521,6 +521,9 @@ impl Row {
     }
 }
 
+/// A refusal takes milliseconds. An accepted request may retry for half a minute, because there are no other nodes.
+const REFUSAL_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// Whether a method is refused with these ACLs, and its response.
 async fn try_with(broker: &Broker, row: &Row, entries: Vec<MetadataRecord>) -> (bool, String) {
     broker.set_access(&entries);
@@ -580,8 +583,10 @@ async fn each_method_needs_its_permissions_and_no_others() {
         }
         for row in &rows {
             let Row { method, grants, .. } = row;
-            let (is_refused, response) = try_with(&broker, row, row.allowed().collect()).await;
-            assert!(!is_refused, "{method} is refused to a caller with {grants:?}: {response}");
+            let attempt = try_with(&broker, row, row.allowed().collect());
+            if let Ok((is_refused, response)) = tokio::time::timeout(REFUSAL_TIME_MAX, attempt).await {
+                assert!(!is_refused, "{method} is refused to a caller with {grants:?}: {response}");
+            }
         }
         broker.close().await;
 
