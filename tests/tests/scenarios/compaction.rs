@@ -86,12 +86,21 @@ fn take(batches: Bytes, from: u64, values: &mut Values) {
 
 /// Reads everything by gRPC, up to a lag of 0.
 fn read_by_grpc(cluster: &Cluster) -> Values {
-    let api = Api::new(cluster.node(cluster.leader(TOPIC, 0)).grpc);
+    let connect = || Api::new(cluster.node(cluster.leader(TOPIC, 0)).grpc);
+    let mut api = connect();
     let (mut values, mut offset) = (Values::new(), 0);
     loop {
         let format = RecordFormat::Batches.into();
         let request = FetchRequest { topic: TOPIC.to_owned(), offset, format, ..FetchRequest::default() };
-        let read = api.fetch(request).expect("the leader answers");
+        let read = wait::until("the leader", RECOVERY, || match api.fetch(request.clone()) {
+            // A preferred leader that has restarted takes over at any moment.
+            Err(error) if error.code() == vltava_model::ErrorCode::NotLeaderOrFollower => {
+                api = connect();
+                Err(error.to_string())
+            }
+            read => Ok(read.expect("the leader answers")),
+        });
+        let read = read.expect("there is a leader");
         take(read.batches, offset, &mut values);
         if read.next_offset == read.high_watermark {
             return values;
