@@ -97,3 +97,29 @@ impl<T> Clone for ShardSender<T> {
         Self::new(self.queue.clone(), self.standby.clone())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use vltava_threads::queue;
+
+    use super::*;
+
+    /// Without this wake-up, a message would wait for the next timer or the end of the fsync.
+    #[test]
+    fn a_message_wakes_the_standby_only_during_a_commit() {
+        let (queue, _messages) = queue::unbounded(&Notifier::new());
+        let sender = ShardSender::new(queue, Arc::default());
+        let standby = sender.standby();
+        let is_woken_by_message = || {
+            standby.is_woken.store(false, Ordering::SeqCst);
+            sender.send(()).unwrap();
+            standby.is_woken.load(Ordering::SeqCst)
+        };
+        standby.activate(Instant::now() + Duration::from_secs(60));
+        assert!(is_woken_by_message());
+        standby.deactivate();
+        assert!(!is_woken_by_message());
+    }
+}
