@@ -15,6 +15,7 @@ suite(async () => {
 });
 
 test("the overview names the racks that may not fail, and a topic shows its minimum", async () => {
+  await tab.visit("overview");
   await tab.sees(/Racks a, b may not fail/, /more replicas in one rack than necessary/);
   await tab.visit("topic", { name: "orders" });
   await tab.sees("Minimum in-sync racks");
