@@ -32,10 +32,20 @@ fn an_unused_claim_leaves_its_group_to_the_journal() {
     let storage = MemoryStorage::new();
     let file = segment(&storage, "a");
     let journal = start(&storage, tiny());
-    let claim = journal.claim().unwrap();
-    let done = submit(&journal, vec![append(1, 0, vec![1], &file)]).unwrap();
-    drop(claim);
-    done.recv_timeout(TIMEOUT).unwrap().unwrap();
+    // At first the journal's thread is still starting, and would find the group without a wake-up.
+    for offset in 0..20 {
+        let deadline = std::time::Instant::now() + TIMEOUT;
+        let claim = loop {
+            match journal.claim() {
+                Some(claim) => break claim,
+                None => assert!(std::time::Instant::now() < deadline, "the journal is still busy"),
+            }
+            std::thread::yield_now();
+        };
+        let done = submit(&journal, vec![append(1, offset, vec![1], &file)]).unwrap();
+        drop(claim);
+        done.recv_timeout(TIMEOUT).unwrap().unwrap();
+    }
     journal.close().unwrap();
 }
 
