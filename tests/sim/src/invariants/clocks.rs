@@ -42,7 +42,8 @@ impl SteadyState {
         }
         for (partition, before) in self.image.partitions() {
             let Some(now) = image.partition(partition) else { continue };
-            if (now.leader_epoch, &now.isr) != (before.leader_epoch, &before.isr) {
+            // An undeletion or a mirror's change of state raises the leader epoch without an election.
+            if (now.leader, &now.isr) != (before.leader, &before.isr) {
                 return Err(format!(
                     "wall clock: {partition} changed from {before:?} to {now:?}, though only clocks jumped"
                 ));
@@ -75,9 +76,11 @@ mod tests {
         steady.check_unchanged(&image, 3).unwrap();
         assert!(steady.check_unchanged(&image, 4).unwrap_err().contains("wall clock"));
         let mut elected = state.clone();
-        elected.leader = Some(NodeId::new(2));
         elected.leader_epoch = elected.leader_epoch.next();
         elected.partition_epoch = PartitionEpoch::new(1);
+        let undeleted = image.replayed(image.offset(), &[record::partition(partition, &elected)]).unwrap();
+        steady.check_unchanged(&undeleted, 3).unwrap();
+        elected.leader = Some(NodeId::new(2));
         let elected = image.replayed(image.offset(), &[record::partition(partition, &elected)]).unwrap();
         assert!(steady.check_unchanged(&elected, 3).unwrap_err().contains("wall clock"));
         assert!(SteadyState::of(&Arc::new(elected), 3).is_none(), "its leader is not the preferred one");
