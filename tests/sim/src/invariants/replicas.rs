@@ -346,6 +346,11 @@ impl ReplicaState {
 
     /// Compares two observations of the same process.
     fn check_monotonic(&self, before: &Self) -> Result<(), (&'static str, Violation)> {
+        // An empty follower restarts lower if its new leader's log start lies inside a batch. It has nothing to lose.
+        if before.role == Role::Follower && self.role == Role::Follower && before.log_start == before.log_end
+        {
+            return Ok(());
+        }
         if self.high_watermark < before.high_watermark {
             return Err(("watermark kept", "its watermark went back".into()));
         }
