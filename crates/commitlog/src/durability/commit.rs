@@ -18,7 +18,7 @@ use super::entry::{EntryBody, JournalEntry};
 use super::error::{CompletionCallback, JournalError, failed};
 use super::file::JournalFile;
 use super::format::{FILE_HEADER_BYTES, FRAME_HEADER_BYTES};
-use super::group::{GroupBuilder, group_len};
+use super::group::{GroupBuilder, block_filler, group_len};
 use super::queue::Reservation;
 use super::shared::{GrowthRequest, JournalShared, SealedFile, SpareDemand, Stage};
 use super::syncer::sync_segment;
@@ -151,7 +151,7 @@ impl Committer {
         let synced = self.sync_segments(&by_segment)?;
         let len = group_len(self.entries.len(), payload);
         self.ensure_space(len)?;
-        let sync = self.write_group(&by_segment)?;
+        let sync = self.write_group(&by_segment, len)?;
         self.pos += len;
         self.next_sequence += 1;
         let entries = mem::take(&mut self.entries);
@@ -182,11 +182,16 @@ impl Committer {
         Ok(())
     }
 
-    fn write_group(&mut self, by_segment: &BTreeSet<TopicPartition>) -> Result<Duration, JournalError> {
+    fn write_group(
+        &mut self,
+        by_segment: &BTreeSet<TopicPartition>,
+        len: u64,
+    ) -> Result<Duration, JournalError> {
         let current = &self.current;
         let pos = self.pos;
+        let filler = block_filler(pos + len, current.capacity());
         self.builder
-            .write(self.shared.salt, self.next_sequence, &self.entries, by_segment, |slices| {
+            .write(self.shared.salt, self.next_sequence, &self.entries, by_segment, filler, |slices| {
                 current.file.write_all_at(pos, slices)
             })
             .map_err(failed("writing", &current.path))?;

@@ -17,6 +17,9 @@ use super::format::{
 /// Batches of this size and above are written from their own buffers, which costs less than a copy.
 const COPY_BELOW_BYTES: usize = 4096;
 
+/// The usual block size of file systems.
+const BLOCK_BYTES: u64 = 4096;
+
 #[derive(Default)]
 pub(super) struct GroupBuilder {
     /// Headers, small batches and padding.
@@ -38,15 +41,22 @@ pub(super) fn group_len(frames: usize, payload: u64) -> u64 {
     (headers as u64 + payload).next_multiple_of(SECTOR_BYTES)
 }
 
+/// The zeroes that complete the block in which a group ends. The next group overwrites them. To write only a part
+/// of a block that has left the page cache, the kernel would first read it, while producers wait.
+pub(super) fn block_filler(end: u64, capacity: u64) -> &'static [u8] {
+    &[0; BLOCK_BYTES as usize][..(end.next_multiple_of(BLOCK_BYTES).min(capacity) - end) as usize]
+}
+
 impl GroupBuilder {
-    /// Encodes a group of `entries` and passes its slices to `write`. The batches of partitions in
-    /// `by_segment` are left out.
+    /// Encodes a group of `entries` and passes its slices to `write`, followed by `filler`. The batches of
+    /// partitions in `by_segment` are left out.
     pub fn write<R>(
         &mut self,
         salt: u64,
         sequence: u64,
         entries: &[JournalEntry],
         by_segment: &BTreeSet<TopicPartition>,
+        filler: &[u8],
         write: impl FnOnce(&[IoSlice<'_>]) -> R,
     ) -> R {
         self.lay_out(salt, sequence, entries, by_segment);
@@ -55,6 +65,7 @@ impl GroupBuilder {
             Piece::Scratch(range) => IoSlice::new(&self.scratch[range.clone()]),
             Piece::Payload(entry) => IoSlice::new(entries[*entry].body.payload()),
         }));
+        slices.push(IoSlice::new(filler));
         let result = write(&slices);
         slices.clear();
         // An empty vector borrows nothing; collecting it in place keeps its memory for the next group.

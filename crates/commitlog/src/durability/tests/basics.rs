@@ -425,3 +425,18 @@ fn works_on_real_files() {
     journal.close().unwrap();
     assert_eq!(start().1, 0);
 }
+
+#[test]
+fn a_write_ends_on_a_block_boundary_and_the_next_group_overwrites_its_filler() {
+    let storage = MemoryStorage::new();
+    let segment = segment(&storage, "0.log");
+    let journal = start(&storage, tiny());
+    let file = storage.open(&dir().join(&storage.list(&dir()).unwrap()[0])).unwrap();
+    // What an earlier use of the file may have left around the end of the first group's block.
+    file.write_at(8191, &[7, 7]).unwrap();
+    for base in [0, 10] {
+        commit(&journal, vec![append(0, base, vec![1; 10], &segment)]).unwrap();
+        assert_eq!(file.read_new(8191, 2).unwrap(), [0, 7]);
+    }
+    assert_eq!(Journal::recover(&storage, &dir()).unwrap().take(partition(0)).len(), 2);
+}
