@@ -81,7 +81,7 @@ impl ConsoleAccess {
                 Some(false) => ChangePolicy::Never,
             },
             config_value: in_own_unit,
-            on_thread_start: vltava_remote_log::make_thread_preemptible,
+            on_thread_start: vltava_threads::make_thread_preemptible,
             decoder: Some(Arc::new(Decoder::new(registry_options(config), Priority::Background))),
         };
         Options { hosts, connect: Box::new(connect), settings }

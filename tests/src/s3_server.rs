@@ -16,7 +16,7 @@ use percent_encoding::percent_decode_str;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
 use tokio_stream::StreamExt;
-use vltava_remote_log::make_thread_preemptible;
+use vltava_threads::make_thread_preemptible;
 
 pub const BUCKET_URL: &str = "s3://logs";
 const BROKEN_DOWNLOAD_BYTES: usize = 512 << 10;

@@ -151,6 +151,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "history",
             "kafka",
             "storage",
+            "threads",
             "client",
             "metadata",
             "partition",

@@ -292,7 +292,7 @@ async fn step(
     mut compactor: Compactor,
 ) -> (Option<Compactor>, Result<(CompactionStep, usize), CompactError>) {
     let working = vltava_threads::offload_waiting(move || {
-        let step = compactor.step();
+        let step = vltava_threads::run_preemptible(|| compactor.step());
         let goes_on = matches!(step, Ok((CompactionStep::More | CompactionStep::Ready(_), _)));
         (goes_on.then_some(compactor), step)
     });

@@ -43,5 +43,5 @@ pub use lost_segments::lost_segments;
 pub use manifest::{LeaderLogRange, Manifest, TopicInfo};
 pub use read::{DiskCacheOptions, RemoteBatches, RemoteReadError, RemoteReader};
 pub use segment::{RemoteSegment, SegmentUpload, UploadError, UploadedSegment};
-pub use store::{ObjectInfo, RequestCounts, RequestKind, Store, StoreError, make_thread_preemptible};
+pub use store::{ObjectInfo, RequestCounts, RequestKind, Store, StoreError};
 pub use writer::{ManifestError, ManifestWriter};

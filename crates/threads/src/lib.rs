@@ -21,6 +21,7 @@ mod lock;
 mod notifier;
 #[cfg(feature = "runtime")]
 mod offload;
+mod preemptible;
 pub mod queue;
 mod simulator;
 mod thread;
@@ -31,5 +32,6 @@ pub use lock::{lock, read, write};
 pub use notifier::Notifier;
 #[cfg(feature = "runtime")]
 pub use offload::{joined, offload, offload_waiting};
+pub use preemptible::{make_thread_preemptible, run_preemptible};
 pub use simulator::{Simulator, WakeReason, install, simulator};
 pub use thread::{JoinError, JoinHandle, spawn};

@@ -33,7 +33,6 @@ use self::error::RequestError;
 pub use self::error::StoreError;
 pub(crate) use self::object_writer::ObjectWriter;
 use self::runtime::StoreRuntime;
-pub use self::runtime::make_thread_preemptible;
 use self::upload_window::UploadWindow;
 use self::watchdog::Watchdog;
 

@@ -2,15 +2,12 @@
 //! pool, and hashing or sending a part delays no producer.
 
 use std::io;
-use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
 /// Above the limit on concurrent calls to a directory. The rest resolve host names and read the logs that are uploaded.
 const BLOCKING_THREADS_MAX: usize = super::directory::CALLS_MAX + 8;
-/// Longer than the scheduler's default of at most 3 ms.
-const TIME_SLICE: Duration = Duration::from_millis(10);
 
 /// The default has no threads and runs work in the caller's task, which keeps simulations deterministic.
 #[derive(Default, Debug)]
@@ -23,7 +20,7 @@ impl StoreRuntime {
             .worker_threads((processors / 2).clamp(2, 4))
             .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name("vltava-store")
-            .on_thread_start(make_thread_preemptible)
+            .on_thread_start(vltava_threads::make_thread_preemptible)
             .enable_all()
             .build()?;
         Ok(Self(Some(runtime)))
@@ -61,27 +58,5 @@ pub(super) async fn join_next<T: 'static>(tasks: &mut JoinSet<T>) -> T {
         Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         // The runtime is shutting down, and drops this task, too.
         Some(Err(_)) | None => std::future::pending().await,
-    }
-}
-
-/// Lets other threads run first, without reducing the calling thread's share of the processor.
-///
-/// A thread in `SCHED_BATCH` does not preempt others, and since Linux 6.12 a thread with a shorter time slice preempts it on
-/// wakeup. `SCHED_IDLE` would starve the uploads of a busy broker until its disks are full.
-pub fn make_thread_preemptible() {
-    let attributes = libc::sched_attr {
-        size: size_of::<libc::sched_attr>() as u32,
-        sched_policy: libc::SCHED_BATCH.cast_unsigned(),
-        sched_flags: 0,
-        // SAFETY: the call takes no pointers, and cannot fail for the calling thread.
-        sched_nice: unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) },
-        sched_priority: 0,
-        sched_runtime: TIME_SLICE.as_nanos() as u64,
-        sched_deadline: 0,
-        sched_period: 0,
-    };
-    // SAFETY: the attributes state their own size, and outlive the call.
-    if unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) } != 0 {
-        tracing::debug!(error = %io::Error::last_os_error(), "a store thread keeps its scheduling policy");
     }
 }

@@ -23,22 +23,27 @@ const LARGE_BYTES: u64 = 1 << 20;
 /// How many files may wait, each with a file descriptor; as many again may be in the channel.
 const WAITING_MAX: usize = 32;
 
-/// How much is freed at once.
-const PIECE_BYTES: u64 = 16 << 20;
-
 /// A file that others still use after this time is left to them.
 const IN_USE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause after a file was found in use.
 const IN_USE_BACKOFF: Duration = Duration::from_millis(5);
 
-/// The pause after a piece, which leaves the disk to others. It is shorter if many files wait, because their
-/// space is needed.
-fn pause(waiting: usize) -> Duration {
-    match waiting {
-        0..=4 => Duration::from_millis(20),
-        5..=16 => Duration::from_millis(5),
-        _ => Duration::ZERO,
+/// How fast space is freed.
+struct Pace {
+    piece_bytes: u64,
+    /// Leaves the disk to others after each piece.
+    pause: Duration,
+}
+
+impl Pace {
+    /// Discarding 16 MiB can delay fsyncs by 10 ms, which is acceptable only if many files wait to be freed.
+    fn with_waiting(files: usize) -> Self {
+        match files {
+            0..=4 => Self { piece_bytes: 2 << 20, pause: Duration::from_millis(4) },
+            5..=16 => Self { piece_bytes: 16 << 20, pause: Duration::from_millis(5) },
+            _ => Self { piece_bytes: 16 << 20, pause: Duration::ZERO },
+        }
     }
 }
 
@@ -139,9 +144,10 @@ fn run(files: &Receiver<File>) {
             Err(TryRecvError::Disconnected) => {}
         }
         let Some(mut first) = waiting.pop_front() else { continue };
+        let pace = Pace::with_waiting(waiting.len());
         let (has_remainder, pause) = match is_used_elsewhere(&first.file) {
             Ok(true) => (first.since.elapsed() < IN_USE_TIMEOUT, IN_USE_BACKOFF),
-            Ok(false) => (truncate_piece(&mut first), pause(waiting.len())),
+            Ok(false) => (truncate_piece(&mut first, pace.piece_bytes), pace.pause),
             // The file system can't tell: it is freed at once.
             Err(_) => (false, Duration::ZERO),
         };
@@ -153,8 +159,8 @@ fn run(files: &Receiver<File>) {
 }
 
 /// Frees a piece; returns whether something is left.
-fn truncate_piece(removed: &mut RemovedFile) -> bool {
-    removed.bytes = removed.bytes.saturating_sub(PIECE_BYTES);
+fn truncate_piece(removed: &mut RemovedFile, piece_bytes: u64) -> bool {
+    removed.bytes = removed.bytes.saturating_sub(piece_bytes);
     removed.file.set_len(removed.bytes).is_ok() && removed.bytes > 0
 }
 
@@ -204,7 +210,10 @@ mod tests {
         drop(reader);
         assert!(!is_used_elsewhere(&keeper).unwrap());
         let mut removed = RemovedFile::new(keeper).unwrap();
-        assert!(!truncate_piece(&mut removed));
+        let piece_bytes = Pace::with_waiting(0).piece_bytes;
+        assert!(truncate_piece(&mut removed, piece_bytes));
+        assert_eq!(len(&removed.file), 1 << 20);
+        assert!(!truncate_piece(&mut removed, piece_bytes));
         assert_eq!(len(&removed.file), 0);
     }
 
