@@ -64,6 +64,13 @@ pub struct Sender<T> {
 impl<T> Sender<T> {
     /// Adds a message at the end.
     pub fn send(&self, message: T) -> Result<(), SendError<T>> {
+        self.send_without_wake(message)?;
+        self.wake();
+        Ok(())
+    }
+
+    /// Like [`Self::send`], but a sleeping receiver notices the message only after [`Self::wake`].
+    pub fn send_without_wake(&self, message: T) -> Result<(), SendError<T>> {
         let mut messages = self.shared.messages();
         if self.shared.is_closed.load(Ordering::SeqCst) {
             return Err(SendError::Disconnected(message));
@@ -72,9 +79,11 @@ impl<T> Sender<T> {
             return Err(SendError::Full(message));
         }
         messages.push_back(message);
-        drop(messages);
-        self.shared.notifier.notify();
         Ok(())
+    }
+
+    pub fn wake(&self) {
+        self.shared.notifier.notify();
     }
 
     pub fn len(&self) -> usize {

@@ -130,7 +130,7 @@ pub async fn begin(
 ) -> PendingAppend {
     let queued = prepare(state, caller, append, TopicLimits::Apply, encoded, now).await.and_then(
         |(queued, command)| {
-            queued.handle.send(command).map_err(|full| {
+            queued.handle.send_batched(command, now).map_err(|full| {
                 state.metrics.refused_full_queue.add(1);
                 let message = format!("{full}: nothing was written, send it again later");
                 Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)

@@ -1,14 +1,16 @@
 //! Access to a shard and its partitions for the rest of the broker. The channels themselves stay hidden.
 
-use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::{Duration, Instant};
 
 use vltava_model::TopicPartition;
+use vltava_threads::lock;
 use vltava_threads::queue::{SendError, Sender};
 
 use super::command::Command;
 use super::shared::PartitionShared;
 use super::standby::{ShardSender, Standby};
+use super::wake_batching::{Wake, WakeBatching};
 
 /// The delay before a full queue is retried.
 const RETRY_DELAY: Duration = Duration::from_micros(500);
@@ -27,38 +29,65 @@ pub(super) trait InlineRunner: Send + Sync {
 /// Sends commands to one shard.
 #[derive(Clone)]
 pub struct ShardHandle {
-    queue: Arc<ShardSender<Command>>,
+    inner: Arc<ShardAccess>,
+}
+
+struct ShardAccess {
+    queue: ShardSender<Command>,
     /// Weak, because the shard holds its own handle.
-    runner: Arc<OnceLock<Weak<dyn InlineRunner>>>,
+    runner: OnceLock<Weak<dyn InlineRunner>>,
+    batching: Mutex<WakeBatching>,
 }
 
 impl ShardHandle {
     pub fn new(queue: Sender<Command>) -> Self {
-        Self { queue: Arc::new(ShardSender::new(queue, Arc::default())), runner: Arc::default() }
+        let queue = ShardSender::new(queue, Arc::default());
+        Self { inner: Arc::new(ShardAccess { queue, runner: OnceLock::new(), batching: Mutex::default() }) }
     }
 
     pub(super) fn set_runner(&self, runner: Weak<dyn InlineRunner>) {
-        assert!(self.runner.set(runner).is_ok(), "a shard starts once");
+        assert!(self.inner.runner.set(runner).is_ok(), "a shard starts once");
     }
 
     fn try_run(&self, command: Command) -> Option<Command> {
-        match self.runner.get().and_then(Weak::upgrade) {
+        match self.inner.runner.get().and_then(Weak::upgrade) {
             Some(runner) => runner.try_run(command),
             None => Some(command),
         }
     }
 
     pub(super) fn standby(&self) -> &Arc<Standby> {
-        self.queue.standby()
+        self.inner.queue.standby()
     }
 
     /// Queues a client's request, or fails if the queue is full. A closed shard drops the command, and with
     /// it the one-shot channel on which the caller waits.
     pub fn send(&self, command: Command) -> Result<(), QueueFull> {
-        match self.queue.send(command) {
+        match self.inner.queue.send(command) {
             Ok(()) | Err(SendError::Disconnected(_)) => Ok(()),
             Err(SendError::Full(_)) => Err(QueueFull),
         }
+    }
+
+    /// Like [`Self::send`], but the requests of a burst share one wake-up. Must be called on the runtime.
+    pub fn send_batched(&self, command: Command, now: Instant) -> Result<(), QueueFull> {
+        if let Err(SendError::Full(_)) = self.inner.queue.send_without_wake(command) {
+            return Err(QueueFull);
+        }
+        let wake = lock(&self.inner.batching).on_request(now);
+        match wake {
+            Wake::Now => self.inner.queue.wake(),
+            Wake::Covered => {}
+            Wake::Deferred => {
+                let shard = self.inner.clone();
+                tokio::spawn(async move {
+                    tokio::task::yield_now().await;
+                    lock(&shard.batching).on_deferred_wake();
+                    shard.queue.wake();
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Queues a command that must not be lost, and waits while the queue is full. The wait is the
@@ -66,7 +95,7 @@ impl ShardHandle {
     pub async fn send_waiting(&self, command: Command) {
         let mut command = command;
         loop {
-            match self.queue.send(command) {
+            match self.inner.queue.send(command) {
                 Ok(()) | Err(SendError::Disconnected(_)) => return,
                 Err(SendError::Full(back)) => command = back,
             }
@@ -76,7 +105,7 @@ impl ShardHandle {
 
     /// The number of queued commands.
     pub fn depth(&self) -> usize {
-        self.queue.depth()
+        self.inner.queue.depth()
     }
 }
 
@@ -106,6 +135,11 @@ impl PartitionHandle {
         self.shard.send(command)
     }
 
+    /// As [`ShardHandle::send_batched`].
+    pub fn send_batched(&self, command: Command, now: Instant) -> Result<(), QueueFull> {
+        self.shard.send_batched(command, now)
+    }
+
     /// As [`ShardHandle::send_waiting`].
     pub async fn send_waiting(&self, command: Command) {
         self.shard.send_waiting(command).await;
@@ -116,6 +150,37 @@ impl PartitionHandle {
     pub async fn run_or_send(&self, command: Command) {
         if let Some(command) = self.shard.try_run(command) {
             self.shard.send_waiting(command).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_model::DirectoryId;
+    use vltava_threads::{Notifier, queue};
+
+    use super::*;
+
+    /// A shard that missed a wake-up would serve the request only at its next timer.
+    #[tokio::test]
+    async fn every_burst_ends_with_a_wake_up() {
+        let (queue, _commands) = queue::unbounded(&Notifier::new());
+        let shard = ShardHandle::new(queue);
+        let now = Instant::now();
+        let send =
+            || shard.send_batched(Command::DirectoryFailed { directory: DirectoryId::new(1) }, now).unwrap();
+        shard.standby().activate(now);
+        shard.standby().take_wake();
+        send();
+        assert!(shard.standby().take_wake());
+        for _ in 0..2 {
+            send();
+            send();
+            assert!(!shard.standby().take_wake());
+            while Arc::strong_count(&shard.inner) > 1 {
+                tokio::task::yield_now().await;
+            }
+            assert!(shard.standby().take_wake());
         }
     }
 }

@@ -13,6 +13,7 @@ pub mod proposal;
 pub mod shared;
 pub mod standby;
 pub mod turn;
+mod wake_batching;
 pub mod worker;
 
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -53,6 +53,11 @@ impl Standby {
         self.wake();
     }
 
+    #[cfg(test)]
+    pub fn take_wake(&self) -> bool {
+        self.is_woken.swap(false, Ordering::SeqCst)
+    }
+
     /// Sleeps until there may be work. Returns `false` if the thread must end.
     pub fn wait(&self) -> bool {
         let limit = lock(&self.alarm).map(|at| at.saturating_duration_since(Instant::now()));
@@ -76,11 +81,21 @@ impl<T> ShardSender<T> {
     }
 
     pub fn send(&self, message: T) -> Result<(), SendError<T>> {
-        self.queue.send(message)?;
+        self.send_without_wake(message)?;
+        self.wake();
+        Ok(())
+    }
+
+    /// A call of [`Self::wake`] must follow.
+    pub fn send_without_wake(&self, message: T) -> Result<(), SendError<T>> {
+        self.queue.send_without_wake(message)
+    }
+
+    pub fn wake(&self) {
+        self.queue.wake();
         if self.standby.is_active() {
             self.standby.wake();
         }
-        Ok(())
     }
 
     pub fn depth(&self) -> usize {
