@@ -109,9 +109,11 @@ pub async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>,
     let writing = write_responses(&client, output, in_flight, state.options.connections_idle_max);
     tokio::pin!(reading, writing);
     tokio::select! {
+        // The writer relies on being polled after the reader.
+        biased;
+        () = user_deleted => tracing::info!(client, "closing a Kafka client's connection: its user was deleted"),
         is_expired = &mut reading => if !is_expired { writing.await },
         () = &mut writing => {}
-        () = user_deleted => tracing::info!(client, "closing a Kafka client's connection: its user was deleted"),
     }
 }
 

@@ -10,6 +10,7 @@ use vltava_broker_core::requests::read::{
 };
 use vltava_broker_core::requests::read_routing::{self, ClientLocation, Route};
 use vltava_broker_core::requests::{Operation, TopicRef, inspect, target};
+use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_kafka::messages::fetch_request::FetchRequest;
 use vltava_kafka::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch,
@@ -29,7 +30,7 @@ use super::{deferred_records, empty_batches, errors, metadata};
 
 /// The largest response, whatever the client allows. A single batch may exceed it.
 pub const MAX_BYTES: usize = 64 * 1024 * 1024;
-const _: () = assert!(MAX_BYTES <= deferred_records::READS_MAX * DeferredRead::PIECE_BYTES);
+const _: () = assert!(MAX_BYTES <= deferred_records::READS_MAX * DeferredRead::BYTES_MIN);
 
 pub const MAX_WAIT: Duration = Duration::from_secs(300);
 
@@ -135,10 +136,8 @@ async fn read(
     let client = ClientLocation { rack: &request.rack_id, listener: &context.caller.listener };
     // Results that are known without reading.
     let mut early_results = Vec::with_capacity(partitions.len());
-    for ((topic, partition), params) in partitions {
-        let id = TopicId::from_slice(&topic.id).filter(|_| context.version >= BY_ID);
-        let topic = TopicRef { id, name: &topic.name };
-        let early_result = match position(context, topic, (*partition, params), isolation) {
+    for (found, (_, params)) in find_positions(context, partitions, isolation).into_iter().zip(partitions) {
+        let early_result = match found {
             Ok(mut position) => match resolve(context, client, &mut position, epoch(params.last_epoch)).await
             {
                 Ok(None) => {
@@ -277,14 +276,34 @@ fn by_topic(responses: Vec<(PartitionKey, PartitionData)>) -> Vec<FetchableTopic
     topics
 }
 
-fn position(
+/// One result for each partition. Consecutive partitions of a topic share its lookup and authorization.
+fn find_positions(
     context: &Context,
-    topic: TopicRef<'_>,
-    (index, params): (i32, &FetchParams),
+    partitions: &[(PartitionKey, FetchParams)],
+    isolation: Isolation,
+) -> Vec<Result<Position, Refusal>> {
+    let state = &context.state;
+    let image = state.image();
+    let mut positions = Vec::with_capacity(partitions.len());
+    for of_topic in partitions.chunk_by(|((one, _), _), ((next, _), _)| one == next) {
+        let ((key, _), _) = &of_topic[0];
+        let id = TopicId::from_slice(&key.id).filter(|_| context.version >= BY_ID);
+        let topic =
+            target::topic(state, &image, &context.caller, Operation::Read, TopicRef { id, name: &key.name });
+        positions.extend(of_topic.iter().map(|((_, index), params)| {
+            let index = partition(*index)?;
+            let handle = target::partition_of(state, &image, Operation::Read, topic.clone()?, index)?;
+            position(handle, params, isolation)
+        }));
+    }
+    positions
+}
+
+fn position(
+    handle: PartitionHandle,
+    params: &FetchParams,
     isolation: Isolation,
 ) -> Result<Position, Refusal> {
-    let index = partition(index)?;
-    let handle = target::partition(&context.state, &context.caller, Operation::Read, topic, index)?;
     Ok(Position {
         handle,
         offset: Offset::new(u64::try_from(params.offset).map_err(|_| negative_offset())?),

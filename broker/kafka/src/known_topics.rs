@@ -25,8 +25,9 @@ pub fn are_known(image: &Image, caller: &Caller, request: &Request) -> bool {
             partitions.all(|partition| is_known(&topic.name, &topic.topic_id, Some(partition.index)))
         }),
         Request::Fetch(request) => request.topics.iter().all(|topic| {
-            let mut partitions = topic.partitions.iter();
-            partitions.all(|partition| is_known(&topic.topic, &topic.topic_id, Some(partition.partition)))
+            // Partitions are numbered without gaps, and a consumer may name hundreds in every request.
+            let last = topic.partitions.iter().map(|partition| partition.partition).max();
+            last.is_none() || is_known(&topic.topic, &topic.topic_id, last)
         }),
         Request::ShareFetch(request) => request.topics.iter().all(|topic| {
             topic

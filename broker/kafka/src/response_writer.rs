@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use vltava_broker_core::request_memory::MemoryPermit;
 use vltava_broker_core::requests::read::YIELD_BYTES;
@@ -31,6 +32,7 @@ pub(crate) struct InFlightRequest {
     pub connection_permit: OwnedSemaphorePermit,
 }
 
+/// Must run in the task that fills `in_flight`, and be polled after each change to it.
 pub(crate) async fn write_responses(
     client: &str,
     mut output: impl AsyncWrite + Unpin,
@@ -40,7 +42,7 @@ pub(crate) async fn write_responses(
     let mut next = None;
     loop {
         if next.is_none() {
-            next = in_flight.recv().await;
+            next = next_request(&mut in_flight).await;
         }
         let Some(InFlightRequest { reply, shared_permits, connection_permit: _held, .. }) = next.take()
         else {
@@ -76,6 +78,16 @@ pub(crate) async fn write_responses(
     }
     // The client may have disconnected first.
     let _ = output.shutdown().await;
+}
+
+/// Registers no waker. The sender would wake its own task, which Tokio treats as a yield: it queues the task
+/// again and wakes another worker thread to steal it.
+async fn next_request(in_flight: &mut mpsc::Receiver<InFlightRequest>) -> Option<InFlightRequest> {
+    poll_fn(|_| match in_flight.try_recv() {
+        Err(TryRecvError::Empty) => Poll::Pending,
+        received => Poll::Ready(received.ok()),
+    })
+    .await
 }
 
 /// Appends the Produce responses that are ready, so that requests which shared an fsync also share a write.
@@ -138,20 +150,24 @@ pub(crate) async fn stream(
     timeout: Duration,
 ) -> Result<(), StreamError> {
     let mut unsent = BufferChain(VecDeque::new());
+    let mut has_piece = false;
     let mut since_yield = 0;
     for part in parts {
         match part {
             ResponsePart::Encoded(bytes) => unsent.0.push_back(bytes),
             ResponsePart::Records(mut records) => {
-                while let Some(pieces) = records.next_pieces().await? {
-                    unsent.0.extend(pieces);
-                    since_yield += unsent.remaining();
-                    send(output, &mut unsent, timeout).await?;
+                while !records.is_finished() {
+                    // A piece is sent only now, so that the fields after it need no write of their own.
+                    if std::mem::replace(&mut has_piece, true) {
+                        since_yield += unsent.remaining();
+                        send(output, &mut unsent, timeout).await?;
+                    }
                     // Yielding between a read and its write would let other connections evict the piece.
                     if since_yield >= YIELD_BYTES {
                         since_yield = 0;
                         tokio::task::yield_now().await;
                     }
+                    unsent.0.extend(records.next_pieces().await?);
                 }
             }
         }

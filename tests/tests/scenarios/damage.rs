@@ -5,7 +5,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_model::batch::Batch;
 use vltava_tests::cluster::http_get;
+use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
 
 use crate::support::{RECOVERY, assert_replicas_agree, create, wait_in_sync};
@@ -186,6 +189,46 @@ fn the_scrubber_finds_damage_in_unread_records() {
     assert_intact(&cluster, &lines, "restored");
     cluster.assert_healthy();
     assert_replicas_agree(&mut cluster, "scrubbed", TOPIC, 1);
+}
+
+/// The corruption is found while a response is streamed, when that can no longer carry an error code.
+#[test]
+fn a_kafka_consumer_that_is_disconnected_for_corruption_gets_intact_records_on_its_retry() {
+    let cluster = Cluster::with(ClusterOptions::default());
+    let lines = fill(&cluster, 3, CONFIGS);
+    let victim = cluster.leader(TOPIC, 0);
+    flip_bit(&files(&replica_dir(&cluster, victim), "log")[0], 3_800_000);
+    let mut read = Vec::new();
+    let mut fetch_offset = 0;
+    let mut disconnections = 0;
+    let finished = wait::until("all records", RECOVERY, || {
+        let port = cluster.node(cluster.leader(TOPIC, 0)).kafka[0];
+        let mut connection = Connection::open(port).map_err(|error| error.to_string())?;
+        while fetch_offset < LINES as i64 {
+            let partition =
+                FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
+            let topic =
+                FetchTopic { topic: TOPIC.to_owned(), partitions: vec![partition], ..Default::default() };
+            let response = connection.call(11, &FetchRequest { topics: vec![topic], ..Default::default() });
+            disconnections += usize::from(response.is_err());
+            let partition =
+                response.map_err(|error| error.to_string())?.responses.remove(0).partitions.remove(0);
+            let records = partition.records.filter(|records| !records.is_empty());
+            let records =
+                records.ok_or_else(|| format!("error {} at {fetch_offset}", partition.error_code))?;
+            for batch in Batch::split(records, usize::MAX).expect("the checksums match") {
+                batch.visit(|record| read.extend([record.value.unwrap(), b"\n"].concat())).unwrap();
+                fetch_offset = batch.header().end_offset().get() as i64;
+            }
+        }
+        Ok(())
+    });
+    finished.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
+    assert!(read == lines.as_bytes(), "the records differ");
+    // Without the page cache, the response is not streamed, and has an error code instead.
+    assert!(disconnections <= 1, "the retry was disconnected again");
+    println!("{disconnections} disconnection(s)");
+    wait_repaired(&cluster, victim, 1, 3);
 }
 
 /// Bits flip while a broker is down. It returns as a follower, which is not read, and detects the damage when

@@ -56,6 +56,15 @@ impl Position {
         (start..=shared.log_end()).contains(&self.offset)
     }
 
+    fn has_records(&self) -> bool {
+        self.offset < self.handle.shared().readable_end(self.isolation)
+    }
+
+    /// Whether a read would succeed without records, as it does for most partitions of a large fetch.
+    fn is_caught_up(&self) -> bool {
+        !self.has_records() && self.is_in_range() && self.check_readable().is_ok()
+    }
+
     pub fn check_readable(&self) -> Result<LogReader, ErrorCode> {
         self.handle.shared().check_readable(self.role, self.epoch)
     }
@@ -134,17 +143,25 @@ pub async fn read_or_defer(
         None => (limits, None),
     };
     let mut is_downloaded = false;
+    let mut is_any_record_enough = limits.min_bytes <= 1 && download.is_none();
     loop {
-        // Register before checking, so that no wakeup is missed.
-        let mut moved: Vec<_> =
-            positions.iter().map(|position| Box::pin(position.handle.shared().changed())).collect();
         let is_expired = is_downloaded || limits.deadline <= Instant::now();
-        if is_expired || is_enough(positions, &mut measured, limits).await {
+        let is_ready = is_expired || (is_any_record_enough && positions.iter().any(Position::has_records));
+        // Register before checking, so that no wakeup is missed. A read that will not wait saves that cost.
+        let watched = if is_ready { &[] } else { positions };
+        let mut moved: Vec<_> =
+            watched.iter().map(|position| Box::pin(position.handle.shared().changed())).collect();
+        if is_ready || is_enough(positions, &mut measured, limits).await {
             let results = read_all(state, positions, grant(limits.max_bytes), deferred.as_deref_mut()).await;
             let has_deferred = deferred.as_ref().is_some_and(|reads| !reads.is_empty());
             if is_expired || has_deferred || limits.min_bytes == 0 || !results.iter().all(is_empty) {
                 return results;
             }
+        }
+        if is_ready {
+            // The records have just moved to the remote store.
+            is_any_record_enough = false;
+            continue;
         }
         let any = poll_fn(|context| {
             let has_moved = moved.iter_mut().any(|moved| moved.as_mut().poll(context).is_ready());
@@ -243,6 +260,11 @@ async fn read_all(
         let remaining = max_bytes.saturating_sub(bytes);
         let empty = Slice::empty(position.offset);
         if remaining == 0 && bytes > 0 {
+            results.push(Ok(empty));
+            continue;
+        }
+        if position.is_caught_up() {
+            count_as_fetched(position, &[]);
             results.push(Ok(empty));
             continue;
         }

@@ -113,7 +113,19 @@ pub fn partition(
     requested: TopicRef<'_>,
     partition: PartitionIndex,
 ) -> Result<PartitionHandle, Refusal> {
-    let handle = any_partition(state, caller, operation, requested, partition)?;
+    let image = state.image.load();
+    partition_of(state, &image, operation, topic(state, &image, caller, operation, requested)?, partition)
+}
+
+/// Like [`partition`], for a topic on which [`topic`] has already authorised the operation.
+pub fn partition_of(
+    state: &BrokerState,
+    image: &Image,
+    operation: Operation,
+    topic: &TopicImage,
+    partition: PartitionIndex,
+) -> Result<PartitionHandle, Refusal> {
+    let handle = local_replica(state, image, topic, partition)?;
     if handle.shared().is_isolated() {
         return Err(explain(state, handle.partition(), ErrorCode::NotLeaderOrFollower));
     }
@@ -137,7 +149,15 @@ pub fn any_partition(
     partition: PartitionIndex,
 ) -> Result<PartitionHandle, Refusal> {
     let image = state.image();
-    let topic = topic(state, &image, caller, operation, requested)?;
+    local_replica(state, &image, topic(state, &image, caller, operation, requested)?, partition)
+}
+
+fn local_replica(
+    state: &BrokerState,
+    image: &Image,
+    topic: &TopicImage,
+    partition: PartitionIndex,
+) -> Result<PartitionHandle, Refusal> {
     let key = TopicPartition::new(topic.id, partition);
     if let Some(handle) = state.partition(key) {
         return Ok(handle);
@@ -146,7 +166,7 @@ pub fn any_partition(
         return Err(explain(state, key, ErrorCode::NotLeaderOrFollower));
     }
     let message = format!("topic '{}' has no partition {partition}", topic.name);
-    Err(state.not_found_error(&image, ErrorCode::UnknownTopicOrPartition, message))
+    Err(state.not_found_error(image, ErrorCode::UnknownTopicOrPartition, message))
 }
 
 /// The topic, and those that its records reach through `deliver.to`.

@@ -29,15 +29,15 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 async fn server_with_backlog(storage: &MemoryStorage) -> Arc<KafkaServer> {
     let (state, handle) = testing::lead_internal(storage, "orders").await;
     for value in 0..8 {
-        testing::produce(&handle, &[&[value; 100_000]]).await;
+        testing::produce(&handle, &[&[value; 200_000]]).await;
     }
     super::server(state)
 }
 
 async fn fetch(server: &Arc<KafkaServer>) -> Reply {
-    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
+    let partitions = vec![FetchPartition { partition_max_bytes: 2 << 20, ..Default::default() }];
     let topics = vec![FetchTopic { topic: "orders".to_owned(), partitions, ..Default::default() }];
-    let body = FetchRequest { topics, min_bytes: 1, max_bytes: 1 << 20, ..Default::default() };
+    let body = FetchRequest { topics, min_bytes: 1, max_bytes: 2 << 20, ..Default::default() };
     let frame = Bytes::from(frame_request(VERSION, 1, None, &body).into_vec().concat()).slice(4..);
     let decoded = request::decode(server, &mut Caller::node(), &Mute::default(), ApiKey::Fetch, frame);
     let (context, request) = decoded.unwrap_or_else(|error| panic!("{error}"));

@@ -25,16 +25,17 @@ pub struct PlannedRead {
 
 impl LogReader {
     /// Plans to read what [`Self::read`] would return, in pieces of at most `piece_bytes` or one batch. Never
-    /// waits. Returns `None` if the batches are in memory, fit into one piece, include one without records, or
-    /// cannot be located from the page cache.
+    /// waits. Returns `None` if the batches are in memory, are fewer than two, have less than `bytes_min`, include
+    /// one without records, or cannot be located from the page cache.
     pub fn plan(
         &self,
         from: Offset,
+        bytes_min: usize,
         bytes_max: usize,
         end_exclusive: Offset,
         piece_bytes: usize,
     ) -> Option<PlannedRead> {
-        if bytes_max <= piece_bytes
+        if bytes_max < bytes_min
             || from.get() < self.shared.plannable_from.load(Ordering::Acquire)
             || self.tail_batches(from, 1, end_exclusive).is_some()
         {
@@ -44,7 +45,10 @@ impl LogReader {
         let view = self.shared.view.load();
         let segment = view.segments[view.position_of(from).filter(|_| from >= view.log_start)?].clone();
         let span = segment.locate_cached(from, bytes_max, end_exclusive)?;
-        let unread = split(&segment, &span, piece_bytes).filter(|pieces| pieces.len() > 1)?;
+        if span.entries.len() < 2 || (span.bytes as usize) < bytes_min {
+            return None;
+        }
+        let unread = split(&segment, &span, piece_bytes)?;
         Some(PlannedRead { reader: self.clone(), segment, unread, bytes: span.bytes as usize, end: span.end })
     }
 }

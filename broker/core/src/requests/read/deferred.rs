@@ -25,8 +25,10 @@ pub struct DeferredRead {
 }
 
 impl DeferredRead {
-    /// The size of a piece. Only larger reads are deferred.
-    pub const PIECE_BYTES: usize = 256 << 10;
+    /// Smaller reads are not deferred.
+    pub const BYTES_MIN: usize = 256 << 10;
+    /// Smaller pieces cost more in system calls and wake-ups of the client than they save in cache misses.
+    const PIECE_BYTES: usize = 1 << 20;
 
     /// Returns `None` if the position needs a normal read, which also reports any error.
     pub(super) fn plan(state: &Arc<BrokerState>, position: &Position) -> Option<(Slice, Self)> {
@@ -36,7 +38,13 @@ impl DeferredRead {
             return None;
         }
         let removals = reader.removals();
-        let plan = reader.plan(position.offset, position.max_bytes, committed, Self::PIECE_BYTES)?;
+        let plan = reader.plan(
+            position.offset,
+            Self::BYTES_MIN,
+            position.max_bytes,
+            committed,
+            Self::PIECE_BYTES,
+        )?;
         let aborted = match position.isolation {
             Isolation::ReadUncommitted => Vec::new(),
             Isolation::ReadCommitted => reader.aborted(removals, position.offset, plan.end())?,
@@ -62,10 +70,14 @@ impl DeferredRead {
         self.bytes
     }
 
-    /// Reads and verifies the next piece, or all remaining ones if that takes the disk. Returns `None` at the
+    pub const fn is_finished(&self) -> bool {
+        self.plan.is_none()
+    }
+
+    /// Reads and verifies the next piece, or all remaining ones if that takes the disk. Returns none at the
     /// end. After an error, the response cannot be completed, and the client's retry gets a normal read.
-    pub async fn next_pieces(&mut self) -> Result<Option<Vec<Bytes>>, ReadError> {
-        let Some(mut plan) = self.plan.take() else { return Ok(None) };
+    pub async fn next_pieces(&mut self) -> Result<Vec<Bytes>, ReadError> {
+        let Some(mut plan) = self.plan.take() else { return Ok(Vec::new()) };
         let pieces = if let Some(piece) = plan.next_cached() {
             self.plan = (!plan.is_finished()).then_some(plan);
             vec![piece]
@@ -82,7 +94,7 @@ impl DeferredRead {
         if self.plan.is_none() {
             self.position.handle.shared().traffic().fetched(self.records_read, self.bytes);
         }
-        Ok(Some(pieces))
+        Ok(pieces)
     }
 
     /// Starts the repair even if the client never retries. A normal read tells corruption from a truncated or

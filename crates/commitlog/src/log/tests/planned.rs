@@ -23,7 +23,7 @@ fn filled() -> Log {
 fn plan(log: &Log, from: u64, piece_bytes: usize) -> Option<PlannedRead> {
     let reader = log.reader();
     reader.shared.tail().clear();
-    reader.plan(Offset::new(from), ALL, Offset::MAX, piece_bytes)
+    reader.plan(Offset::new(from), 0, ALL, Offset::MAX, piece_bytes)
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn the_pieces_add_up_to_a_normal_read() {
     let log = filled();
     let batch_bytes = batch_at(0, 1, 3).bytes().len();
     for from in 0..15 {
-        for piece_bytes in [1, 2 * batch_bytes, 3 * batch_bytes + 1] {
+        for piece_bytes in [1, 2 * batch_bytes, 3 * batch_bytes + 1, ALL] {
             let expected = log.reader().read(Offset::new(from), ALL, Offset::MAX).unwrap();
             let mut planned = plan(&log, from, piece_bytes).unwrap();
             assert_eq!((planned.bytes(), planned.end()), (expected.bytes.len(), expected.end));
@@ -43,9 +43,10 @@ fn the_pieces_add_up_to_a_normal_read() {
 }
 
 #[test]
-fn single_batches_and_empty_batches_are_not_planned() {
+fn small_reads_single_batches_and_empty_batches_are_not_planned() {
     let mut log = filled();
     assert!(plan(&log, 27, 1).is_none());
+    assert!(log.reader().plan(Offset::ZERO, ALL / 2, ALL, Offset::MAX, 1).is_none());
     log.append(&batch_at(30, 1, 3).without_records(), 5).unwrap();
     assert!(plan(&log, 0, 1).is_none());
 }
