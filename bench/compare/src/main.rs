@@ -11,8 +11,9 @@
 //! | `measure` | runs them on each system in turn |
 //! | `report` | figures, ratios, targets |
 //! | `warm_up` | whether a system has levelled off |
-//! | `results`, `page` | the result file, and the tables and chart that are made from it |
+//! | `results`, `page`, `chart` | the result file, and the tables and chart that are made from it |
 
+mod chart;
 mod connection;
 mod delay;
 mod jars;
@@ -72,7 +73,7 @@ Examples, in the project's folder:
   ... -- --quick                                                  each row once
   ... -- --json run.json                                          start a run, or continue it
   ... -- --json run.json --rows mix --redo --warm-up 600          replace a row that has a †
-  ... -- --json run.json --render out                             tables and a chart
+  ... -- --json run.json --render PAGE.md                         update its tables and chart
   ... -- --rows backlog,one-in-flight --warm-up 90                some rows; --list names them
   ... -- --baseline old/vltava --without-kafka                    is a change better or worse?
   ... -- --kafka-config num.io.threads=4 --vltava-config 'num.io.threads = 4'";
@@ -105,8 +106,8 @@ struct Args {
     /// Measures the rows again even if the file of --json has them
     #[arg(long, requires = "json", requires = "rows")]
     redo: bool,
-    /// Writes comparison.md and comparison.svg from the file of --json, and measures nothing
-    #[arg(long, value_name = "DIR", requires = "json", conflicts_with = "rows")]
+    /// Fills the blocks of a Markdown page from `<!-- rows ID ... -->` to `<!-- end -->` with the file of --json, and writes a chart
+    #[arg(long, value_name = "PAGE", requires = "json", conflicts_with = "rows")]
     render: Option<PathBuf>,
     /// The `vltava` binary; must be a release build
     #[arg(long, env = "VLTAVA_BIN", value_name = "FILE", default_value = "target/release/vltava")]
@@ -143,15 +144,15 @@ fn main() -> ExitCode {
 
 fn run(args: Args) -> Fallible<()> {
     if args.list {
-        rows::ALL.iter().for_each(|row| println!("{:<24} {}", row.id, row.about));
+        rows::ALL.iter().for_each(|row| println!("{:<24} {} node(s): {}", row.id, row.nodes, row.about));
         return Ok(());
     }
     if let Some(unknown) = args.rows.iter().find(|id| rows::ALL.iter().all(|row| row.id != id.as_str())) {
         return Err(format!("no row is named '{unknown}': see --list").into());
     }
-    if let (Some(dir), Some(path)) = (&args.render, &args.json) {
+    if let (Some(page), Some(path)) = (&args.render, &args.json) {
         let results = Results::read(path)?.ok_or_else(|| format!("{} does not exist", path.display()))?;
-        return page::write(&results, dir);
+        return page::write(&results, page);
     }
     let plan = plan(&args);
     let jars = match args.kafka {

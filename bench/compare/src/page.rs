@@ -1,148 +1,92 @@
-//! The tables and the chart of the performance page, generated from a result file.
+//! Fills the tables of the performance page from a result file.
+//!
+//! The page says where they go: `<!-- rows ID ... -->` or `<!-- conditions -->` starts a generated block, and
+//! `<!-- end -->` ends it.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::Fallible;
-use crate::report::{self, RowResult, short, spread, with_spread};
+use crate::chart::chart;
+use crate::report::{self, RowResult, spread, with_spread};
 use crate::results::Results;
-use crate::rows::{Column, Target};
+use crate::rows::Column;
 
-const CHART_FILE: &str = "comparison.svg";
-const TABLES_FILE: &str = "comparison.md";
+const END: &str = "<!-- end -->";
 
-/// The chart's geometry, in pixels.
-const WIDTH: usize = 900;
-const TOP: usize = 70;
-const LINE_HEIGHT: usize = 20;
-const LABELS_END: f64 = 350.0;
-const PARITY_X: f64 = 610.0;
-const PER_DOUBLING: f64 = 50.0;
-/// Longer bars are cut off. Their labels still give the value.
-const DOUBLINGS_MAX: i32 = 4;
-
-/// Writes the tables and the chart into a directory.
-pub fn write(results: &Results, dir: &Path) -> Fallible<()> {
-    std::fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
-    for (name, text) in [(TABLES_FILE, tables(results)), (CHART_FILE, chart(&results.rows))] {
-        let path = dir.join(name);
-        std::fs::write(&path, text + "\n").map_err(|error| format!("{}: {error}", path.display()))?;
+/// Updates a Markdown page, and writes the chart next to it with the extension `svg`.
+pub fn write(results: &Results, page: &Path) -> Fallible<()> {
+    let old = std::fs::read_to_string(page).map_err(|error| format!("{}: {error}", page.display()))?;
+    let new = fill(&old, results).map_err(|error| format!("{}: {error}", page.display()))?;
+    for (path, text) in [(page, new), (&page.with_extension("svg"), chart(&results.rows))] {
+        std::fs::write(path, text + "\n").map_err(|error| format!("{}: {error}", path.display()))?;
         println!("wrote {}", path.display());
     }
     Ok(())
 }
 
-/// One table for each combination of systems, so that no column is empty.
-fn tables(results: &Results) -> String {
-    let mut lines = vec![format!("![Vltava's advantage in each benchmark]({CHART_FILE})\n")];
-    lines.extend(results.conditions.iter().map(|(name, value)| format!("- {name}: {value}")));
-    lines.push(
-        "\nFigures are medians. A ratio divides the last system's figure by the first one's.".to_owned(),
-    );
-    let complete = || results.rows.iter().filter(|result| result.problem.is_none());
-    let mut seen: Vec<&[Column]> = Vec::new();
-    for columns in complete().map(|result| result.row.columns) {
-        if seen.contains(&columns) {
-            continue;
+/// Fails unless the page and the results have the same rows, so that no figure is stale or left out.
+fn fill(page: &str, results: &Results) -> Fallible<String> {
+    let mut omitted: BTreeSet<_> = results.rows.iter().map(|result| result.row.id).collect();
+    let mut filled = Vec::new();
+    let mut lines = page.lines();
+    while let Some(line) = lines.next() {
+        filled.push(line.to_owned());
+        match line.split(' ').collect::<Vec<_>>().as_slice() {
+            ["<!--", "conditions", "-->"] => {
+                filled.extend(results.conditions.iter().map(|(name, value)| format!("- {name}: {value}")));
+                filled.extend(report::warm_up_notes(&results.rows));
+            }
+            ["<!--", "rows", ids @ .., "-->"] => {
+                omitted.retain(|id| !ids.contains(id));
+                filled.extend(table(&ids.iter().map(|id| find(results, id)).collect::<Fallible<Vec<_>>>()?));
+            }
+            _ => continue,
         }
-        seen.push(columns);
-        let mut heads = vec!["Benchmark", "Figure"];
-        heads.extend(columns.iter().map(|column| column.name()));
-        heads.extend((columns.len() > 1).then_some("Ratio (range)"));
-        lines.push(format!("\n| {} |\n|{}", heads.join(" | "), "---|".repeat(heads.len())));
-        for result in complete().filter(|result| result.row.columns == columns) {
-            lines.extend((0..result.row.figures.len()).map(|at| table_line(result, at)));
+        if lines.find(|line| line.starts_with("<!--")) != Some(END) {
+            return Err(format!("'{line}' has no '{END}'").into());
+        }
+        filled.push(END.to_owned());
+    }
+    match omitted.first() {
+        Some(id) => Err(format!("row '{id}' is in no '<!-- rows ID ... -->' block: add it to one").into()),
+        None => Ok(filled.join("\n")),
+    }
+}
+
+fn find<'a>(results: &'a Results, id: &str) -> Fallible<&'a RowResult> {
+    let found = results.rows.iter().find(|result| result.row.id == id && result.problem.is_none());
+    Ok(found.ok_or_else(|| format!("row '{id}' has no result: measure it with --rows {id}"))?)
+}
+
+fn table(rows: &[&RowResult]) -> Vec<String> {
+    let used = rows.iter().flat_map(|result| result.row.columns).copied();
+    let mut columns: Vec<Column> = used.collect();
+    columns.sort_by_key(|column| (Column::ALL.iter().position(|it| *it == column.place()), column.name()));
+    columns.dedup();
+    let mut heads = vec!["Benchmark", "Figure"];
+    heads.extend(columns.iter().map(|column| column.name()));
+    heads.extend((columns.len() > 1).then_some("Ratio (range)"));
+    let mut lines = vec![format!("| {} |", heads.join(" | ")), format!("|{}", "---|".repeat(heads.len()))];
+    for result in rows {
+        let row = result.row;
+        let mut name = format!("`{}`{}: {}", row.id, result.mark(), row.about);
+        for (at, figure) in row.figures.iter().enumerate().filter(|(_, figure)| figure.is_published) {
+            let mut cells = vec![std::mem::take(&mut name), figure.label()];
+            cells.extend(columns.iter().map(|column| with_spread(median(result, *column, at).into_iter())));
+            if columns.len() > 1 {
+                let ratios = report::ratios(result, at).into_iter();
+                cells.push(with_spread(ratios.filter(|ratio| ratio.is_finite())));
+            }
+            lines.push(format!("| {} |", cells.join(" | ")));
         }
     }
-    lines.extend(report::warm_up_notes(&results.rows));
-    let failed = results.rows.iter().filter(|result| result.problem.is_some());
-    lines.extend(failed.map(|result| format!("\n`{}` failed and has no figures.", result.row.id)));
-    lines.join("\n")
+    lines
 }
 
-fn table_line(result: &RowResult, at: usize) -> String {
-    let row = result.row;
-    let name = if at == 0 { format!("`{}`{}: {}", row.id, result.mark(), row.about) } else { String::new() };
-    let mut cells = vec![name, row.figures[at].label()];
-    for samples in &result.samples {
-        let median = spread(samples.iter().map(|sample| sample[at])).map(|(median, ..)| median);
-        cells.push(with_spread(median.into_iter()));
-    }
-    if row.columns.len() > 1 {
-        cells.push(with_spread(report::ratios(result, at).into_iter()));
-    }
-    format!("| {} |", cells.join(" | "))
-}
-
-struct Bar {
-    label: String,
-    /// Above 1 where Vltava is better.
-    advantage: f64,
-    is_warm: bool,
-}
-
-/// A bar for every figure whose target is a ratio. The choice does not depend on the outcome.
-fn bars(result: &RowResult) -> impl Iterator<Item = Bar> {
-    result.row.figures.iter().enumerate().filter_map(move |(at, figure)| {
-        let (ratio, ..) = spread(report::ratios(result, at).into_iter())?;
-        let advantage = match figure.target {
-            Target::RatioAtLeast(_) => ratio,
-            Target::RatioAtMost(_) | Target::RatiosAtMost { .. } => ratio.recip(),
-            Target::AtMost(_) | Target::AtLeast(_) | Target::Unset => return None,
-        };
-        let other = result.row.columns.first().filter(|column| **column != Column::KAFKA);
-        let other = other.map_or_else(String::new, |column| format!(" ({})", column.name()));
-        let label = format!("{}{}: {}{other}", result.row.id, result.mark(), figure.what);
-        advantage.is_normal().then_some(Bar { label, advantage, is_warm: result.is_warm() })
-    })
-}
-
-fn text(x: f64, y: usize, anchor: &str, content: &str) -> String {
-    let content = content.replace('&', "&amp;").replace('<', "&lt;");
-    format!(r#"<text x="{x:.0}" y="{y}" text-anchor="{anchor}">{content}</text>"#)
-}
-
-/// The scale is logarithmic, so that a loss is drawn as long as a win by the same factor.
-fn chart(results: &[RowResult]) -> String {
-    let bars: Vec<Bar> = results.iter().filter(|result| result.problem.is_none()).flat_map(bars).collect();
-    let height = TOP + LINE_HEIGHT * bars.len();
-    let mut parts = vec![
-        format!(
-            r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" font-family="sans-serif" font-size="12">"#
-        ),
-        r#"<rect width="100%" height="100%" fill="white"/>"#.to_owned(),
-        text(10.0, 20, "start", "Vltava compared with Kafka, or with the system in parentheses"),
-        text(PARITY_X - 10.0, 38, "end", "Vltava is worse"),
-        text(PARITY_X + 10.0, 38, "start", "Vltava is better"),
-    ];
-    if bars.iter().any(|bar| !bar.is_warm) {
-        parts.push(text(10.0, 38, "start", "† Gray: a system had not finished warming up"));
-    }
-    for doublings in -DOUBLINGS_MAX..=DOUBLINGS_MAX {
-        let x = PARITY_X + PER_DOUBLING * f64::from(doublings);
-        let color = if doublings == 0 { "black" } else { "gainsboro" };
-        parts.push(format!(r#"<path d="M{x} {}V{height}" stroke="{color}"/>"#, TOP - 6));
-        parts.push(text(x, TOP - 12, "middle", &format!("{}×", 1 << doublings.abs())));
-    }
-    for (bar, y) in bars.iter().zip((TOP..).step_by(LINE_HEIGHT)) {
-        let is_better = bar.advantage >= 1.0;
-        let factor = bar.advantage.max(bar.advantage.recip());
-        let width = PER_DOUBLING * factor.log2().min(f64::from(DOUBLINGS_MAX));
-        let x = if is_better { PARITY_X } else { PARITY_X - width };
-        let color = match (bar.is_warm, is_better) {
-            (false, _) => "darkgray",
-            (true, true) => "steelblue",
-            (true, false) => "darkorange",
-        };
-        parts.push(format!(r#"<rect x="{x:.0}" y="{y}" width="{width:.0}" height="14" fill="{color}"/>"#));
-        parts.push(text(LABELS_END, y + 11, "end", &bar.label));
-        let value = format!("{}×", short(factor));
-        parts.push(match is_better {
-            true => text(x + width + 4.0, y + 11, "start", &value),
-            false => text(x - 4.0, y + 11, "end", &value),
-        });
-    }
-    parts.push("</svg>".to_owned());
-    parts.join("\n")
+fn median(result: &RowResult, column: Column, at: usize) -> Option<f64> {
+    let samples = &result.samples[result.row.columns.iter().position(|it| *it == column)?];
+    spread(samples.iter().map(|sample| sample[at])).map(|(median, ..)| median)
 }
 
 #[cfg(test)]
@@ -150,27 +94,32 @@ mod tests {
     use super::*;
     use crate::report::tests::{cold, result};
 
-    /// Half the CPU time, but also half the throughput.
-    fn batches() -> RowResult {
-        result("batches", vec![vec![vec![4.0, 100.0]], vec![vec![2.0, 50.0]]])
+    const PAGE: &str =
+        "Before\n<!-- rows batches -->\nstale\n<!-- end -->\n<!-- conditions -->\n<!-- end -->\nAfter";
+
+    fn results() -> Results {
+        let batches = result("batches", vec![vec![vec![4.0, 100.0]], vec![vec![2.0, 50.0]]]);
+        Results { conditions: [].into(), rows: vec![cold(batches)] }
     }
 
     #[test]
-    fn wins_and_losses_are_drawn_alike_in_opposite_directions() {
-        let chart = chart(&[batches()]);
-        assert!(chart.contains(r#"x="610" y="70" width="50" height="14" fill="steelblue""#), "{chart}");
-        assert!(chart.contains(r#"x="560" y="90" width="50" height="14" fill="darkorange""#), "{chart}");
-    }
-
-    #[test]
-    fn cold_and_failed_rows_are_not_shown_as_wins() {
-        let failed = RowResult { problem: Some("no disk".to_owned()), ..batches() };
-        let results = Results { conditions: [].into(), rows: vec![cold(batches()), failed] };
-        assert!(!chart(&results.rows).contains("steelblue"));
-        let tables = tables(&results);
-        for expected in ["| `batches` †: ", "| rate, MB/s | 100 | 50.0 | 0.500 |", "Kafka: busy", "` failed"]
+    fn only_the_blocks_are_replaced() {
+        let page = fill(PAGE, &results()).unwrap();
+        for expected in ["Before", "| `batches` †: ", "MB/s | 100 | 50.0 | 0.500 |", "Kafka: busy", "After"]
         {
-            assert_eq!(tables.matches(expected).count(), 1, "{expected} in {tables}");
+            assert_eq!(page.matches(expected).count(), 1, "{expected} in {page}");
         }
+        assert!(!page.contains("stale"));
+        assert_eq!(fill(&page, &results()).unwrap(), page);
+    }
+
+    #[test]
+    fn a_page_that_does_not_match_the_results_is_refused() {
+        let error = |page: &str, results| fill(page, &results).unwrap_err().to_string();
+        assert!(error("No tables", results()).contains("'batches' is in no"));
+        assert!(error(&PAGE.replacen(END, "", 1), results()).contains("has no '<!-- end"));
+        let mut failed = results();
+        failed.rows[0].problem = Some("no disk".to_owned());
+        assert!(error(PAGE, failed).contains("'batches' has no result"));
     }
 }

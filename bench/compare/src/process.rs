@@ -53,6 +53,14 @@ impl Process {
         Ok(seconds.ok_or("the JVM has no compiler threads: it has exited, or it is not HotSpot")?)
     }
 
+    /// Whether it has deleted files open, whose space it may still be freeing.
+    pub fn has_deleted_files(&self) -> Fallible<bool> {
+        let descriptors = fs::read_dir(format!("/proc/{}/fd", self.0.id()))?;
+        // Descriptors may be closed meanwhile.
+        let mut files = descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
+        Ok(files.any(|path| path.to_string_lossy().ends_with(".log (deleted)")))
+    }
+
     /// Resident memory, in KB (10^3 bytes).
     pub fn resident_kb(&self) -> Fallible<f64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.0.id()))?;

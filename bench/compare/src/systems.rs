@@ -303,6 +303,11 @@ impl<'a> Cluster<'a> {
         self.metered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub fn has_deleted_files(&self) -> Fallible<bool> {
+        let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+        processes.try_fold(false, |found, process| Ok(found || process.has_deleted_files()?))
+    }
+
     pub fn resident_mb_per_node(&self) -> Fallible<f64> {
         Ok(self.resident_kb()? / 1e3 / self.count() as f64)
     }

@@ -177,16 +177,28 @@ impl Topic {
                 std::thread::sleep(Duration::from_millis(20));
             }
         }
-        if cluster.system() == System::Kafka {
-            // It deletes the files a second later.
-            std::thread::sleep(Duration::from_millis(1200));
-        }
+        wait_until_freed(cluster)?;
         if topics.iter().any(|topic| topic.leaders.len() >= MANY_PARTITIONS) {
             wait_until_quiet(cluster)?;
         }
         rustix::fs::sync();
         Ok(())
     }
+}
+
+/// Kafka deletes a topic's files after a second. Vltava unlinks them at once but frees their space gradually,
+/// which would otherwise slow down Kafka's next load.
+fn wait_until_freed(cluster: &Cluster) -> Fallible<()> {
+    std::thread::sleep(Duration::from_millis(if cluster.system() == System::Kafka { 1200 } else { 200 }));
+    let deadline = Instant::now() + Duration::from_secs(15);
+    while cluster.has_deleted_files()? {
+        if Instant::now() > deadline {
+            println!("warning: {:?} still has the files of a deleted topic open", cluster.system());
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    Ok(())
 }
 
 /// Waits up to half a minute for a second in which the brokers, with MirrorMaker if the load uses it, take less

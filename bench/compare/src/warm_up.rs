@@ -58,7 +58,7 @@ mod tests {
     fn judge(unit: &'static str, values: &[f64], jit: f64, counted: usize) -> Option<String> {
         let round = |value: &f64| Round { figures: vec![*value], cpu: CpuTime { total: 10.0, jit } };
         let rounds: Vec<_> = values.iter().map(round).collect();
-        objection(&[Figure { what: "x", unit, target: Target::Unset }], &rounds, counted)
+        objection(&[Figure { what: "x", unit, target: Target::Unset, is_published: true }], &rounds, counted)
     }
 
     #[test]

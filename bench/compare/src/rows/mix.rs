@@ -13,8 +13,9 @@ use crate::topics::Topic;
 const PARTITIONS: usize = 1_000;
 /// Records per second.
 const RATE: usize = 5_000;
-/// Consecutive records for one partition, as a sticky partitioner sends them.
-const BURST: usize = 25;
+/// Consecutive records for one partition, as a sticky partitioner sends them. Much smaller batches saturate three
+/// Kafka nodes on two cores, and their latency would then only measure a growing queue.
+const BURST: usize = 100;
 /// The size of the backlog, as a multiple of what is produced during the measurement.
 const BACKLOG_FACTOR: usize = 3;
 
