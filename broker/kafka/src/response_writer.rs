@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use bytes::{Buf, Bytes};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::time::Instant;
 use vltava_broker_core::request_memory::MemoryPermit;
 use vltava_broker_core::requests::read::YIELD_BYTES;
 use vltava_commitlog::log::ReadError;
@@ -20,6 +22,9 @@ use super::lazy_timeout::lazy_timeout;
 
 /// The most requests in flight on one connection. Clients send five at once.
 pub(crate) const IN_FLIGHT_MAX: usize = 64;
+
+/// How long a streamed response keeps deleted segments readable. A paused consumer must not keep a disk full.
+const PIN_TIME: Duration = Duration::from_secs(3);
 
 /// A request that has started, with its memory permits.
 pub(crate) struct InFlightRequest {
@@ -54,8 +59,8 @@ pub(crate) async fn write_responses(
             Reply::Send(pieces, permit) => (BufferChain::from(pieces.into_vec()), permit),
             Reply::Stream(parts, _permit) => match stream(&mut output, parts, idle_max).await {
                 Ok(()) => continue,
-                Err(StreamError::Read(error)) => {
-                    tracing::info!(client, %error, "closing a Kafka client's connection: the records of its fetch response were removed or are unreadable");
+                Err(StreamError::Read { partition, error }) => {
+                    tracing::info!(client, partition, %error, "closing a Kafka client's connection so that it repeats its fetch: records were deleted, compacted or found unreadable while the response was sent");
                     break;
                 }
                 Err(StreamError::Write(error)) => {
@@ -137,8 +142,8 @@ async fn send(
 /// Why a response was sent only in part.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StreamError {
-    #[error(transparent)]
-    Read(#[from] ReadError),
+    #[error("reading {partition}: {error}")]
+    Read { partition: String, error: ReadError },
     #[error(transparent)]
     Write(#[from] io::Error),
 }
@@ -152,7 +157,9 @@ pub(crate) async fn stream(
     let mut unsent = BufferChain(VecDeque::new());
     let mut has_piece = false;
     let mut since_yield = 0;
-    for part in parts {
+    let unpin_at = Instant::now() + PIN_TIME;
+    let mut parts = parts.into_iter();
+    while let Some(part) = parts.next() {
         match part {
             ResponsePart::Encoded(bytes) => unsent.0.push_back(bytes),
             ResponsePart::Records(mut records) => {
@@ -160,19 +167,41 @@ pub(crate) async fn stream(
                     // A piece is sent only now, so that the fields after it need no write of their own.
                     if std::mem::replace(&mut has_piece, true) {
                         since_yield += unsent.remaining();
-                        send(output, &mut unsent, timeout).await?;
+                        let mut sending = pin!(send(output, &mut unsent, timeout));
+                        match lazy_timeout(unpin_at - Instant::now(), &mut sending).await {
+                            Ok(sent) => sent?,
+                            Err(_) => {
+                                records.unpin();
+                                unpin_all(parts.as_mut_slice());
+                                sending.await?;
+                            }
+                        }
                     }
                     // Yielding between a read and its write would let other connections evict the piece.
                     if since_yield >= YIELD_BYTES {
                         since_yield = 0;
                         tokio::task::yield_now().await;
                     }
-                    unsent.0.extend(records.next_pieces().await?);
+                    let pieces = records.next_pieces().await;
+                    unsent.0.extend(
+                        pieces.map_err(|error| StreamError::Read {
+                            partition: records.partition_name(),
+                            error,
+                        })?,
+                    );
                 }
             }
         }
     }
     send(output, &mut unsent, timeout).await.map_err(StreamError::Write)
+}
+
+fn unpin_all(parts: &mut [ResponsePart]) {
+    for part in parts {
+        if let ResponsePart::Records(records) = part {
+            records.unpin();
+        }
+    }
 }
 
 fn timed_out(_: tokio::time::error::Elapsed) -> io::Error {

@@ -90,6 +90,13 @@ impl Cluster {
         std::time::Duration::from_millis(ticks * TICK_MS)
     }
 
+    /// The paths of a running node's open files.
+    pub fn open_files(&self, id: u32) -> Vec<std::path::PathBuf> {
+        let pid = self.processes.pid(id).expect("the node is running");
+        let descriptors = self.or_panic(fs::read_dir(format!("/proc/{pid}/fd")));
+        descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok()).collect()
+    }
+
     /// A running node's peak resident memory, in KiB.
     pub fn peak_memory(&self, id: u32) -> u64 {
         let pid = self.processes.pid(id).expect("the node is running");

@@ -133,6 +133,7 @@ mod network_failures;
 mod null_lists;
 mod object_stores;
 mod operator_commands;
+mod paused_consumers;
 mod pauses;
 mod pipes;
 mod point_in_time;

@@ -69,9 +69,26 @@ async fn the_retry_of_an_aborted_response_gets_an_error_code() {
     storage.inject(Fault { at: FaultPoint::Read, path, after: 0, times: 100, error: ErrorKind::Other });
     let Reply::Stream(parts, _) = fetch(&server).await else { panic!("a backlog is streamed") };
     let mut sent = Vec::<u8>::new();
-    assert!(matches!(response_writer::stream(&mut sent, parts, TIMEOUT).await, Err(StreamError::Read(_))));
+    assert!(matches!(
+        response_writer::stream(&mut sent, parts, TIMEOUT).await,
+        Err(StreamError::Read { .. })
+    ));
     assert!(sent.is_empty());
 
     let Reply::Send(frame, _) = fetch(&server).await else { panic!("the retry is read in advance") };
     assert_eq!(only_partition(frame.into_vec().concat()).error_code, ErrorCode::KafkaStorageError.number());
+}
+
+#[tokio::test]
+async fn a_client_that_pauses_still_gets_its_whole_response() {
+    let server = server_with_backlog(&MemoryStorage::new()).await;
+    let Reply::Stream(parts, _) = fetch(&server).await else { panic!("a backlog is streamed") };
+    tokio::time::pause();
+    let (mut output, mut input) = tokio::io::duplex(4096);
+    let sending = tokio::spawn(async move { response_writer::stream(&mut output, parts, TIMEOUT).await });
+    tokio::time::sleep(TIMEOUT / 2).await;
+    let mut sent = Vec::new();
+    tokio::io::copy(&mut input, &mut sent).await.unwrap();
+    sending.await.unwrap().unwrap();
+    assert_eq!(Batch::split(only_partition(sent).records.unwrap(), usize::MAX).unwrap().len(), 8);
 }

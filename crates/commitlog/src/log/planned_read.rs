@@ -4,20 +4,23 @@
 //! whatever happens to the log, a piece either has the planned bytes or fails.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::io;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use vltava_model::Offset;
 use vltava_model::batch::HEADER_BYTES;
 
-use super::reader::{LogReader, ReadError};
+use super::reader::{LogReader, LogShared, ReadError};
 use super::segment::{CACHED_READ_MAX, Segment, Span};
 
 /// At least two consecutive batches of one segment.
 pub struct PlannedRead {
-    reader: LogReader,
-    segment: Arc<Segment>,
+    log: Weak<LogShared>,
+    segment: Weak<Segment>,
+    /// Keeps the segment readable, and its disk space in use, if the log drops it.
+    pinned: Option<Arc<Segment>>,
     unread: VecDeque<Span>,
     bytes: usize,
     end: Offset,
@@ -49,7 +52,14 @@ impl LogReader {
             return None;
         }
         let unread = split(&segment, &span, piece_bytes)?;
-        Some(PlannedRead { reader: self.clone(), segment, unread, bytes: span.bytes as usize, end: span.end })
+        Some(PlannedRead {
+            log: Arc::downgrade(&self.shared),
+            segment: Arc::downgrade(&segment),
+            pinned: Some(segment),
+            unread,
+            bytes: span.bytes as usize,
+            end: span.end,
+        })
     }
 }
 
@@ -97,21 +107,31 @@ impl PlannedRead {
         self.unread.is_empty()
     }
 
+    /// From now on, the remaining pieces can be read only as long as the log has their segment.
+    pub fn unpin(&mut self) {
+        self.pinned = None;
+    }
+
     /// Reads the next piece from the page cache without waiting. After `None`, call [`Self::read_rest`].
     pub fn next_cached(&mut self) -> Option<Bytes> {
-        let bytes = self.segment.read_span_cached(self.unread.front()?)?;
+        let bytes = self.segment.upgrade()?.read_span_cached(self.unread.front()?)?;
         self.unread.pop_front();
         Some(bytes)
     }
 
-    /// Reads all remaining pieces, and may block. After an error, these offsets are not planned again.
+    /// Reads all remaining pieces, and may block. If the segment fails to read, these offsets are not planned again.
     ///
     /// An error does not prove corruption, since the segment may have been truncated or deleted. Only
     /// [`LogReader::read`] can tell.
     pub fn read_rest(self) -> Result<Vec<Bytes>, ReadError> {
-        let pieces: Result<Vec<_>, _> = self.unread.iter().map(|span| self.segment.read(span)).collect();
-        if pieces.is_err() {
-            self.reader.shared.plannable_from.fetch_max(self.end.get(), Ordering::AcqRel);
+        let gone =
+            || ReadError::Io(io::Error::new(io::ErrorKind::NotFound, "the segment was deleted or compacted"));
+        let segment = self.segment.upgrade().ok_or_else(gone)?;
+        let pieces: Result<Vec<_>, _> = self.unread.iter().map(|span| segment.read(span)).collect();
+        if pieces.is_err()
+            && let Some(log) = self.log.upgrade()
+        {
+            log.plannable_from.fetch_max(self.end.get(), Ordering::AcqRel);
         }
         pieces.map_err(ReadError::from)
     }

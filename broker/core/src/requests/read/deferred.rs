@@ -70,6 +70,17 @@ impl DeferredRead {
         self.bytes
     }
 
+    pub fn partition_name(&self) -> String {
+        self.position.handle.shared().name()
+    }
+
+    /// As [`PlannedRead::unpin`].
+    pub fn unpin(&mut self) {
+        if let Some(plan) = &mut self.plan {
+            plan.unpin();
+        }
+    }
+
     pub const fn is_finished(&self) -> bool {
         self.plan.is_none()
     }

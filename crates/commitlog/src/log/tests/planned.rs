@@ -71,3 +71,15 @@ fn batches_that_replace_the_planned_ones_are_withheld() {
     assert_eq!(std::iter::from_fn(|| planned.next_cached()).count(), 9);
     assert!(planned.read_rest().is_err());
 }
+
+#[test]
+fn only_a_pinned_plan_keeps_the_files_of_a_dropped_log_open() {
+    let log = filled();
+    let files = Arc::downgrade(&log.reader().shared.view.load().active().files().unwrap());
+    let mut planned = plan(&log, 0, 1).unwrap();
+    drop(log);
+    assert!(planned.next_cached().is_some());
+    planned.unpin();
+    assert!(files.upgrade().is_none());
+    assert!(planned.read_rest().is_err());
+}
