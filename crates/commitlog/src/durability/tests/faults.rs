@@ -22,14 +22,19 @@ fn check_failure_is_final(fault: Fault, large: bool) {
     let text = format!("{fault:?}");
     storage.inject(fault);
     let mut outcomes = Vec::new();
-    for i in 0..300u64 {
-        let size = if large && i % 10 == 9 { 5000 } else { 400 };
-        match submit(&journal, vec![append(1, i, vec![1; size], &file)]) {
+    let mut ends = vec![0];
+    // When a background thread reaches the fault depends on the scheduler.
+    wait_until(|| {
+        let base = ends[outcomes.len()];
+        let size = if large && outcomes.len() % 10 == 9 { 5000 } else { 400 };
+        match submit(&journal, vec![append(1, base, vec![1; size], &file)]) {
             Ok(outcome) => outcomes.push(outcome.recv().unwrap()),
-            Err(SubmitError::Failed(_)) => break,
+            Err(SubmitError::Failed(_)) => return true,
             Err(other) => panic!("{other:?}"),
         }
-    }
+        ends.push(base + size as u64);
+        false
+    });
     let done = outcomes.iter().position(Result::is_err).unwrap_or(outcomes.len());
     assert!(outcomes[done..].iter().all(Result::is_err), "a success after a failure: {text}");
     assert!(matches!(submit(&journal, vec![]), Err(SubmitError::Failed(_))), "{text}");
@@ -44,8 +49,17 @@ fn check_failure_is_final(fault: Fault, large: bool) {
     assert_eq!(reported, [failure], "{text}");
 
     let survivor = storage.survivor(&mut StdRng::seed_from_u64(1), CrashMode::Kill);
-    let found = Journal::recover(&survivor, &dir()).unwrap().take(partition(1)).len();
-    assert!(found > 0 || done == 0, "{text}");
+    // A journal file is emptied once its segments are synced, so the journal only has to hold the rest.
+    let synced = observer.synced.lock().unwrap().iter().map(|(_, end)| *end).max();
+    let mut durable = synced.unwrap_or(Offset::new(0));
+    for frame in Journal::recover(&survivor, &dir()).unwrap().take(partition(1)) {
+        durable = durable.max(match frame.body {
+            RecoveredBody::Append { base_offset, end_offset, .. } if base_offset <= durable => end_offset,
+            RecoveredBody::Synced { end_offset } => end_offset,
+            other => panic!("{other:?} does not continue offset {durable}: {text}"),
+        });
+    }
+    assert!(durable >= Offset::new(ends[done]), "{durable} of {} records survived: {text}", ends[done]);
     let journal = start(&survivor, tiny());
     journal.replay_done();
     let file = survivor.open(Path::new("/log/segment")).unwrap();
