@@ -35,6 +35,8 @@ fn command(path: &Path) -> Option<&'static str> {
     let name = path.file_name()?.to_str()?;
     let bytes = fs::read(path).unwrap_or_default();
     match path.extension().and_then(|suffix| suffix.to_str()) {
+        // A running node may be replacing a file at this moment, and a killed one leaves it half written.
+        Some("tmp") => None,
         Some("log") => Some("segment"),
         Some("check" | "index" | "timeindex") => Some("index"),
         None if name == "aborted-transactions" => Some("aborted"),
