@@ -26,6 +26,8 @@ pub const RECORD: usize = 1024;
 pub const RECORDS_PER_BATCH: usize = 15;
 /// The total size of a batch's values.
 pub const BATCH: usize = RECORDS_PER_BATCH * RECORD;
+/// Records of 1 KiB that fill a batch of 1 MB, just below the default limit of both systems.
+const RECORDS_PER_LARGE_BATCH: usize = 960;
 /// As many requests as Kafka's producers keep in flight.
 const IN_FLIGHT: usize = 5;
 const CONNECTIONS: usize = 50;
@@ -109,8 +111,12 @@ pub fn pump_in_turn(address: &str, requests: &[impl AsRef<[u8]>], budget: &Reque
 /// Fills a topic over one connection per partition and verifies its record count. Returns the acknowledged
 /// bytes.
 pub fn fill(topic: &Topic, acks: i16, budget: &RequestBudget) -> Fallible<u64> {
+    fill_with(topic, acks, RECORDS_PER_BATCH, budget)
+}
+
+fn fill_with(topic: &Topic, acks: i16, records_per_batch: usize, budget: &RequestBudget) -> Fallible<u64> {
     let requests = (0..topic.leaders.len())
-        .map(|partition| request(&topic.name, partition, acks, RECORDS_PER_BATCH, false));
+        .map(|partition| request(&topic.name, partition, acks, records_per_batch, false));
     let requests = requests.collect::<Fallible<Vec<_>>>()?;
     let response_count: u64 = std::thread::scope(|scope| {
         let pumps: Vec<_> = topic
@@ -121,8 +127,9 @@ pub fn fill(topic: &Topic, acks: i16, budget: &RequestBudget) -> Fallible<u64> {
             .collect();
         pumps.into_iter().map(|pump| pump.join().expect("the thread does not panic")).sum::<Fallible<u64>>()
     })?;
-    expect(topic, response_count * RECORDS_PER_BATCH as u64)?;
-    Ok(response_count * BATCH as u64)
+    let records = response_count * records_per_batch as u64;
+    expect(topic, records)?;
+    Ok(records * RECORD as u64)
 }
 
 /// Fails unless the topic has exactly as many records as were acknowledged.
@@ -140,10 +147,19 @@ fn acks(cluster: &Cluster) -> i16 {
 
 /// CPU per gigabyte and throughput with batches of 16 KiB.
 pub fn batches(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
+    batches_of(load, RECORDS_PER_BATCH)
+}
+
+/// The same with batches of 1 MB, where the disk matters more than the cost of a request.
+pub fn large_batches(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
+    batches_of(load, RECORDS_PER_LARGE_BATCH)
+}
+
+fn batches_of(load: &Load<'_, '_>, records: usize) -> Fallible<Vec<f64>> {
     let topic = Topic::create(load.cluster, "batches", PARTITIONS, load.is_synced)?;
     let acks = acks(load.cluster);
     let meter = Meter::start(load.cluster)?;
-    let bytes = fill(&topic, acks, &RequestBudget::new(load.span, BATCH))?;
+    let bytes = fill_with(&topic, acks, records, &RequestBudget::new(load.span, records * RECORD))?;
     let cost = meter.stop()?;
     topic.delete(load.cluster)?;
     Ok(cost.of_bytes(bytes))

@@ -356,6 +356,19 @@ pub const ALL: &[Row] = &[
         take: bare::batches,
     },
     Row {
+        id: "replicated-large",
+        about: "1 MB batches with acks=all over 6 raw sockets",
+        nodes: 3,
+        columns: SYNCED_TOO,
+        figures: &[
+            figure("CPU", "CPU-s/GB", Target::RatioAtMost(1.0)),
+            figure("throughput", "MB/s", Target::RatioAtLeast(1.0)),
+        ],
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: bare::large_batches,
+    },
+    Row {
         id: "one-in-flight",
         about: "produce latency with acks=all and one record in flight",
         nodes: 3,

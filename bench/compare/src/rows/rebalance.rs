@@ -179,8 +179,8 @@ fn vltava_member(servers: &str, member: usize, group: &Arc<Group>) -> Fallible<M
 
 /// Seconds until the group has settled after a member joined, and after it left.
 ///
-/// Members learn of a rebalance by periodic heartbeats, so the change comes at a varying point of their
-/// interval.
+/// Members learn of a rebalance by periodic heartbeats, so each change comes in the middle of an interval.
+/// With a random moment and few repetitions, chance would decide which system wins.
 fn join_and_leave(
     load: &Load<'_, '_>,
     interval_ms: u64,
@@ -188,7 +188,7 @@ fn join_and_leave(
 ) -> Fallible<Vec<f64>> {
     let topic = Topic::create(load.cluster, "shared", PARTITIONS, load.is_synced)?;
     let began = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis();
-    let delay = Duration::from_millis(1000 + u64::try_from(began)? % interval_ms);
+    let interval = Duration::from_millis(interval_ms);
     let group = Arc::new(Group {
         id: format!("sharing-{began}"),
         topic: topic.name.clone(),
@@ -197,12 +197,15 @@ fn join_and_leave(
     });
     let members = (0..MEMBERS).map(|member| join(member, &group)).collect::<Fallible<Vec<_>>>()?;
     group.wait_settled(MEMBERS)?;
-    std::thread::sleep(delay);
+    std::thread::sleep(interval * 3 / 2);
     let joins = Instant::now();
     let last = join(MEMBERS, &group)?;
     group.wait_settled(MEMBERS + 1)?;
     let joined = joins.elapsed().as_secs_f64();
-    std::thread::sleep(delay);
+    // Counted from the join, because the group may have settled on the new member's heartbeat, which is
+    // out of phase with the others.
+    let intervals = (joined / interval.as_secs_f64()).ceil() + 1.0;
+    std::thread::sleep(interval.mul_f64(intervals).saturating_sub(joins.elapsed()));
     let leaves = Instant::now();
     last.leave();
     group.wait_settled(MEMBERS)?;
