@@ -1,4 +1,4 @@
-//! Measurements of share groups for `docs/reference/performance.md`. With `VLTAVA_BIN` set to a release binary:
+//! Measurements of share groups for `docs/reference/feature-costs.md`. With `VLTAVA_BIN` set to a release binary:
 //! `cargo test --workspace --test scenarios -- --ignored --nocapture share_figures`.
 
 use std::time::Duration;
