@@ -4,6 +4,7 @@
 //! Two tasks for each stream: one receives from the follower, one sends (`sender`). So a follower that is
 //! slow to take data can always report progress.
 
+mod backlog;
 mod congestion_window;
 mod copier;
 mod sender;

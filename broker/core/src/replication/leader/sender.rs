@@ -20,6 +20,7 @@ use vltava_proto::status;
 use vltava_proto::v1::{FollowReply, LeaderMessage, LogStart, ReplicaData, Watermark, follow_reply};
 
 use super::SLOTS_MAX;
+use super::backlog::Backlog;
 use super::congestion_window::SendPermission;
 use super::copier::Copier;
 use super::subscription::Subscription;
@@ -78,8 +79,7 @@ pub(super) enum SenderCommand {
 
 pub(super) struct Sender {
     slots: BTreeMap<u32, Subscription>,
-    /// Slots that may have data to send.
-    backlog: BTreeSet<u32>,
+    backlog: Backlog,
     /// Slots whose watermark moved without data, or will. Shards wake this task for that only if the
     /// follower has readers, since more data usually follows.
     pending_watermarks: BTreeSet<u32>,
@@ -104,7 +104,7 @@ impl Sender {
         out: mpsc::Sender<Result<LeaderMessage, Status>>,
     ) -> Self {
         let slots = BTreeMap::new();
-        let backlog = BTreeSet::new();
+        let backlog = Backlog::default();
         let pending_watermarks = BTreeSet::new();
         let ended = BTreeSet::new();
         Self { slots, backlog, pending_watermarks, ended, idle_polls: 0, wake, credit, copier, out }
@@ -181,7 +181,7 @@ impl Sender {
             SenderCommand::Leave(slot) => {
                 self.slots.remove(&slot);
                 self.copier.forget(slot);
-                self.backlog.remove(&slot);
+                self.backlog.remove(slot);
                 self.pending_watermarks.remove(&slot);
             }
             SenderCommand::Reply(reply) => message.replies.push(reply),
@@ -192,7 +192,7 @@ impl Sender {
     /// Fills one message from what is in memory; starts at most one read from disk.
     fn fill(&mut self, message: &mut LeaderMessage, cold: &mut Option<ColdRead>) {
         let mut filled: usize = message.data.iter().map(|data| data.batches.len()).sum();
-        for slot in self.backlog.clone() {
+        while let Some(slot) = self.backlog.first(cold.is_none()) {
             if filled >= MESSAGE_BYTES {
                 // The next iteration sends the rest.
                 self.wake.mark(slot);
@@ -200,7 +200,7 @@ impl Sender {
             }
             let credit = self.credit.left();
             let Some(subscription) = self.slots.get_mut(&slot) else {
-                self.backlog.remove(&slot);
+                self.backlog.remove(slot);
                 continue;
             };
             if subscription.shared.leader_epoch() != Some(subscription.epoch) {
@@ -209,7 +209,7 @@ impl Sender {
             }
             let end = subscription.shared.log_end();
             if subscription.next >= end {
-                self.backlog.remove(&slot);
+                self.backlog.remove(slot);
                 if subscription.is_stale() && subscription.shared.has_readers_at(self.copier.follower()) {
                     message.watermarks.extend(subscription.take_watermark(slot));
                 }
@@ -221,6 +221,8 @@ impl Sender {
             if credit == 0 {
                 break;
             }
+            // Sending batches marks the slot again.
+            self.backlog.remove(slot);
             let max = (MESSAGE_BYTES - filled).min(usize::try_from(credit).unwrap_or(usize::MAX));
             let Subscription { next, log_end, .. } = *subscription;
             // If the follower's log ends inside a batch, it needs only a part of that batch.
@@ -230,16 +232,15 @@ impl Sender {
                 self.add_batches(slot, read.batches, read.end, message);
             } else if self.copier.is_reading(slot) {
                 // The next offset is known only once that read is sent.
-                self.backlog.remove(&slot);
             } else if self.copier.is_copy(subscription) && !subscription.is_joining() {
                 self.copier.enqueue(slot);
-                self.backlog.remove(&slot);
             } else if cold.is_none() {
                 let reader = subscription.reader.clone();
                 *cold = Some(vltava_threads::offload(move || {
                     (slot, reader.read_for_follower(log_end, next, max, end))
                 }));
-                self.backlog.remove(&slot);
+            } else {
+                self.backlog.wait_for_disk(slot);
             }
         }
     }
@@ -351,7 +352,7 @@ impl Sender {
     fn drop_slot(&mut self, slot: u32, message: &mut LeaderMessage) {
         self.slots.remove(&slot);
         self.copier.forget(slot);
-        self.backlog.remove(&slot);
+        self.backlog.remove(slot);
         self.pending_watermarks.remove(&slot);
         let detail =
             status::detail(ErrorCode::NotLeaderOrFollower, "the subscription ended: subscribe again");

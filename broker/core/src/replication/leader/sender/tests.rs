@@ -15,14 +15,14 @@ const EPOCH: LeaderEpoch = LeaderEpoch::new(1);
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A partition that is led here, with one record that is not committed yet.
-fn led() -> (Log, Arc<PartitionShared>) {
+fn led(tail_bytes: usize) -> (Log, Arc<PartitionShared>) {
     let partition = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
     let context = LogContext {
         files: FilePool::new(Arc::new(MemoryStorage::new()), 100, std::thread::sleep),
         dir: "/data/t-0".into(),
         partition,
         topic_name: "t".to_owned(),
-        tail_budget: TailBudget::new(1 << 20),
+        tail_budget: TailBudget::new(tail_bytes),
     };
     let mut log = Log::open(context, LogConfig::default(), RecoveryInput::default()).unwrap();
     let mut builder = BatchBuilder::new(Compression::None);
@@ -73,7 +73,7 @@ fn assert_accepted(message: &LeaderMessage, slot: u32) {
 }
 
 async fn start_stream() -> TestStream {
-    let (log, shared) = led();
+    let (log, shared) = led(1 << 20);
     let (out, mut responses) = mpsc::channel(OUT_QUEUE);
     let (joins, joined) = mpsc::channel(JOIN_QUEUE);
     let wake = Arc::new(WakeSet::default());
@@ -184,4 +184,23 @@ async fn data_restarts_the_watermark_timer() {
     stream.shared.set_offsets(Offset::ZERO, end, end);
     assert_eq!(next(&mut stream.responses).await.unwrap().watermarks[0].high_watermark, 2);
     assert!(sent_at.elapsed() < 2 * WATERMARK_DELAY, "the paused clock advanced past an empty poll");
+}
+
+#[tokio::test]
+async fn each_of_many_slots_that_are_behind_gets_its_data_from_disk_once() {
+    let mut stream = start_stream().await;
+    let (log, shared) = led(0);
+    assert!(log.reader().tail_batches(Offset::ZERO, usize::MAX, log.log_end()).is_none());
+    let mut behind: BTreeSet<u32> = (10..2000).collect();
+    for slot in &behind {
+        let join = SenderCommand::Join(*slot, subscription(&log, &shared), Watermark::default());
+        assert!(stream.joins.send(join).await.is_ok());
+        assert_accepted(&next(&mut stream.responses).await.unwrap(), *slot);
+    }
+    behind.iter().for_each(|slot| stream.wake.mark(*slot));
+    while !behind.is_empty() {
+        for data in next(&mut stream.responses).await.unwrap().data {
+            assert!(behind.remove(&data.slot), "slot {} got its batch twice", data.slot);
+        }
+    }
 }
