@@ -4,11 +4,11 @@ use crate::report::{self, RowResult, short, spread};
 use crate::rows::{Column, Target};
 
 /// The chart's geometry, in pixels.
-const WIDTH: usize = 900;
+const WIDTH: usize = 1020;
 const TOP: usize = 70;
 const LINE_HEIGHT: usize = 20;
-const LABELS_END: f64 = 350.0;
-const PARITY_X: f64 = 610.0;
+const LABELS_END: f64 = 470.0;
+const PARITY_X: f64 = 730.0;
 const PER_DOUBLING: f64 = 50.0;
 /// Longer bars are cut off. Their labels still give the value.
 const DOUBLINGS_MAX: i32 = 4;
@@ -98,8 +98,8 @@ mod tests {
     #[test]
     fn wins_and_losses_are_drawn_alike_in_opposite_directions() {
         let chart = chart(&[batches()]);
-        assert!(chart.contains(r#"x="610" y="70" width="50" height="14" fill="steelblue""#), "{chart}");
-        assert!(chart.contains(r#"x="560" y="90" width="50" height="14" fill="darkorange""#), "{chart}");
+        assert!(chart.contains(r#"x="730" y="70" width="50" height="14" fill="steelblue""#), "{chart}");
+        assert!(chart.contains(r#"x="680" y="90" width="50" height="14" fill="darkorange""#), "{chart}");
     }
 
     #[test]

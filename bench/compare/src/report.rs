@@ -260,7 +260,7 @@ pub mod tests {
     fn vltava_alone_has_no_ratio_and_is_judged() {
         let table = table(&[result("rebalance-grpc", vec![vec![vec![0.1, 0.3]]])]);
         assert!(
-            table.contains("| rebalance-grpc | joins, s |  |  |  | 0.100 | – | ≤ 0.200: met |"),
+            table.contains("| rebalance-grpc | join, s |  |  |  | 0.100 | – | ≤ 0.200: met |"),
             "{table}"
         );
         assert!(table.contains("| 0.300 | – | ≤ 0.200: **missed** |"), "{table}");

@@ -148,8 +148,8 @@ pub const ALL: &[Row] = &[
         columns: UNSYNCED,
         figures: &[
             figure("throughput relative to the disk", "", Target::AtLeast(0.9)),
-            figure("throughput", "MB/s", Target::Unset),
-            figure("CPU", "CPU-s/GB", Target::Unset),
+            figure("throughput", "MB/s", Target::RatioAtLeast(1.0)),
+            figure("CPU", "CPU-s/GB", Target::RatioAtMost(1.0)),
         ],
         settings: &[],
         warm_up: WarmUp::Load,
