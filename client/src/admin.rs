@@ -37,7 +37,36 @@ use crate::cluster::Client;
 use crate::error::ClientError;
 use crate::metadata_cache::grpc_address;
 
-/// Changes and describes a cluster.
+/// Changes and describes a cluster. Clones share connections.
+///
+/// # Retries
+/// Unless a method says otherwise, it tries the known servers in turn, and retries while the controller or
+/// coordinator is changing. [`Self::new`] and [`Self::with_timeout`] set the time limit. If all connections
+/// fail, retries stop after six seconds.
+///
+/// After a lost response, only reads and idempotent changes are repeated. Other changes, such as creating or
+/// deleting a topic, fail with [`Certainty::Unknown`](crate::Certainty::Unknown): check the cluster's state
+/// before you repeat them. [`Self::with_failover`] retries longer and repeats more kinds of changes.
+///
+/// # Errors
+/// A call for several resources can return `Ok` although some of them failed. Check the `error` field of each
+/// result.
+///
+/// # Cancel safety
+/// Read-only calls are cancel safe. Cancelling a change stops its retries, but the cluster may still apply
+/// it.
+///
+/// # Examples
+/// ```no_run
+/// # use vltava_client::{Admin, Client};
+/// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// let admin = Admin::new(Client::connect("127.0.0.1:7092")?);
+/// for topic in admin.list_topics().await? {
+///     println!("{}: {} partitions", topic.name, topic.partitions.len());
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Admin {
     client: Client,
@@ -72,7 +101,8 @@ impl Admin {
         Self { client, timeout, retry_timeout: timeout, last_server: None, has_failover: false }
     }
 
-    /// An admin client that asks first whichever server has responded to it last: for many calls to one leader.
+    /// Returns an admin client that first tries the server that responded last. This avoids redirects when
+    /// many calls go to one leader.
     #[must_use]
     pub fn sticky(&self) -> Self {
         Self { last_server: Some(Arc::default()), ..self.clone() }
@@ -120,6 +150,20 @@ impl Admin {
     ///
     /// # Errors
     /// When no server responds, or the topic can't be created.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::{Admin, ErrorCode, NewTopic};
+    /// # async fn run(admin: Admin) -> Result<(), Box<dyn std::error::Error>> {
+    /// let topic = NewTopic { name: "orders".into(), partition_count: 6, ..NewTopic::default() };
+    /// match admin.create_topic(topic).await {
+    ///     Ok(_) => println!("created"),
+    ///     Err(error) if error.code() == ErrorCode::TopicAlreadyExists => println!("already exists"),
+    ///     Err(error) => return Err(error.into()),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn create_topic(&self, topic: NewTopic) -> Result<CreatedTopic, ClientError> {
         let created = self.create_topics(vec![topic], false).await?.topics.into_iter().next();
         let created = created
@@ -135,6 +179,19 @@ impl Admin {
     ///
     /// # Errors
     /// When no server responds, or it rejects the request as a whole.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::Admin;
+    /// # async fn run(admin: Admin) -> Result<(), Box<dyn std::error::Error>> {
+    /// for topic in admin.delete_topics(vec!["orders".into()]).await?.topics {
+    ///     if let Some(error) = topic.error {
+    ///         eprintln!("cannot delete {}: {}", topic.name, error.message);
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn delete_topics(&self, names: Vec<String>) -> Result<DeleteTopicsResponse, ClientError> {
         self.delete_topics_with(names, DeleteOptions::default()).await
     }
@@ -210,6 +267,10 @@ impl Admin {
     ///
     /// # Errors
     /// When the leader does not respond, or it rejects the request.
+    ///
+    /// # Retries
+    /// It makes up to 20 attempts, each limited by [`Client::request_timeout`] instead of this admin client's
+    /// timeout. With `None`, each attempt uses the high watermark at that time.
     pub async fn delete_records(
         &self,
         topic: &str,
@@ -315,6 +376,20 @@ impl Admin {
     ///
     /// # Errors
     /// When no server responds, or it rejects the request.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::Admin;
+    /// # async fn run(admin: Admin) -> Result<(), Box<dyn std::error::Error>> {
+    /// use vltava_client::proto::{AlterConfigsRequest, ConfigResource, ConfigTarget};
+    ///
+    /// let target = ConfigTarget { resource: ConfigResource::Topic.into(), name: "orders".into() };
+    /// let mut request = AlterConfigsRequest { target: Some(target), ..Default::default() };
+    /// request.set.insert("retention.ms".into(), "86400000".into());
+    /// admin.alter_configs(request).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn alter_configs(
         &self,
         request: AlterConfigsRequest,
@@ -333,7 +408,7 @@ impl Admin {
         call!(self, LogClient, metadata, request, CallKind::ReadOnly)
     }
 
-    /// Whether this very broker answers one request within the timeout. Needs no permission.
+    /// Whether the given broker responds to a single request within the timeout. Needs no permission.
     pub async fn is_answering(&self, broker: &BrokerMetadata) -> bool {
         let log = grpc_address(broker).and_then(|address| self.client.secured_log(&address).ok());
         let Some(mut log) = log else { return false };

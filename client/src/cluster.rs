@@ -74,11 +74,26 @@ impl From<Arc<ClientInner>> for Client {
 }
 
 impl Client {
-    /// A client of the cluster with these bootstrap `servers` (`HOST:PORT`, comma-separated). Connects on the
-    /// first request, but must be called within a tokio runtime.
+    /// Creates a client from comma-separated bootstrap `servers`, each the `HOST:PORT` of a gRPC listener.
+    ///
+    /// The client connects on its first request, so success does not mean that the cluster is reachable. Its
+    /// request timeout is 30 seconds. For TLS and authentication, use [`Self::secured`].
     ///
     /// # Errors
-    /// When an address is invalid.
+    /// Fails if there is no address, or if an address is invalid.
+    ///
+    /// # Panics
+    /// Panics if it is called outside a tokio runtime.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::Client;
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = Client::connect("broker-1:7092,broker-2:7092")?;
+    /// println!("{} partitions", client.topic("orders").await?.partitions.len());
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn connect(servers: &str) -> Result<Self, ClientError> {
         let servers: Vec<String> =
             servers.split(',').map(|s| s.trim().to_owned()).filter(|s| !s.is_empty()).collect();

@@ -66,6 +66,22 @@ impl Certainty {
 }
 
 /// An error from a server, from the connection or from the client itself.
+///
+/// [`Self::is_retriable`] tells whether another attempt can succeed, and [`Self::certainty`] tells whether it
+/// could apply the request twice.
+///
+/// # Examples
+/// ```no_run
+/// # use vltava_client::{Certainty, Delivery};
+/// # async fn run(delivery: Delivery) -> Result<(), Box<dyn std::error::Error>> {
+/// match delivery.await {
+///     Ok(written) => println!("written at offset {:?}", written.offset),
+///     Err(error) if error.certainty() == Certainty::NotDone => eprintln!("not written: {error}"),
+///     Err(error) => eprintln!("sending it again could write a duplicate: {error}"),
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct ClientError {
@@ -98,7 +114,7 @@ impl ClientError {
         self.code
     }
 
-    /// A description for people.
+    /// A human-readable description. Match on [`Self::code`] instead of this text.
     pub fn message(&self) -> &str {
         &self.message
     }
@@ -108,7 +124,7 @@ impl ClientError {
         self.code.class()
     }
 
-    /// Whether a retry may succeed.
+    /// Whether a retry may succeed. This does not mean that a retry is safe: see [`Self::certainty`].
     pub fn is_retriable(&self) -> bool {
         self.class() != ErrorClass::GiveUp
     }

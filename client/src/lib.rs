@@ -40,6 +40,27 @@
 //! | [`admin`] | [`Admin`]: topics, configs, brokers, the controller quorum |
 //! | [`security`] | [`Security`]: TLS and credentials |
 //! | [`error`] | [`ClientError`]: what failed, whether to retry, and whether the request took effect |
+//!
+//! # Errors and retries
+//! The client follows leader changes and retries transient failures until these limits:
+//!
+//! | operation | limit | default |
+//! |---|---|---|
+//! | delivering a record | [`ProducerOptions::delivery_timeout`] | 2 minutes |
+//! | reading a manually assigned partition | [`ConsumerOptions::give_up_after`] | 5 minutes |
+//! | looking up or committing an offset | [`ConsumerOptions::default_api_timeout`] | 1 minute |
+//! | joining and reading in a consumer group or share group | none | |
+//! | a request to the transaction coordinator | [`ProducerOptions::max_block`] | 1 minute |
+//! | an admin call | see [`Admin`] | 1 minute |
+//!
+//! A failed request may still have taken effect. Check [`ClientError::certainty`] before you repeat it.
+//!
+//! # Cancel safety
+//! A method is cancel safe if you can drop its future, as `tokio::select!` and `tokio::time::timeout` do, and
+//! call it again without losing or duplicating anything. [`Consumer::poll`], [`ShareConsumer::poll`],
+//! [`WorkStream::next`] and [`Producer::flush`] are cancel safe. [`Transaction::commit`], the `close` methods
+//! and admin calls that change the cluster are not. A cancelled [`Producer::send`] drops its record without
+//! sending it.
 
 #![warn(missing_docs)]
 

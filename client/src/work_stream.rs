@@ -14,8 +14,29 @@ use crate::cluster::Client;
 use crate::error::ClientError;
 use crate::streams::StreamSlot;
 
-/// The messages of `Queue.Work`, as they are. It suits a worker whose jobs take long: it holds no more of them than it
-/// has granted. A [`ShareConsumer`](crate::ShareConsumer) is faster, and outlives the loss of any broker.
+/// A low-level wrapper of the `Queue.Work` stream, for workers with long jobs. The worker never holds more
+/// jobs than its grant.
+///
+/// The stream does not reconnect or renew locks by itself. A [`ShareConsumer`](crate::ShareConsumer) has
+/// higher throughput, and reconnects after a broker failure.
+///
+/// # Examples
+/// ```no_run
+/// # use vltava_client::{Client, WorkStream};
+/// # async fn run(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+/// use vltava_client::proto::{JoinQueue, work_request::Action, work_response::Event};
+///
+/// let join = JoinQueue { group_id: "workers".into(), topics: vec!["jobs".into()], ..Default::default() };
+/// let mut stream = WorkStream::open(&client, join).await?;
+/// while let Some(event) = stream.next().await? {
+///     if let Event::Job(job) = event {
+///         println!("{:?}", job.record);
+///         stream.send(Action::Accept(job.id));
+///     }
+/// }
+/// # Ok(())
+/// # }
+/// ```
 pub struct WorkStream {
     /// Bounded by the jobs, since each message is about one.
     requests: mpsc::UnboundedSender<WorkRequest>,
@@ -47,20 +68,26 @@ impl WorkStream {
         Ok(Self { requests, responses: response.into_inner(), has_dead_letter_topic, _slot: slot })
     }
 
-    /// Whether the group kept its failed jobs when the stream was opened; `None` with a broker before release 0.4.0.
+    /// Whether the group had a dead-letter topic when the stream was opened; `None` with a broker before
+    /// release 0.4.0.
     pub const fn has_dead_letter_topic(&self) -> Option<bool> {
         self.has_dead_letter_topic
     }
 
-    /// If the stream has ended, [`Self::next`] says why.
+    /// Queues a message for the broker. If the stream has ended, the message is dropped and [`Self::next`]
+    /// reports the cause.
     pub fn send(&self, action: Action) {
         let _ = self.requests.send(WorkRequest { action: Some(action) });
     }
 
-    /// The next job or result; `None` at the end after a `close`. Cancelling it loses nothing.
+    /// Returns the next job or result, or `None` when the stream has ended after a `close` action.
     ///
     /// # Errors
-    /// When the stream has ended otherwise: the jobs that it held are delivered again.
+    /// Fails if the stream breaks. The attempts of its jobs then count as failed. Open a new stream to
+    /// continue.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. A cancelled call loses no event.
     pub async fn next(&mut self) -> Result<Option<Event>, ClientError> {
         while let Some(response) = self.responses.message().await? {
             // A later release may have other events.

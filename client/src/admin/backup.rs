@@ -52,7 +52,7 @@ impl Admin {
         call!(self, BackupClient, import_batches, request, CallKind::Idempotent)
     }
 
-    /// Says which records of such a topic are delivered already.
+    /// Restores the progress of scheduled delivery in a topic that is being restored.
     ///
     /// # Errors
     /// When no server responds, or it rejects the request.
@@ -63,7 +63,7 @@ impl Admin {
         call!(self, BackupClient, import_schedule, request, CallKind::Idempotent)
     }
 
-    /// Sets a group's positions in such topics.
+    /// Sets a group's positions in topics that are being restored.
     ///
     /// # Errors
     /// When no server responds, or it rejects the request.

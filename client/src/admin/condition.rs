@@ -18,7 +18,7 @@ impl Admin {
         Ok(call!(self, ConditionClient, describe_brokers, request, CallKind::ReadOnly)?.brokers)
     }
 
-    /// Asks all brokers who writes to topics, and how many logins of a user are open.
+    /// Lists the recent producers of topics, and counts the authenticated connections of a user.
     ///
     /// # Errors
     /// When no server responds; `UNSUPPORTED_VERSION` from a server of release 0.2.0 or earlier.

@@ -16,7 +16,25 @@ use crate::error::ClientError;
 /// Offsets of one request.
 const OFFSETS_MAX: usize = 1_000;
 
-/// Goes through the dead letters that are not done, one partition after the other.
+/// Iterates over the dead letters that are neither redriven nor discarded, one partition at a time.
+///
+/// # Examples
+/// ```no_run
+/// # use vltava_client::{Admin, DeadLetterScan};
+/// # async fn run(admin: Admin) -> Result<(), Box<dyn std::error::Error>> {
+/// let ranges = admin.describe_dead_letters("workers").await?.ranges;
+/// let mut scan = DeadLetterScan::new(admin.clone(), ranges, Default::default());
+/// while let Some((partition, letters)) = scan.next(100).await? {
+///     let offsets: Vec<u64> = letters.iter().map(|letter| letter.offset).collect();
+///     for result in admin.redrive_dead_letters(&partition, &offsets, None).await? {
+///         if let Some(error) = result.error {
+///             eprintln!("cannot redrive offset {}: {}", result.offset, error.message);
+///         }
+///     }
+/// }
+/// # Ok(())
+/// # }
+/// ```
 pub struct DeadLetterScan {
     admin: Admin,
     ranges: VecDeque<DeadLetterRange>,
@@ -25,34 +43,38 @@ pub struct DeadLetterScan {
 }
 
 impl DeadLetterScan {
-    /// Looks in `ranges`: those of [`Admin::describe_dead_letters`], or parts of them. So a redrive ends, although
-    /// its records may fail again.
+    /// Creates a scan of the `ranges` from [`Admin::describe_dead_letters`], or of parts of them. The ranges
+    /// are fixed, so the scan ends even if redriven records are dead-lettered again.
     pub fn new(admin: Admin, ranges: Vec<DeadLetterRange>, filter: DeadLetterFilter) -> Self {
         let ranges = ranges.into_iter().filter(|range| range.start_offset < range.end_offset).collect();
         Self { admin, ranges, filter, with_records: false }
     }
 
-    /// Has each dead letter come with its record.
+    /// Includes each dead letter's record in the results.
     #[must_use]
     pub fn with_records(mut self) -> Self {
         self.with_records = true;
         self
     }
 
-    /// What is left to look at.
+    /// The ranges that remain to be scanned.
     pub fn ranges(&self) -> impl Iterator<Item = &DeadLetterRange> {
         self.ranges.iter()
     }
 
-    /// How many offsets these have.
+    /// The number of offsets that remain to be scanned.
     pub fn offsets_left(&self) -> u64 {
         self.ranges().map(|range| range.end_offset - range.start_offset).fold(0, u64::saturating_add)
     }
 
-    /// Up to `limit` dead letters of one partition, and no more than 1,000; there may be none. `None` at the end.
+    /// Returns up to `limit` dead letters of one partition, and at most 1,000. A page can be empty; only
+    /// `None` marks the end.
     ///
     /// # Errors
-    /// When the coordinator or a partition's leader can't be reached; the scan can go on afterwards.
+    /// Fails if the coordinator or a partition's leader is unreachable. Call it again to resume the scan.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. The scan advances only when a page is returned.
     pub async fn next(
         &mut self,
         limit: usize,
@@ -77,7 +99,7 @@ impl DeadLetterScan {
 }
 
 impl Admin {
-    /// Where the dead letters of a share group are, for a [`DeadLetterScan`].
+    /// Returns the offset ranges of the dead letters of a share group, for a [`DeadLetterScan`].
     ///
     /// # Errors
     /// `GROUP_ID_NOT_FOUND` when there is no such share group; when its coordinator can't be reached.
@@ -93,7 +115,7 @@ impl Admin {
     }
 
     /// Sends the records of dead letters back into their topics, for this group alone, or else to the topic `to`.
-    /// `offsets` are in rising order; check each result for an error. After a failure it can be repeated: no record
+    /// `offsets` are in ascending order; check each result for an error. After a failure it can be repeated: no record
     /// is sent twice.
     ///
     /// # Errors
@@ -113,7 +135,7 @@ impl Admin {
         self.for_all_offsets(offsets, redrive).await
     }
 
-    /// Saves dead letters as done, without sending their records. `offsets` are in rising order; check each result
+    /// Marks dead letters as done, without sending their records. `offsets` are in ascending order; check each result
     /// for an error.
     ///
     /// # Errors

@@ -16,8 +16,8 @@ pub struct DeleteOptions {
 }
 
 impl DeleteOptions {
-    /// Says that a person asks, and not a program. Clients then don't create the name by first use for an
-    /// hour, so that it stays free for [`Admin::undelete_topic`].
+    /// Marks the deletion as interactive. The topic is then not auto-created for an hour, so that its name
+    /// stays free for [`Admin::undelete_topic`].
     #[must_use]
     pub const fn by_hand(self, is_by_hand: bool) -> Self {
         Self { is_by_hand, ..self }
@@ -104,7 +104,7 @@ impl Admin {
         Ok(restored)
     }
 
-    /// Removes the deleted topics of a name for good, or the one of them with `id`, and frees their disk
+    /// Removes the deleted topics of a name permanently, or the one of them with `id`, and frees their disk
     /// space. It never touches a topic that is in use.
     ///
     /// # Errors

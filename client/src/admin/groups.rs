@@ -44,6 +44,17 @@ impl Admin {
     ///
     /// # Errors
     /// `GROUP_ID_NOT_FOUND` when there is none; when its coordinator can't be reached.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::Admin;
+    /// # async fn run(admin: Admin) -> Result<(), Box<dyn std::error::Error>> {
+    /// for partition in admin.describe_group("billing").await?.partitions {
+    ///     println!("{}-{}: lag {:?}", partition.topic, partition.partition, partition.lag);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn describe_group(&self, group: &str) -> Result<DescribeGroupResponse, ClientError> {
         let request = DescribeGroupRequest { group_id: group.to_owned() };
         call!(self, GroupAdminClient, describe_group, request.clone(), CallKind::ReadOnly)

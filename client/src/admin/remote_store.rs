@@ -25,7 +25,7 @@ impl Admin {
         call!(self, StoreAdminClient, adopt_store, request, CallKind::Idempotent)
     }
 
-    /// Restarts leaderless partitions after their last record in the store. Check `is_applied` here, too.
+    /// Restarts leaderless partitions after their last record in the store. Check `is_applied` in the result.
     ///
     /// # Errors
     /// When no server responds, or it rejects the request.

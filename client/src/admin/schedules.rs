@@ -8,46 +8,46 @@ use super::{Admin, CallKind, call};
 use crate::channel::MAX_MESSAGE_BYTES;
 use crate::error::ClientError;
 
-/// What waits in a topic with `deliver.to`.
+/// The pending records of a topic with `deliver.to`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicSchedule {
     /// The topic that gets the records.
     pub target: String,
-    /// In order. Those whose leaders do not respond are missing.
+    /// The partitions in index order, except those whose leaders did not respond.
     pub partitions: Vec<PartitionSchedule>,
-    /// Whether every partition is there, and its leader has read its log.
+    /// Whether every partition is listed and its leader has finished loading its log.
     pub is_complete: bool,
 }
 
 impl TopicSchedule {
-    /// How many records wait.
+    /// The number of records that await delivery.
     pub fn waiting(&self) -> u64 {
         self.partitions.iter().map(|it| it.waiting).sum()
     }
 
-    /// How many the target has refused.
+    /// The number of records that the target topic has rejected.
     pub fn refused(&self) -> u64 {
         self.partitions.iter().map(|it| it.refused).sum()
     }
 
-    /// When the first one is due, in milliseconds since 1970.
+    /// The earliest due time, in milliseconds since the Unix epoch.
     pub fn next_due_ms(&self) -> Option<i64> {
         self.partitions.iter().filter_map(|it| it.next_due_ms).min()
     }
 
-    /// When the last one is.
+    /// The latest due time, in milliseconds since the Unix epoch.
     pub fn last_due_ms(&self) -> Option<i64> {
         self.partitions.iter().filter_map(|it| it.last_due_ms).max()
     }
 
-    /// Why a partition delivers nothing now.
+    /// Why delivery is suspended in the first affected partition, if there is one.
     pub fn hold(&self) -> Option<&str> {
         self.partitions.iter().find_map(|it| it.hold.as_deref())
     }
 }
 
 impl Admin {
-    /// Asks the leaders of a topic's partitions; `None` if it has no `deliver.to`.
+    /// Describes the pending records of a topic; `None` if it has no `deliver.to`.
     ///
     /// # Errors
     /// When no server responds, or the topic is gone.

@@ -23,7 +23,7 @@ impl Admin {
         Ok(brokers.iter().flat_map(|broker| &broker.endpoints).any(|endpoint| endpoint.listener == ENDPOINT))
     }
 
-    /// Runs a call of the registry's REST API with this client's login. Check the status of the response.
+    /// Runs a call of the registry's REST API with the credentials of this client. Check the status of the response.
     ///
     /// # Errors
     /// When no server responds; `UNSUPPORTED_VERSION` if the cluster has no built-in registry.

@@ -109,8 +109,8 @@ fn deadline(timeout: Duration) -> Instant {
     Instant::now() + timeout.min(Duration::from_secs(365 * 24 * 60 * 60))
 }
 
-/// Reads records from assigned partitions, or as a member of a group. It serves one reader and can't be
-/// cloned.
+/// Reads records from manually assigned partitions ([`Self::assign_topic`], [`Self::assign`]) or as a member
+/// of a group ([`Self::subscribe`]). Background tasks fetch the records, and [`Self::poll`] returns them.
 pub struct Consumer {
     client: Client,
     options: ConsumerOptions,
@@ -135,7 +135,7 @@ const OTHER_LEADERS_TIMEOUT: Duration = Duration::from_secs(2);
 const CHANNEL_CAPACITY: usize = 16;
 
 impl Consumer {
-    /// A consumer without partitions. It must be used within a tokio runtime.
+    /// Creates a consumer without partitions. It must be used within a tokio runtime.
     pub fn new(client: Client, options: ConsumerOptions) -> Self {
         let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
         let assigned = BTreeMap::new();
@@ -165,12 +165,28 @@ impl Consumer {
         Self { isolation, ..self }
     }
 
-    /// Assigns all partitions of a topic and returns their number. Partitions added later are read too, from
-    /// their beginning. A partition without a leader does not delay the others: it starts as soon as it has
-    /// one.
+    /// Assigns all partitions of a topic and returns their number.
+    ///
+    /// Partitions that are added later are read from their beginning, or from the timestamp in `start`. A
+    /// partition without a leader delays the others by at most two seconds, and starts when it has a leader.
     ///
     /// # Errors
-    /// When the topic does not exist, or no broker responds; when a group assigns the consumer's partitions.
+    /// Fails if the topic does not exist, no broker responds, or no start offset can be looked up within
+    /// [`ConsumerOptions::default_api_timeout`]. A group member gets `INVALID_REQUEST`.
+    ///
+    /// # Cancel safety
+    /// This method is not cancel safe: some partitions may already be assigned. Calling it again assigns all
+    /// of them and resets their positions to `start`.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::{Client, Consumer, ConsumerOptions, StartAt};
+    /// # async fn run(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut consumer = Consumer::new(client, ConsumerOptions::default());
+    /// consumer.assign_topic("orders", StartAt::Earliest).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn assign_topic(&mut self, topic: &str, start: StartAt) -> Result<usize, ClientError> {
         self.check_manual_assignment()?;
         let metadata = self.client.refresh_topic(topic).await?;
@@ -259,12 +275,24 @@ impl Consumer {
         }
     }
 
-    /// Assigns one partition of the topic that has this name now. If it is assigned already, moves its
-    /// position.
+    /// Assigns one partition, or moves its position if it is already assigned.
     ///
     /// # Errors
-    /// When the partition does not exist, or its leader can't be reached for the offset; when a group assigns
-    /// the consumer's partitions.
+    /// Fails if the start offset cannot be looked up within [`ConsumerOptions::default_api_timeout`], for
+    /// example because the partition does not exist. [`StartAt::Offset`] needs no lookup, so a later poll
+    /// reports such errors instead. A group member gets `INVALID_REQUEST`.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. A cancelled call leaves the assignment unchanged.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::{Consumer, Offset, StartAt};
+    /// # async fn run(mut consumer: Consumer) -> Result<(), Box<dyn std::error::Error>> {
+    /// consumer.assign("orders", 0, StartAt::Offset(Offset::new(42))).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn assign(&mut self, topic: &str, partition: u32, start: StartAt) -> Result<(), ClientError> {
         self.check_manual_assignment()?;
         let key = (topic.to_owned(), PartitionIndex::new(partition));
@@ -304,7 +332,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// The id of the topic that an assigned partition is read in, once it is known.
+    /// The topic id of an assigned partition, if it is known.
     pub fn topic_id(&self, topic: &str, partition: u32) -> Option<TopicId> {
         let assigned = self.assigned.get(&(topic.to_owned(), PartitionIndex::new(partition)))?;
         Some(assigned.guard.as_ref()?.id())
@@ -442,13 +470,47 @@ impl Consumer {
         self.assigned.insert(key, assigned);
     }
 
-    /// Returns the next records, waiting up to `timeout` for the first; empty if none arrived. Stops at
-    /// `max.poll.records`, or once the records reach [`ConsumerOptions::read_ahead_bytes`].
+    /// Returns the next records and advances the positions past them. The result is empty if no record
+    /// arrives within `timeout`.
+    ///
+    /// It stops at [`ConsumerOptions::max_poll_records`], or once the records reach
+    /// [`ConsumerOptions::read_ahead_bytes`].
+    ///
+    /// # Retries
+    /// Leader changes and connection failures are retried in the background. A manually assigned partition
+    /// fails after [`ConsumerOptions::give_up_after`] without progress. A group member retries indefinitely.
     ///
     /// # Errors
-    /// When a partition fails permanently: it is unassigned, and the error message has its position. Other
-    /// partitions continue with the next poll. A member of a group keeps the partition, and continues after a
-    /// seek. Also when the group membership fails.
+    /// - A partition has failed permanently, for example with `OFFSET_OUT_OF_RANGE` or `CORRUPT_MESSAGE`. The
+    ///   error is returned once, and the next poll continues with the other partitions. A manually assigned
+    ///   partition is unassigned. A group member keeps the partition, but reads it again only after a seek.
+    /// - The group membership has failed permanently, for example with `GROUP_AUTHORIZATION_FAILED`. Every
+    ///   later poll returns the same error, so create a new consumer.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. A cancelled poll loses no records: the next poll returns them. Like any
+    /// other poll, it may run the rebalance callback and automatically commit the records that earlier polls
+    /// returned, so finish processing those first.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use vltava_client::Consumer;
+    /// # async fn run(mut consumer: Consumer) -> Result<(), Box<dyn std::error::Error>> {
+    /// # let (_stop, mut shutdown) = tokio::sync::oneshot::channel::<()>();
+    /// loop {
+    ///     let records = tokio::select! {
+    ///         records = consumer.poll(Duration::from_secs(1)) => records?,
+    ///         _ = &mut shutdown => break,
+    ///     };
+    ///     for record in records {
+    ///         println!("{}: {:?}", record.offset, record.value);
+    ///     }
+    /// }
+    /// consumer.close().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
         let _polling = self.begin_poll();
         self.poll_until(deadline(timeout)).await

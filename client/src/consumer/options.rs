@@ -60,9 +60,9 @@ pub struct ConsumerOptions {
     pub max_partition_fetch_bytes: u32,
     /// How many bytes of each partition may be read ahead.
     pub read_ahead_bytes: u64,
-    /// `default.api.timeout.ms`: how long looking up an offset may take.
+    /// `default.api.timeout.ms`: how long looking up or committing an offset may take, including retries.
     pub default_api_timeout: Duration,
-    /// How long a partition without a responding leader is retried before a poll fails.
+    /// How long a manually assigned partition without a responding leader is retried before a poll fails.
     pub give_up_after: Duration,
 }
 

@@ -121,8 +121,16 @@ pub struct Written {
 /// Another name for [`Written`], as in Kafka's clients.
 pub type RecordMetadata = Written;
 
-/// A future for the result of a sent record. Dropping it does not cancel the record. An error's
-/// [`ClientError::certainty`] says whether the record may have been written.
+/// A future that resolves when a record is acknowledged or has failed.
+///
+/// # Errors
+/// Fails with `REQUEST_TIMED_OUT` after [`ProducerOptions::delivery_timeout`]. It fails earlier if the topic
+/// is deleted or the broker returns a permanent error, such as `MESSAGE_TOO_LARGE`.
+/// [`ClientError::certainty`] tells whether the record may have been written.
+///
+/// # Cancel safety
+/// Dropping it discards the result, but the record is still sent. Await `&mut delivery` in `tokio::select!`
+/// to keep the result.
 pub struct Delivery {
     outcome: oneshot::Receiver<Result<Written, ClientError>>,
 }
@@ -151,6 +159,14 @@ fn closed_error() -> ClientError {
 pub type Callback = Box<dyn FnOnce(Result<Written, ClientError>) + Send>;
 
 /// Writes records to topics. Clones share buffers and connections.
+///
+/// Buffered records are still sent after the last clone is dropped, but only while the runtime is running.
+/// Call [`Self::flush`] before the program exits.
+///
+/// # Retries
+/// The producer retries transient errors until [`ProducerOptions::delivery_timeout`]. With
+/// [`ProducerOptions::idempotence`], which is the default, these retries neither duplicate nor reorder
+/// records. A record that the application sends again is a new record, and is not deduplicated.
 #[derive(Clone)]
 pub struct Producer {
     inner: Arc<ProducerInner>,
@@ -234,7 +250,7 @@ impl Drop for ProducerInner {
 }
 
 impl Producer {
-    /// A producer. It must be used within a tokio runtime.
+    /// Creates a producer. It must be used within a tokio runtime.
     pub fn new(client: Client, options: ProducerOptions) -> Self {
         let max_batch_size = options.default_max_batch_size();
         Self::with_max_batch_size(client, options, max_batch_size)
@@ -268,11 +284,38 @@ impl Producer {
         Self { inner: Arc::new(ProducerInner { client, options, max_batch_size, memory, open }) }
     }
 
-    /// Buffers a record, waiting for space if necessary. The [`Delivery`] resolves to its result.
+    /// Buffers a record, waiting for space if necessary. Await the returned [`Delivery`] to learn whether the
+    /// record was written.
     ///
     /// # Errors
-    /// When the topic or partition does not exist, the record is too large, or no broker responds: it will
-    /// not be written.
+    /// After any of these errors, the record will not be written:
+    ///
+    /// - `MESSAGE_TOO_LARGE` if it exceeds [`ProducerOptions::max_request_size`].
+    /// - `UNKNOWN_TOPIC_OR_PARTITION` if the topic or partition does not exist.
+    /// - `UNKNOWN_TOPIC_ID` if the record names a topic id and the topic has another one.
+    /// - `REQUEST_TIMED_OUT` if the buffer stays full for [`ProducerOptions::max_block`].
+    /// - Any error of [`Client::topic`] if the topic is not cached. Unlike a delivery, that lookup is not
+    ///   retried when all brokers are unreachable.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped before it completes, the record is dropped and is never sent. Keep a clone if
+    /// you want to send it later.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::{Producer, Record};
+    /// # async fn run(producer: Producer) -> Result<(), Box<dyn std::error::Error>> {
+    /// // Send all records before awaiting their deliveries, so that they can share a batch.
+    /// let mut deliveries = Vec::new();
+    /// for status in ["created", "paid", "shipped"] {
+    ///     deliveries.push(producer.send(Record::new("orders").key("order-17").value(status)).await?);
+    /// }
+    /// for delivery in deliveries {
+    ///     println!("offset {:?}", delivery.await?.offset);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn send(&self, record: Record) -> Result<Delivery, ClientError> {
         let (sender, outcome) = oneshot::channel();
         self.enqueue(record, Completion::Delivery(sender)).await?;
@@ -283,6 +326,20 @@ impl Producer {
     ///
     /// # Errors
     /// As [`Self::send`]; the callback is then not called.
+    ///
+    /// # Cancel safety
+    /// The same as for [`Self::send`]. The callback of a cancelled call is not called.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::{Producer, Record};
+    /// # async fn run(producer: Producer) -> Result<(), Box<dyn std::error::Error>> {
+    /// let record = Record::new("orders").value("created");
+    /// producer.send_with(record, Box::new(|result| println!("{result:?}"))).await?;
+    /// producer.flush().await;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn send_with(&self, record: Record, callback: Callback) -> Result<(), ClientError> {
         self.enqueue(record, Completion::Callback(callback)).await
     }
@@ -425,8 +482,14 @@ impl Producer {
         accumulator.clone()
     }
 
-    /// Sends all buffered records without lingering, and returns when every record sent before has succeeded
-    /// or failed.
+    /// Sends all buffered records without lingering, and waits until each has succeeded or failed. Failures
+    /// are reported only through each record's [`Delivery`] or callback.
+    ///
+    /// It waits for each partition's buffer to become empty, so records that other tasks send meanwhile can
+    /// prolong the wait.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. The records are still sent.
     pub async fn flush(&self) {
         let accumulators = self.inner.open().all();
         for accumulator in &accumulators {

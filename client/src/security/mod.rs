@@ -93,7 +93,7 @@ impl Security {
         Self { is_network_trusted: true, ..Self::default() }
     }
 
-    /// Logs in with a user name and password. Also works for SCRAM users.
+    /// Authenticates with a user name and password. Also works for SCRAM users.
     ///
     /// # Errors
     /// When neither TLS nor [`Self::trusted_network`] is set, or the name or the password can't be sent.
@@ -101,7 +101,7 @@ impl Security {
         self.with(Credentials::password(user, password)?)
     }
 
-    /// Logs in with a fixed OAuth token. A client that outlives its token should read it from a file instead:
+    /// Authenticates with a fixed OAuth token. A client that outlives its token should read it from a file instead:
     /// see [`Self::from_properties`].
     ///
     /// # Errors

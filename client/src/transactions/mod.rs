@@ -90,6 +90,11 @@ impl TransactionalOptions {
 }
 
 /// Writes records in transactions, one after the other: see the [module](crate::transactions).
+///
+/// # Retries
+/// Each request to the coordinator is retried at different brokers for [`ProducerOptions::max_block`].
+/// Records are retried as by a [`Producer`](crate::Producer). The application must repeat an aborted
+/// transaction itself.
 pub struct TransactionalProducer {
     client: Client,
     options: Arc<ProducerOptions>,
@@ -114,6 +119,9 @@ impl TransactionalProducer {
     /// # Errors
     /// When no broker responds within `max.block.ms`; when the timeout is above the cluster's
     /// `transaction.max.timeout.ms`.
+    ///
+    /// # Cancel safety
+    /// A cancelled call may already have fenced the earlier producer. It is safe to call it again.
     pub async fn new(client: Client, options: TransactionalOptions) -> Result<Self, ClientError> {
         let producer = ProducerOptions { acks: Acks::All, idempotence: true, ..options.producer };
         let coordinator = Coordinator::new(client.clone(), producer.max_block);
@@ -121,11 +129,28 @@ impl TransactionalProducer {
         Ok(Self { client, options: Arc::new(producer), coordinator, identity, pending_end: None })
     }
 
-    /// Begins a write-only transaction, after waiting for the previous one to end.
+    /// Begins a write-only transaction, after waiting for the previous one to end. Beginning sends no
+    /// request, so a fenced producer may not fail until it commits.
     ///
     /// # Errors
-    /// [`TransactionError::Fenced`] when another producer has taken over; when the outcome of the previous
-    /// transaction is still unknown.
+    /// Fails if a pending commit or abort of the previous transaction fails: see [`TransactionError`].
+    /// Success means that the previous transaction has ended, but not that it was committed.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. The next call resumes the wait.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::{Client, Record, TransactionalOptions, TransactionalProducer};
+    /// # async fn run(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut producer = TransactionalProducer::new(client, TransactionalOptions::new("transfers-1")).await?;
+    /// let mut transaction = producer.begin().await?;
+    /// transaction.send(Record::new("debits").key("alice").value("10")).await?;
+    /// transaction.send(Record::new("credits").key("bob").value("10")).await?;
+    /// transaction.commit().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn begin(&mut self) -> Result<Transaction<'_>, TransactionError> {
         self.wait_for_end().await?;
         Transaction::new(self, None)
@@ -137,6 +162,10 @@ impl TransactionalProducer {
     /// # Errors
     /// As [`Self::begin`]; when the consumer is not a member of a group with
     /// [`manual_commits`](crate::Subscription::manual_commits), or its membership has failed.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. Whether or not it completes, it rewinds the consumer, so that uncommitted
+    /// records that were polled outside a transaction are returned again.
     pub async fn begin_with<'a>(
         &'a mut self,
         consumer: &'a mut Consumer,

@@ -49,7 +49,11 @@ impl<'a> Transaction<'a> {
     /// Buffers a record, waiting for space if necessary. The commit reports whether it was written.
     ///
     /// # Errors
-    /// When this record or an earlier one can't be written. Drop the transaction then.
+    /// Fails as [`Producer::send`] does, or if an earlier record could not be delivered. Abort or drop the
+    /// transaction after an error: a commit could succeed without the record that was refused here.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped before it completes, the record is not sent and the transaction stays open.
     pub async fn send(&mut self, record: Record) -> Result<(), TransactionError> {
         self.stage = TransactionStage::Begun;
         let sent = self.records.send_with(record, Box::new(|_| ())).await;
@@ -59,7 +63,13 @@ impl<'a> Transaction<'a> {
     /// Commits all records and the consumer's offsets. Returns when the outcome is final.
     ///
     /// # Errors
-    /// When it was not committed, or that is not known: see [`TransactionError`].
+    /// The variant of [`TransactionError`] tells what to do. After [`TransactionError::Unknown`], the commit
+    /// continues in the background, so repeating a write-only transaction could duplicate it. A consumer that
+    /// took part fails every later poll; replace it with a new one, which starts at the committed offsets.
+    ///
+    /// # Cancel safety
+    /// This method is not cancel safe. Cancelling it while records or offsets are being sent aborts the
+    /// transaction. Cancelling it later has the same effect as [`TransactionError::Unknown`].
     pub async fn commit(mut self) -> Result<(), TransactionError> {
         self.records.flush().await;
         if let Some(error) = self.context.failure().cloned() {
@@ -106,6 +116,9 @@ impl<'a> Transaction<'a> {
     ///
     /// # Errors
     /// [`TransactionError::Fenced`] when another producer has taken over, which has aborted it, too.
+    ///
+    /// # Cancel safety
+    /// A cancelled abort continues in the background, and the next transaction waits for it.
     pub async fn abort(mut self) -> Result<(), TransactionError> {
         if !self.start_abort() {
             return Ok(());
@@ -176,6 +189,9 @@ impl<'a> Processing<'a> {
     ///
     /// # Errors
     /// As [`Consumer::poll`].
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe, like [`Consumer::poll`].
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumedRecord>, TransactionError> {
         match &mut self.0.consumer {
             Some(consumer) => consumer.poll(timeout).await.map_err(TransactionError::from_write_error),

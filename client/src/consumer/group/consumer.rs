@@ -82,18 +82,58 @@ impl Consumer {
     /// Commits the positions of all partitions, so that their next reader starts after the records returned
     /// so far. Returns when the offsets are on stable storage.
     ///
+    /// # Retries
+    /// Transient errors, such as a change of coordinator, are retried until
+    /// [`ConsumerOptions::default_api_timeout`](crate::ConsumerOptions::default_api_timeout).
+    ///
     /// # Errors
-    /// When a position could not be committed, or the outcome is unknown because the coordinator did not
-    /// respond within `default.api.timeout.ms`.
+    /// - `INVALID_REQUEST` if the consumer has not subscribed.
+    /// - `UNKNOWN_MEMBER_ID` if the member has lost its partitions. It rejoins at the next poll.
+    /// - `REQUEST_TIMED_OUT` if the coordinator did not respond. The offsets may still be committed.
+    /// - The first error of any partition. Other partitions may have been committed.
+    ///
+    /// # Cancel safety
+    /// A cancelled commit continues in the background, but its result is lost and [`Self::committed`] does
+    /// not reflect it. It is safe to commit again.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use vltava_client::{Consumer, Subscription};
+    /// # async fn run(mut consumer: Consumer) -> Result<(), Box<dyn std::error::Error>> {
+    /// consumer.subscribe(Subscription::new("billing", ["orders"]).manual_commits())?;
+    /// for record in consumer.poll(Duration::from_secs(1)).await? {
+    ///     println!("{:?}", record.value);
+    /// }
+    /// consumer.commit().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         let offsets = self.uncommitted();
         self.commit_all(offsets).await
     }
 
-    /// Commits explicit offsets of partitions that are assigned to this member.
+    /// Commits explicit offsets of partitions that are assigned to this member. Retries and cancellation work
+    /// as for [`Self::commit`].
     ///
     /// # Errors
-    /// As [`Self::commit`]; when a partition is not the member's.
+    /// Fails as [`Self::commit`] does, and if a partition is not assigned to this member.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::{CommitOffset, ConsumedRecord, Consumer};
+    /// # async fn run(mut consumer: Consumer, record: ConsumedRecord) -> Result<(), Box<dyn std::error::Error>> {
+    /// let processed = CommitOffset {
+    ///     topic: record.topic.to_string(),
+    ///     partition: record.partition.get(),
+    ///     offset: record.offset.next(),
+    ///     metadata: String::new(),
+    /// };
+    /// consumer.commit_offsets([processed]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn commit_offsets(
         &mut self,
         offsets: impl IntoIterator<Item = CommitOffset>,
@@ -134,6 +174,10 @@ impl Consumer {
     ///
     /// # Errors
     /// When the positions could not be committed. The consumer has still left the group.
+    ///
+    /// # Cancel safety
+    /// This method is not cancel safe. The final commit may not take effect, in which case other members read
+    /// those records again.
     pub async fn close(mut self) -> Result<(), ClientError> {
         let owned = match &self.group {
             Some(group) if group.failed.is_none() => group.owned.keys().cloned().collect(),
@@ -154,6 +198,18 @@ impl Consumer {
     ///
     /// # Errors
     /// When the partition is not assigned, or its leader can't be reached for the offset.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. A cancelled call leaves the position unchanged.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::{Consumer, StartAt};
+    /// # async fn run(mut consumer: Consumer) -> Result<(), Box<dyn std::error::Error>> {
+    /// consumer.seek_to("orders", 0, StartAt::Earliest).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn seek_to(&mut self, topic: &str, partition: u32, start: StartAt) -> Result<(), ClientError> {
         let key = (topic.to_owned(), PartitionIndex::new(partition));
         if !self.is_assigned(&key) {

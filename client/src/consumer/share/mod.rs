@@ -50,12 +50,12 @@ const RECOVERY_TIME: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ShareOptions {
-    /// The most records that one poll returns, and asks each leader for. The group sees to it that a slow member
-    /// gets fewer.
+    /// The maximum number of records that one poll returns, and requests from each leader. Brokers send fewer
+    /// to a slow member. Default: 500.
     pub max_poll_records: u32,
-    /// How many bytes a poll asks each leader for. A larger batch is sent nevertheless.
+    /// How many bytes a poll requests from each leader. A larger batch is still delivered. Default: 4 MiB.
     pub max_fetch_bytes: u32,
-    /// Shown beside the member's id, for example the application's name.
+    /// `client.id`: shown in the group's description.
     pub client_id: String,
 }
 
@@ -65,16 +65,16 @@ impl Default for ShareOptions {
     }
 }
 
-/// What has become of a record.
+/// The outcome of processing a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AcknowledgeType {
-    /// It is finished.
+    /// The record was processed successfully.
     Accept,
-    /// The attempt has failed: it is delivered again, unless this was its last one.
+    /// The attempt failed. The record is redelivered unless it has reached the delivery limit.
     Release,
-    /// It is given up, and gets a dead letter if the group has a topic for them.
+    /// The record must not be retried. It is dead-lettered if the group has a dead-letter topic.
     Reject,
-    /// It needs more time: its lock begins anew at the next [`ShareConsumer::commit`] or poll.
+    /// Processing needs more time. The next [`ShareConsumer::commit`] or poll renews the record's lock.
     Renew,
 }
 
@@ -83,7 +83,7 @@ pub enum AcknowledgeType {
 pub struct ShareRecord {
     /// The record.
     pub record: ConsumedRecord,
-    /// 1 for its first attempt.
+    /// The number of this delivery attempt, starting at 1.
     pub delivery_count: u32,
     /// How long the member has to acknowledge or renew it, from its delivery and from each renewal.
     pub lock_duration: Duration,
@@ -99,7 +99,11 @@ enum RouteCause {
     Failure,
 }
 
-/// A member of a share group. One that is dropped without [`Self::close`] has failed at the records that it holds.
+/// A member of a share group. Delivery is at least once. See the [module](crate::consumer::share) for an
+/// example.
+///
+/// Dropping it without [`Self::close`] discards unsent acknowledgements, and counts as a failed attempt for
+/// each record that it holds.
 pub struct ShareConsumer {
     client: Client,
     group: String,
@@ -130,8 +134,14 @@ pub struct ShareConsumer {
 }
 
 impl ShareConsumer {
-    /// Joins a group in the background, which creates it. Must be called within a tokio runtime. Where a new group
-    /// begins is its config `share.auto.offset.reset`: by default behind the newest record.
+    /// Joins a group in the background, and creates the group if necessary. [`Self::poll`] reports a failure
+    /// to join.
+    ///
+    /// The group config `share.auto.offset.reset` decides where a new group starts. By default it starts
+    /// after the newest record.
+    ///
+    /// # Panics
+    /// Panics if it is called outside a tokio runtime.
     pub fn new<T: Into<String>>(
         client: Client,
         group: impl Into<String>,
@@ -164,12 +174,20 @@ impl ShareConsumer {
         }
     }
 
-    /// Sends the acknowledgements so far, and waits up to `timeout` for records. Each has to be acknowledged within
-    /// its lock duration, or it is delivered again. Cancelling it loses no record.
+    /// Sends pending acknowledgements, and waits up to `timeout` for records. The result is empty if none
+    /// arrive. A record that is not acknowledged within its lock duration counts as a failed attempt.
+    ///
+    /// # Retries
+    /// Connection failures and changes of leader or coordinator are retried indefinitely.
     ///
     /// # Errors
-    /// When the group can't be joined, or a partition can't be read, and retries don't help: for example without
-    /// permission.
+    /// Fails if joining the group or reading a partition fails permanently, for example because of a missing
+    /// ACL, or if a batch is corrupted. Only [`Self::commit`] and [`Self::close`] report failed
+    /// acknowledgements.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. Records that arrive after a cancellation are kept for the next poll, but
+    /// their locks can expire meanwhile.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ShareRecord>, ClientError> {
         let until = deadline(timeout);
         self.sessions.values_mut().for_each(LeaderSession::send_acknowledgements);
@@ -198,7 +216,7 @@ impl ShareConsumer {
         }
     }
 
-    /// Says what has become of a record. The next poll, commit or close sends that.
+    /// Records the outcome of processing a record. The next poll, commit or close sends it to the broker.
     pub fn acknowledge(&mut self, held: &ShareRecord, acknowledge_type: AcknowledgeType) {
         let partition = TopicPartition::new(held.topic_id, held.record.partition);
         match self.sessions.get_mut(&held.session) {
@@ -210,22 +228,41 @@ impl ShareConsumer {
         }
     }
 
-    /// Sends the acknowledgements so far, and waits until they are durable.
+    /// Sends pending acknowledgements, and waits up to [`Client::request_timeout`] until they are durable.
     ///
     /// # Errors
-    /// When one since the last commit has failed, as when a lock had expired or a leader has changed: its record may
-    /// be delivered again. The consumer can go on.
+    /// Returns the first failure of an acknowledgement since the last commit, for example after a lock
+    /// expired or a leader changed. Acknowledgements are not retried, so the record may be redelivered. The
+    /// consumer remains usable.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. The next commit or close reports the result.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use vltava_client::{AcknowledgeType, ShareConsumer, ShareRecord};
+    /// # async fn run(mut consumer: ShareConsumer, job: ShareRecord) -> Result<(), Box<dyn std::error::Error>> {
+    /// consumer.acknowledge(&job, AcknowledgeType::Accept);
+    /// if let Err(error) = consumer.commit().await {
+    ///     eprintln!("the job may run again: {error}");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         self.sessions.values_mut().for_each(LeaderSession::send_acknowledgements);
         self.wait_while(LeaderSession::has_unconfirmed).await;
         self.acknowledge_error.take().map_or(Ok(()), Err)
     }
 
-    /// Commits, and leaves the group. Records without an acknowledgement count as not begun: they go to other members,
-    /// and this attempt does not count.
+    /// Commits and leaves the group. Unacknowledged records go to other members, and their current attempt
+    /// does not count towards the delivery limit.
     ///
     /// # Errors
-    /// As [`Self::commit`].
+    /// Fails as [`Self::commit`] does.
+    ///
+    /// # Cancel safety
+    /// This method is not cancel safe. Cancelling it can have the same effect as dropping the consumer.
     pub async fn close(mut self) -> Result<(), ClientError> {
         self.sessions.values_mut().for_each(LeaderSession::close);
         self.wait_while(|session| session.has_unconfirmed() || session.is_open()).await;
