@@ -171,15 +171,15 @@ fn pages_named_in_messages_and_alerts_exist() {
 }
 
 #[test]
-fn the_readme_links_to_every_page() {
-    let root = root();
-    let readme = fs::read_to_string(root.join("README.md")).expect("the README");
+fn the_index_links_to_every_page() {
+    let docs = root().join("docs");
+    let index = fs::read_to_string(docs.join("README.md")).expect("the index");
     let sections = ["getting-started", "concepts", "developing", "operating", "reference", "contributing"];
     let unlisted: Vec<String> = sections
         .iter()
-        .flat_map(|section| files_below(&root.join("docs").join(section), "md"))
-        .map(|page| format!("({})", page.strip_prefix(&root).expect("a page below the root").display()))
-        .filter(|link| !readme.contains(link))
+        .flat_map(|section| files_below(&docs.join(section), "md"))
+        .map(|page| format!("({})", page.strip_prefix(&docs).expect("a page of the manual").display()))
+        .filter(|link| !index.contains(link))
         .collect();
     assert!(unlisted.is_empty(), "{unlisted:#?}");
 }
