@@ -32,6 +32,7 @@ pub struct NodeConfig {
     pub id: u32,
     pub role: Role,
     pub log_dirs: Vec<PathBuf>,
+    /// An empty path leaves the property at its default.
     pub metadata_dir: PathBuf,
     /// Node ids with the advertised addresses of their controller listeners.
     pub voters: Vec<(u32, String)>,
@@ -51,7 +52,10 @@ impl Display for NodeConfig {
         let advertised = self.listeners.iter().filter_map(|listener| {
             listener.advertised.as_ref().map(|address| format!("{}://{address}", listener.name))
         });
-        writeln!(f, "node.id = {}\nmetadata.log.dir = \"{}\"", self.id, self.metadata_dir.display())?;
+        writeln!(f, "node.id = {}", self.id)?;
+        if !self.metadata_dir.as_os_str().is_empty() {
+            writeln!(f, "metadata.log.dir = \"{}\"", self.metadata_dir.display())?;
+        }
         write_list(f, "process.roles", roles.iter())?;
         write_list(f, "log.dirs", self.log_dirs.iter().map(|dir| dir.display()))?;
         write_list(f, "controller.quorum.voters", voters)?;

@@ -77,6 +77,11 @@ impl Processes {
         self.children.get(&id).map(Child::id)
     }
 
+    /// The node id and process id of each running node.
+    pub fn pids(&self) -> Vec<(u32, u32)> {
+        self.children.iter().map(|(id, child)| (*id, child.id())).collect()
+    }
+
     pub fn signal(&self, id: u32, signal: Signal) -> io::Result<()> {
         let child = self.children.get(&id).ok_or_else(|| not_running(id))?;
         Ok(kill_process(Pid::from_child(child), signal)?)
@@ -140,6 +145,11 @@ impl Processes {
                 Err(_) => std::thread::sleep(self.poll_interval),
             }
         }
+    }
+
+    /// Describes an unexpected exit, with the end of the node's log.
+    pub fn exit_error(&self, id: u32, status: ExitStatus) -> io::Error {
+        self.error(id, &format!("exited unexpectedly: {status}"))
     }
 
     fn error(&self, id: u32, what: &str) -> io::Error {
