@@ -18,7 +18,7 @@ from typing import IO, Any
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 TARGET = ROOT / "target/clients"
-PORT = int(os.environ.get("CLIENTS_PORT", "21500")) + 30  # the first that tests/clients/cluster leaves to the suites
+PORT = int(os.environ.get("CLIENTS_PORT", "21500"))  # the first of ten ports for a suite's own programs
 PATIENCE = int(os.environ.get("CLIENTS_PATIENCE", "60"))  # seconds; a busy machine needs more
 
 

@@ -261,7 +261,7 @@ test("a request needs the token and the console's origin", async () => {
 });
 
 test("without logins changes are off, also from this machine and with a made-up user", async () => {
-  await cluster.kill(1);
+  cluster.kill(1);
   cluster.startNode(1, "");
   await cluster.healthy();
   const visitor = await Tab.open(cluster.console(), { extraHTTPHeaders: { authorization: `Basic ${btoa("admin:secret")}` } });

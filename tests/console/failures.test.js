@@ -109,7 +109,7 @@ test("another broker that hangs is shown within 3 s, also the active controller"
 });
 
 test("without a quorum pages show what the node knows, with its age", async () => {
-  await Promise.all([cluster.kill(2), cluster.kill(3)]);
+  cluster.kill(2, 3);
   // Somebody who comes only now, with nothing in the browser.
   const late = await Tab.open(cluster.console(), { viewport: PHONE });
   for (const [name, params, text] of [["topics", {}, "orders"], ["topic", { name: "orders" }, "3 partitions"], ["brokers", {}, "3 brokers"], ["controllers", {}, "silent"]]) {

@@ -2,22 +2,18 @@
 "use strict";
 const fs = require("node:fs");
 const { Tab, suite, test } = require("./support/browser.js");
-const { Cluster, until } = require("./support/cluster.js");
+const { Cluster } = require("./support/cluster.js");
 
 const GROUP = "<b>billing</b>";
 const cluster = new Cluster({ voters: 1, config: `mirror.sources.dir = "."` });
-let source;
+const source = new Cluster({ voters: 1 });
 let tab;
 
 suite(async () => {
-  // The source takes the ports of a second node.
-  const address = cluster.address(2, "KAFKA");
-  const atSource = (...words) => cluster.cli("--server", cluster.address(2, "GRPC"), ...words);
-  source = cluster.spawn(["dev", "--nodes", "1", "--data-dir", "source", "--first-port", address.split(":")[1]]);
-  fs.writeFileSync(cluster.file("east.properties"), `bootstrap.servers=${address}\n`);
-  await cluster.start();
-  await until("the source", () => atSource("topics", "create", "orders"));
-  await atSource("groups", "reset-offsets", GROUP, "--topic", "orders", "--to-latest");
+  fs.writeFileSync(cluster.file("east.properties"), `bootstrap.servers=${source.address(1, "KAFKA")}\n`);
+  await Promise.all([source.start(), cluster.start()]);
+  await source.cli("topics", "create", "orders");
+  await source.cli("groups", "reset-offsets", GROUP, "--topic", "orders", "--to-latest");
   await cluster.cli("mirror", "create", "east", "--topics", ".*");
   await cluster.cli("mirror", "status", "east", "--group", GROUP, "--wait", "60s");
   tab = await Tab.open(cluster.console());
@@ -31,6 +27,6 @@ test("a following topic and a group that can move are listed", async () => {
 });
 
 test("without the source, the lag is unknown and the page says why", async () => {
-  source.kill("SIGKILL");
+  source.kill(1);
   await tab.sees("unknown", /Remedy: check the source/);
 });

@@ -103,7 +103,7 @@ test("a permission that is taken back after the preview is checked by the broker
 });
 
 test("console.changes.enable = false turns changes off for users, too", async () => {
-  await cluster.kill(1);
+  cluster.kill(1);
   cluster.startNode(1, `console.changes.enable = false\n${cluster.config}`);
   await cluster.healthy();
   await bob.visit("topics");

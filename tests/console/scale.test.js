@@ -72,7 +72,7 @@ test("a browser gets one page of topics at a time", async () => {
 
 /** The CPU time of each node so far, in milliseconds. */
 const cpuTimes = () => cluster.ids.map((id) => {
-  const [user, system] = fs.readFileSync(`/proc/${cluster.nodes.get(id).pid}/stat`, "utf8").split(") ")[1].split(" ").slice(11);
+  const [user, system] = fs.readFileSync(`/proc/${cluster.pid(id)}/stat`, "utf8").split(") ")[1].split(" ").slice(11);
   return 10 * (Number(user) + Number(system));
 });
 

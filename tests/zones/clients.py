@@ -47,7 +47,7 @@ class Profile:
     def command(self, action: str, topic: str, partitions: int) -> list[str]:
         if self.library != "Rust":
             properties = [f"{name}={value}" for name, value in self.properties.items()]
-            return [*PROBES[self.library], action, servers(9092), topic, str(partitions), *properties]
+            return [*PROBES[self.library], action, servers("KAFKA"), topic, str(partitions), *properties]
         if action == "produce":
             return vltava_command("produce", topic, "--input", "json", "--keep-partitions")
         rack = ["--rack", self.properties["client.rack"]] if "client.rack" in self.properties else []

@@ -5,15 +5,13 @@ import os
 import re
 import signal
 import subprocess
-from pathlib import Path
 from typing import Any
 
-from network import Host, Network
+from network import SUBNET, Host, Network
 from runner import wait_until
 
 ZONES = ["a", "b", "c"]
 NODES = [Host(number, zone) for number, zone in enumerate(ZONES * 2, start=1)]
-VOTERS = NODES[:3]
 # The zone "remote" has no node, so its client is a full round trip away from all of them.
 CLIENT_HOSTS = {zone: Host(number, zone) for number, zone in enumerate([*ZONES, "remote"], start=101)}
 
@@ -22,60 +20,51 @@ def nodes_in(zone: str) -> list[Host]:
     return [node for node in NODES if node.zone == zone]
 
 
-def servers(port: int, nodes: list[Host] = NODES) -> str:
-    return ",".join(f"{node.address}:{port}" for node in nodes)
+def control(*arguments: object) -> str:
+    command = [os.environ["VLTAVA_CLUSTER_BIN"], "--dir", ".", *map(str, arguments)]
+    return subprocess.check_output(command, text=True).strip()
+
+
+def running_nodes() -> list[Host]:
+    """Fails if a node has exited unexpectedly."""
+    return [NODES[int(line.split()[0]) - 1] for line in control("status").splitlines()]
+
+
+def servers(listener: str, nodes: list[Host] = NODES) -> str:
+    return control("address", listener, *(node.number for node in nodes))
 
 
 def vltava_command(*arguments: object, nodes: list[Host] = NODES) -> list[str]:
-    return [os.environ["VLTAVA_BIN"], "--server", servers(7092, nodes), *map(str, arguments)]
-
-
-def node_config(node: Host) -> str:
-    ports = {"KAFKA": 9092, "GRPC": 7092, "HTTP": 8092} | ({"CONTROLLER": 7093} if node in VOTERS else {})
-    properties = {
-        "node.id": node.number,
-        "broker.rack": node.zone,
-        "process.roles": ["controller", "broker"] if node in VOTERS else ["broker"],
-        "log.dirs": [f"data{node.number}"],
-        "controller.quorum.voters": [f"{voter.number}@{voter.address}:7093" for voter in VOTERS],
-        "listeners": [f"{name}://{node.address}:{port}" for name, port in ports.items()],
-    }
-    return "".join(f"{name} = {json.dumps(value)}\n" for name, value in properties.items())
+    return [os.environ["VLTAVA_BIN"], "--server", servers("GRPC", nodes), *map(str, arguments)]
 
 
 class Cluster:
     def __init__(self, round_trip_ms: int = 4) -> None:
         self.network = Network([*NODES, *CLIENT_HOSTS.values()], round_trip_ms)
-        self.processes: dict[Host, subprocess.Popen[bytes]] = {}
+        control("up", "--subnet", SUBNET)
         self.recover()
 
     def recover(self) -> None:
         """Heals all cuts, starts the nodes that are down, and waits until the cluster is healthy."""
         self.network.heal()
         for node in NODES:
-            if node not in self.processes:
+            if node not in running_nodes():
                 self.start(node)
         wait_until("all nodes are ready", lambda: all(self.get(node, "/health/ready") for node in NODES))
         self.vltava("cluster", "health", "--wait")
 
     def start(self, node: Host) -> None:
-        config = Path(f"node{node.number}.toml")
-        config.write_text(node_config(node))
-        with config.with_suffix(".log").open("a") as log:
-            command = node.command(os.environ["VLTAVA_BIN"], "server", "--config", config)
-            self.processes[node] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        rack = f'broker.rack = "{node.zone}"'
+        control("configure", node.number, "--voters", "1,2,3", "--listeners", "KAFKA", "--properties", rack)
+        control("start", node.number, "--no-wait", "--", *node.command(os.environ["VLTAVA_BIN"]))
 
     def stop(self, nodes: list[Host], stop_signal: signal.Signals) -> None:
-        for node in nodes:
-            self.processes[node].send_signal(stop_signal)
-        for node in nodes:
-            status = self.processes.pop(node).wait(90)
-            assert status == (0 if stop_signal == signal.SIGTERM else -stop_signal), f"{node} exited with {status}"
+        control({signal.SIGTERM: "stop", signal.SIGKILL: "kill"}[stop_signal], *(node.number for node in nodes))
 
     def get(self, node: Host, path: str) -> str:
         """The body of an HTTP response, which is empty unless the request succeeds."""
-        assert self.processes[node].poll() is None, f"{node} has exited"
-        command = node.command("curl", "--noproxy", "*", "-sfm", 10, f"http://{node.address}:8092{path}")
+        assert node in running_nodes(), f"{node} has exited"
+        command = node.command("curl", "--noproxy", "*", "-sfm", 10, f"http://{servers('HTTP', [node])}{path}")
         return subprocess.run(command, stdout=subprocess.PIPE, text=True).stdout
 
     def fetched_bytes(self, node: Host, rack: str) -> float:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from itertools import product
 from pathlib import Path
 
+SUBNET = "198.18.0"
 UNUSED_MAC = "02:00:00:00:ff:ff"
 # Large frames keep the CPU cost of the delay lines low.
 MTU = 32000
@@ -24,7 +25,7 @@ class Host:
 
     @property
     def address(self) -> str:
-        return f"198.18.0.{self.number}"
+        return f"{SUBNET}.{self.number}"
 
     @property
     def mac(self) -> str:
@@ -52,7 +53,7 @@ class Network:
         # Other programs share the machine's directory of namespace names.
         Path("/run/netns").mkdir(exist_ok=True)
         subprocess.run(["mount", "-t", "tmpfs", "vltava-zones", "/run/netns"], check=True)
-        ip("link add core up type bridge")
+        ip("link set lo up", "link add core up type bridge")
         # A round trip crosses two uplinks in each direction.
         for zone in {host.zone for host in hosts}:
             add_zone(zone, round_trip_ms / 4)

@@ -61,6 +61,7 @@ def main(description: str | None, functions: list[Callable[[], None]]) -> None:
     if not arguments.no_install:
         subprocess.run([ROOT / "tests/zones/install"], check=True)
     binary = subprocess.check_output([ROOT / ".ci/binary", "release"], text=True).strip()
+    os.environ["VLTAVA_CLUSTER_BIN"] = subprocess.check_output([ROOT / "tests/cluster/binary"], text=True).strip()
     results = [run_sandboxed(name, binary) for name in arguments.names or cases]
     print(f"{results.count(True)} passed, {results.count(False)} failed")
     sys.exit(not all(results))

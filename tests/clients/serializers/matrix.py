@@ -16,13 +16,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from confluent_kafka import Producer
-from programs import PATIENCE, PORT, TARGET, Program, equal, suite
+from programs import PATIENCE, TARGET, equal, suite
 
 HERE = Path(__file__).resolve().parent
 BINARY = os.environ["VLTAVA_BIN"]
-LISTENERS = ["KAFKA", "GRPC", "CONTROLLER", "HTTP", "SCHEMA_REGISTRY"]
-ADDRESSES = {name: f"127.0.0.1:{PORT + index}" for index, name in enumerate(LISTENERS)}
-URL = f"http://{ADDRESSES['SCHEMA_REGISTRY']}"
 LANGUAGES = {
     "python": [sys.executable, HERE / "serde.py"],
     "go": [TARGET / "serializers/serde"],
@@ -50,29 +47,33 @@ def run(command, text):
     return done.stdout
 
 
+def cluster(*arguments):
+    return run([os.environ["VLTAVA_CLUSTER_BIN"], *arguments], "").decode().strip()
+
+
 def vltava(*arguments, text=""):
-    return run([BINARY, "--server", ADDRESSES["GRPC"], *arguments], text)
+    return run([BINARY, "--server", cluster("address", "GRPC", "1"), *arguments], text)
 
 
 def serde(language, user_info, jobs):
-    return json.loads(run([*LANGUAGES[language], URL, user_info, TARGET / "serializers/order.pb"], json.dumps(jobs)))
+    url = "http://" + cluster("address", "SCHEMA_REGISTRY", "1")
+    return json.loads(run([*LANGUAGES[language], url, user_info, TARGET / "serializers/order.pb"], json.dumps(jobs)))
 
 
 @contextmanager
 def node(settings):
     with tempfile.TemporaryDirectory(prefix="vltava-") as directory:
-        config = Path(directory, "node.toml")
-        listeners = json.dumps([f"{name}://{address}" for name, address in ADDRESSES.items()])
-        config.write_text(
-            f'node.id = 1\nlog.dirs = ["data"]\nlisteners = {listeners}\n'
-            f'controller.quorum.voters = ["1@{ADDRESSES["CONTROLLER"]}"]\n{settings}'
-        )
-        with Program(Path(directory, "node.log"), [BINARY, "server", "--config", config]) as server:
-            try:
-                vltava("cluster", "health", "--wait", "--brokers", "1", "--timeout", f"{PATIENCE}s")
-                yield
-            finally:
-                server.running()
+        os.environ["VLTAVA_CLUSTER_DIR"] = directory
+        cluster("up")
+        try:
+            cluster("configure", "1", "--listeners", "KAFKA,SCHEMA_REGISTRY", "--properties", settings)
+            cluster("start", "1")
+            vltava("cluster", "health", "--wait", "--brokers", "1", "--timeout", f"{PATIENCE}s")
+            yield
+        finally:
+            # This fails, with the node's log, if the node has crashed.
+            cluster("kill", "1")
+            cluster("down")
 
 
 def topics(owner):
@@ -82,7 +83,7 @@ def topics(owner):
 
 def write(language, user_info):
     jobs = [job | {"record": RECORD, "latest": owner == "cli"} for owner in (language, "cli") for job in topics(owner)]
-    producer = Producer({"bootstrap.servers": ADDRESSES["KAFKA"]})
+    producer = Producer({"bootstrap.servers": cluster("address", "KAFKA", "1")})
     errors = []
     for job, value in zip(jobs, serde(language, user_info, jobs), strict=True):
         producer.produce(job["topic"], b64decode(value), on_delivery=lambda error, _: errors.append(error))

@@ -7,8 +7,6 @@ const path = require("node:path");
 const { Kafka, logLevel } = require("kafkajs");
 
 const BIN = process.env.VLTAVA_BIN;
-const FIRST_PORT = Number(process.env.CONSOLE_FIRST_PORT ?? 23600);
-const LISTENERS = ["KAFKA", "GRPC", "CONTROLLER", "HTTP"];
 
 /** Tries until `check` neither throws nor returns something falsy, and returns that. */
 async function until(what, check, ms = 60_000) {
@@ -28,7 +26,6 @@ async function until(what, check, ms = 60_000) {
 
 class Cluster {
   folder = fs.mkdtempSync(path.join(os.tmpdir(), "vltava-"));
-  nodes = new Map();
   children = new Set();
 
   /** `config` has lines for all nodes. A secured cluster has TLS, logins and access control lists. */
@@ -43,15 +40,22 @@ class Cluster {
       this.config += `\n${fs.readFileSync(this.file("vltava-security/node-127.0.0.1.toml"))}`;
       this.env.VLTAVA_COMMAND_CONFIG = this.file("vltava-security/admin.properties");
     }
+    this.control("up");
     process.on("exit", () => {
+      this.control("down");
       for (const child of this.children) child.kill("SIGKILL");
       fs.rmSync(this.folder, { recursive: true, force: true, maxRetries: 10 });
     });
     for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
   }
 
+  /** The output of `vltava-cluster WORDS`. */
+  control(...words) {
+    return execFileSync(process.env.VLTAVA_CLUSTER_BIN, ["--dir", this.folder, ...words.map(String)], { env: this.env, encoding: "utf8" }).trim();
+  }
+
   file(name) { return path.join(this.folder, name); }
-  address(id, listener) { return `127.0.0.1:${FIRST_PORT + 4 * (id - 1) + LISTENERS.indexOf(listener)}`; }
+  address(id, listener) { return this.control("address", listener, id); }
   console(id = 1) { return `${this.isSecured ? "https" : "http"}://${this.address(id, "HTTP")}/`; }
   get ids() { return Array.from({ length: this.voters }, (_, at) => at + 1); }
   log(id) { return fs.readFileSync(this.file(`node${id}.log`), "utf8"); }
@@ -66,39 +70,24 @@ class Cluster {
 
   /** A node beyond the voters is only a broker. */
   startNode(id, config = this.config) {
-    const isVoter = id <= this.voters;
-    const listeners = LISTENERS.filter((name) => isVoter || name !== "CONTROLLER").map((name) => `${name}://${this.address(id, name)}`);
-    // No test starts a fifth node, so its ports are free.
-    if (this.hasRegistry && id === 1) listeners.push(`SCHEMA_REGISTRY://${this.address(5, "HTTP")}`);
-    fs.writeFileSync(this.file(`node${id}.toml`), [
-      `node.id = ${id}`,
-      `log.dirs = ["data${id}"]`,
-      isVoter ? "" : `process.roles = ["broker"]`,
-      `controller.quorum.voters = ${JSON.stringify(this.ids.map((voter) => `${voter}@${this.address(voter, "CONTROLLER")}`))}`,
-      `listeners = ${JSON.stringify(listeners)}`,
-      `default.replication.factor = ${this.voters}`,
-      `log.journal.file.bytes = "16MiB"`,
-      config,
-    ].join("\n"));
-    this.nodes.set(id, this.spawn(["server", "--config", `node${id}.toml`], fs.openSync(this.file(`node${id}.log`), "a")));
+    const listeners = this.hasRegistry && id === 1 ? "KAFKA,SCHEMA_REGISTRY" : "KAFKA";
+    const properties = `default.replication.factor = ${this.voters}\nlog.journal.file.bytes = "16MiB"\n${config}`;
+    this.control("configure", id, "--voters", this.ids.join(), "--listeners", listeners, "--properties", properties);
+    this.control("start", id, "--no-wait");
   }
 
   /** A command that goes on in the background. */
-  spawn(words, log = "ignore") {
-    const child = spawn(BIN, words, { cwd: this.folder, env: { ...this.env, VLTAVA_SERVER: this.servers() }, stdio: ["ignore", "ignore", log] });
+  spawn(words) {
+    const child = spawn(BIN, words, { cwd: this.folder, env: { ...this.env, VLTAVA_SERVER: this.servers() }, stdio: "ignore" });
     child.unref();
     this.children.add(child);
     return child;
   }
 
-  servers() { return this.ids.map((id) => this.address(id, "GRPC")).join(); }
-  signal(id, signal) { this.nodes.get(id).kill(signal); }
-
-  async kill(id) {
-    const node = this.nodes.get(id);
-    node.kill("SIGKILL");
-    await until(`the end of node ${id}`, () => node.signalCode);
-  }
+  servers() { return this.control("address", "GRPC", ...this.ids); }
+  pid(id) { return Number(this.control("status").match(new RegExp(`^${id} (\\d+)`, "m"))[1]); }
+  signal(id, signal) { process.kill(this.pid(id), signal); }
+  kill(...ids) { this.control("kill", ...ids); }
 
   /** The output of `vltava WORDS`; fails if the command does. */
   cli(...words) { return this.run(BIN, words, { VLTAVA_SERVER: this.servers() }); }
