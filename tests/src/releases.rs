@@ -38,6 +38,7 @@ impl Fixture {
     }
 
     /// `node` holds `log0`, `log1` and `metadata`. From 0.3.0 on, there are also `store` and `backup`.
+    /// From 0.4.0 on, `former-identity.json` is the identity that the store had before it was adopted.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }

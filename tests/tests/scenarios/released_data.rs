@@ -39,9 +39,14 @@ fn backups_and_remote_stores_restore() {
         let backup = fixture.path("backup").display().to_string();
         cluster.cli(&["backup", "verify", "--from", &backup]).ok();
         cluster.cli(&["backup", "restore", "--from", &backup]).ok();
-        // A backup has no deleted topics.
-        check_reads(&cluster, &fixture, |command| !command.contains("--deleted"));
+        // A backup has no deleted topics and no mirrors.
+        check_reads(&cluster, &fixture, |command| {
+            command != "topics list --deleted" && !command.starts_with("mirror ")
+        });
         check_queue_and_schedule(&cluster);
+        if has_level_4(&fixture) {
+            check_registry(&cluster);
+        }
 
         let store = fixture.path("store").display().to_string();
         cluster.cli(&["backup", "restore", "--from", &store, "--topic", "tiered", "--as", "uploaded"]).ok();
@@ -74,6 +79,13 @@ fn check_every_release(variant: &str) {
             cluster.cli(&["topics", "undelete", "deleted"]).ok();
             assert_eq!(values(&cluster, "deleted"), "recoverable\n");
         }
+        if has_level_4(&fixture) {
+            check_registry(&cluster);
+            assert_refused(&cluster, &["produce", "east.paused"], "POLICY_VIOLATION");
+            cluster.cli_with(&["produce", "east.promoted"], b"new\n").ok();
+            cluster.cli_with(&["produce", "east.failover"], b"new\n").ok();
+            check_store_identity(&cluster, &fixture);
+        }
         cluster.assert_healthy();
     }
 }
@@ -84,6 +96,7 @@ fn prepare(fixture: &Fixture) -> Cluster {
     Cluster::prepare(ClusterOptions {
         nodes: vec![Role::Both],
         log_dirs: 2,
+        has_registry: has_level_4(fixture),
         extra,
         ..ClusterOptions::default()
     })
@@ -149,4 +162,37 @@ fn check_queue_and_schedule(cluster: &Cluster) {
         }
         Err(format!("{waiting} are waiting, and these were delivered: {delivered}"))
     });
+}
+
+fn has_level_4(fixture: &Fixture) -> bool {
+    fixture.path("former-identity.json").exists()
+}
+
+/// The command's input serves both as an Avro schema and as a record without a schema id.
+fn assert_refused(cluster: &Cluster, args: &[&str], reason: &str) {
+    let ran = cluster.cli_with(args, b"\"int\"\n");
+    assert!(ran.code == Some(1) && ran.err.contains(reason), "{args:?}: {ran:?}");
+}
+
+/// Stored schemas keep their ids, no id is assigned again, and the stored settings are enforced.
+fn check_registry(cluster: &Cluster) {
+    let register = |subject: &str, schema_type: &str, schema: &str| {
+        let args = ["schemas", "register", subject, "-", "--type", schema_type, "--output", "json"];
+        cluster.cli_with(&args, schema.as_bytes()).json()["id"].as_u64().expect("an id is a number")
+    };
+    assert_eq!(register("user", "json", r#"{"type":"string"}"#), 6);
+    assert!(register("fresh", "avro", r#""float""#) > 8, "id 8 was deleted permanently");
+    assert_refused(cluster, &["schemas", "register", "orders-value", "-", "--type", "avro"], "compatible");
+    assert_refused(cluster, &["schemas", "register", "address", "-", "--type", "avro"], "read-only");
+    assert_refused(cluster, &["produce", "orders"], "INVALID_RECORD");
+    cluster.cli_with(&["produce", "orders", "--value-format", "registry"], br#"{"to":{"city":"Brno"}}"#).ok();
+}
+
+fn check_store_identity(cluster: &Cluster, fixture: &Fixture) {
+    cluster.cli(&["store", "check"]).ok();
+    let folders = fs::read_dir(cluster.scratch().join("store")).expect("the store can be listed").flatten();
+    let identity = folders.map(|folder| folder.path().join("identity.json")).find(|file| file.exists());
+    fs::copy(fixture.path("former-identity.json"), identity.expect("the store has an identity"))
+        .expect("the identity can be replaced");
+    assert_refused(cluster, &["store", "check"], "the store does not match");
 }
