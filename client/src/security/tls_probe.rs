@@ -5,14 +5,9 @@ use std::io;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use vltava_transport::Dialer;
+use vltava_transport::{Dialer, TLS_PROBE};
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The smallest ClientHello (RFC 5246): one cipher, no extensions. Any TLS server responds, if only with an
-/// alert.
-const CLIENT_HELLO: [u8; 50] =
-    *b"\x16\x03\x01\x00\x2d\x01\x00\x00\x29\x03\x03vltava asks whether you talk TLS\x00\x00\x02\xc0\x2f\x01\x00";
 
 /// The error with which a server closes an idle TLS connection, if it does. In TLS 1.3 the server checks the
 /// client's certificate after the client has finished the handshake.
@@ -28,7 +23,7 @@ pub(super) async fn close_error(dialer: &Dialer, address: &str) -> Option<io::Er
 pub(super) async fn is_tls(address: &str) -> bool {
     let probe = async {
         let mut stream = vltava_transport::dial(address).await.ok()?;
-        stream.write_all(&CLIENT_HELLO).await.ok()?;
+        stream.write_all(&TLS_PROBE).await.ok()?;
         stream.flush().await.ok()?;
         let mut response = [0; 2];
         stream.read_exact(&mut response).await.ok()?;

@@ -17,6 +17,11 @@ use crate::connection_limits::{AddressPermit, ConnectionPermit};
 use crate::open_connections::{Listing, OpenConnection};
 use crate::tls::{ServerTls, ServerTlsStream, Session, TLS_HANDSHAKE_BYTE};
 
+/// What a plaintext client sends to learn whether a server requires TLS. It is the smallest ClientHello (RFC 5246),
+/// with one cipher and no extensions. Any TLS server responds, if only with an alert.
+pub const TLS_PROBE: [u8; 50] =
+    *b"\x16\x03\x01\x00\x2d\x01\x00\x00\x29\x03\x03vltava asks whether you talk TLS\x00\x00\x02\xc0\x2f\x01\x00";
+
 /// An incoming connection. Dropping it makes room for another one.
 ///
 /// Written bytes may stay in memory until they are flushed, because TLS sends whole records.
@@ -171,7 +176,10 @@ impl Connection {
         let socket = std::mem::replace(&mut self.socket, closed);
         if buffer.filled().get(before) == Some(&TLS_HANDSHAKE_BYTE) {
             let cause = "it speaks TLS, which this listener does not";
-            client_log::refused(self.peer.address, &cause);
+            // A correctly configured client also probes, if its first attempt came before this listener was open.
+            if !TLS_PROBE.starts_with(&buffer.filled()[before..]) {
+                client_log::refused(self.peer.address, &cause);
+            }
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, cause)));
         }
         if let Socket::NewTcp(stream) = socket {

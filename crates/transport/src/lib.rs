@@ -17,7 +17,7 @@ mod response_guards;
 mod tls;
 mod web;
 
-pub use connection::{Connection, PeerInfo};
+pub use connection::{Connection, PeerInfo, TLS_PROBE};
 pub use connection_limits::{ConnectionLimits, ListenerUsage};
 pub use dial::{DialFuture, Dialer, Network, connect_lazy, dial, install, probe};
 pub use hyper::Method as WebMethod;
