@@ -29,14 +29,11 @@ use vltava_broker_grpc::listener;
 use vltava_broker_grpc::log::LogService;
 use vltava_broker_kafka as kafka;
 use vltava_broker_kafka::server::KafkaServer;
-use vltava_broker_services::compaction;
-use vltava_broker_services::groups::topic::OFFSETS;
-use vltava_broker_services::groups::{GroupCoordinators, consumed, lag};
+use vltava_broker_services::groups::{GroupCoordinators, consumed};
 use vltava_broker_services::queues;
 use vltava_broker_services::schema_registry::SchemaRegistry;
 use vltava_broker_services::services::Services;
 use vltava_broker_services::tiering;
-use vltava_broker_services::transactions::{TOPIC as TRANSACTIONS, open};
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_proto::v1::DirectoryAssignment;
 use vltava_proto::v1::{AssignDirectoriesRequest, log_server};
@@ -117,32 +114,13 @@ impl Broker {
         spawn(Box::pin(damage::run(state.clone())));
         spawn(Box::pin(deleted_topics::run(state.clone())));
         let services = Services::new(state.clone());
-        let Services { groups, queues, schedules, transactions, .. } = services.clone();
-        spawn(Box::pin(maintain(groups.clone(), shards.clone())));
+        spawn(Box::pin(maintain(services.groups.clone(), shards.clone())));
         spawn(Box::pin(watch_directories(state.clone(), shards.clone())));
         spawn(Box::pin(disks::watch(state.clone())));
         spawn(Box::pin(scrubber::run(state.clone())));
-        spawn(Box::pin(compaction::run(schedules.clone())));
-        spawn(Box::pin(groups.clone().run()));
-        spawn(Box::pin(OFFSETS.keep_replicated(state.clone())));
-        spawn(Box::pin(vltava_broker_services::backup::remote_catalog::run(
-            groups.clone(),
-            schedules.clone(),
-        )));
-        spawn(Box::pin(queues::dead_letters::monitor::run(groups.clone())));
-        spawn(Box::pin(lag::run(groups)));
-        spawn(Box::pin(queues::host::run_all(queues)));
-        spawn(Box::pin(vltava_broker_services::mirror_control::rounds::run(services.mirror_control.clone())));
-        spawn(Box::pin(schedules.clone().keep_states()));
-        spawn(Box::pin(vltava_broker_services::schedules::tasks::run(schedules)));
-        spawn(Box::pin(vltava_broker_services::mirror::run(services.mirrors.clone())));
-        spawn(Box::pin(services.schema_registry.clone().run()));
-        spawn(Box::pin(tiering::identity::run(state.clone())));
-        spawn(Box::pin(tiering::tasks::run(state.clone())));
-        spawn(Box::pin(tiering::upkeep::run(state.clone())));
-        spawn(Box::pin(transactions.clone().run()));
-        spawn(Box::pin(TRANSACTIONS.keep_replicated(state.clone())));
-        spawn(Box::pin(open::run(transactions)));
+        for task in services.background_tasks() {
+            spawn(task);
+        }
         spawn(Box::pin(producer_ids::keep_reserve(state.producer_ids.clone())));
         spawn(Box::pin(crate::sampler::run(services.clone())));
         let permanent_tasks = tasks.len();
@@ -333,7 +311,7 @@ impl BrokerHandle {
     /// Also serves the Kafka protocol. `listener_access` has the listener's advertised name, and the
     /// [`Access`](vltava_access::Access) of the broker's options.
     pub fn serve_kafka(&mut self, listener_access: ListenerAccess, listener: Listener) {
-        let stop = stopped(self.stopping.subscribe());
+        let stop = Box::pin(stopped(self.stopping.subscribe()));
         self.tasks.spawn(kafka::serve(self.kafka.clone(), listener_access, listener, stop));
     }
 

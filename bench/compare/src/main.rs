@@ -68,7 +68,7 @@ Needs a JDK of Java 17, Maven, a C++ compiler, Perl, 8 GB of memory, 10 GB of di
 does nothing else.
 
 Examples, in the project's folder:
-  cargo build --release                                           the binary that is measured
+  cargo build --release -p vltava-cli                             the binary that is measured
   cargo run --release --manifest-path bench/compare/Cargo.toml    every row
   ... -- --quick                                                  each row once
   ... -- --json run.json                                          start a run, or continue it
@@ -254,7 +254,7 @@ fn first_line(command: &mut Command) -> Fallible<String> {
 /// The versions of both systems and of what they run on.
 fn versions(site: &Site) -> Fallible<String> {
     let vltava = first_line(Command::new(&site.vltava).arg("--version"))
-        .map_err(|error| format!("{error}; cargo build --release makes it"))?;
+        .map_err(|error| format!("{error}; cargo build --release -p vltava-cli makes it"))?;
     let java = first_line(Command::new("java").arg("-version"))?;
     let mut kafka = None;
     let jars = std::fs::read_dir(&site.jars).map_err(|error| format!("{}: {error}", site.jars.display()))?;

@@ -48,52 +48,54 @@ pub type Partitions = imbl::OrdMap<TopicPartition, PartitionHandle>;
 /// Resolved configs of all topics.
 pub type Configs = imbl::OrdMap<TopicId, Arc<TopicConfig>>;
 
-pub struct BrokerState {
-    pub node_id: NodeId,
-    pub registration: Arc<Registration>,
-    pub options: BrokerOptions,
-    /// The broker epoch of the last clean shutdown, if all directories were closed cleanly.
-    pub clean_epoch: Option<BrokerEpoch>,
-    pub controller: Arc<ControllerChannel>,
-    pub controller_contact: ControllerContact,
-    /// The replication streams on which this broker follows.
-    pub followers: Followers,
-    /// Waits for the newest metadata.
-    pub read_index: ReadIndex,
-    /// The connection slots of all listeners.
-    pub connection_limits: ConnectionLimits,
-    pub open_connections: OpenConnections,
-    pub admission: Admission,
-    pub memory: RequestMemory,
-    /// Connections for requests to other brokers.
-    pub peers: Peers,
-    pub links: Arc<Links>,
-    /// Partitions led here that are known to be part of a transaction.
-    pub verified_partitions: VerifiedPartitions,
-    /// Offsets that retention waits for, as of its last run.
-    pub consumed: ArcSwap<ConsumedOffsets>,
-    pub schemas: SchemaCache,
-    /// Producer ids to assign.
-    pub producer_ids: Arc<ProducerIds>,
-    pub metrics: BrokerMetrics,
-    /// Client traffic by topic.
-    pub topics: TopicMetrics,
-    pub damages: DamageTracker,
-    /// The shards' disk calls in progress.
-    pub shard_calls: ShardCalls,
-    /// The time for retention and timestamps.
-    pub clock: Clock,
-    pub directories: Arc<Directories>,
-    /// For tiered topics, if the config file names one.
-    pub remote: Option<Arc<RemoteStore>>,
-    /// Set when a shutdown begins to close connections, which is then not their clients' fault.
-    pub is_stopping: AtomicBool,
-    pub received: AtomicU64,
-    pub active: watch::Sender<bool>,
-    pub image: Arc<ArcSwap<Image>>,
-    pub published: watch::Sender<MetadataOffset>,
-    pub partitions: ArcSwap<Partitions>,
-    pub configs: ArcSwap<Configs>,
+vltava_model::send_and_sync! {
+    pub struct BrokerState {
+        pub node_id: NodeId,
+        pub registration: Arc<Registration>,
+        pub options: BrokerOptions,
+        /// The broker epoch of the last clean shutdown, if all directories were closed cleanly.
+        pub clean_epoch: Option<BrokerEpoch>,
+        pub controller: Arc<ControllerChannel>,
+        pub controller_contact: ControllerContact,
+        /// The replication streams on which this broker follows.
+        pub followers: Followers,
+        /// Waits for the newest metadata.
+        pub read_index: ReadIndex,
+        /// The connection slots of all listeners.
+        pub connection_limits: ConnectionLimits,
+        pub open_connections: OpenConnections,
+        pub admission: Admission,
+        pub memory: RequestMemory,
+        /// Connections for requests to other brokers.
+        pub peers: Peers,
+        pub links: Arc<Links>,
+        /// Partitions led here that are known to be part of a transaction.
+        pub verified_partitions: VerifiedPartitions,
+        /// Offsets that retention waits for, as of its last run.
+        pub consumed: ArcSwap<ConsumedOffsets>,
+        pub schemas: SchemaCache,
+        /// Producer ids to assign.
+        pub producer_ids: Arc<ProducerIds>,
+        pub metrics: BrokerMetrics,
+        /// Client traffic by topic.
+        pub topics: TopicMetrics,
+        pub damages: DamageTracker,
+        /// The shards' disk calls in progress.
+        pub shard_calls: ShardCalls,
+        /// The time for retention and timestamps.
+        pub clock: Clock,
+        pub directories: Arc<Directories>,
+        /// For tiered topics, if the config file names one.
+        pub remote: Option<Arc<RemoteStore>>,
+        /// Set when a shutdown begins to close connections, which is then not their clients' fault.
+        pub is_stopping: AtomicBool,
+        pub received: AtomicU64,
+        pub active: watch::Sender<bool>,
+        pub image: Arc<ArcSwap<Image>>,
+        pub published: watch::Sender<MetadataOffset>,
+        pub partitions: ArcSwap<Partitions>,
+        pub configs: ArcSwap<Configs>,
+    }
 }
 
 impl BrokerState {

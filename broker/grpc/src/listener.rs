@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::{Health, HealthServer};
@@ -71,14 +72,25 @@ pub async fn serve(
     services: Services,
     listener: Listener,
     health: HealthServer<impl Health>,
-    stop: impl Future<Output = ()>,
+    stop: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), tonic::transport::Error> {
+    let routes = admin_routes(services.clone(), health);
+    serve_routes(services, listener, routes, Box::pin(stop)).await
+}
+
+/// Boxed and not generic, so that the request path is compiled with this crate's optimizations instead of the caller's.
+fn serve_routes(
+    services: Services,
+    listener: Listener,
+    admin_routes: Routes,
+    stop: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
     let state = services.state.clone();
     let connection_limits = connections::listener_limits(&state.connection_limits, GRPC);
     let incoming = listener.incoming(connection_limits).listed_in(&state.open_connections, GRPC);
     let authentication = AuthenticationLayer::new(state.options.listener_access.clone());
     let windows = RequestWindows::within(state.options.queued_max_bytes);
-    Server::builder()
+    let server = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))
         .initial_stream_window_size(windows.stream)
@@ -88,12 +100,12 @@ pub async fn serve(
         .tcp_keepalive(Some(Duration::from_secs(30)))
         .layer(AdmissionLayer::new(state))
         .layer(authentication)
-        .add_routes(routes(services, health))
-        .serve_with_incoming_shutdown(incoming, stop)
-        .await
+        .add_routes(with_data_services(admin_routes, services));
+    Box::pin(server.serve_with_incoming_shutdown(incoming, stop))
 }
 
-pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> Routes {
+/// Adds the services that carry records, offset commits or transactions.
+fn with_data_services(routes: Routes, services: Services) -> Routes {
     let Services { state, groups: group_coordinators, queues, schedules, transactions, .. } =
         services.clone();
     let client_limit = state.options.max_request_bytes.max(16 * 1024 * 1024) + MESSAGE_SLACK;
@@ -106,29 +118,14 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
     let groups = ConsumerGroupServer::new(ConsumerGroupService::new(group_coordinators.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let group_admin = GroupAdminServer::new(GroupService::new(queues.clone()))
-        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let share_groups = ShareGroupServer::new(ShareGroupService::new(queues.clone()))
-        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let dead_letters = DeadLettersServer::new(DeadLetterService::new(group_coordinators))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let queue = QueueServer::new(QueueService::new(state.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let scheduled_delivery = ScheduledDeliveryServer::new(ScheduleService(schedules.clone()))
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let schedule_peer =
         SchedulePeerServer::new(ScheduleService(schedules)).max_decoding_message_size(client_limit);
-    let schemas = SchemaRegistryService(services.schema_registry.clone());
-    let schema_registry = SchemaRegistryServer::new(schemas.clone())
-        .max_decoding_message_size(SCHEMA_REQUEST_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let schema_peer = SchemaRegistryPeerServer::new(schemas)
-        .max_decoding_message_size(SCHEMA_REQUEST_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let group_peer =
         GroupPeerServer::new(GroupService::new(queues)).max_encoding_message_size(MAX_MESSAGE_BYTES);
     let transaction_peer = TransactionPeerServer::new(TransactionService::new(transactions.clone()))
@@ -136,6 +133,42 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
     let transactional_producer =
         TransactionalProducerServer::new(TransactionService::new(transactions.clone()))
             .max_decoding_message_size(ADMIN_REQUEST_BYTES);
+    let backup = BackupServer::new(BackupService(services.clone()))
+        .max_decoding_message_size(client_limit)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    routes
+        .add_service(WithResponseGuards(WithRequests(log)))
+        .add_service(WithRequests(replica))
+        .add_service(groups)
+        .add_service(WithResponseGuards(share_groups))
+        .add_service(queue)
+        .add_service(schedule_peer)
+        .add_service(WithResponseGuards(backup))
+        .add_service(group_peer)
+        .add_service(transaction_peer)
+        .add_service(transactional_producer)
+}
+
+/// The other services. Because this function is generic, tonic's code for their many calls is compiled in
+/// `vltava-broker`, at a cheaper optimization level.
+fn admin_routes(services: Services, health: HealthServer<impl Health>) -> Routes {
+    let Services { state, groups: group_coordinators, queues, schedules, transactions, .. } =
+        services.clone();
+    let group_admin = GroupAdminServer::new(GroupService::new(queues.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let dead_letters = DeadLettersServer::new(DeadLetterService::new(group_coordinators))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let scheduled_delivery = ScheduledDeliveryServer::new(ScheduleService(schedules.clone()))
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let schemas = SchemaRegistryService(services.schema_registry.clone());
+    let schema_registry = SchemaRegistryServer::new(schemas.clone())
+        .max_decoding_message_size(SCHEMA_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let schema_peer = SchemaRegistryPeerServer::new(schemas)
+        .max_decoding_message_size(SCHEMA_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let transaction_admin = TransactionAdminServer::new(TransactionService::new(transactions))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -146,9 +179,6 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let activity = ActivityServer::new(ActivityService::new(services.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let backup = BackupServer::new(BackupService(services.clone()))
-        .max_decoding_message_size(client_limit)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let condition = ConditionServer::new(ConditionService::new(services.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
@@ -174,17 +204,10 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
     Routes::new(health)
         .add_service(reflection)
         .add_service(older_reflection)
-        .add_service(WithResponseGuards(WithRequests(log)))
-        .add_service(WithRequests(replica))
-        .add_service(groups)
-        .add_service(WithResponseGuards(share_groups))
-        .add_service(queue)
         .add_service(dead_letters)
         .add_service(scheduled_delivery)
-        .add_service(schedule_peer)
         .add_service(schema_registry)
         .add_service(schema_peer)
-        .add_service(WithResponseGuards(backup))
         .add_service(admin)
         .add_service(store_admin)
         .add_service(mirror_admin)
@@ -193,11 +216,8 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .add_service(activity)
         .add_service(condition)
         .add_service(group_admin)
-        .add_service(group_peer)
         .add_service(diagnostics)
         .add_service(transaction_admin)
-        .add_service(transaction_peer)
-        .add_service(transactional_producer)
 }
 
 /// The service descriptors for reflection.

@@ -68,9 +68,9 @@ pub mod unsupported_clients;
 pub mod users;
 pub mod versions;
 
-use std::future::Future;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use vltava_access::ListenerAccess;
@@ -81,37 +81,39 @@ use vltava_transport::{Connection, Listener};
 use self::server::KafkaServer;
 
 /// Accepts connections while this broker serves clients, until `stop` completes; then closes the open ones.
-pub async fn serve(
+pub fn serve(
     server: Arc<KafkaServer>,
     listener_access: ListenerAccess,
     listener: Listener,
-    stop: impl Future<Output = ()>,
-) {
-    let state = server.services.state.clone();
-    // A reset looks like a broker that is down: clients try another one, or retry. After an orderly close,
-    // some assume that the port requires TLS, or stay with this broker.
-    let mut incoming = listener
-        .incoming(connections::listener_limits(&server.connection_limits, &listener_access.listener))
-        .listed_in(&state.open_connections, &listener_access.listener)
-        .reset_while(move || state.admit_client().is_err());
-    let listener_access = Arc::new(listener_access);
-    let mut connections = JoinSet::new();
-    let mut stop = std::pin::pin!(stop);
-    loop {
-        tokio::select! {
-            () = &mut stop => break,
-            // The stream never ends or fails.
-            Some(Ok(connection)) = incoming.next() => {
-                connections.spawn(run(server.clone(), listener_access.clone(), connection));
-            }
-            Some(ended) = connections.join_next(), if !connections.is_empty() => {
-                if let Err(error) = ended && error.is_panic() {
-                    std::panic::resume_unwind(error.into_panic());
+    mut stop: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    // Boxed and not generic, so that the request path is compiled with this crate's optimizations instead of the caller's.
+    Box::pin(async move {
+        let state = server.services.state.clone();
+        // A reset looks like a broker that is down: clients try another one, or retry. After an orderly close,
+        // some assume that the port requires TLS, or stay with this broker.
+        let mut incoming = listener
+            .incoming(connections::listener_limits(&server.connection_limits, &listener_access.listener))
+            .listed_in(&state.open_connections, &listener_access.listener)
+            .reset_while(move || state.admit_client().is_err());
+        let listener_access = Arc::new(listener_access);
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                () = &mut stop => break,
+                // The stream never ends or fails.
+                Some(Ok(connection)) = incoming.next() => {
+                    connections.spawn(run(server.clone(), listener_access.clone(), connection));
+                }
+                Some(ended) = connections.join_next(), if !connections.is_empty() => {
+                    if let Err(error) = ended && error.is_panic() {
+                        std::panic::resume_unwind(error.into_panic());
+                    }
                 }
             }
         }
-    }
-    connections.shutdown().await;
+        connections.shutdown().await;
+    })
 }
 
 /// Serves a connection until this broker leaves the cluster, or an operator closes it.

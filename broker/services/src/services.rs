@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use vltava_broker_core::state::BrokerState;
 
 use crate::groups::GroupCoordinators;
@@ -11,17 +12,20 @@ use crate::queues::Queues;
 use crate::schedules::Schedules;
 use crate::schema_registry::SchemaRegistry;
 use crate::transactions::TransactionCoordinators;
+use crate::{backup, compaction, groups, mirror, mirror_control, queues, schedules, tiering, transactions};
 
-#[derive(Clone)]
-pub struct Services {
-    pub state: Arc<BrokerState>,
-    pub groups: Arc<GroupCoordinators>,
-    pub mirrors: Arc<Mirrors>,
-    pub mirror_control: Arc<MirrorControl>,
-    pub queues: Arc<Queues>,
-    pub schedules: Arc<Schedules>,
-    pub schema_registry: Arc<SchemaRegistry>,
-    pub transactions: Arc<TransactionCoordinators>,
+vltava_model::send_and_sync! {
+    #[derive(Clone)]
+    pub struct Services {
+        pub state: Arc<BrokerState>,
+        pub groups: Arc<GroupCoordinators>,
+        pub mirrors: Arc<Mirrors>,
+        pub mirror_control: Arc<MirrorControl>,
+        pub queues: Arc<Queues>,
+        pub schedules: Arc<Schedules>,
+        pub schema_registry: Arc<SchemaRegistry>,
+        pub transactions: Arc<TransactionCoordinators>,
+    }
 }
 
 impl Services {
@@ -34,5 +38,30 @@ impl Services {
         let schema_registry = Arc::new(SchemaRegistry::new(state.clone()));
         let mirror_control = Arc::new(MirrorControl::new(groups.clone(), schedules.clone(), mirrors.clone()));
         Self { state, mirror_control, groups, mirrors, queues, schedules, schema_registry, transactions }
+    }
+
+    /// The tasks that run for as long as the broker does. They are boxed here, so that they are compiled with this
+    /// crate's optimizations and share its generic code.
+    pub fn background_tasks(&self) -> Vec<BoxFuture<'static, ()>> {
+        vec![
+            Box::pin(compaction::run(self.schedules.clone())),
+            Box::pin(self.groups.clone().run()),
+            Box::pin(groups::topic::OFFSETS.keep_replicated(self.state.clone())),
+            Box::pin(backup::remote_catalog::run(self.groups.clone(), self.schedules.clone())),
+            Box::pin(queues::dead_letters::monitor::run(self.groups.clone())),
+            Box::pin(groups::lag::run(self.groups.clone())),
+            Box::pin(queues::host::run_all(self.queues.clone())),
+            Box::pin(mirror_control::rounds::run(self.mirror_control.clone())),
+            Box::pin(self.schedules.clone().keep_states()),
+            Box::pin(schedules::tasks::run(self.schedules.clone())),
+            Box::pin(mirror::run(self.mirrors.clone())),
+            Box::pin(self.schema_registry.clone().run()),
+            Box::pin(tiering::identity::run(self.state.clone())),
+            Box::pin(tiering::tasks::run(self.state.clone())),
+            Box::pin(tiering::upkeep::run(self.state.clone())),
+            Box::pin(self.transactions.clone().run()),
+            Box::pin(transactions::TOPIC.keep_replicated(self.state.clone())),
+            Box::pin(transactions::open::run(self.transactions.clone())),
+        ]
     }
 }

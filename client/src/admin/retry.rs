@@ -1,5 +1,6 @@
 //! Retries of admin calls: tries one server after another until one responds, as long as a retry is safe.
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::{MutexGuard, PoisonError};
@@ -30,6 +31,9 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// One attempt of a call. Boxed, so that admin futures are `Send` and can be spawned.
 type Attempt<'a, T> = dyn Fn(SecuredChannel, Duration) -> ResponseFuture<T> + Send + Sync + 'a;
 type ResponseFuture<T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send>>;
+
+/// A response whose type is erased, so that the retry loop is not compiled again for every RPC.
+type AnyMessage = Box<dyn Any + Send>;
 
 /// Decides whether a call without a response may be retried.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -68,11 +72,24 @@ pub(super) use call;
 
 impl Admin {
     /// Tries all servers in turn. Retries until the timeout while the controller or coordinator is changing.
-    pub(super) async fn call_with_retries<T>(
+    pub(super) async fn call_with_retries<T: Any + Send>(
         &self,
         kind: CallKind,
         attempt: &Attempt<'_, T>,
     ) -> Result<T, ClientError> {
+        let erased = |channel, timeout| -> ResponseFuture<AnyMessage> {
+            let pending = attempt(channel, timeout);
+            Box::pin(async move { Ok(pending.await?.map(|message| Box::new(message) as AnyMessage)) })
+        };
+        let retries: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(self.retry(kind, &erased));
+        Ok(*retries.await?.downcast().expect("every attempt returns a T"))
+    }
+
+    async fn retry(
+        &self,
+        kind: CallKind,
+        attempt: &Attempt<'_, AnyMessage>,
+    ) -> Result<AnyMessage, ClientError> {
         let wait = self.client.wait_for("asking the cluster");
         let started_at = Instant::now();
         self.client.probe_servers(self.timeout).await;

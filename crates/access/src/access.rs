@@ -36,18 +36,20 @@ pub struct AccessSettings {
     pub quota_windows: Windows,
 }
 
-/// Decides who may log in, and what a caller may do.
-pub struct Access {
-    pub(crate) settings: AccessSettings,
-    /// Whether the callers with these rules are this node itself.
-    is_node: bool,
-    rules: ArcSwap<Rules>,
-    pub(crate) audit: Arc<Audit>,
-    pub(crate) logins: Logins,
-    pub(crate) sessions: Sessions,
-    pub(crate) keys: Option<Keys>,
-    pub(crate) usage: Usage,
-    pub(crate) unauthenticated: UnauthenticatedCounts,
+vltava_model::send_and_sync! {
+    /// Decides who may log in, and what a caller may do.
+    pub struct Access {
+        pub(crate) settings: AccessSettings,
+        /// Whether the callers with these rules are this node itself.
+        is_node: bool,
+        rules: ArcSwap<Rules>,
+        pub(crate) audit: Arc<Audit>,
+        pub(crate) logins: Logins,
+        pub(crate) sessions: Sessions,
+        pub(crate) keys: Option<Keys>,
+        pub(crate) usage: Usage,
+        pub(crate) unauthenticated: UnauthenticatedCounts,
+    }
 }
 
 /// The metadata's part of the rules, prepared for lookups. Replaced as a whole.

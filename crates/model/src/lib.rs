@@ -47,6 +47,7 @@ pub mod refusal;
 mod renamed;
 pub mod schema_registry;
 pub mod seeded;
+mod send_and_sync;
 pub mod store_url;
 pub mod text;
 pub mod tier;

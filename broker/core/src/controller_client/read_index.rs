@@ -7,6 +7,7 @@
 use std::sync::{Arc, Mutex as SyncMutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use vltava_access::Caller;
@@ -44,16 +45,19 @@ impl ReadIndex {
 
     /// Waits until this broker's metadata include all that was committed before this call, for at most
     /// [`TIMEOUT`], and not at all without a session with the controller. Returns whether they do.
-    pub async fn catch_up(&self) -> bool {
-        let now = Instant::now();
-        let mut published = self.published.clone();
-        let caught_up = async {
-            let Some(committed) = self.committed(now).await else { return false };
-            published.wait_for(|published| *published >= committed).await.is_ok()
-        };
-        tokio::time::timeout(TIMEOUT, caught_up).await.unwrap_or_else(|_| {
-            tracing::debug!("the metadata took too long to catch up with a client's request");
-            false
+    pub fn catch_up(&self) -> BoxFuture<'_, bool> {
+        // Boxed, so that this slow path is compiled once instead of in every request handler.
+        Box::pin(async move {
+            let now = Instant::now();
+            let mut published = self.published.clone();
+            let caught_up = async {
+                let Some(committed) = self.committed(now).await else { return false };
+                published.wait_for(|published| *published >= committed).await.is_ok()
+            };
+            tokio::time::timeout(TIMEOUT, caught_up).await.unwrap_or_else(|_| {
+                tracing::debug!("the metadata took too long to catch up with a client's request");
+                false
+            })
         })
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use vltava_metadata::Image;
 use vltava_model::schema_registry::TOPIC;
@@ -186,24 +187,27 @@ pub async fn fetch_here(
 }
 
 /// The registry with every change that was acknowledged before this call. Retries until the timeout.
-pub async fn catch_up(
+pub fn catch_up(
     state: &Arc<BrokerState>,
     freshness: Freshness,
     timeout: Duration,
-) -> Result<Arc<Registry>, Refusal> {
-    let mut cause = format!("node {} has not caught up with the leader of {TOPIC}-0 yet", state.node_id);
-    let attempts = async {
-        let mut backoff = RETRY_BACKOFF;
-        loop {
-            match try_catch_up(state, freshness).await {
-                Ok(registry) => return registry,
-                Err(refusal) => cause = refusal.message,
+) -> BoxFuture<'_, Result<Arc<Registry>, Refusal>> {
+    // Boxed, so that this slow path is compiled once instead of in every request handler.
+    Box::pin(async move {
+        let mut cause = format!("node {} has not caught up with the leader of {TOPIC}-0 yet", state.node_id);
+        let attempts = async {
+            let mut backoff = RETRY_BACKOFF;
+            loop {
+                match try_catch_up(state, freshness).await {
+                    Ok(registry) => return registry,
+                    Err(refusal) => cause = refusal.message,
+                }
+                tokio::time::sleep(backoff.next_delay()).await;
             }
-            tokio::time::sleep(backoff.next_delay()).await;
-        }
-    };
-    let registry = tokio::time::timeout(timeout, attempts).await;
-    registry.map_err(|_| unavailable(format!("the schema registry is unavailable: {cause}")))
+        };
+        let registry = tokio::time::timeout(timeout, attempts).await;
+        registry.map_err(|_| unavailable(format!("the schema registry is unavailable: {cause}")))
+    })
 }
 
 async fn try_catch_up(state: &Arc<BrokerState>, freshness: Freshness) -> Result<Arc<Registry>, Refusal> {

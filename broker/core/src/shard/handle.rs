@@ -32,11 +32,13 @@ pub struct ShardHandle {
     inner: Arc<ShardAccess>,
 }
 
-struct ShardAccess {
-    queue: ShardSender<Command>,
-    /// Weak, because the shard holds its own handle.
-    runner: OnceLock<Weak<dyn InlineRunner>>,
-    batching: Mutex<WakeBatching>,
+vltava_model::send_and_sync! {
+    struct ShardAccess {
+        queue: ShardSender<Command>,
+        /// Weak, because the shard holds its own handle.
+        runner: OnceLock<Weak<dyn InlineRunner>>,
+        batching: Mutex<WakeBatching>,
+    }
 }
 
 impl ShardHandle {
@@ -109,11 +111,13 @@ impl ShardHandle {
     }
 }
 
-/// A partition's shared state, and the shard that owns it.
-#[derive(Clone)]
-pub struct PartitionHandle {
-    shared: Arc<PartitionShared>,
-    shard: ShardHandle,
+vltava_model::send_and_sync! {
+    /// A partition's shared state, and the shard that owns it.
+    #[derive(Clone)]
+    pub struct PartitionHandle {
+        shared: Arc<PartitionShared>,
+        shard: ShardHandle,
+    }
 }
 
 impl PartitionHandle {

@@ -49,7 +49,7 @@ impl TestListener {
         testing::serve_clients(&state);
         let (pipes, incoming) = mpsc::unbounded_channel();
         let listener = Listener::Other(Box::new(Pipes(incoming)));
-        tokio::spawn(serve(server(state), listener_access, listener, std::future::pending()));
+        tokio::spawn(serve(server(state), listener_access, listener, Box::pin(std::future::pending())));
         Self(pipes)
     }
 

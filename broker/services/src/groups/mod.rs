@@ -52,15 +52,17 @@ use self::topic::OFFSETS;
 use crate::coordinators::hosts::{self, Hosts};
 use crate::coordinators::topic::record_max;
 
-/// The consumer groups that this broker coordinates.
-pub struct GroupCoordinators {
-    pub state: Arc<BrokerState>,
-    pub hosts: Hosts<Coordinator>,
-    /// As of the last measurement.
-    pub lags: ArcSwap<Lags>,
-    pub open_dead_letters: ArcSwap<OpenDeadLetters>,
-    /// The member count of all groups.
-    members: Arc<AtomicUsize>,
+vltava_model::send_and_sync! {
+    /// The consumer groups that this broker coordinates.
+    pub struct GroupCoordinators {
+        pub state: Arc<BrokerState>,
+        pub hosts: Hosts<Coordinator>,
+        /// As of the last measurement.
+        pub lags: ArcSwap<Lags>,
+        pub open_dead_letters: ArcSwap<OpenDeadLetters>,
+        /// The member count of all groups.
+        members: Arc<AtomicUsize>,
+    }
 }
 
 impl GroupCoordinators {

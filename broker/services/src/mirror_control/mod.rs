@@ -48,12 +48,14 @@ use crate::groups::GroupCoordinators;
 use crate::mirror::Mirrors;
 use crate::schedules::Schedules;
 
-pub struct MirrorControl {
-    state: Arc<BrokerState>,
-    groups: Arc<GroupCoordinators>,
-    schedules: Arc<Schedules>,
-    mirrors: Arc<Mirrors>,
-    memories: Memories,
+vltava_model::send_and_sync! {
+    pub struct MirrorControl {
+        state: Arc<BrokerState>,
+        groups: Arc<GroupCoordinators>,
+        schedules: Arc<Schedules>,
+        mirrors: Arc<Mirrors>,
+        memories: Memories,
+    }
 }
 
 impl MirrorControl {

@@ -17,12 +17,14 @@ use crate::groups::GroupCoordinators;
 /// Each has a task, and a window of records.
 const QUEUES_MAX: usize = 100_000;
 
-pub struct Queues {
-    pub state: Arc<BrokerState>,
-    pub groups: Arc<GroupCoordinators>,
-    /// Taken before the lock of a queue, never after it.
-    open: Mutex<OpenQueues>,
-    opened: Notify,
+vltava_model::send_and_sync! {
+    pub struct Queues {
+        pub state: Arc<BrokerState>,
+        pub groups: Arc<GroupCoordinators>,
+        /// Taken before the lock of a queue, never after it.
+        open: Mutex<OpenQueues>,
+        opened: Notify,
+    }
 }
 
 #[derive(Default)]

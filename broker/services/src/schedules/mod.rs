@@ -32,11 +32,13 @@ use vltava_schedule::Summary;
 use self::state_host::{StateHost, States, TOPIC};
 use crate::coordinators::hosts::{self, Hosts};
 
-pub struct Schedules {
-    pub state: Arc<BrokerState>,
-    hosts: Hosts<States>,
-    /// Of the partitions that are led here, written by their tasks.
-    statuses: Mutex<BTreeMap<TopicPartition, Status>>,
+vltava_model::send_and_sync! {
+    pub struct Schedules {
+        pub state: Arc<BrokerState>,
+        hosts: Hosts<States>,
+        /// Of the partitions that are led here, written by their tasks.
+        statuses: Mutex<BTreeMap<TopicPartition, Status>>,
+    }
 }
 
 #[derive(Clone, Default)]

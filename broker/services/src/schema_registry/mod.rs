@@ -48,15 +48,17 @@ pub struct RegistryApi {
     pub handler: RestHandler,
 }
 
-pub struct SchemaRegistry {
-    pub state: Arc<BrokerState>,
-    pub store: Arc<TopicStore>,
-    pub status: Arc<RegistryStatus>,
-    /// A snapshot takes as much memory as the registry, so only few are transferred at once.
-    pub transfers: Arc<Semaphore>,
-    api: OnceLock<RegistryApi>,
-    /// Taken by [`Self::run`].
-    jobs: Mutex<Option<mpsc::Receiver<Job>>>,
+vltava_model::send_and_sync! {
+    pub struct SchemaRegistry {
+        pub state: Arc<BrokerState>,
+        pub store: Arc<TopicStore>,
+        pub status: Arc<RegistryStatus>,
+        /// A snapshot takes as much memory as the registry, so only few are transferred at once.
+        pub transfers: Arc<Semaphore>,
+        api: OnceLock<RegistryApi>,
+        /// Taken by [`Self::run`].
+        jobs: Mutex<Option<mpsc::Receiver<Job>>>,
+    }
 }
 
 impl SchemaRegistry {

@@ -77,17 +77,19 @@ pub fn check_topic(topic: &TopicImage) -> Result<(), Refusal> {
     }
 }
 
-/// The transactions that this broker coordinates.
-pub struct TransactionCoordinators {
-    pub state: Arc<BrokerState>,
-    /// They receive the offsets that groups commit in transactions.
-    pub groups: Arc<GroupCoordinators>,
-    pub hosts: Hosts<Transactions>,
-    /// Marker requests to other brokers and to this one.
-    in_flight: InFlightRequests,
-    announcement_permits: Arc<Semaphore>,
-    /// As of the last scan.
-    pub open: ArcSwap<OpenTransactionStats>,
+vltava_model::send_and_sync! {
+    /// The transactions that this broker coordinates.
+    pub struct TransactionCoordinators {
+        pub state: Arc<BrokerState>,
+        /// They receive the offsets that groups commit in transactions.
+        pub groups: Arc<GroupCoordinators>,
+        pub hosts: Hosts<Transactions>,
+        /// Marker requests to other brokers and to this one.
+        in_flight: InFlightRequests,
+        announcement_permits: Arc<Semaphore>,
+        /// As of the last scan.
+        pub open: ArcSwap<OpenTransactionStats>,
+    }
 }
 
 impl TransactionCoordinators {

@@ -46,16 +46,17 @@ pub fn parse_all(text: &str) -> Result<Vec<Certificate>, String> {
 }
 
 fn view(certificate: &x509_cert::Certificate) -> Certificate {
-    let all = &certificate.tbs_certificate;
+    let all = certificate.tbs_certificate();
     // A certificate with invalid names is valid for no host.
-    let names = all.get::<SubjectAltName>().ok().flatten().map(|(_, names)| names.0).unwrap_or_default();
+    let names =
+        all.get_extension::<SubjectAltName>().ok().flatten().map(|(_, names)| names.0).unwrap_or_default();
     Certificate {
-        subject: subject_text(&all.subject),
+        subject: subject_text(all.subject()),
         names: names.iter().filter_map(name).collect(),
-        ends: all.validity.not_after.to_system_time().into(),
-        issuer: subject_text(&all.issuer),
-        serial: all.serial_number.to_string(),
-        public_key: all.subject_public_key_info.subject_public_key.raw_bytes().to_vec(),
+        ends: all.validity().not_after.to_system_time().into(),
+        issuer: subject_text(all.issuer()),
+        serial: all.serial_number().to_string(),
+        public_key: all.subject_public_key_info().subject_public_key.raw_bytes().to_vec(),
     }
 }
 

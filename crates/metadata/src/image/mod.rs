@@ -47,20 +47,22 @@ pub(crate) enum ReplaySource {
     Snapshot,
 }
 
-/// The cluster's state after a prefix of the metadata log. Cloning shares everything.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Image {
-    pub(crate) offset: MetadataOffset,
-    pub(crate) cluster: ClusterImage,
-    pub(crate) features: FeaturesImage,
-    pub(crate) brokers: BrokersImage,
-    pub(crate) topics: TopicsImage,
-    pub(crate) configs: ConfigsImage,
-    pub(crate) producer_ids: ProducerIdsImage,
-    pub(crate) tiers: TiersImage,
-    pub(crate) mirrors: MirrorsImage,
-    /// Readers keep an index of it, and compare the pointer to see whether that is still valid.
-    pub(crate) access: Arc<AccessImage>,
+vltava_model::send_and_sync! {
+    /// The cluster's state after a prefix of the metadata log. Cloning shares everything.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct Image {
+        pub(crate) offset: MetadataOffset,
+        pub(crate) cluster: ClusterImage,
+        pub(crate) features: FeaturesImage,
+        pub(crate) brokers: BrokersImage,
+        pub(crate) topics: TopicsImage,
+        pub(crate) configs: ConfigsImage,
+        pub(crate) producer_ids: ProducerIdsImage,
+        pub(crate) tiers: TiersImage,
+        pub(crate) mirrors: MirrorsImage,
+        /// Readers keep an index of it, and compare the pointer to see whether that is still valid.
+        pub(crate) access: Arc<AccessImage>,
+    }
 }
 
 impl Image {

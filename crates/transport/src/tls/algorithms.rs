@@ -127,8 +127,8 @@ mod tests {
     fn clients_with_a_key_on_p_521_can_show_their_certificate() {
         assert!(supported().supported_schemes().contains(&SignatureScheme::ECDSA_NISTP521_SHA512));
         let certificate = CertificateDer::from_pem_slice(include_bytes!("testdata/p521-key.pem")).unwrap();
-        let certificate = Certificate::from_der(&certificate).unwrap().tbs_certificate;
-        let key = certificate.subject_public_key_info.subject_public_key;
+        let certificate = Certificate::from_der(&certificate).unwrap();
+        let key = &certificate.tbs_certificate().subject_public_key_info().subject_public_key;
         let signature = include_bytes!("testdata/p521-signature.der");
         let verify = |message: &[u8]| P521_SHA512.verify_signature(key.raw_bytes(), message, signature);
         assert!(verify(b"hello").is_ok() && verify(b"hellp").is_err());

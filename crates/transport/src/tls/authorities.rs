@@ -23,13 +23,14 @@ pub fn unusable_authorities(truststore: &Pem) -> Result<Vec<String>, TlsError> {
     let certificates = pem::certificates(&text)?;
     let unusable = certificates.iter().filter_map(|der| {
         // An unreadable certificate is reported by whoever uses the truststore.
-        let certificate = Certificate::from_der(der).ok()?.tbs_certificate;
-        (!has_known_key(&certificate.subject_public_key_info)?).then(|| {
+        let certificate = Certificate::from_der(der).ok()?;
+        let certificate = certificate.tbs_certificate();
+        (!has_known_key(certificate.subject_public_key_info())?).then(|| {
             format!(
                 "{}: the certificates that {} has signed are refused: its key has to be RSA with 2048 to 8192 bits, ECDSA on the curve \
                  P-256, P-384 or P-521, or Ed25519",
                 text.origin(),
-                subject_text(&certificate.subject)
+                subject_text(certificate.subject())
             )
         })
     });

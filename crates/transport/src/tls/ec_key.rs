@@ -20,16 +20,16 @@ fn sec1(pkcs8: &[u8], public: &[u8]) -> der::Result<Vec<u8>> {
     1_u8.encode_to_vec(&mut fields)?;
     OctetStringRef::new(private)?.encode_to_vec(&mut fields)?;
     let value = BitStringRef::from_bytes(public)?;
-    ContextSpecific { tag_number: TagNumber::N1, tag_mode: TagMode::Explicit, value }
+    ContextSpecific { tag_number: TagNumber(1), tag_mode: TagMode::Explicit, value }
         .encode_to_vec(&mut fields)?;
     AnyRef::new(Tag::Sequence, &fields)?.to_der()
 }
 
 /// The octet string after so many other fields of a sequence.
-fn octets(sequence: &[u8], others: usize) -> der::Result<&[u8]> {
+pub(super) fn octets(sequence: &[u8], others: usize) -> der::Result<&[u8]> {
     let mut fields = SliceReader::new(AnyRef::from_der(sequence)?.value())?;
     for _ in 0..others {
         AnyRef::decode(&mut fields)?;
     }
-    Ok(OctetStringRef::decode(&mut fields)?.as_bytes())
+    Ok(<&OctetStringRef>::decode(&mut fields)?.as_bytes())
 }

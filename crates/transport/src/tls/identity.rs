@@ -37,12 +37,12 @@ impl Identity {
         for (number, certificate) in (1..).zip(&chain) {
             let certificate = Certificate::from_der(certificate)
                 .map_err(|error| text.error(Problem::BadCertificate { number, cause: error.to_string() }))?;
-            certificates.push(certificate.tbs_certificate);
+            certificates.push(certificate.tbs_certificate().clone());
         }
         let provider = provider();
         let load = |key| provider.key_provider.load_private_key(key).ok();
         let load_completed = |of: &TbsCertificate| {
-            load(ec_key::completed(&key, of.subject_public_key_info.subject_public_key.raw_bytes())?)
+            load(ec_key::completed(&key, of.subject_public_key_info().subject_public_key.raw_bytes())?)
         };
         let key = load(key.clone_key())
             .or_else(|| certificates.iter().find_map(load_completed))
@@ -51,9 +51,9 @@ impl Identity {
         let is_own = |public_key: &[u8]| public.as_ref().is_none_or(|own| own.as_ref() == public_key);
         let own = certificates
             .iter()
-            .position(|of| of.subject_public_key_info.to_der().is_ok_and(|public_key| is_own(&public_key)))
+            .position(|of| of.subject_public_key_info().to_der().is_ok_and(|public_key| is_own(&public_key)))
             .ok_or_else(|| text.error(Problem::OtherKey))?;
-        let expires = certificates.iter().map(|of| of.validity.not_after.to_system_time()).min();
+        let expires = certificates.iter().map(|of| of.validity().not_after.to_system_time()).min();
         let expires = expires.expect("a keystore has a certificate");
         // The own certificate comes first; the order of the others does not matter.
         chain[..=own].rotate_right(1);
@@ -62,8 +62,8 @@ impl Identity {
             key: Arc::new(CertifiedKey::new(chain, key).into()),
             expires,
             text: text.clone(),
-            subject: subject_text(&certificates[own].subject).into(),
-            validity: certificates[own].validity,
+            subject: subject_text(certificates[own].subject()).into(),
+            validity: *certificates[own].validity(),
         })
     }
 
@@ -80,7 +80,8 @@ impl Identity {
 
     /// Checks whether the own certificate is valid at this time.
     pub fn check(&self, now: SystemTime) -> Result<(), TlsError> {
-        let (subject, Validity { not_before, not_after }) = (self.subject.clone(), self.validity);
+        let subject = self.subject.clone();
+        let Validity { not_before, not_after, .. } = self.validity;
         if now > not_after.to_system_time() {
             return Err(self.text.error(Problem::Expired { subject, end: not_after.to_string() }));
         }

@@ -1,15 +1,20 @@
 //! Reads PKCS12 and JKS stores. The format is detected by content: since Java 9, `keytool` writes PKCS12
 //! even to a file named `.jks`.
 
-use jks::common::{PRIVATE_KEY_TAG, TRUSTED_CERT_TAG, VERSION_02, WHITENER_MESSAGE};
-use jks::decoder::Decoder;
 use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error as Pkcs12Error;
+use sha1::{Digest, Sha1};
 
-use super::StorePasswords;
 use super::error::Problem;
+use super::{StorePasswords, ec_key};
 
 const JKS_DIGEST_BYTES: usize = 20;
+const JKS_VERSION: u32 = 2;
+const PRIVATE_KEY_TAG: u32 = 1;
+const TRUSTED_CERT_TAG: u32 = 2;
+
+/// The format hashes this text between the password and the content.
+const JKS_DIGEST_TEXT: &[u8] = b"Mighty Aphrodite";
 
 #[derive(Clone, Copy)]
 pub(super) enum Format {
@@ -51,8 +56,8 @@ impl Format {
                 let store_password = passwords.store.as_deref().ok_or(Problem::NoStorePassword)?;
                 let entry = only_key(JksStore::open(bytes, Some(store_password))?.keys)?;
                 let password = utf_16(passwords.key.as_deref().unwrap_or(store_password));
-                let key = jks::keyprotector::decrypt(&entry.key, &password, <[u8]>::to_vec);
-                Ok(KeyEntry { key: key.map_err(|_| Problem::WrongKeyPassword)?, ..entry })
+                let key = decrypt_jks_key(&entry.key, &password).ok_or(Problem::WrongKeyPassword)?;
+                Ok(KeyEntry { key, ..entry })
             }
             Self::Jceks => Err(Problem::Jceks),
         }
@@ -113,25 +118,19 @@ struct JksStore {
 impl JksStore {
     /// As in Java, the digest is checked only if there is a password.
     fn open(bytes: &[u8], password: Option<&str>) -> Result<Self, Problem> {
-        let (content, mut digest) = bytes.split_at(bytes.len().saturating_sub(JKS_DIGEST_BYTES));
+        let (content, digest) = bytes.split_at(bytes.len().saturating_sub(JKS_DIGEST_BYTES));
         let store = Self::parse(content)
             .ok_or_else(|| Problem::UnreadableStore("it is truncated or corrupted".to_owned()))?;
-        if let Some(password) = password {
-            let mut decoder = Decoder::new(&mut digest);
-            decoder.update_digest(&utf_16(password));
-            decoder.update_digest(WHITENER_MESSAGE);
-            decoder.update_digest(content);
-            decoder.verify_digest().map_err(|_| Problem::WrongStorePassword)?;
+        if password.is_some_and(|password| sha1(&[&utf_16(password), JKS_DIGEST_TEXT, content]) != digest) {
+            return Err(Problem::WrongStorePassword);
         }
         Ok(store)
     }
 
-    /// Splits the entries here, because the library's loader allocates whatever a corrupted length asks for,
-    /// and cannot open a truststore without its password.
     fn parse(content: &[u8]) -> Option<Self> {
         let mut fields = JksFields(content);
         let _magic = fields.number()?;
-        if fields.number()? != VERSION_02 {
+        if fields.number()? != JKS_VERSION {
             return None;
         }
         let mut store = Self::default();
@@ -142,8 +141,8 @@ impl JksStore {
             match tag {
                 TRUSTED_CERT_TAG => store.trusted.push(fields.certificate()?),
                 PRIVATE_KEY_TAG => {
-                    let key = fields.bytes()?;
-                    check_protected_key(&key)?;
+                    // An `EncryptedPrivateKeyInfo`, whose first field names the only algorithm that JKS has.
+                    let key = ec_key::octets(&fields.bytes()?, 1).ok()?.to_vec();
                     let count = fields.number()?;
                     let certificates = (0..count).map(|_| fields.certificate()).collect::<Option<_>>()?;
                     store.keys.push(KeyEntry { key, certificates });
@@ -155,13 +154,18 @@ impl JksStore {
     }
 }
 
-/// The library panics if a length in the key's `EncryptedPrivateKeyInfo` is wrong.
-fn check_protected_key(key: &[u8]) -> Option<()> {
-    let mut info = JksFields(key).der_value()?;
-    let algorithm = info.der_value()?;
-    let encrypted = info.der_value()?;
-    let has_oid = matches!(algorithm.0, [6, length, rest @ ..] if usize::from(*length) <= rest.len());
-    (has_oid && !encrypted.0.is_empty()).then_some(())
+/// A protected key consists of a salt, the key XORed with a chain of digests, and a digest that verifies the password.
+fn decrypt_jks_key(protected: &[u8], password: &[u8]) -> Option<Vec<u8>> {
+    let (salt, rest) = protected.split_first_chunk::<JKS_DIGEST_BYTES>()?;
+    let (encrypted, digest) = rest.split_last_chunk::<JKS_DIGEST_BYTES>()?;
+    let keystream =
+        std::iter::successors(Some(*salt), |block| Some(sha1(&[password, block]))).skip(1).flatten();
+    let key: Vec<u8> = encrypted.iter().zip(keystream).map(|(byte, mask)| byte ^ mask).collect();
+    (sha1(&[password, &key]) == *digest).then_some(key)
+}
+
+fn sha1(parts: &[&[u8]]) -> [u8; JKS_DIGEST_BYTES] {
+    parts.iter().fold(Sha1::new(), Sha1::chain_update).finalize().into()
 }
 
 struct JksFields<'a>(&'a [u8]);
@@ -183,18 +187,6 @@ impl<'a> JksFields<'a> {
     fn bytes(&mut self) -> Option<Vec<u8>> {
         let length = self.number()?;
         self.take(length as usize).map(<[u8]>::to_vec)
-    }
-
-    fn der_value(&mut self) -> Option<Self> {
-        let length = match *self.take(2)? {
-            [_tag, short @ 0..=0x7f] => usize::from(short),
-            [_tag, long @ 0x81..=0x83] => self
-                .take(usize::from(long - 0x80))?
-                .iter()
-                .fold(0, |length, byte| length * 256 + usize::from(*byte)),
-            _ => return None,
-        };
-        self.take(length).map(Self)
     }
 
     fn certificate(&mut self) -> Option<Vec<u8>> {
@@ -286,16 +278,15 @@ mod tests {
     }
 
     #[test]
-    fn no_key_that_passes_the_check_makes_the_library_panic() {
+    fn a_truncated_or_corrupted_key_is_not_decrypted() {
         let key = JksStore::parse(&std::fs::read(path("keytool.jks")).unwrap()).unwrap().keys.remove(0).key;
-        for index in 0..24 {
-            for byte in 0..=u8::MAX {
-                let mut corrupted = key.clone();
-                corrupted[index] = byte;
-                if check_protected_key(&corrupted).is_some() {
-                    assert!(jks::keyprotector::decrypt(&corrupted, b"wrong", <[u8]>::to_vec).is_err());
-                }
-            }
+        let password = utf_16(KEY_PASSWORD.unwrap());
+        assert!(decrypt_jks_key(&key, &password).is_some());
+        for index in 0..key.len() {
+            assert_eq!(decrypt_jks_key(&key[..index], &password), None);
+            let mut corrupted = key.clone();
+            corrupted[index] ^= 1;
+            assert_eq!(decrypt_jks_key(&corrupted, &password), None);
         }
     }
 

@@ -23,17 +23,19 @@ const NAMES: &[(&str, &str)] = &[
 ];
 
 pub(super) fn of(certificate: &CertificateDer<'_>) -> der::Result<String> {
-    Ok(subject_text(&Certificate::from_der(certificate)?.tbs_certificate.subject))
+    Ok(subject_text(Certificate::from_der(certificate)?.tbs_certificate().subject()))
 }
 
 /// A certificate's subject or issuer in the form of
 /// [`Connection::certificate`](crate::Connection::certificate).
 pub fn subject_text(name: &Name) -> String {
-    let parts = name.0.iter().rev().map(|part| {
-        let attributes: Vec<String> = part.0.iter().map(attribute).collect();
+    let parts = name.iter_rdn().map(|part| {
+        let attributes: Vec<String> = part.iter().map(attribute).collect();
         attributes.join("+")
     });
-    parts.collect::<Vec<_>>().join(",")
+    let mut parts: Vec<String> = parts.collect();
+    parts.reverse();
+    parts.join(",")
 }
 
 fn attribute(attribute: &AttributeTypeAndValue) -> String {
