@@ -26,11 +26,8 @@ fn build() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests lie below the workspace");
     let mut command = cargo::command(root);
     command.args(["build", "--quiet"]);
-    if cfg!(debug_assertions) {
-        // Use the workspace's unified features, as these tests were built: with fewer, nearly all crates
-        // would be compiled again.
-        command.args(["--workspace", "--bin", "vltava", "--test", "scenarios"]);
-    } else {
+    // Without a package, the build has the features of these tests and reuses their crates.
+    if !cfg!(debug_assertions) {
         command.args(["--release", "-p", "vltava-cli"]);
     }
     assert!(command.status().expect("cargo runs").success(), "the binary does not build");

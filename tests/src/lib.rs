@@ -8,6 +8,7 @@ pub mod cargo;
 pub mod cli;
 pub mod cluster;
 pub mod dying_server;
+pub mod fixtures;
 pub mod hanging_directory;
 pub mod kafka;
 pub mod load;

@@ -146,6 +146,7 @@ const GRAPH: &[(&str, &[&str])] = &[
         "tests",
         &[
             "kafka-client",
+            "transport",
             "cluster",
             "load",
             "history",

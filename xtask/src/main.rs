@@ -9,8 +9,11 @@ mod instructions;
 mod layers;
 mod modules;
 mod mutants;
+mod output;
 mod sim;
 mod soak;
+mod test_program;
+mod test_tiers;
 mod tidy;
 mod tools;
 
@@ -27,6 +30,7 @@ cargo xtask <chore>
   tidy     check every source file against the house rules
   deps     check the lock file's dependencies against the list of licences and sources
   check    all four, and that Cargo features are unified
+  test     run the tests that `cargo test` omits: `ci`, `extended` or both; `--check` only checks that every test has a tier
   crash    crash and damage logs, and count what is lost; `cargo xtask crash --help`
   chaos    break a cluster of real processes and check what it promised; `cargo xtask chaos --help`
   mutants  put known bugs back in and check that the tests find them; `--list` names them
@@ -51,6 +55,7 @@ fn main() -> ExitCode {
         "mutants" => mutants::run(&root, std::env::args().skip(2)),
         "instructions" => instructions::run(&root, &std::env::args().skip(2).collect::<Vec<_>>()),
         "soak" => soak::run(&root, std::env::args().skip(2)),
+        "test" => test_tiers::run(&root, &std::env::args().skip(2).collect::<Vec<_>>()),
         "docs" => write_docs(&root),
         "crash" => vec![exec_tool(&root, &tools::profile(), "vltava-crash")],
         "chaos" => match tools::library(&root, "vltava-chaos-clock") {

@@ -7,15 +7,15 @@
 mod bugs;
 mod plan;
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::{cargo, tools};
+use crate::test_program::TestProgram;
+use crate::tools;
 use bugs::{Harm, SeededBug};
 use plan::{Harness, Recipe, SLICE, harnesses};
 
@@ -75,19 +75,10 @@ fn list() {
     }
 }
 
-/// Test programs by the names of their crates' folders and their targets.
-type Programs = BTreeMap<(String, String), TestProgram>;
-
-struct TestProgram {
-    executable: PathBuf,
-    /// Its crate's folder, in which cargo runs it.
-    working_dir: PathBuf,
-}
-
 /// The harnesses' programs, built once for all bugs.
 struct Builds {
     runs: PathBuf,
-    programs: Programs,
+    programs: Vec<TestProgram>,
 }
 
 impl Builds {
@@ -99,7 +90,10 @@ impl Builds {
         targets.extend((!units.is_empty()).then(|| "--lib".to_owned()));
         targets.sort_unstable();
         targets.dedup();
-        let programs = build(root, &target, &targets)?;
+        let profile = tools::profile();
+        let mut options = vec!["--features=vltava-model/seeded-bugs", "--profile", &profile];
+        options.extend(targets.iter().map(String::as_str));
+        let programs = TestProgram::build(root, &options)?;
         let runs = target.join("mutants");
         fs::create_dir_all(&runs).map_err(|error| format!("{}: {error}", runs.display()))?;
         Ok(Self { runs, programs })
@@ -108,10 +102,13 @@ impl Builds {
     /// Runs a harness with a bug, or without one.
     fn run(&self, harness: Harness, bug: Option<SeededBug>, seeds: Seeds) -> Result<Outcome, String> {
         let recipe = harness.recipe();
-        let program = self.programs.get(&(recipe.folder.to_owned(), recipe.target.to_owned()));
+        let program = self
+            .programs
+            .iter()
+            .find(|it| it.working_dir.ends_with(recipe.folder) && it.target == recipe.target);
         let program = program.ok_or_else(|| format!("{} was not built", recipe.target))?;
         let bug_name = bug.map_or("none", SeededBug::name);
-        let log = self.runs.join(format!("{}-{}-{bug_name}.log", recipe.folder, recipe.target));
+        let log = self.runs.join(format!("{harness:?}-{bug_name}.log"));
         let begun = Instant::now();
         let status = run_program(program, &recipe, bug, seeds, &log)
             .map_err(|error| format!("{}: {error}", program.executable.display()))?;
@@ -147,36 +144,6 @@ enum RunStatus {
     TimedOut,
 }
 
-/// Builds the tests that the options `targets` select, with all seeded bugs.
-fn build(root: &Path, target: &Path, targets: &[String]) -> Result<Programs, String> {
-    let features = "vltava-model/seeded-bugs";
-    let output = cargo::command(root)
-        // With the workspace's unified features; otherwise nearly everything would be built once more.
-        .args(["test", "--no-run", "--workspace", "--features", features])
-        .args(["--profile", &tools::profile()])
-        .args(targets)
-        .args(["--message-format", "json-render-diagnostics", "--target-dir"])
-        .arg(target)
-        .stderr(Stdio::inherit())
-        .output()
-        .map_err(|error| format!("cargo: {error}"))?;
-    if !output.status.success() {
-        return Err(format!("{} does not build with {features}", targets.join(" ")));
-    }
-    let lines = String::from_utf8_lossy(&output.stdout).into_owned();
-    let artifacts = lines.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
-    Ok(artifacts.filter_map(|artifact| program_of(&artifact)).collect())
-}
-
-fn program_of(artifact: &serde_json::Value) -> Option<((String, String), TestProgram)> {
-    let executable = PathBuf::from(artifact.get("executable")?.as_str()?);
-    let name = artifact.get("target")?.get("name")?.as_str()?;
-    let manifest = Path::new(artifact.get("manifest_path")?.as_str()?);
-    let working_dir = manifest.parent()?.to_path_buf();
-    let folder = working_dir.file_name()?.to_str()?.to_owned();
-    Some(((folder, name.to_owned()), TestProgram { executable, working_dir }))
-}
-
 fn run_program(
     program: &TestProgram,
     recipe: &Recipe,
@@ -185,11 +152,8 @@ fn run_program(
     log: &Path,
 ) -> io::Result<RunStatus> {
     let log_file = File::create(log)?;
-    let mut command = Command::new(&program.executable);
-    command
-        .current_dir(&program.working_dir)
-        .args(["--test-threads=1", "--include-ignored", "--exact"])
-        .args(recipe.tests);
+    let mut command = program.command();
+    command.args(["--test-threads=1", "--include-ignored", "--exact"]).args(recipe.tests);
     command.stdin(Stdio::null()).stdout(log_file.try_clone()?).stderr(log_file);
     // Make random cases reproducible, and skip shrinking.
     command.env("PROPTEST_RNG_SEED", "1").env("PROPTEST_MAX_SHRINK_ITERS", "0");

@@ -12,10 +12,15 @@ const SKIP: &[&str] = &["target", ".git"];
 
 /// Checks every source file below `root`.
 pub fn check(root: &Path) -> Vec<String> {
+    source_files(root).iter().flat_map(|path| check_file(path)).collect()
+}
+
+/// The Rust files below a folder, in order.
+pub fn source_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    collect(root, &mut files);
+    collect(folder, &mut files);
     files.sort();
-    files.iter().flat_map(|path| check_file(path)).collect()
+    files
 }
 
 fn collect(dir: &Path, files: &mut Vec<PathBuf>) {

@@ -14,13 +14,17 @@ const PROFILE: &str = "tools";
 /// slower, but ready sooner.
 const PROFILE_VARIABLE: &str = "VLTAVA_TOOLS_PROFILE";
 
+/// The chaos tool is built only with these features.
+pub const CHAOS_FEATURES: &str = "vltava-chaos/fuse";
+
 pub fn profile() -> String {
     std::env::var(PROFILE_VARIABLE).unwrap_or_else(|_| PROFILE.to_owned())
 }
 
 /// Builds a tool and returns the path of its binary.
 pub fn binary(root: &Path, profile: &str, name: &str) -> Result<PathBuf, String> {
-    build(root, profile, &["--workspace", "--bin", name])?;
+    let features = if name == "vltava-chaos" { CHAOS_FEATURES } else { "" };
+    build(root, profile, &["--workspace", "--features", features, "--bin", name])?;
     Ok(target(root).join(folder(profile)).join(name))
 }
 

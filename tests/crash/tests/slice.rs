@@ -33,6 +33,15 @@ fn assert_no_loss_or_refusal(run: u64, counts: &Counts) {
 }
 
 #[test]
+fn a_short_run_of_crashes_loses_nothing() {
+    for counts in [partition::crashes(SEED, 200, Some(0)), wal::crashes(SEED, 400)] {
+        assert_no_loss(&counts);
+        assert_no_loss_or_refusal(0, &counts);
+    }
+}
+
+#[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn a_log_directory_keeps_all_acknowledged_data_after_any_crash() {
     plant();
     let mut all = 0;
@@ -51,6 +60,7 @@ fn a_log_directory_keeps_all_acknowledged_data_after_any_crash() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn damage_to_a_log_directory_is_detected_or_harmless() {
     plant();
     for run in 0..runs() {
@@ -68,6 +78,7 @@ fn damage_to_a_log_directory_is_detected_or_harmless() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn a_write_ahead_log_keeps_all_acknowledged_data_after_any_crash() {
     plant();
     let mut in_flight = [0; 3];

@@ -1,25 +1,10 @@
 //! Commands that take something from clients say which clients these are; the audit log says who ran them.
 
-use std::io::Write;
-use std::process::{Command, Stdio};
-
 use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_load::connection::Connection;
-use vltava_tests::cli::{self, CommandOutput};
+use vltava_tests::fixtures::affected_clients::on_terminal;
+use vltava_tests::fixtures::support::{RECOVERY, create, three};
 use vltava_tests::{Cluster, ClusterOptions, wait};
-
-use crate::support::{RECOVERY, create, three};
-
-/// Runs a command on a terminal, which `script` of util-linux makes, and types the answer.
-pub fn on_terminal(cluster: &Cluster, command: &str, answer: &str) -> CommandOutput {
-    let mut script = Command::new("script");
-    script.args(["--quiet", "--return", "--command", &format!("\"$VLTAVA\" {command}"), "/dev/null"]);
-    script.env("VLTAVA", cli::binary()).env("VLTAVA_SERVER", cluster.servers());
-    let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("script runs");
-    let mut keyboard = script.stdin.take().expect("it is piped");
-    writeln!(keyboard, "{answer}").expect("it reads");
-    script.wait_with_output().expect("it ends").into()
-}
 
 #[test]
 fn deleting_a_topic_on_a_terminal_names_its_producers_and_asks() {

@@ -7,15 +7,16 @@ use tokio::runtime::Runtime;
 use vltava_client::AcknowledgeType::Reject;
 use vltava_client::{Client, Record, TransactionalOptions, TransactionalProducer};
 use vltava_tests::cli::{self, CommandOutput};
-
-use crate::backups::{
-    arguments, backup, copy_folder, directory, files, numbered, positions, produce, records,
+use vltava_tests::fixtures::backups::{arguments, backup, directory, numbered, positions, produce, records};
+use vltava_tests::fixtures::dead_letters::{TOPIC_NAME, create_dead_letter_topic, wait_count};
+use vltava_tests::fixtures::scheduled_delivery::{
+    LATER, ORDERS, TO_ORDERS, eventually, single, wait_waiting,
 };
-use crate::dead_letters::{TOPIC_NAME, create_dead_letter_topic, wait_count};
-use crate::scheduled_delivery::{LATER, ORDERS, TO_ORDERS, eventually, single, wait_waiting};
-use crate::share_consumers::Worker;
-use crate::share_groups::{self, JOBS, WORKERS, configure, wait_position};
-use crate::support::create;
+use vltava_tests::fixtures::share_consumers::Worker;
+use vltava_tests::fixtures::share_groups::{self, JOBS, WORKERS, configure, wait_position};
+use vltava_tests::fixtures::support::create;
+
+use crate::backups::{copy_folder, files};
 
 #[test]
 fn results_dead_letters_and_deliveries_after_an_open_transaction_are_saved() {

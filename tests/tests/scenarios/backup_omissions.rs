@@ -5,16 +5,16 @@ use std::process::Command;
 
 use serde_json::json;
 use vltava_tests::cli::{self, CommandOutput};
+use vltava_tests::fixtures::backups::{
+    arguments, assert_fails, backup, directory, numbered, positions, produce, records, report,
+};
+use vltava_tests::fixtures::scheduled_delivery::{ORDERS, eventually, single};
+use vltava_tests::fixtures::share_groups::{WORKERS, configure};
+use vltava_tests::fixtures::support::create;
 use vltava_tests::s3_server::{BUCKET_URL, S3Fault, S3Server};
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
-use crate::backups::{
-    arguments, assert_fails, backup, directory, files, numbered, positions, produce, records, report,
-    spawn_slow,
-};
-use crate::scheduled_delivery::{ORDERS, eventually, single};
-use crate::share_groups::{WORKERS, configure};
-use crate::support::create;
+use crate::backups::{files, spawn_slow};
 
 #[test]
 fn an_offline_topic_is_left_out_only_on_request() {

@@ -8,61 +8,26 @@ use std::time::Duration;
 
 use rand::RngExt;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use tokio::runtime::Runtime;
-use vltava_client::AcknowledgeType::{Accept, Reject, Release};
-use vltava_client::{Admin, Client, ErrorCode, Record, TransactionalOptions, TransactionalProducer};
+use vltava_client::{Admin, Client, ErrorCode};
 use vltava_model::batch::Batch;
 use vltava_model::{LeaderEpoch, Offset, TopicId};
 use vltava_proto::v1::ImportBatchesRequest;
 use vltava_tests::cli::{self, CommandOutput};
+use vltava_tests::fixtures::backups::{
+    any_store, arguments, assert_fails, backup, directory, numbered, positions, produce, records, report,
+    shape,
+};
+use vltava_tests::fixtures::scheduled_delivery::{ORDERS, eventually, single};
+use vltava_tests::fixtures::support::{
+    assert_replicas_agree, create, number, progress, rng, three, wait_in_sync,
+};
+use vltava_tests::fixtures::tiered_storage::TIERED;
+use vltava_tests::fixtures::warnings::{wait_cleared, wait_warned};
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
-use crate::dead_letters::{TOPIC_NAME, create_dead_letter_topic, wait_count};
-use crate::scheduled_delivery::{LATER, ORDERS, TO_ORDERS, eventually, single, wait_waiting};
-use crate::share_consumers::Worker;
-use crate::share_groups::{self, JOBS, WORKERS, configure, wait_position};
-use crate::support::{assert_replicas_agree, create, number, progress, rng, three, wait_in_sync};
-use crate::tiered_storage::TIERED;
-use crate::warnings::{wait_cleared, wait_warned};
-
 const FEW_GROUP_PARTITIONS: &str = "offsets.topic.num.partitions = 3\n";
-
-pub fn directory() -> (TempDir, String) {
-    let dir = tempfile::tempdir().expect("there is a place for temporary files");
-    let url = dir.path().display().to_string();
-    (dir, url)
-}
-
-/// One that no other test has.
-fn any_store() -> (TempDir, String) {
-    let (dir, url) = directory();
-    (
-        dir,
-        std::env::var("VLTAVA_STORE_URL")
-            .map_or(url, |bucket| format!("{bucket}/{:x}", rand::random::<u64>())),
-    )
-}
-
-pub fn arguments<'a>(verb: &'a str, url: &'a str, flags: &[&'a str]) -> Vec<&'a str> {
-    [&["backup", verb, if verb == "create" { "--to" } else { "--from" }, url], flags].concat()
-}
-
-pub fn backup(cluster: &Cluster, verb: &str, url: &str, flags: &[&str]) -> CommandOutput {
-    cluster.cli(&arguments(verb, url, flags))
-}
-
-#[track_caller]
-pub fn report(cluster: &Cluster, verb: &str, url: &str, flags: &[&str]) -> Value {
-    backup(cluster, verb, url, &[flags, &["--output", "json"]].concat()).json()
-}
-
-/// Asserts that the command exits with `code` and prints `text`.
-#[track_caller]
-pub fn assert_fails(ran: CommandOutput, code: i32, text: &str) {
-    assert!(ran.code == Some(code) && (ran.err.contains(text) || ran.out.contains(text)), "{text}: {ran:?}");
-}
 
 pub fn copy_folder(from: &Path, to: &Path) {
     assert!(std::process::Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs").success());
@@ -73,55 +38,6 @@ pub fn spawn_slow(cluster: &Cluster, verb: &str, url: &str) -> Child {
     cli::command(&cluster.servers(), &arguments(verb, url, &["--rate", "64KiB"]))
         .spawn()
         .expect("the binary runs")
-}
-
-/// All that a reader of committed records gets, by partition and offset.
-#[track_caller]
-pub fn records(cluster: &Cluster, topic: &str) -> Vec<Value> {
-    let flags = ["--from-beginning", "--to-end", "--isolation", "read_committed", "--output", "json"];
-    let read = cluster.cli(&[&["consume", topic][..], &flags].concat()).ok();
-    let mut records: Vec<Value> = read.lines().map(|line| line.parse().expect("it is JSON")).collect();
-    records.iter_mut().for_each(|record| drop(record["topic"].take()));
-    records.sort_by_key(|record| record["partition"].as_u64());
-    records
-}
-
-/// Its log starts, ends and configs.
-#[track_caller]
-fn shape(cluster: &Cluster, topic: &str) -> Value {
-    eventually(cluster, "the offsets of all partitions", || {
-        let mut topic = cluster.describe(topic)?;
-        topic["configs"].as_object_mut().map(|configs| configs.remove("restore.source"));
-        let partitions = topic["partitions"].as_array().ok_or("it has no partitions")?;
-        let offsets =
-            partitions.iter().map(|it| it["log_start_offset"].as_u64().zip(it["high_watermark"].as_u64()));
-        Ok(json!([offsets.collect::<Option<Vec<_>>>().ok_or("a leader is missing")?, topic["configs"]]))
-    })
-}
-
-#[track_caller]
-pub fn positions(cluster: &Cluster, group: &str) -> Vec<(String, u64, u64)> {
-    let described = cluster.cli(&["groups", "describe", group, "--output", "json"]).json();
-    let position = |it: &Value| {
-        Some((it["topic"].as_str()?.to_owned(), it["partition"].as_u64()?, it["committed_offset"].as_u64()?))
-    };
-    described["groups"][0]["partitions"]
-        .as_array()
-        .expect("it has partitions")
-        .iter()
-        .filter_map(position)
-        .collect()
-}
-
-pub fn produce(cluster: &Cluster, topic: &str, lines: impl IntoIterator<Item = String>) {
-    let lines: String = lines.into_iter().map(|line| line + "\n").collect();
-    cluster
-        .cli_with(&["produce", topic, "--key-separator", ":", "--header", "trace=7"], lines.as_bytes())
-        .ok();
-}
-
-pub fn numbered(numbers: std::ops::Range<u32>) -> impl Iterator<Item = String> {
-    numbers.map(|number| format!("k{}:{number:0500}", number % 7))
 }
 
 pub fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
@@ -292,160 +208,6 @@ fn a_lost_cluster_is_rebuilt_from_its_remote_store() {
     assert_eq!(new.cli(&["quotas", "list"]).ok(), quotas);
     assert!(new.cli(&["configs", "describe", "--cluster"]).ok().contains("num.partitions"));
     assert_eq!(backup(&new, "verify", &url, &[]).ok().matches("is intact").count(), 2);
-    new.assert_healthy();
-}
-
-#[test]
-fn transactions_compaction_and_deleted_records_keep_their_offsets() {
-    let (_dir, url) = any_store();
-    let mut old = single(
-        "log.cleaner.backoff.ms = 100\nlog.cleanup.policy = \"compact\"\nlog.retention.ms = -1\ntransaction.state.log.num.partitions = 1",
-    );
-    create(
-        &old,
-        "table",
-        1,
-        1,
-        &["segment.bytes=16384", "min.cleanable.dirty.ratio=0", "delete.protection=true"],
-    );
-    create(
-        &old,
-        ORDERS,
-        2,
-        1,
-        &["cleanup.policy=delete", "message.timestamp.type=LogAppendTime", "compression.type=zstd"],
-    );
-    for round in 0..4 {
-        produce(&old, "table", numbered(40 * round..40 * round + 40));
-    }
-    eventually(&old, "compaction", || match records(&old, "table").len() {
-        ..=47 => Ok(()),
-        count => Err(format!("{count} records are left")),
-    });
-    produce(&old, ORDERS, numbered(0..40));
-    old.cli(&["topics", "delete-records", ORDERS, "--partition", "0", "--before-offset", "3"]).ok();
-    let runtime = Runtime::new().expect("threads can be started");
-    let _entered = runtime.enter();
-    let client = Client::connect(&old.servers()).expect("the addresses are sound");
-    let mut producer = runtime
-        .block_on(TransactionalProducer::new(client, TransactionalOptions::new("writer")))
-        .expect("the node runs");
-    let mut written = |value: &'static str, count| {
-        let mut transaction = runtime.block_on(producer.begin()).expect("the last one has ended");
-        runtime
-            .block_on(transaction.send(Record::new(ORDERS).partition(1).value(value)))
-            .expect("there is room");
-        old.wait_partition(ORDERS, 1, "the record", |it| (it["high_watermark"] == count).then_some(()));
-        let ended = if value == "aborted" {
-            runtime.block_on(transaction.abort())
-        } else {
-            runtime.block_on(transaction.commit())
-        };
-        ended.expect("it ends");
-        old.wait_partition(ORDERS, 1, "the marker", |it| (it["high_watermark"] == count + 1).then_some(()));
-    };
-    let end = shape(&old, ORDERS)[0][1][1].as_u64().expect("it has an end");
-    written("committed", end + 1);
-    written("aborted", end + 3);
-    let expected = ["table", ORDERS].map(|topic| (records(&old, topic), shape(&old, topic)[0].take()));
-    let mut open = runtime.block_on(producer.begin()).expect("the last one has ended");
-    runtime.block_on(open.send(Record::new(ORDERS).partition(1).value("open"))).expect("there is room");
-    old.wait_partition(ORDERS, 1, "the record", |it| (it["high_watermark"] == end + 5).then_some(()));
-    let refused = backup(&old, "create", &url, &["--timeout", "2s"]);
-    let blocker = format!("orders-1 at offset {} (transactional id 'writer')", end + 4);
-    assert!(refused.code == Some(1) && refused.err.contains(&blocker), "{refused:?}");
-    let partial = backup(&old, "create", &url, &["--timeout", "2s", "--allow-partial"]).ok();
-    assert!(partial.contains("Created backup 1") && partial.contains(&blocker), "{partial}");
-    old.assert_healthy();
-
-    let mut new = single("");
-    assert_fails(backup(&new, "restore", &url, &[]), 1, "backup 1 is partial");
-    let restored = backup(&new, "restore", &url, &["--allow-partial"]).ok();
-    assert!(
-        restored
-            .contains("table keeps the defaults of its old cluster: cleanup.policy=compact retention.ms=-1."),
-        "{restored}"
-    );
-    new.restart(1);
-    new.wait_ready();
-    assert_eq!(["table", ORDERS].map(|topic| (records(&new, topic), shape(&new, topic)[0].take())), expected);
-    let uncommitted =
-        new.cli(&["consume", ORDERS, "--partition", "1", "--offset", &end.to_string(), "--to-end"]);
-    assert_eq!(uncommitted.ok(), "committed\n");
-    assert_ne!(new.cli(&["topics", "delete", "table", "--yes"]).code, Some(0), "it is protected");
-    new.cli_with(&["produce", ORDERS, "--partition", "1"], b"new\n").ok();
-    assert!(records(&new, ORDERS).last().is_some_and(|last| last["offset"] == end + 4));
-    new.assert_healthy();
-}
-
-#[test]
-fn queues_dead_letters_and_schedules_go_on_where_they_were() {
-    let (_dir, url) = any_store();
-    let old = share_groups::single("");
-    create_dead_letter_topic(&old);
-    share_groups::produce(&old, "bad\nworse\nflaky\ngood\n");
-    configure(&old, WORKERS, &[TOPIC_NAME]);
-    configure(&old, "auditors", &[]);
-    let mut worker = Worker::join(&old, WORKERS, JOBS);
-    worker.work(4, |value| match value {
-        "bad" | "worse" => Reject,
-        "flaky" => Release,
-        _ => Accept,
-    });
-    worker.close();
-    wait_count(&old, 2);
-    old.cli(&["dead-letters", "redrive", WORKERS, "--id", "0:0"]).ok();
-    wait_position(&old, WORKERS, (2, 2));
-    create(&old, ORDERS, 1, 1, &[]);
-    create(&old, LATER, 1, 1, &[TO_ORDERS]);
-    for (value, after) in [("waits", "1h"), ("delivered", "1ms")] {
-        old.cli_with(&["produce", LATER, "--header", &format!("deliver-after={after}")], value.as_bytes())
-            .ok();
-    }
-    wait_waiting(&old, LATER, 1);
-    // The end of a step is saved a moment later. Before, its record would be delivered again.
-    let runtime = Runtime::new().expect("threads can be started");
-    let admin = runtime
-        .block_on(async { Admin::new(Client::connect(&old.servers()).expect("the addresses are sound")) });
-    eventually(&old, "the saved schedule", || {
-        let request =
-            vltava_proto::v1::ExportCatalogRequest { topics: vec![LATER.to_owned()], with_passwords: false };
-        let catalog = runtime
-            .block_on(admin.export_catalog(request))
-            .map_err(|error| error.to_string())?
-            .catalog
-            .unwrap_or_default();
-        let saved = catalog.topics[0].partitions[0].schedule.clone().unwrap_or_default();
-        if saved.finished == 1 && saved.step.is_none() { Ok(()) } else { Err(format!("{saved:?}")) }
-    });
-    backup(&old, "create", &url, &[]).ok();
-    let delivered = records(&old, ORDERS);
-    drop(old);
-
-    let mut new = single(&share_groups::CONFIG.replace("offsets.topic.num.partitions = 2\n", ""));
-    backup(&new, "restore", &url, &[]).ok();
-    wait_position(&new, WORKERS, (2, 2));
-    wait_count(&new, 1);
-    new.cli(&["dead-letters", "redrive", WORKERS]).ok();
-    let mut worker = Worker::join(&new, WORKERS, JOBS);
-    let mut worked = worker.work(3, |_| Accept);
-    worked.sort();
-    assert!(
-        worked.iter().map(|(value, count)| (value.as_str(), *count > 1)).eq([
-            ("bad", false),
-            ("flaky", true),
-            ("worse", false)
-        ]),
-        "{worked:?}"
-    );
-    share_groups::produce(&new, "new\n");
-    let audited = new.cli(&["consume", JOBS, "--share-group", "auditors", "--max-messages", "5"]).ok();
-    assert_eq!(audited, "bad\nworse\nflaky\ngood\nnew\n", "other groups skip what was redriven");
-    wait_waiting(&new, LATER, 1);
-    assert_eq!((delivered.len(), records(&new, ORDERS)), (1, delivered));
-
-    let copy = backup(&new, "restore", &url, &["--topic", LATER, "--as", "copy"]).ok();
-    assert!(copy.contains("copy has no deliver.to"), "{copy}");
     new.assert_healthy();
 }
 

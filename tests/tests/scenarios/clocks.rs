@@ -1,9 +1,8 @@
 //! Retention by time: a wall clock that is a month ahead or behind deletes no protected record, and restarts
 //! do not delay expiry.
 
+use vltava_tests::fixtures::support::RECOVERY;
 use vltava_tests::{Clocks, Cluster, ClusterOptions, Role, cluster, wait};
-
-use crate::support::RECOVERY;
 
 const MONTH_S: i64 = 30 * 86_400;
 const RECORDS: u64 = 100;

@@ -3,10 +3,9 @@
 use serde_json::{Value, json};
 use vltava_tests::cli::{self, CommandOutput};
 use vltava_tests::dying_server::DyingServer;
+use vltava_tests::fixtures::scheduled_delivery::{eventually, single};
+use vltava_tests::fixtures::support::{create, three};
 use vltava_tests::{Cluster, Role};
-
-use crate::scheduled_delivery::{eventually, single};
-use crate::support::{create, three};
 
 const TOPIC: &str = "orders";
 const THROTTLE: &str = "leader.replication.throttled.rate";

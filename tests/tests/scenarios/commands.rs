@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 use vltava_client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, Record, StartAt};
 use vltava_tests::cli::CommandOutput;
 use vltava_tests::cluster::http_get;
+use vltava_tests::fixtures::support::{RECOVERY, create, three, wait_in_sync};
 use vltava_tests::{Cluster, wait};
-
-use crate::support::{RECOVERY, create, three, wait_in_sync};
 
 const TOPIC: &str = "spoken";
 

@@ -1,9 +1,8 @@
 //! Behaviour and names that programs written against earlier releases rely on.
 
 use vltava_tests::cli::{self, CommandOutput};
-
-use crate::scheduled_delivery::single;
-use crate::support::create;
+use vltava_tests::fixtures::scheduled_delivery::single;
+use vltava_tests::fixtures::support::create;
 
 #[test]
 fn a_time_without_a_zone_keeps_its_meaning_and_gets_a_warning_outside_utc() {

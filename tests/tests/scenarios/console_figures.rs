@@ -5,9 +5,9 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use vltava_tests::fixtures::scheduled_delivery::single;
+use vltava_tests::fixtures::support::create;
 
-use crate::scheduled_delivery::single;
-use crate::support::create;
 use crate::tier_figures::{PROBED, produce_p99};
 
 const PROBE_TIME: Duration = Duration::from_secs(8);

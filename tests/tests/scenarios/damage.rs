@@ -1,154 +1,23 @@
 //! Flipped bits on disks: detected, never served, never replicated, and repaired from a peer.
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::fs;
 
 use serde_json::Value;
 use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use vltava_model::batch::Batch;
-use vltava_tests::cluster::http_get;
+use vltava_tests::fixtures::damage::{
+    CONFIGS, DamageSite, LINES, TOPIC, assert_intact, elect_preferred, files, fill, flip, flip_bit, metric,
+    preferred, replica_dir, separate_roles, wait_repaired,
+};
+use vltava_tests::fixtures::support::{RECOVERY, assert_replicas_agree, wait_in_sync};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
-
-use crate::support::{RECOVERY, assert_replicas_agree, create, wait_in_sync};
-
-const TOPIC: &str = "damage";
-
-/// This many lines of 1 KiB make a sealed segment and an active one, each larger than a leader's in-memory
-/// tail (8 MiB).
-const LINES: usize = 23_000;
-const CONFIGS: &[&str] = &["segment.bytes=12000000", "min.insync.replicas=2"];
-
-/// The part of a replica to damage.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum DamageSite {
-    /// The first segment.
-    Sealed,
-    /// The last one, in its first batches.
-    Active,
-    /// The checksum file of the first segment.
-    Check,
-}
-
-/// A controller and three brokers, so that any two brokers may be down.
-fn separate_roles() -> Cluster {
-    let nodes = vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker];
-    let extra = "leader.imbalance.check.interval.seconds = 600".to_owned();
-    Cluster::with(ClusterOptions { nodes, extra, ..ClusterOptions::default() })
-}
-
-/// Creates the topic and fills it. Returns what a consumer must see.
-fn fill(cluster: &Cluster, replicas: u32, configs: &[&str]) -> String {
-    create(cluster, TOPIC, 1, replicas, configs);
-    wait_in_sync(cluster, TOPIC, 1, replicas as usize);
-    let pad = "d".repeat(1000);
-    let lines: String = (0..LINES).map(|line| format!("{line:020} {pad}\n")).collect();
-    cluster.cli_with(&["produce", TOPIC, "--batch-size", "100000"], lines.as_bytes()).ok();
-    lines
-}
 
 /// A controller and three brokers whose scrubbers run continuously.
 fn with_scrubbers() -> Cluster {
     let nodes = vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker];
     let extra = "log.scrubber.interval.ms = 300\nlog.scrubber.io.max.bytes.per.second = 100000000".to_owned();
     Cluster::with(ClusterOptions { nodes, extra, ..ClusterOptions::default() })
-}
-
-fn replica_dir(cluster: &Cluster, node: u32) -> PathBuf {
-    let topic_id = cluster.describe(TOPIC).expect("the topic is there")["topic_id"].clone();
-    let name = format!("{}-0", topic_id.as_str().expect("it has an id"));
-    let dirs = cluster.log_dirs(node).into_iter().map(|dir| dir.join(&name));
-    dirs.into_iter().find(|dir| dir.is_dir()).expect("the node has a replica")
-}
-
-fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
-    let listed = fs::read_dir(dir).expect("the directory can be read");
-    let mut found: Vec<PathBuf> = listed.flatten().map(|entry| entry.path()).collect();
-    found.retain(|path| path.extension().is_some_and(|extension| extension == suffix));
-    found.sort();
-    found
-}
-
-/// Flips one bit. Returns the file and position, so that it can be flipped back.
-fn flip(dir: &Path, place: DamageSite) -> (PathBuf, u64) {
-    let (logs, checks) = (files(dir, "log"), files(dir, "check"));
-    assert!(logs.len() > 1, "{logs:?} are not a sealed segment and an active one");
-    let (path, position) = match place {
-        DamageSite::Sealed => (&logs[0], 200_000),
-        DamageSite::Active => (&logs[logs.len() - 1], 100_000),
-        DamageSite::Check => (&checks[0], 150),
-    };
-    flip_bit(path, position);
-    (path.clone(), position)
-}
-
-fn flip_bit(path: &Path, position: u64) {
-    let file = File::options().read(true).write(true).open(path).expect("the file is there");
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, position).expect("the file is long enough");
-    file.write_all_at(&[byte[0] ^ 0x10], position).expect("the file can be written");
-}
-
-/// Reads everything from the beginning and compares it with what was acknowledged.
-fn assert_intact(cluster: &Cluster, lines: &str, when: &str) {
-    let count = LINES.to_string();
-    let args = ["consume", TOPIC, "--from-beginning", "--max-messages", &count, "--timeout-ms", "60000"];
-    let ran = cluster.cli(&args);
-    assert!(
-        ran.out == lines,
-        "{when}: read {} bytes of {}: {}\n{}",
-        ran.out.len(),
-        lines.len(),
-        ran.err,
-        cluster.logs()
-    );
-}
-
-/// The value of a node's metric.
-fn metric(cluster: &Cluster, node: u32, name: &str) -> Result<u64, String> {
-    let body = http_get(cluster.node(node).http, "/metrics")?;
-    let line = body.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    let value: f64 = line.ok_or("no such figure")?.trim().parse().map_err(|_| "no number")?;
-    Ok(value as u64)
-}
-
-/// Waits until a node has recreated a replica `times` times, the ISR is complete, and no replica is marked as
-/// damaged.
-fn wait_repaired(cluster: &Cluster, node: u32, times: u64, replicas: usize) {
-    let repaired = wait::until("a repair", RECOVERY, || {
-        let begun = metric(cluster, node, "vltava_broker_begun_anew_total")?;
-        let partition = cluster.describe(TOPIC)?["partitions"][0].clone();
-        let is_whole = partition["isr"].as_array().is_some_and(|isr| isr.len() == replicas);
-        if begun >= times && is_whole && partition["damaged"].is_null() {
-            Ok(())
-        } else {
-            Err(format!("broker {node} began anew {begun} times: {partition}"))
-        }
-    });
-    repaired.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    assert_eq!(metric(cluster, node, "vltava_broker_damaged_replicas"), Ok(0));
-    assert!(!replica_dir(cluster, node).join("damaged").exists(), "the mark goes with the replica");
-}
-
-/// Elects the preferred leader, which must be `node`.
-fn elect_preferred(cluster: &Cluster, node: u32) {
-    let elect = ["topics", "elect-leaders", TOPIC, "--partition", "0"];
-    let led = wait::until("the preferred leader", RECOVERY, || {
-        // Refused while it leads already.
-        let ran = cluster.cli(&elect);
-        match cluster.describe(TOPIC)?["partitions"][0]["leader"].as_u64() {
-            Some(leader) if leader == u64::from(node) => Ok(()),
-            other => Err(format!("{other:?} leads: {}", ran.err)),
-        }
-    });
-    led.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-}
-
-fn preferred(cluster: &Cluster) -> u32 {
-    let described = cluster.describe(TOPIC).expect("the topic is there");
-    let first = described["partitions"][0]["replicas"][0].as_u64().expect("it has replicas");
-    u32::try_from(first).expect("a node's id")
 }
 
 /// A bit flips in old records that nobody reads, first at a follower, then at the leader. The scrubber finds
@@ -229,31 +98,6 @@ fn a_kafka_consumer_that_is_disconnected_for_corruption_gets_intact_records_on_i
     assert!(disconnections <= 1, "the retry was disconnected again");
     println!("{disconnections} disconnection(s)");
     wait_repaired(&cluster, victim, 1, 3);
-}
-
-/// Bits flip while a broker is down. It returns as a follower, which is not read, and detects the damage when
-/// it leads.
-#[test]
-fn a_follower_that_was_damaged_while_it_was_stopped() {
-    let mut cluster = separate_roles();
-    let lines = fill(&cluster, 3, CONFIGS);
-    let victim = preferred(&cluster);
-    for (times, place) in (1..).zip([DamageSite::Sealed, DamageSite::Active]) {
-        assert_eq!(cluster.terminate(victim), Some(0), "{}", cluster.logs());
-        flip(&replica_dir(&cluster, victim), place);
-        cluster.spawn(victim);
-        cluster.wait_ready();
-        wait_in_sync(&cluster, TOPIC, 1, 3);
-        elect_preferred(&cluster, victim);
-        assert_intact(&cluster, &lines, &format!("{place:?}"));
-        // The counter restarts from 0 with the process.
-        wait_repaired(&cluster, victim, 1, 3);
-        eprintln!("{place:?}: {times} repaired");
-    }
-    elect_preferred(&cluster, victim);
-    assert_intact(&cluster, &lines, "after the repairs");
-    cluster.assert_healthy();
-    assert_replicas_agree(&mut cluster, "damaged follower", TOPIC, 1);
 }
 
 /// Bits flip under a running leader; a consumer that reads from the beginning does not notice.

@@ -2,15 +2,14 @@
 
 use vltava_client::AcknowledgeType::Reject;
 use vltava_tests::Cluster;
-
-use crate::dead_letters::{
+use vltava_tests::fixtures::dead_letters::{
     COPY, FAILED, TOPIC_NAME, create_dead_letter_topic, produce, read, reject, run, wait_count,
 };
-use crate::scheduled_delivery::eventually;
-use crate::share_consumers::Worker;
-use crate::share_groups::{JOBS, WORKERS, configure, single, wait_position};
-use crate::support::{create, three};
-use crate::warnings::{wait_cleared, wait_warned};
+use vltava_tests::fixtures::scheduled_delivery::eventually;
+use vltava_tests::fixtures::share_consumers::Worker;
+use vltava_tests::fixtures::share_groups::{JOBS, WORKERS, configure, single, wait_position};
+use vltava_tests::fixtures::support::{create, three};
+use vltava_tests::fixtures::warnings::{wait_cleared, wait_warned};
 
 #[track_caller]
 fn wait_metric(cluster: &Cluster, name: &str, is_wanted: fn(f64) -> bool) {

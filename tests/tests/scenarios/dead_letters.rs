@@ -2,129 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
-use vltava_client::AcknowledgeType::{Accept, Reject, Release};
+use serde_json::json;
 use vltava_client::{Admin, Client, ClientError, ErrorCode};
 use vltava_model::key_hash::partition_of_key;
 use vltava_proto::v1::RedriveDeadLettersRequest;
 use vltava_proto::v1::dead_letters_client::DeadLettersClient;
+use vltava_tests::fixtures::dead_letters::{
+    COPY, FAILED, TOPIC_NAME, create_dead_letter_topic, produce, read, reject, run, wait_count,
+};
+use vltava_tests::fixtures::share_groups::{JOBS, WORKERS, configure, single, wait_position};
+use vltava_tests::fixtures::support::{PATIENT, RECOVERY, create, three, wait_in_sync};
 use vltava_tests::{Cluster, Role, cli, wait};
-
-use crate::share_consumers::Worker;
-use crate::share_groups::{JOBS, WORKERS, configure, single, wait_position};
-use crate::support::{PATIENT, RECOVERY, create, three, wait_in_sync};
-use crate::warnings::{wait_cleared, wait_warned};
-
-pub const FAILED: &str = "failed";
-pub const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name=failed";
-pub const COPY: &str = "errors.deadletterqueue.copy.record.enable=true";
-
-pub fn create_dead_letter_topic(cluster: &Cluster) {
-    create(cluster, FAILED, 1, 1, &["errors.deadletterqueue.group.enable=true"]);
-}
-
-pub fn produce(cluster: &Cluster, lines: &str) {
-    cluster
-        .cli_with(&["produce", JOBS, "--key-separator", ":", "--header", "trace=7"], lines.as_bytes())
-        .ok();
-}
-
-pub fn reject(cluster: &Cluster, group: &str, count: usize) {
-    let mut worker = Worker::join(cluster, group, JOBS);
-    worker.work(count, |_| Reject);
-    worker.close();
-}
-
-#[track_caller]
-pub fn run(cluster: &Cluster, verb: &str, flags: &[&str]) -> Value {
-    cluster.cli(&[&["dead-letters", verb, WORKERS, "--output", "json"], flags].concat()).json()
-}
-
-#[track_caller]
-pub fn wait_count(cluster: &Cluster, count: u64) {
-    let found = wait::until("dead letters", RECOVERY, || {
-        let listed = cluster.cli(&["dead-letters", "list", WORKERS, "--output", "json"]);
-        let parsed: Value = serde_json::from_str(&listed.out).map_err(|_| listed.err)?;
-        (parsed["count"] == count).then_some(()).ok_or(listed.out)
-    });
-    found.unwrap_or_else(|error| panic!("{error}, not {count}\n{}", cluster.logs()));
-}
-
-pub fn read(cluster: &Cluster, topic: &str) -> Vec<String> {
-    let read =
-        cluster.cli(&["consume", topic, "--from-beginning", "--to-end", "--format", "%k=%s %h\\n"]).ok();
-    read.lines().map(str::to_owned).collect()
-}
-
-#[test]
-fn dead_letters_are_selected_redriven_for_their_group_and_discarded() {
-    let mut cluster = single("");
-    produce(&cluster, "a:bad\nb:bad\nc:flaky\nd:good\n");
-    configure(&cluster, WORKERS, &[TOPIC_NAME, COPY, "share.delivery.count.limit=2"]);
-    configure(&cluster, "auditors", &[TOPIC_NAME]);
-    cluster.cli(&["groups", "reset-offsets", "billing", "--topic", JOBS, "--to-latest"]).ok();
-    let mut worker = Worker::join(&cluster, WORKERS, JOBS);
-    worker.work(5, |value| match value {
-        "bad" => Reject,
-        "flaky" => Release,
-        _ => Accept,
-    });
-    wait_warned(&cluster, "dead-letters", "3 wait in workers");
-    create_dead_letter_topic(&cluster);
-    wait_cleared(&cluster, "dead-letters");
-    wait_position(&cluster, WORKERS, (4, 0));
-    reject(&cluster, "auditors", 4);
-    wait_position(&cluster, "auditors", (4, 0));
-
-    let listed = run(&cluster, "list", &[]);
-    let reasons =
-        listed["reasons"].as_array().unwrap().iter().map(|it| (it["reason"].clone(), it["count"].clone()));
-    let expected = [(json!("delivery limit reached"), json!(1)), (json!("rejected by a member"), json!(2))];
-    assert_eq!(reasons.collect::<Vec<_>>(), expected, "{listed}");
-    for (flags, count) in [
-        (["--key", "b"], 1),
-        (["--reason", "REJECTED"], 2),
-        (["--until", "-1h"], 0),
-        (["--since", "-1h"], 3),
-        (["--topic", "x"], 0),
-    ] {
-        assert_eq!(run(&cluster, "list", &flags)["count"], count, "{flags:?}");
-    }
-    let shown = &run(&cluster, "show", &["--reason", "limit"])["dead_letters"][0];
-    let record = &shown["record"];
-    assert_eq!(
-        (&shown["attempts"], &record["value"], &record["offset"]),
-        (&json!(2), &json!("flaky"), &json!(2))
-    );
-    assert_eq!(record["headers"], json!([{"key": "trace", "value": "7"}]));
-
-    let planned = cluster.cli(&["dead-letters", "redrive", WORKERS, "--dry-run"]);
-    assert!(planned.err.contains("a second time (--to sends them elsewhere): billing\n"), "{planned:?}");
-    assert_eq!(planned.ok(), "Would redrive 3 dead letters of group workers.\n");
-    let id = shown["id"].as_str().unwrap();
-    assert_eq!(run(&cluster, "redrive", &["--id", id])["done"], 1);
-    assert_eq!(cluster.cli(&["dead-letters", "redrive", WORKERS, "--id", id]).code, Some(3), "it is done");
-    produce(&cluster, "e:new\n");
-    assert_eq!(read(&cluster, JOBS)[4..], ["c=flaky trace=7,redriven-for=workers@jobs", "e=new trace=7"]);
-    assert_eq!(worker.work(2, |_| Accept), [("flaky".to_owned(), 1), ("new".to_owned(), 1)]);
-    assert_eq!(
-        cluster.cli(&["consume", JOBS, "--share-group", "auditors", "--max-messages", "1"]).ok(),
-        "new\n"
-    );
-    worker.close();
-
-    create(&cluster, "manual", 1, 1, &[]);
-    assert_eq!(run(&cluster, "redrive", &["--key", "a", "--to", "manual"])["done"], 1);
-    assert_eq!(read(&cluster, "manual"), ["a=bad trace=7"]);
-    cluster.kill(1);
-    cluster.restart(1);
-    wait_count(&cluster, 1);
-    assert_eq!(run(&cluster, "discard", &[])["done"], 1);
-    assert_eq!((&run(&cluster, "list", &[])["count"], read(&cluster, JOBS).len()), (&json!(0), 6));
-    let others = cluster.cli(&["dead-letters", "list", "auditors"]).ok();
-    assert!(others.starts_with("Group auditors has 4 dead letters in failed."), "{others}");
-    cluster.assert_healthy();
-}
 
 #[test]
 fn originals_are_read_at_a_rate_and_those_that_are_lost_or_refused_stay() {

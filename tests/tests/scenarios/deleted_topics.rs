@@ -1,139 +1,22 @@
 //! Deleted topics that are restored, expire, or make way on a full disk.
 
 use std::fs;
-use std::ops::Range;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use vltava_kafka::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use vltava_tests::fixtures::affected_clients::on_terminal;
+use vltava_tests::fixtures::deleted_topics::{
+    SMALL, consume, deleted, eventually, lines, produce, wait_freed, wait_known,
+};
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::transactional_producer::committed;
 use vltava_tests::kafka::Connection;
-use vltava_tests::{Cluster, ClusterOptions, Role, machine, wait};
+use vltava_tests::{Cluster, ClusterOptions, Role, machine};
 
-use crate::affected_clients::on_terminal;
 use crate::disks::SmallDisk;
-use crate::support::{RECOVERY, create, three};
-use crate::transactional_producer::{Producer, Protocol, committed};
-
-/// Few partitions for the coordinators, so that nodes start quickly.
-const SMALL: &str = "offsets.topic.num.partitions = 2\ntransaction.state.log.num.partitions = 2";
-
-fn lines(numbers: Range<u32>) -> Vec<String> {
-    numbers.map(|number| format!("line {number}")).collect()
-}
-
-fn produce(cluster: &Cluster, topic: &str, numbers: Range<u32>) {
-    cluster.cli_with(&["produce", topic], lines(numbers).join("\n").as_bytes()).ok();
-}
-
-/// Reads as the group `billing`, and commits.
-fn consume(cluster: &Cluster, topic: &str, count: u32) -> Vec<String> {
-    let count = count.to_string();
-    let args = ["consume", topic, "--group", "billing", "--from-beginning", "--max-messages", &count];
-    cluster.cli(&args).ok().lines().map(str::to_owned).collect()
-}
-
-fn eventually<T>(cluster: &Cluster, what: &str, check: impl FnMut() -> Result<T, String>) -> T {
-    wait::until(what, RECOVERY, check).unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()))
-}
-
-/// Waits until every running broker has the topic, and returns its id.
-fn wait_known(cluster: &Cluster, topic: &str) -> String {
-    let id_on = |node: u32| {
-        let server = format!("127.0.0.1:{}", cluster.node(node).grpc);
-        eventually(cluster, "the topic to be known", || {
-            let ran =
-                vltava_tests::cli::run(&server, &["topics", "describe", topic, "--output", "json"], b"");
-            if ran.code == Some(0) { Ok(ran.json()["topics"][0]["topic_id"].clone()) } else { Err(ran.err) }
-        })
-    };
-    let ids: Vec<Value> = cluster.ids().into_iter().filter(|node| cluster.runs(*node)).map(id_on).collect();
-    ids[0].as_str().expect("it has an id").to_owned()
-}
-
-fn deleted(cluster: &Cluster) -> Vec<Value> {
-    let listed = cluster.cli(&["topics", "list", "--deleted", "--output", "json"]).json();
-    listed["topics"].as_array().expect("it is a list").clone()
-}
 
 fn deleted_names(cluster: &Cluster) -> Vec<Value> {
     deleted(cluster).iter().map(|topic| topic["name"].clone()).collect()
-}
-
-/// How many directories of the topic with this id are on all disks.
-fn replicas_on_disks(cluster: &Cluster, id: &str) -> usize {
-    let dirs = cluster.ids().into_iter().flat_map(|node| cluster.log_dirs(node));
-    let entries = dirs.filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
-    entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(id)).count()
-}
-
-fn wait_freed(cluster: &Cluster, id: &str) {
-    eventually(cluster, "the files to go", || match replicas_on_disks(cluster, id) {
-        0 => Ok(()),
-        left => Err(format!("{left} replicas are left")),
-    });
-}
-
-#[test]
-fn a_deleted_topic_comes_back_whole_after_kills_and_beside_a_namesake() {
-    let mut cluster = three(SMALL);
-    create(&cluster, "orders", 1, 3, &["retention.ms=-1", "min.insync.replicas=2"]);
-    let id = wait_known(&cluster, "orders");
-    produce(&cluster, "orders", 0..100);
-    assert_eq!(consume(&cluster, "orders", 40), lines(0..40));
-    let mut committing = Producer::begin(&cluster, Protocol::V2, "committing", "orders");
-    let mut aborting = Producer::begin(&cluster, Protocol::V1, "aborting", "orders");
-
-    // One broker misses records, the deletion, and the ends of two transactions.
-    let absent = cluster.leader("orders", 0) % 3 + 1;
-    cluster.kill(absent);
-    cluster.wait_isr("orders", 0, 2);
-    produce(&cluster, "orders", 100..200);
-    aborting.write(&cluster, 1, "aborted");
-    committing.write(&cluster, 1, "line 200");
-    let deletion = cluster.cli(&["topics", "delete", "orders"]);
-    assert!(deletion.err.contains("within 24 h: vltava topics undelete orders\n"), "{deletion:?}");
-    assert_eq!(deletion.ok(), "Deleted topic orders.\n");
-    committing.end(&cluster, true);
-    aborting.end(&cluster, false);
-
-    // The others are killed too, and all start again.
-    for node in cluster.ids() {
-        if node != absent {
-            cluster.kill(node);
-        }
-    }
-    cluster.ids().into_iter().for_each(|node| cluster.spawn(node));
-    cluster.wait_ready();
-    let listed = deleted(&cluster);
-    assert_eq!((listed.len(), &listed[0]["topic_id"]), (1, &json!(id)), "{listed:?}");
-    let left_ms = listed[0]["time_left_ms"].as_u64().expect("it is a number");
-    assert!((85_000_000..=86_400_000).contains(&left_ms), "{left_ms}");
-    assert_eq!(cluster.cli(&["topics", "describe", "orders"]).code, Some(3));
-
-    // An application takes the name, and its group commits there.
-    create(&cluster, "orders", 1, 3, &[]);
-    let namesake = wait_known(&cluster, "orders");
-    produce(&cluster, "orders", 1_000..1_010);
-    assert_eq!(consume(&cluster, "orders", 3), lines(1_000..1_003));
-    let taken = cluster.cli(&["topics", "undelete", "orders"]);
-    assert!(taken.code != Some(0) && taken.err.contains("undelete orders --as NAME"), "{taken:?}");
-
-    cluster.cli(&["topics", "undelete", "orders", "--as", "rescued"]).ok();
-    assert_eq!(wait_known(&cluster, "rescued"), id);
-    cluster.wait_isr("rescued", 0, 3);
-    let configs = cluster.describe("rescued").expect("it is there")["configs"].clone();
-    assert_eq!(configs, json!({"retention.ms": "-1", "min.insync.replicas": "2"}));
-    // A transaction under the new name reaches the partition under that name.
-    let mut later = Producer::begin(&cluster, Protocol::V2, "later", "rescued");
-    later.write(&cluster, 1, "line 201");
-    later.end(&cluster, true);
-    assert_eq!(committed(&cluster, "rescued"), lines(0..202));
-    assert_eq!(consume(&cluster, "rescued", 5), lines(40..45));
-    assert_eq!(consume(&cluster, "orders", 2), lines(1_003..1_005));
-
-    cluster.cli(&["topics", "delete", "orders", "--now"]).ok();
-    wait_freed(&cluster, &namesake);
-    assert_eq!((deleted(&cluster).len(), replicas_on_disks(&cluster, &id)), (0, 3));
-    cluster.assert_healthy();
 }
 
 /// Whether the topic exists after a Kafka client has asked for it.

@@ -3,10 +3,9 @@
 use std::net::TcpStream;
 
 use vltava_tests::cluster::http_get;
+use vltava_tests::fixtures::support::{RECOVERY, conclude, create, progress};
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, ClusterOptions, wait};
-
-use crate::support::{RECOVERY, conclude, create, progress};
 
 const TOPIC: &str = "descriptors";
 const PARTITIONS: u32 = 100;

@@ -4,11 +4,14 @@ use std::ops::Range;
 
 use serde_json::json;
 use vltava_tests::Cluster;
+use vltava_tests::fixtures::backups::{
+    assert_fails, backup, directory, numbered, positions, produce, records, report,
+};
+use vltava_tests::fixtures::scheduled_delivery::{ORDERS, eventually, now_ms, single};
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::tiered_storage::{QUICK, TIERED};
 
-use crate::backups::{assert_fails, backup, directory, files, numbered, positions, produce, records, report};
-use crate::scheduled_delivery::{ORDERS, eventually, now_ms, single};
-use crate::support::create;
-use crate::tiered_storage::{QUICK, TIERED};
+use crate::backups::files;
 
 fn tiered(url: &str, extra: &str) -> Cluster {
     single(&format!("{QUICK}remote.log.catalog.interval.ms = 100\nremote.log.storage.url = {url:?}\n{extra}"))

@@ -11,11 +11,12 @@ use std::time::Duration;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use vltava_model::ErrorClass;
 use vltava_proto::v1::FetchRequest;
+use vltava_tests::fixtures::api::{Api, append};
+use vltava_tests::fixtures::support::{
+    RECOVERY, assert_replicas_agree, conclude, create, progress, wait_in_sync,
+};
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, ClusterOptions, Role, cli, machine, wait};
-
-use crate::api::{Api, append};
-use crate::support::{RECOVERY, assert_replicas_agree, conclude, create, progress, wait_in_sync};
 
 const TOPIC: &str = "disks";
 const SOME: u64 = 200;

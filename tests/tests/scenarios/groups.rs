@@ -2,9 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
 use vltava_kafka::Versioned;
-use vltava_kafka::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use vltava_kafka::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use vltava_kafka::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use vltava_kafka::messages::delete_records_request::{
@@ -12,238 +10,17 @@ use vltava_kafka::messages::delete_records_request::{
 };
 use vltava_kafka::messages::delete_topics_request::DeleteTopicsRequest;
 use vltava_kafka::messages::find_coordinator_request::FindCoordinatorRequest;
-use vltava_kafka::messages::heartbeat_request::HeartbeatRequest;
 use vltava_kafka::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
-use vltava_kafka::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
-use vltava_kafka::messages::offset_commit_request::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use vltava_kafka::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use vltava_model::ErrorCode;
-use vltava_tests::cluster::{Node, http_get};
+use vltava_tests::fixtures::groups::{GROUP, Member, TOPIC, describe, read_to};
+use vltava_tests::fixtures::inputs::encoded;
+use vltava_tests::fixtures::requests;
+use vltava_tests::fixtures::support::{RECOVERY, create, three};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
 
-use crate::inputs::encoded;
-use crate::requests;
-use crate::support::{RECOVERY, create, three};
-
-const TOPIC: &str = "orders";
-const GROUP: &str = "billing";
 /// The group's partition of `__consumer_offsets`.
 const GROUP_PARTITION: usize = 39;
-
-/// The only member of a group, assigned the first partitions of a topic.
-pub struct Member {
-    connection: Connection,
-    group: String,
-    id: String,
-    generation: i32,
-}
-
-impl Member {
-    /// Joins with the classic protocol.
-    pub fn join(cluster: &Cluster, group: &str, topic: &str, partitions: u32) -> Self {
-        let joined =
-            wait::until("a member to join", RECOVERY, || Self::try_join(cluster, group, topic, partitions));
-        joined.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()))
-    }
-
-    fn try_join(cluster: &Cluster, group: &str, topic: &str, partitions: u32) -> Result<Self, String> {
-        let said = |error: std::io::Error| error.to_string();
-        let serves = |node: &&Node| node.role != Role::Controller && cluster.runs(node.id);
-        let any = cluster.nodes.iter().find(serves).expect("a broker runs");
-        let find = FindCoordinatorRequest { key: group.into(), ..FindCoordinatorRequest::default() };
-        let found = Connection::open(any.kafka[0]).and_then(|mut any| any.call(2, &find)).map_err(said)?;
-        let port = u16::try_from(found.port).ok().filter(|_| found.error_code == 0);
-        let port = port.ok_or_else(|| format!("{found:?}"))?;
-        let mut connection = Connection::open(port).map_err(said)?;
-        let topics = vec![topic.to_owned()];
-        let subscription = ConsumerProtocolSubscription { topics, user_data: None, ..Default::default() };
-        let protocol = JoinGroupRequestProtocol { name: "range".into(), metadata: subscription.to_bytes(3) };
-        let join = JoinGroupRequest {
-            group_id: group.into(),
-            session_timeout_ms: 60_000,
-            rebalance_timeout_ms: 10_000,
-            protocol_type: "consumer".into(),
-            protocols: vec![protocol],
-            ..JoinGroupRequest::default()
-        };
-        let joined = connection.call(3, &join).map_err(said)?;
-        if joined.error_code != 0 {
-            return Err(format!("{joined:?}"));
-        }
-        let partitions = (0..partitions).map(|partition| partition as i32).collect();
-        let assigned_partitions = vec![TopicPartition { topic: topic.to_owned(), partitions }];
-        let assignment = ConsumerProtocolAssignment { assigned_partitions, user_data: None }.to_bytes(3);
-        let assignment = SyncGroupRequestAssignment { member_id: joined.member_id.clone(), assignment };
-        let sync = SyncGroupRequest {
-            group_id: group.into(),
-            generation_id: joined.generation_id,
-            member_id: joined.member_id.clone(),
-            assignments: vec![assignment],
-            ..SyncGroupRequest::default()
-        };
-        let synced = connection.call(2, &sync).map_err(said)?;
-        let member =
-            Self { connection, group: group.into(), id: joined.member_id, generation: joined.generation_id };
-        if synced.error_code == 0 { Ok(member) } else { Err(format!("{synced:?}")) }
-    }
-
-    pub fn commit(&mut self, topic: &str, partition: i32, offset: i64) {
-        let partitions = vec![OffsetCommitRequestPartition {
-            partition_index: partition,
-            committed_offset: offset,
-            ..OffsetCommitRequestPartition::default()
-        }];
-        let commit = OffsetCommitRequest {
-            group_id: self.group.clone(),
-            generation_id_or_member_epoch: self.generation,
-            member_id: self.id.clone(),
-            topics: vec![OffsetCommitRequestTopic { name: topic.into(), partitions, ..Default::default() }],
-            ..OffsetCommitRequest::default()
-        };
-        let committed = self.connection.call(7, &commit).expect("the coordinator answers");
-        assert_eq!(committed.topics[0].partitions[0].error_code, 0, "{committed:?}");
-    }
-
-    pub fn heartbeat(&mut self) {
-        let heartbeat = HeartbeatRequest {
-            group_id: self.group.clone(),
-            generation_id: self.generation,
-            member_id: self.id.clone(),
-            ..HeartbeatRequest::default()
-        };
-        let heard = self.connection.call(3, &heartbeat).expect("the coordinator answers");
-        assert_eq!(heard.error_code, 0);
-    }
-
-    /// Leaves, which makes the group empty.
-    pub fn leave(mut self) {
-        let member = MemberIdentity { member_id: self.id.clone(), ..MemberIdentity::default() };
-        let leave = LeaveGroupRequest {
-            group_id: self.group.clone(),
-            members: vec![member],
-            ..LeaveGroupRequest::default()
-        };
-        let left = self.connection.call(3, &leave).expect("the coordinator answers");
-        assert_eq!(left.error_code, 0, "{left:?}");
-    }
-}
-
-fn describe(cluster: &Cluster, group: &str) -> Value {
-    cluster.cli(&["groups", "describe", group, "--output", "json"]).json()["groups"][0].take()
-}
-
-/// Committed offsets and lags, partition by partition.
-fn read_to(cluster: &Cluster, group: &str) -> Vec<(Option<u64>, Option<u64>)> {
-    let described = describe(cluster, group);
-    let partitions = described["partitions"].as_array().expect("it has partitions");
-    partitions.iter().map(|at| (at["committed_offset"].as_u64(), at["lag"].as_u64())).collect()
-}
-
-/// A metric of one of the group's partitions, from whichever node exports it.
-fn metric(cluster: &Cluster, name: &str, partition: u32) -> Option<f64> {
-    let labels = format!("{{group=\"{GROUP}\",topic=\"{TOPIC}\",partition=\"{partition}\"}} ");
-    let of = |node: &Node| {
-        let page = http_get(node.http, "/metrics").ok()?;
-        page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(&labels)?.parse().ok())
-    };
-    cluster.nodes.iter().filter(|node| cluster.runs(node.id)).find_map(of)
-}
-
-#[test]
-fn groups_are_shown_reset_and_deleted() {
-    let mut cluster = three("");
-    create(&cluster, TOPIC, 2, 3, &[]);
-    for (partition, count) in [("0", 100), ("1", 50)] {
-        let lines = b"record\n".repeat(count);
-        cluster.cli_with(&["produce", TOPIC, "--partition", partition], &lines).ok();
-    }
-    assert_eq!(cluster.cli(&["groups", "list", "--output", "json"]).json()["groups"], serde_json::json!([]));
-    let unknown = cluster.cli(&["groups", "describe", GROUP]);
-    assert!(unknown.code == Some(3) && unknown.err.contains("there is no group 'billing'"), "{unknown:?}");
-
-    // A group may begin with a reset; a dry run changes nothing.
-    let reset = |more: &[&str]| cluster.cli(&[&["groups", "reset-offsets", GROUP], more].concat());
-    let planned = reset(&["--topic", "orders:0", "--to-offset", "10", "--dry-run"]).ok();
-    assert!(planned.contains("Nothing was changed") && planned.contains(" 10\n"), "{planned}");
-    assert_eq!(cluster.cli(&["groups", "describe", GROUP]).code, Some(3));
-    reset(&["--topic", "orders:0", "--to-offset", "10"]).ok();
-    let listed = cluster.cli(&["groups", "list", "--output", "json"]).json();
-    assert_eq!(
-        (&listed["groups"][0]["group"], &listed["groups"][0]["state"]),
-        (&GROUP.into(), &"Empty".into())
-    );
-    assert_eq!(read_to(&cluster, GROUP), [(Some(10), Some(90))]);
-
-    let mut member = Member::join(&cluster, GROUP, TOPIC, 2);
-    member.commit(TOPIC, 1, 50);
-    let described = describe(&cluster, GROUP);
-    assert_eq!((&described["state"], &described["lag"]), (&"Stable".into(), &90.into()), "{described}");
-    assert!(described["lag_seconds"].as_f64().is_some_and(|age| age > 0.0 && age < 600.0), "{described}");
-    assert_eq!(described["partitions"][1]["lag_seconds"], 0.0);
-    let owned = serde_json::json!({ TOPIC: [0, 1] });
-    assert_eq!(described["members"][0]["partitions"], owned, "{described}");
-    assert_eq!(described["partitions"][0]["member"], described["members"][0]["member"]);
-
-    let shown = wait::until("the lag on the page", RECOVERY, || {
-        let found = [0, 1].map(|partition| metric(&cluster, "vltava_group_lag_records", partition));
-        if found == [Some(90.0), Some(0.0)] { Ok(()) } else { Err(format!("{found:?}")) }
-    });
-    shown.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    assert!(metric(&cluster, "vltava_group_lag_seconds", 0) > Some(0.0));
-    assert_eq!(metric(&cluster, "vltava_group_lag_seconds", 1), Some(0.0));
-    member.heartbeat();
-
-    // Changes that active members would undo are refused, with the reason.
-    for refused in [
-        &["groups", "reset-offsets", GROUP, "--all-topics", "--to-latest"][..],
-        &["groups", "reset-offsets", GROUP, "--all-topics", "--to-latest", "--dry-run"],
-        &["groups", "delete-offsets", GROUP, "--topic", TOPIC],
-        &["groups", "delete", GROUP],
-    ] {
-        let ran = cluster.cli(refused);
-        assert!(ran.code == Some(1) && ran.err.contains("member"), "{refused:?}: {ran:?}");
-        member.heartbeat();
-    }
-    member.leave();
-
-    // Another coordinator knows the same.
-    let coordinator = describe(&cluster, GROUP)["coordinator"].as_u64().expect("it has one") as u32;
-    cluster.kill(coordinator);
-    let moved = cluster.cli(&["groups", "describe", GROUP, "--timeout", "60s", "--output", "json"]).json();
-    assert_ne!(moved["groups"][0]["coordinator"], coordinator);
-    let reset = |more: &[&str]| {
-        cluster.cli(&[&["groups", "reset-offsets", GROUP, "--timeout", "60s"], more].concat()).ok();
-        read_to(&cluster, GROUP)
-    };
-    let settled = wait::until("leaders to be known", RECOVERY, || match &read_to(&cluster, GROUP)[..] {
-        [(Some(10), Some(90)), (Some(50), Some(0))] => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
-    settled.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    assert_eq!(reset(&["--all-topics", "--shift-by", "-5"]), [(Some(5), Some(95)), (Some(45), Some(5))]);
-    assert_eq!(reset(&["--topic", TOPIC, "--to-earliest"]), [(Some(0), Some(100)), (Some(0), Some(50))]);
-    assert_eq!(
-        reset(&["--topic", TOPIC, "--to-datetime", "now"]),
-        [(Some(100), Some(0)), (Some(50), Some(0))]
-    );
-    assert_eq!(reset(&["--topic", "orders:1", "--by-duration", "1h"])[1], (Some(0), Some(50)));
-    cluster.cli(&["groups", "delete-offsets", GROUP, "--topic", "orders:1"]).ok();
-    assert_eq!(read_to(&cluster, GROUP), [(Some(100), Some(0))]);
-    cluster.cli(&["groups", "delete", GROUP]).ok();
-    let ended = wait::until("the lag to leave the page", RECOVERY, || {
-        metric(&cluster, "vltava_group_lag_records", 0).map_or(Ok(()), |lag| Err(lag.to_string()))
-    });
-    ended.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    assert_eq!(cluster.cli(&["groups", "delete", GROUP]).code, Some(3));
-    cluster.cli(&["groups", "delete", GROUP, "--if-exists"]).ok();
-    assert_eq!(cluster.cli(&["groups", "list", "--output", "json"]).json()["groups"], serde_json::json!([]));
-    cluster.spawn(coordinator);
-    cluster.wait_ready();
-    cluster.assert_healthy();
-}
 
 /// The error codes of Produce, DeleteRecords, DeleteTopics and CreatePartitions for a topic.
 fn refusals(cluster: &Cluster, topic: &str) -> Vec<i16> {

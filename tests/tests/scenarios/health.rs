@@ -2,34 +2,11 @@
 
 use std::fs;
 
-use serde_json::{Value, json};
-use vltava_tests::{Cluster, wait};
-
-use crate::support::{RECOVERY, create, three, wait_in_sync};
-use crate::warnings::{wait_cleared, wait_warned};
-
-const TOPIC: &str = "orders";
-
-fn health(cluster: &Cluster) -> Value {
-    let ran = cluster.cli(&["cluster", "health", "--output", "json"]);
-    serde_json::from_str(&ran.out).unwrap_or_else(|error| panic!("{error}: {ran:?}"))
-}
-
-/// The kinds of warnings, except the one that depends on the test machine's free space.
-fn warnings(health: &Value) -> Vec<&str> {
-    let warnings = health["warnings"].as_array().expect("it is a list");
-    let kinds = warnings.iter().filter_map(|warning| warning["kind"].as_str());
-    kinds.filter(|kind| *kind != "filling-disk").collect()
-}
-
-#[track_caller]
-pub fn wait_health(cluster: &Cluster, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    let found = wait::until(what, RECOVERY, || {
-        let health = health(cluster);
-        if is_wanted(&health) { Ok(health) } else { Err(health.to_string()) }
-    });
-    found.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()))
-}
+use serde_json::json;
+use vltava_tests::Cluster;
+use vltava_tests::fixtures::health::{TOPIC, wait_health, warnings};
+use vltava_tests::fixtures::support::{create, three, wait_in_sync};
+use vltava_tests::fixtures::warnings::{wait_cleared, wait_warned};
 
 /// The exit code and output of `--before-stop`.
 fn before_stop(cluster: &Cluster, node: u32, more: &[&str]) -> (Option<i32>, String) {
@@ -117,52 +94,4 @@ fn topics_without_a_replica_to_spare_are_named_before_a_broker_stops() {
     cluster.cli(&command.iter().map(String::as_str).collect::<Vec<_>>()).ok();
     wait_health(&cluster, "no warning", |health| self::warnings(health).is_empty());
     assert_eq!(before_stop(&cluster, holder, &["--wait", "--timeout", "60s"]).0, Some(0));
-}
-
-fn leaders(cluster: &Cluster, topic: &str) -> Vec<u64> {
-    let described = cluster.describe(topic).expect("it is there");
-    let partitions = described["partitions"].as_array().expect("it is a list");
-    partitions.iter().map(|partition| partition["leader"].as_u64().unwrap_or(0)).collect()
-}
-
-#[test]
-fn a_drained_broker_stays_drained_until_it_is_put_back() {
-    let mut cluster =
-        three("auto.leader.rebalance.enable = true\nleader.imbalance.check.interval.seconds = 1");
-    create(&cluster, TOPIC, 6, 3, &[]);
-    wait_in_sync(&cluster, TOPIC, 6, 3);
-    cluster.cli(&["brokers", "drain", "3"]).ok();
-    assert!(!leaders(&cluster, TOPIC).contains(&3));
-    let listed = cluster.cli(&["brokers", "list", "--output", "json"]).json();
-    assert_eq!(
-        (&listed["brokers"][2]["drained"], &listed["brokers"][2]["leaders"]),
-        (&json!(true), &json!(0))
-    );
-    let warned = health(&cluster);
-    assert!(warned["healthy"] == true && warnings(&warned).contains(&"drained"), "{warned}");
-
-    // It gets no leadership from new topics, a rebalance, the loss of another broker, or its own restart.
-    create(&cluster, "later", 6, 3, &[]);
-    cluster.cli(&["rebalance", "--leaders-only"]).ok();
-    assert!(![leaders(&cluster, TOPIC), leaders(&cluster, "later")].concat().contains(&3));
-    assert_eq!(cluster.terminate(3), Some(0));
-    cluster.spawn(3);
-    cluster.wait_ready();
-    wait_in_sync(&cluster, TOPIC, 6, 3);
-    wait_in_sync(&cluster, "later", 6, 3);
-    cluster.kill(2);
-    let moved = wait::until("broker 1 to lead everything", RECOVERY, || {
-        let leaders = [leaders(&cluster, TOPIC), leaders(&cluster, "later")].concat();
-        if leaders.iter().all(|leader| *leader == 1) { Ok(()) } else { Err(format!("{leaders:?}")) }
-    });
-    moved.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    cluster.spawn(2);
-    cluster.wait_ready();
-    wait_in_sync(&cluster, TOPIC, 6, 3);
-    wait_in_sync(&cluster, "later", 6, 3);
-
-    cluster.cli(&["brokers", "drain", "3", "--undo"]).ok();
-    assert!([leaders(&cluster, TOPIC), leaders(&cluster, "later")].concat().contains(&3));
-    wait_health(&cluster, "no warning", |health| self::warnings(health).is_empty());
-    cluster.assert_healthy();
 }

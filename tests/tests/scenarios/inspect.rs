@@ -5,10 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use vltava_tests::fixtures::support::create;
 use vltava_tests::releases::Fixture;
 use vltava_tests::{Cluster, ClusterOptions, Role, cli};
-
-use crate::support::create;
 
 const TOPIC: &str = "inspected";
 const LINES: u64 = 30_000;

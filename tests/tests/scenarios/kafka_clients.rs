@@ -4,119 +4,21 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use vltava_kafka::client::Call;
 use vltava_kafka::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use vltava_kafka::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
-use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use vltava_kafka::messages::find_coordinator_request::FindCoordinatorRequest;
-use vltava_kafka::messages::offset_commit_request::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use vltava_kafka::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestTopic};
-use vltava_kafka::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use vltava_kafka::messages::produce_response::PartitionProduceResponse;
 use vltava_model::ErrorCode;
-use vltava_model::batch::{Batch, BatchBuilder, Compression};
+use vltava_model::batch::{BatchBuilder, Compression};
+use vltava_tests::fixtures::inputs::encoded;
+use vltava_tests::fixtures::kafka_clients::{Node, TOPIC};
+use vltava_tests::fixtures::requests;
+use vltava_tests::fixtures::support::{RECOVERY, create, three, wait_in_sync};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
 
-use crate::inputs::encoded;
-use crate::requests;
-use crate::support::{RECOVERY, create, three, wait_in_sync};
-
-const TOPIC: &str = "orders";
-/// A batch of python-lz4, whose blocks refer to each other: Java's client can't read it.
-const LINKED_LZ4: &[u8] = include_bytes!("../../../crates/model/src/batch/fixtures/linked-lz4.batch");
 /// One record in the format from before Kafka 0.11.
 const OLD_FORMAT: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\x16\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\xff\xff\xff\xff\0\0\0\0";
-
-/// A single node and a connection to it.
-struct Node {
-    cluster: Cluster,
-    connection: Connection,
-}
-
-impl Node {
-    fn start() -> Self {
-        let cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
-        let connection = Connection::open(cluster.nodes[0].kafka[0]).expect("it listens");
-        Self { cluster, connection }
-    }
-
-    fn call<R: Call>(&mut self, version: i16, request: &R) -> R::Response {
-        self.connection
-            .call(version, request)
-            .unwrap_or_else(|error| panic!("{error}\n{}", self.cluster.logs()))
-    }
-
-    fn produce(&mut self, topic: &str, records: &[u8]) -> PartitionProduceResponse {
-        let partition = PartitionProduceData { index: 0, records: Some(records.to_vec().into()) };
-        let topic = TopicProduceData {
-            name: topic.to_owned(),
-            partition_data: vec![partition],
-            ..TopicProduceData::default()
-        };
-        let request =
-            ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data: vec![topic], ..Default::default() };
-        self.call(9, &request).responses.remove(0).partition_responses.remove(0)
-    }
-
-    fn fetch(&mut self, topic: &str) -> Batch {
-        let partition = FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() };
-        let topic = FetchTopic { topic: topic.to_owned(), partitions: vec![partition], ..Default::default() };
-        let request =
-            FetchRequest { max_wait_ms: 1_000, min_bytes: 1, topics: vec![topic], ..Default::default() };
-        let partition = self.call(11, &request).responses.remove(0).partitions.remove(0);
-        Batch::parse(partition.records.expect("there are records")).expect("one batch")
-    }
-
-    /// The error code of a commit for the topic's first partition, once the group has a coordinator.
-    fn commit(&mut self, version: i16, group: &str, offset: i64, metadata: &str) -> i16 {
-        let find = FindCoordinatorRequest { key: group.to_owned(), ..FindCoordinatorRequest::default() };
-        let partition = OffsetCommitRequestPartition {
-            committed_offset: offset,
-            committed_metadata: Some(metadata.to_owned()),
-            ..OffsetCommitRequestPartition::default()
-        };
-        let topic = OffsetCommitRequestTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![partition],
-            ..OffsetCommitRequestTopic::default()
-        };
-        let request = OffsetCommitRequest {
-            group_id: group.to_owned(),
-            generation_id_or_member_epoch: -1,
-            // As librdkafka sends it where the program assigns partitions by hand.
-            member_id: "a-client".to_owned(),
-            topics: vec![topic],
-            ..OffsetCommitRequest::default()
-        };
-        let starting =
-            [ErrorCode::CoordinatorLoadInProgress, ErrorCode::NotCoordinator].map(ErrorCode::number);
-        let committed = wait::until("an answer of the group's coordinator", RECOVERY, || {
-            if self.call(1, &find).error_code != 0 {
-                return Err("there is none".to_owned());
-            }
-            let code = self.call(version, &request).topics[0].partitions[0].error_code;
-            if starting.contains(&code) { Err(format!("error {code}")) } else { Ok(code) }
-        });
-        committed.unwrap_or_else(|error| panic!("{error}\n{}", self.cluster.logs()))
-    }
-
-    fn committed(&mut self, group: &str) -> i64 {
-        let topic = OffsetFetchRequestTopic { name: TOPIC.to_owned(), partition_indexes: vec![0] };
-        let request = OffsetFetchRequest {
-            group_id: group.to_owned(),
-            topics: Some(vec![topic]),
-            ..OffsetFetchRequest::default()
-        };
-        let fetched = &self.call(5, &request).topics[0].partitions[0];
-        assert_eq!(fetched.error_code, 0);
-        fetched.committed_offset
-    }
-}
 
 fn record(key: Option<&[u8]>) -> Vec<u8> {
     records(&[key])
@@ -128,17 +30,6 @@ fn records(keys: &[Option<&[u8]>]) -> Vec<u8> {
         builder.append(1, *key, Some(b"value"), &[]).expect("it fits");
     }
     builder.build().to_vec()
-}
-
-#[test]
-fn stored_batches_are_readable_by_every_client() {
-    let mut node = Node::start();
-    create(&node.cluster, TOPIC, 1, 1, &[]);
-    assert_eq!(node.produce(TOPIC, LINKED_LZ4).error_code, 0);
-    let stored = node.fetch(TOPIC);
-    assert!(stored.validate_records().expect("it is sound").is_portable);
-    assert_eq!(stored.header().compression, Compression::Lz4);
-    assert_eq!(stored.records().expect("they are sound").count(), 2);
 }
 
 #[test]

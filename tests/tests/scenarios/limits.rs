@@ -2,12 +2,11 @@
 
 use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use vltava_proto::v1::{ProduceRequest, produce_request};
+use vltava_tests::fixtures::api::{Api, append};
+use vltava_tests::fixtures::inputs::encoded;
+use vltava_tests::fixtures::requests;
+use vltava_tests::fixtures::support::{PATIENT, create, three, wait_in_sync};
 use vltava_tests::kafka::Connection;
-
-use crate::api::{Api, append};
-use crate::inputs::encoded;
-use crate::requests;
-use crate::support::{PATIENT, create, three, wait_in_sync};
 
 const TOPIC: &str = "limits";
 

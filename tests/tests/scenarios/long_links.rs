@@ -8,12 +8,11 @@ use vltava_model::batch::Batch;
 use vltava_model::{ErrorCode, Offset};
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{FetchRequest, RecordFormat};
+use vltava_tests::fixtures::api::Api;
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::transactional_producer::{self, Protocol, TRANSACTION, coordinator};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role, cli};
-
-use crate::api::Api;
-use crate::support::create;
-use crate::transactional_producer::{self, Protocol, TRANSACTION, coordinator};
 
 const TOPIC: &str = "distant";
 

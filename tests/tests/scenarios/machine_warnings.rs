@@ -3,10 +3,9 @@
 use std::fs;
 
 use serde_json::Value;
+use vltava_tests::fixtures::support::RECOVERY;
+use vltava_tests::fixtures::warnings::wait_cleared;
 use vltava_tests::{Clocks, Cluster, ClusterOptions, Role, wait};
-
-use crate::support::RECOVERY;
-use crate::warnings::wait_cleared;
 
 /// Waits for an entry of `list` whose `field` contains the text.
 #[track_caller]

@@ -1,8 +1,10 @@
 //! Scenarios: clusters of real `vltava` processes under faults and administrative changes.
 //!
+//! `cargo test --workspace` does not compile this program, and runs those in `../smoke/` instead. `.ci/test-tiers` assigns
+//! each scenario here to a tier.
+//!
 //! | module | covers |
 //! |---|---|
-//! | `quick_start` | the README's quick start |
 //! | `kills` | `kill -9` of leaders, followers, controllers and all at once, in a loop, under load |
 //! | `pauses` | SIGSTOP of leaders, followers and the active controller |
 //! | `isolation` | a running leader that is cut off from the network |
@@ -31,7 +33,6 @@
 //! | `descriptors` | too few file descriptors for all files and connections |
 //! | `damage` | flipped bits on disks |
 //! | `upgrades` | feature levels, and internal topics |
-//! | `released_data` | the data, backups and remote stores of every release |
 //! | `health` | `vltava cluster health` while nodes come and go; drained brokers |
 //! | `commands` | the command line's output while a cluster is unhealthy |
 //! | `operator_commands` | contexts, undoing a reset of offsets, a second rebalance, partitions with problems |
@@ -60,18 +61,14 @@
 //! | `feature_pairs` | every pair of features on one topic, and the manual's table of them |
 //! | `search`, `search_figures` | `find` and `query` against a plain loop; their speed |
 //! | `schedule_figures` | ten million scheduled records; their speed |
-//! | `lag` | the lag of groups in topics with transactions |
-//! | `transactions` | open, committed and aborted transactions at both isolation levels |
 //! | `transaction_commands` | transactions as administrators see and abort them |
 //! | `transactional` | transactional producers, whose coordinators are killed |
 //! | `transactional_offsets` | offsets committed in transactions, while group coordinators are killed |
 //! | `grpc_transactions` | transactions by gRPC, whose coordinators and leaders are killed |
 //! | `affected_clients` | commands that name the clients whom they affect; the audit log |
 //! | `machine_warnings` | wrong clocks and expiring certificates in `cluster health` |
-//! | `cross_protocol` | records that are written by one protocol and read by the other |
 //! | `security` | encryption, logins, ACLs and quotas; securing a running cluster |
 //! | `acls_from_kafka` | the script that turns the ACLs of a Kafka cluster into commands |
-//! | `console` | the browser console of a secured cluster |
 //! | `registry_cluster` | the schema registry under faults, its topic and copies of it; schema id validation |
 //! | `null_lists` | null and empty lists in requests of Kafka's protocol |
 //! | `malformed_messages` | random bytes and mutated messages on every listener |
@@ -85,7 +82,6 @@ mod acls_from_kafka;
 mod activity;
 mod addresses;
 mod affected_clients;
-mod api;
 mod backup_consistency;
 mod backup_omissions;
 mod backups;
@@ -95,9 +91,7 @@ mod commands;
 mod compaction;
 mod compatibility;
 mod configs;
-mod console;
 mod console_figures;
-mod cross_protocol;
 mod damage;
 mod dead_letter_topics;
 mod dead_letters;
@@ -117,7 +111,6 @@ mod kafka;
 mod kafka_clients;
 mod kafka_member;
 mod kills;
-mod lag;
 mod limits;
 mod long_links;
 mod machine_warnings;
@@ -137,16 +130,13 @@ mod paused_consumers;
 mod pauses;
 mod pipes;
 mod point_in_time;
-mod quick_start;
 mod quorum;
 mod rack_aware_clients;
 mod racks;
 mod record_formats;
 mod redrive_safety;
 mod registry_cluster;
-mod released_data;
 mod replicas;
-mod requests;
 mod restarts;
 mod schedule_figures;
 mod schedule_keys;
@@ -159,7 +149,6 @@ mod serving;
 mod share_consumers;
 mod share_figures;
 mod share_groups;
-mod share_member;
 mod share_races;
 mod stale_metadata;
 mod store_benchmarks;
@@ -167,7 +156,6 @@ mod store_faults;
 mod store_identity;
 mod streams;
 mod subscribers;
-mod support;
 mod support_bundle;
 mod tier_figures;
 mod tiered_groups;
@@ -177,8 +165,6 @@ mod topics;
 mod transaction_commands;
 mod transactional;
 mod transactional_offsets;
-mod transactional_producer;
-mod transactions;
 mod upgrades;
 mod warnings;
 mod watermarks;

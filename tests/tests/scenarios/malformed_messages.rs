@@ -20,12 +20,11 @@ use tonic::{Code, Request, Status};
 use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::{DescribeClusterRequest, DescribeTopicsRequest};
 use vltava_tests::Cluster;
+use vltava_tests::fixtures::api::Api;
+use vltava_tests::fixtures::inputs::encoded;
+use vltava_tests::fixtures::support::{conclude, create, number, progress, rng, three, wait_in_sync};
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::messages::{self, CallKind, FieldValues, Grammar, Method};
-
-use crate::api::Api;
-use crate::inputs::encoded;
-use crate::support::{conclude, create, number, progress, rng, three, wait_in_sync};
 
 pub const TOPIC: &str = "noise";
 /// The topic under load, which no generated message names.

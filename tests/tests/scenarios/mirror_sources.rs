@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use vltava_tests::fixtures::migration_commands::{expect, run};
+use vltava_tests::fixtures::scheduled_delivery::single;
+use vltava_tests::fixtures::support::wait_in_sync;
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
-use crate::migration_commands::{expect, run, secured_cluster};
-use crate::scheduled_delivery::single;
-use crate::support::wait_in_sync;
+use crate::migration_commands::secured_cluster;
 
 fn wait_for_end(target: &Cluster, topic: &str, partition: usize, end: u64) {
     target.wait_partition(topic, partition, "the copy reaches the source's end", |copy| {

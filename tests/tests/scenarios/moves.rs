@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use vltava_tests::cli::{self, CommandOutput};
+use vltava_tests::fixtures::support::{
+    RECOVERY, assert_replicas_agree, conclude, create, progress, three, wait_in_sync,
+};
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, Role, wait};
-
-use crate::support::{RECOVERY, assert_replicas_agree, conclude, create, progress, three, wait_in_sync};
 
 const TOPIC: &str = "moves";
 const PARTITIONS: u32 = 6;

@@ -8,14 +8,14 @@ use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_model::ErrorCode;
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{self, Acks, FetchRequest, ProduceRequest};
+use vltava_tests::fixtures::api::{Api, append};
+use vltava_tests::fixtures::health::wait_health;
+use vltava_tests::fixtures::support::{conclude, progress};
 use vltava_tests::kafka::Connection;
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, ClusterOptions, Network, Role, machine};
 
-use crate::api::{Api, append};
-use crate::health::wait_health;
 use crate::serving::assert_closed;
-use crate::support::{conclude, progress};
 
 const TOPIC: &str = "replicated";
 const SINGLE: &str = "single";

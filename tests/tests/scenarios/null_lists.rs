@@ -23,10 +23,9 @@ use vltava_kafka::messages::list_partition_reassignments_request::ListPartitionR
 use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_kafka::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use vltava_kafka::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+use vltava_tests::fixtures::support::{RECOVERY, create, three, wait_in_sync};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, wait};
-
-use super::support::{RECOVERY, create, three, wait_in_sync};
 
 const TOPIC: &str = "lists";
 

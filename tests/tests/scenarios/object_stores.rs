@@ -1,14 +1,15 @@
 //! Stores that hang, break connections, or implement S3 differently.
 
 use vltava_tests::cli::{self, CommandOutput};
+use vltava_tests::fixtures::scheduled_delivery::{eventually, single};
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::tiered_storage::{ENABLE, QUICK, TOPIC};
 use vltava_tests::hanging_directory::HangingDirectory;
 use vltava_tests::s3_server::{BUCKET_URL, S3Fault, S3Server};
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
-use crate::scheduled_delivery::{eventually, single};
-use crate::support::create;
 use crate::tier_figures::{PROBED, append, connect, produce_megabytes};
-use crate::tiered_storage::{ENABLE, QUICK, TOPIC, segments};
+use crate::tiered_storage::segments;
 
 pub fn backup(cluster: &Cluster, server: &S3Server, verb: &str, flags: &[&str]) -> CommandOutput {
     let direction = if verb == "create" { "--to" } else { "--from" };

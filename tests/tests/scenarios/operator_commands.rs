@@ -5,9 +5,8 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use vltava_tests::cli::{self, CommandOutput};
+use vltava_tests::fixtures::support::{PATIENT, RECOVERY, create, three, wait_in_sync};
 use vltava_tests::{Cluster, wait};
-
-use crate::support::{PATIENT, RECOVERY, create, three, wait_in_sync};
 
 const TOPIC: &str = "orders";
 const PARTITIONS: u32 = 9;

@@ -5,10 +5,9 @@ use std::net::TcpStream;
 
 use vltava_kafka::client::frame_request;
 use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_tests::fixtures::support::{RECOVERY, create};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
-
-use crate::support::{RECOVERY, create};
 
 const TOPIC: &str = "paused";
 

@@ -4,43 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
 use vltava_client::{Admin, Client};
 use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget};
+use vltava_tests::fixtures::quorum::{SOME, TOPIC, describe, directory, voters, wait_quorum};
+use vltava_tests::fixtures::support::{RECOVERY, conclude, create, number, progress, three, wait_in_sync};
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
-
-use crate::support::{RECOVERY, conclude, create, number, progress, three, wait_in_sync};
-
-const TOPIC: &str = "quorum";
-const SOME: u64 = 200;
-
-fn describe(cluster: &Cluster) -> Result<Value, String> {
-    let ran = cluster.cli(&["quorum", "describe", "--output", "json"]);
-    if ran.code != Some(0) {
-        return Err(ran.err);
-    }
-    serde_json::from_str(&ran.out).map_err(|error| error.to_string())
-}
-
-/// Waits until `look` accepts the quorum's description.
-fn wait_quorum(cluster: &Cluster, what: &str, mut look: impl FnMut(&Value) -> bool) -> Value {
-    let found = wait::until(what, RECOVERY, || {
-        let quorum = describe(cluster)?;
-        if look(&quorum) { Ok(quorum) } else { Err(quorum.to_string()) }
-    });
-    found.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()))
-}
-
-fn voters(quorum: &Value) -> Vec<u64> {
-    quorum["voters"].as_array().into_iter().flatten().filter_map(|voter| voter["id"].as_u64()).collect()
-}
-
-fn directory(quorum: &Value, id: u32) -> Option<String> {
-    let voters = quorum["voters"].as_array()?;
-    let voter = voters.iter().find(|voter| voter["id"] == id)?;
-    voter["directory_id"].as_str().map(str::to_owned)
-}
 
 #[test]
 fn five_controllers_lose_two_and_then_a_third() {
@@ -69,40 +38,6 @@ fn five_controllers_lose_two_and_then_a_third() {
     wait_in_sync(&cluster, TOPIC, 5, 3);
     progress(&cluster, &load, SOME);
     conclude(&mut cluster, load, "five controllers", TOPIC, 5);
-}
-
-#[test]
-fn a_controller_is_added_and_another_removed_under_load() {
-    let mut cluster = three("");
-    create(&cluster, TOPIC, 3, 3, &[]);
-    let load = Load::start(&cluster.servers(), &LoadOptions::new(TOPIC, 3));
-    progress(&cluster, &load, SOME);
-    let new = cluster.add_node(Role::Controller);
-    cluster.spawn(new);
-    let voter = format!("{new}@127.0.0.1:{}", cluster.node(new).controller);
-    cluster.cli(&["quorum", "add", &voter]).ok();
-    wait_quorum(&cluster, "four voters", |quorum| voters(quorum) == [1, 2, 3, 4]);
-    progress(&cluster, &load, SOME);
-    // Remove the active controller itself, which has to hand over.
-    let active = cluster.controller();
-    cluster.cli(&["quorum", "remove", &active.to_string()]).ok();
-    let rest: Vec<u64> = (1..=4).filter(|id| *id != u64::from(active)).collect();
-    let quorum = wait_quorum(&cluster, "three voters and a leader among them", |quorum| {
-        voters(quorum) == rest && quorum["leader_id"].as_u64().is_some_and(|leader| rest.contains(&leader))
-    });
-    assert!(directory(&quorum, active).is_none());
-    // Without a vote it goes on as an observer, and its broker with it.
-    cluster.wait_ready_node(active);
-    progress(&cluster, &load, SOME);
-    // The new voter counts: the quorum of three survives the loss of an old one.
-    let old = cluster.ids().into_iter().find(|id| *id != active && *id != new).expect("one is left");
-    cluster.kill(old);
-    create(&cluster, "after", 1, 1, &[]);
-    cluster.spawn(old);
-    cluster.wait_ready_node(old);
-    wait_in_sync(&cluster, TOPIC, 3, 3);
-    progress(&cluster, &load, SOME);
-    conclude(&mut cluster, load, "voters", TOPIC, 3);
 }
 
 /// A controller whose disk was replaced has lost its votes, so it must not vote under its old identity.

@@ -2,57 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::runtime::Runtime;
 use vltava_client::producer::{RackAware, RoundRobin};
-use vltava_client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, Record, Subscription};
-use vltava_tests::{Cluster, ClusterOptions, Role};
-
-const TOPIC: &str = "zoned";
-
-/// Node 1 in rack a has the partitions 1 and 2, and node 2 in rack b has 0 and 3.
-fn two_racks() -> Cluster {
-    let nodes = vec![Role::Both, Role::Broker];
-    let mut cluster = Cluster::prepare(ClusterOptions { nodes, ..ClusterOptions::default() });
-    for (id, rack) in [(1, "a"), (2, "b")] {
-        cluster.configure(id, &format!("broker.rack = \"{rack}\"\n"));
-        cluster.spawn(id);
-    }
-    cluster.wait_ready();
-    cluster.cli(&["topics", "create", TOPIC, "--replica-assignment", "2,1,1,2"]).ok();
-    cluster
-}
-
-fn reassign(cluster: &Cluster, partition: &str, node: &str) {
-    cluster.cli(&["topics", "reassign", TOPIC, "--partition", partition, "--to", node]).ok();
-}
-
-#[test]
-fn members_get_the_partitions_in_their_rack() {
-    let cluster = two_racks();
-    let runtime = Runtime::new().unwrap();
-    let _context = runtime.enter();
-    let client = Client::connect(&cluster.servers()).unwrap();
-    let mut members = ["a", "b"].map(|rack| {
-        let mut consumer = Consumer::new(client.clone().with_rack(rack), ConsumerOptions::default());
-        consumer.subscribe(Subscription::new("g", [TOPIC])).unwrap();
-        consumer
-    });
-    let mut wait_for = |expected: [[u32; 2]; 2]| {
-        cluster.eventually("local partitions", || {
-            let owned = members.each_mut().map(|member| {
-                runtime.block_on(member.poll(Duration::from_millis(50))).unwrap();
-                member.subscribed().iter().map(|owned| owned.partition).collect::<BTreeSet<_>>()
-            });
-            if owned == expected.map(BTreeSet::from) { Ok(()) } else { Err(format!("{owned:?}")) }
-        });
-    };
-    wait_for([[1, 2], [0, 3]]);
-    reassign(&cluster, "0", "1");
-    reassign(&cluster, "1", "2");
-    wait_for([[0, 2], [1, 3]]);
-}
+use vltava_client::{Client, Producer, ProducerOptions, Record};
+use vltava_tests::fixtures::rack_aware_clients::{TOPIC, reassign, two_racks};
 
 #[test]
 fn producers_write_to_the_leaders_in_their_rack() {

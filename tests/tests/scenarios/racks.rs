@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use vltava_tests::cli::CommandOutput;
+use vltava_tests::fixtures::support::{conclude, create, progress, wait_in_sync};
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, ClusterOptions, Role};
-
-use crate::support::{conclude, create, progress, wait_in_sync};
 
 const TOPIC: &str = "orders";
 

@@ -1,20 +1,15 @@
 //! Chosen formats, registry settings and the limits of decoding, through the commands and the console.
 
 use std::fs;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
-use prost::encoding::encode_varint;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
-use vltava_tests::{Cluster, cli, wait};
+use vltava_tests::fixtures::record_formats::{CONSUME, assert_has, delimited, load, shell};
+use vltava_tests::fixtures::scheduled_delivery::single;
+use vltava_tests::fixtures::support::create;
+use vltava_tests::{Cluster, wait};
 
-use crate::scheduled_delivery::single;
-use crate::support::create;
-
-const CONSUME: &str = "consume t --from-beginning --to-end";
 /// Longer than other scenarios keep all cores busy.
 const IDLE_CORE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -51,43 +46,6 @@ fn framed(id: u8, payload: &[u8]) -> Vec<u8> {
     [&[0, 0, 0, 0, id], payload].concat()
 }
 
-fn delimited(number: u8, bytes: &[u8]) -> Vec<u8> {
-    let mut field = vec![number << 3 | 2];
-    encode_varint(bytes.len() as u64, &mut field);
-    [&field, bytes].concat()
-}
-
-/// Creates the topic `t` with these values. Their keys are consecutive longs.
-fn load(cluster: &Cluster, first_key: i64, values: impl IntoIterator<Item = Vec<u8>>) {
-    create(cluster, "t", 1, 1, &[]);
-    let lines = (first_key..).zip(values).map(|(key, value)| {
-        let key = BASE64_STANDARD.encode(key.to_be_bytes());
-        json!({"key_base64": key, "value_base64": BASE64_STANDARD.encode(value)}).to_string() + "\n"
-    });
-    cluster.cli_with(&["produce", "t", "--input", "json"], lines.collect::<String>().as_bytes()).ok();
-}
-
-/// Runs a script in the scratch directory, with `$V` as the binary. Returns its output, and its errors if it has failed.
-fn shell(cluster: &Cluster, script: &str) -> String {
-    let mut shell = Command::new("bash");
-    shell.args(["-euo", "pipefail", "-c", script]).current_dir(cluster.scratch());
-    shell
-        .env("V", cli::binary())
-        .env("VLTAVA_SERVER", cluster.servers())
-        .env("VLTAVA_HOME", cluster.scratch());
-    let output = shell.output().expect("there is a shell");
-    let out = String::from_utf8_lossy(&output.stdout);
-    match output.status.success() {
-        true => out.into_owned(),
-        false => format!("{out}{}: {}", output.status, String::from_utf8_lossy(&output.stderr)),
-    }
-}
-
-#[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
-    assert!(parts.iter().all(|part| text.contains(part)), "expected {parts:?} in {text:.2000}");
-}
-
 /// A node's decoder runs at idle priority, and the console responds without the records that are not decoded in time.
 #[track_caller]
 pub fn wait_decoded(cluster: &Cluster, path: &str, text: &str) {
@@ -96,50 +54,6 @@ pub fn wait_decoded(cluster: &Cluster, path: &str, text: &str) {
         if page.contains(text) { Ok(()) } else { Err(format!("{page:.2000}")) }
     });
     found.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-}
-
-#[test]
-fn chosen_formats_apply_to_output_and_conditions() {
-    let cluster = single("");
-    load(&cluster, 41, (1..4).map(|cents| delimited(1, &[8, cents])));
-    let directory = cluster.scratch().join("shop");
-    fs::create_dir(&directory).unwrap();
-    fs::write(directory.join("price.proto"), "syntax = 'proto3'; message Price { int32 cents = 1; }")
-        .unwrap();
-    let order =
-        "syntax = 'proto3'; import 'shop/price.proto'; message A {} message Order { Price price = 1; }";
-    fs::write(directory.join("order.proto"), order).unwrap();
-    let run = |command: &str| {
-        shell(&cluster, &format!("$V {command} --key-format long --value-format shop/order.proto#Order"))
-    };
-    assert_eq!(run(&format!("{CONSUME} --print-key --max-messages 1")), "41\t{\"price\":{\"cents\":1}}\n");
-    for condition in ["--key 42", "--contains 42", "--json price.cents=2"] {
-        let hit: Value = run(&format!("find t --output json {condition}")).parse().unwrap();
-        assert_eq!(hit["key"], "42", "{condition}");
-    }
-    assert_eq!(run("query --output csv \"select price->>'cents' as c from t where key = 43\""), "c\n3\n");
-    assert_has(&run("find t --max-hits 1 2>&1"), &["--key-format", "order.proto#Order"]);
-    for (flags, expected) in [
-        ("--key-format hex --key 000000000000002A", "1 hit "),
-        ("--key-format long --key abc", "not valid for --key-format long"),
-        ("--key-format int --key 42", "an int has 4 bytes"),
-        ("--key-format json --key '{\"id\": 7}'", "no spaces"),
-        ("--json 'x=>2'", "write `>=`"),
-        ("--json 'at>-1h'", "absolute time"),
-    ] {
-        assert_has(&shell(&cluster, &format!("$V find t {flags} 2>&1")), &[expected]);
-    }
-    for (format, reason) in [
-        ("lung", "choose from"),
-        ("registry", "--schema-registry"),
-        ("none.avsc", "none.avsc"),
-        ("shop/order.proto#B", "choose from A, Order"),
-    ] {
-        assert_has(
-            &shell(&cluster, &format!("$V find t --value-format {format}")),
-            &["exit status: 2", reason],
-        );
-    }
 }
 
 #[test]

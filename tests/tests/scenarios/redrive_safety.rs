@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 
 use rand::RngExt;
 use rand::distr::Alphanumeric;
-use vltava_tests::{Cluster, Role};
-
-use crate::dead_letters::{
+use vltava_tests::fixtures::dead_letters::{
     COPY, FAILED, TOPIC_NAME, create_dead_letter_topic, produce, read, reject, run, wait_count,
 };
-use crate::share_groups::{JOBS, WORKERS, configure, single, wait_position};
-use crate::support::{create, rng};
-use crate::transactional_producer::{Producer, Protocol, committed, wait_for_markers};
+use vltava_tests::fixtures::share_groups::{JOBS, WORKERS, configure, single, wait_position};
+use vltava_tests::fixtures::support::{create, rng};
+use vltava_tests::fixtures::transactional_producer::{Producer, Protocol, committed, wait_for_markers};
+use vltava_tests::{Cluster, Role};
 
 #[track_caller]
 fn assert_refused(cluster: &Cluster, flags: &[&str], reason: &str) {

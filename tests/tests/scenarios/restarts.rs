@@ -1,49 +1,14 @@
 //! Clean shutdowns, restarts of whole clusters, and replaced disks.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::time::Duration;
 
 use vltava_tests::cluster::http_get;
+use vltava_tests::fixtures::restarts::{PARTITIONS, SOME, TOPIC, wipe};
+use vltava_tests::fixtures::support::{
+    RECOVERY, assert_replicas_agree, conclude, create, progress, three, wait_in_sync,
+};
 use vltava_tests::load::{Load, LoadOptions};
-use vltava_tests::{Cluster, ClusterOptions, Role, machine, wait};
-
-use crate::support::{RECOVERY, assert_replicas_agree, conclude, create, progress, three, wait_in_sync};
-
-const TOPIC: &str = "restarts";
-const PARTITIONS: u32 = 4;
-const SOME: u64 = 200;
-
-fn under_load(extra: &str) -> (Cluster, Load) {
-    let cluster = three(extra);
-    create(&cluster, TOPIC, PARTITIONS, 3, &[]);
-    let load = Load::start(&cluster.servers(), &LoadOptions::new(TOPIC, PARTITIONS));
-    progress(&cluster, &load, SOME);
-    (cluster, load)
-}
-
-#[test]
-fn a_rolling_restart_hands_over_and_loses_nothing() {
-    let (mut cluster, load) = under_load("");
-    for id in cluster.ids() {
-        load.longest_gap();
-        let code = cluster.terminate(id);
-        assert_eq!(code, Some(0), "node {id}\n{}", cluster.logs());
-        let gap = load.longest_gap();
-        progress(&cluster, &load, SOME);
-        eprintln!("node {id} ended in order: no acks for {gap:?}");
-        // A handover waits for no timeout, so the gap is shorter than a session.
-        assert!(
-            gap < machine::allow_for_load(Duration::from_secs(3)),
-            "{gap:?} without an ack\n{}",
-            cluster.logs()
-        );
-        cluster.spawn(id);
-        cluster.wait_ready();
-        wait_in_sync(&cluster, TOPIC, PARTITIONS, 3);
-    }
-    conclude(&mut cluster, load, "rolling restart", TOPIC, PARTITIONS);
-}
+use vltava_tests::{Cluster, ClusterOptions, Role, wait};
 
 #[test]
 fn a_cluster_keeps_everything_across_a_clean_shutdown() {
@@ -64,30 +29,6 @@ fn a_cluster_keeps_everything_across_a_clean_shutdown() {
     assert!(read == lines, "{} bytes of {}\n{}", read.len(), lines.len(), cluster.logs());
     wait_in_sync(&cluster, TOPIC, 1, 3);
     cluster.assert_healthy();
-}
-
-fn wipe(dirs: &[std::path::PathBuf]) {
-    for dir in dirs {
-        fs::remove_dir_all(dir).expect("the directory can be removed");
-    }
-}
-
-/// Kills a broker and empties its log directories: it copies everything again, and is not in sync until then.
-#[test]
-fn a_replaced_disk_of_a_leader_loses_nothing() {
-    let (mut cluster, load) = under_load("leader.imbalance.check.interval.seconds = 2");
-    for _ in 0..2 {
-        let leader = cluster.leader(TOPIC, 0);
-        cluster.kill(leader);
-        wipe(&cluster.log_dirs(leader));
-        cluster.spawn(leader);
-        progress(&cluster, &load, SOME);
-        cluster.wait_ready();
-        wait_in_sync(&cluster, TOPIC, PARTITIONS, 3);
-        eprintln!("broker {leader} came back without its disk; {} acks", load.acked());
-    }
-    conclude(&mut cluster, load, "replaced disk", TOPIC, PARTITIONS);
-    assert_replicas_agree(&mut cluster, "replaced disk", TOPIC, PARTITIONS);
 }
 
 /// The log start offset lies within a batch. A replica that lost its disk copies that whole batch and

@@ -7,11 +7,10 @@ use bytes::Bytes;
 use vltava_client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, Record, StartAt};
 use vltava_model::batch::{BatchBuilder, Compression, RecordHeader};
 use vltava_tests::Cluster;
+use vltava_tests::fixtures::requests;
+use vltava_tests::fixtures::scheduled_delivery::{LATER, ORDERS, TO_ORDERS, now_ms, single, wait_waiting};
+use vltava_tests::fixtures::support::{RECOVERY, create};
 use vltava_tests::kafka::Connection;
-
-use crate::requests;
-use crate::scheduled_delivery::{LATER, ORDERS, TO_ORDERS, now_ms, single, wait_waiting};
-use crate::support::{RECOVERY, create};
 
 const BATCH_RECORDS: u64 = 1_000;
 const CONNECTIONS: u64 = 4;

@@ -3,16 +3,15 @@
 use vltava_client::AcknowledgeType::Accept;
 use vltava_kafka::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use vltava_model::ErrorCode;
-
-use crate::scheduled_delivery::{
+use vltava_tests::fixtures::scheduled_delivery::{
     LATER, ORDERS, TO_ORDERS, eventually, now_ms, produce, record, records, values, wait_waiting,
 };
-use crate::share_consumers::Worker;
-use crate::share_groups::{self, JOBS, WORKERS, configure, single, wait_position};
-use crate::support::create;
-use crate::transactional_producer::{Producer, Protocol, ask};
-use crate::warnings::{wait_cleared, wait_warned};
-use crate::workers::Pool;
+use vltava_tests::fixtures::share_consumers::Worker;
+use vltava_tests::fixtures::share_groups::{self, JOBS, WORKERS, configure, single, wait_position};
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::transactional_producer::{Producer, Protocol, ask};
+use vltava_tests::fixtures::warnings::{wait_cleared, wait_warned};
+use vltava_tests::fixtures::workers::Pool;
 
 const REPLACE: [(&str, &str); 1] = [("deliver-replace", "")];
 

@@ -1,123 +1,15 @@
 //! Topics with `deliver.to`: when their records appear, what is refused, and what holds records back.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use serde_json::{Value, json};
-use vltava_tests::{Cluster, ClusterOptions, Role, wait};
-
-use crate::support::{RECOVERY, create, three, wait_in_sync};
-use crate::warnings::{wait_cleared, wait_warned};
-
-pub const LATER: &str = "later";
-pub const ORDERS: &str = "orders";
-pub const TO_ORDERS: &str = "deliver.to=orders";
-
-pub fn single(extra: &str) -> Cluster {
-    let extra = format!("offsets.topic.num.partitions = 1\n{extra}");
-    Cluster::with(ClusterOptions { nodes: vec![Role::Both], extra, ..ClusterOptions::default() })
-}
-
-pub fn now_ms() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis() as i64
-}
-
-/// A line of `produce --input json`.
-pub fn record(key: Option<&str>, value: Option<&str>, headers: &[(&str, &str)]) -> String {
-    let headers: Vec<_> = headers.iter().map(|(key, value)| json!({"key": key, "value": value})).collect();
-    format!("{}\n", json!({"key": key, "value": value, "headers": headers}))
-}
-
-pub fn produce(cluster: &Cluster, topic: &str, records: &[String]) {
-    cluster.cli_with(&["produce", topic, "--input", "json"], records.concat().as_bytes()).ok();
-}
-
-#[track_caller]
-pub fn eventually<T>(cluster: &Cluster, what: &str, check: impl FnMut() -> Result<T, String>) -> T {
-    wait::until(what, RECOVERY, check).unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()))
-}
-
-/// The records of a topic, once there are at least so many.
-#[track_caller]
-pub fn records(cluster: &Cluster, topic: &str, count: usize) -> Vec<Value> {
-    eventually(cluster, &format!("{count} records in {topic}"), || {
-        let read = cluster.cli(&["consume", topic, "--from-beginning", "--to-end", "--output", "json"]);
-        let all: Vec<Value> = read.out.lines().map(|line| line.parse().expect("it is JSON")).collect();
-        if read.code == Some(0) && all.len() >= count { Ok(all) } else { Err(format!("{read:?}")) }
-    })
-}
-
-pub fn values(records: &[Value]) -> Vec<&str> {
-    records.iter().map(|record| record["value"].as_str().unwrap_or("null")).collect()
-}
-
-/// What `topics describe` says of the schedule, once so many records wait.
-#[track_caller]
-pub fn wait_waiting(cluster: &Cluster, topic: &str, count: u64) -> Value {
-    eventually(cluster, &format!("{count} records to wait in {topic}"), || {
-        let schedule = cluster.describe(topic)?["schedule"].take();
-        let is_there = schedule["waiting"] == count && schedule["is_complete"] == true;
-        if is_there { Ok(schedule) } else { Err(schedule.to_string()) }
-    })
-}
-
-fn alter(cluster: &Cluster, topic: &str, config: &str) -> vltava_tests::cli::CommandOutput {
-    cluster.cli(&["configs", "alter", "--topic", topic, "--add-config", config])
-}
-
-#[test]
-fn records_appear_when_they_are_due_unless_they_are_replaced() {
-    let mut cluster = single("");
-    create(&cluster, ORDERS, 1, 1, &[]);
-    create(&cluster, LATER, 1, 1, &[]);
-    produce(&cluster, LATER, &[record(None, Some("from before"), &[("deliver-after", "whenever")])]);
-    alter(&cluster, LATER, TO_ORDERS).ok();
-    wait_waiting(&cluster, LATER, 0);
-
-    let (due_ms, in_an_hour) = (now_ms() + 1_500, [("deliver-after", "1h")]);
-    produce(
-        &cluster,
-        LATER,
-        &[
-            record(Some("a"), Some("at"), &[("trace", "7"), ("deliver-at", &due_ms.to_string())]),
-            record(Some("a"), Some("overdue"), &[("deliver-at", "2001-02-03T04:05:06+01:00")]),
-            record(None, Some("far"), &[("deliver-at", "2999-01-01T00:00:00Z")]),
-            record(Some("b"), Some("replaced"), &in_an_hour),
-            record(Some("c"), Some("cancelled"), &in_an_hour),
-            record(Some("c"), Some("cancelled, too"), &in_an_hour),
-        ],
-    );
-    let copies = records(&cluster, ORDERS, 2);
-    assert_eq!(values(&copies), ["overdue", "at"]);
-    let headers =
-        json!([{"key": "trace", "value": "7"}, {"key": "delivered-at", "value": due_ms.to_string()}]);
-    assert_eq!((&copies[1]["key"], &copies[1]["headers"]), (&json!("a"), &headers));
-    assert!(copies[1]["timestamp_ms"].as_i64() >= Some(due_ms), "{copies:?}");
-    let schedule = wait_waiting(&cluster, LATER, 4);
-    assert_eq!(schedule["last_due_ms"], 32_472_144_000_000_i64);
-    assert!(schedule["next_due_ms"].as_i64().is_some_and(|next| (next - due_ms - 3_600_000).abs() < 60_000));
-
-    let replace = [("deliver-replace", "")];
-    produce(&cluster, LATER, &[record(Some("c"), None, &replace), record(Some("b"), Some("new"), &replace)]);
-    wait_waiting(&cluster, LATER, 1);
-    let described = cluster.cli(&["topics", "describe", LATER]).ok();
-    assert!(described.contains("Delivers to: orders  Waiting: 1  Next: 2999-"), "{described}");
-    let metrics = cluster.page(1, "/metrics").expect("it is served");
-    assert!(
-        metrics.contains(r#"vltava_schedule_waiting_records{topic="later",partition="0"} 1"#),
-        "{metrics}"
-    );
-
-    // A ladder, whose last rung was there before the restart.
-    cluster.restart(1);
-    create(&cluster, "retry", 1, 1, &["deliver.to=later", "deliver.after.ms=300"]);
-    let sent_ms = now_ms();
-    produce(&cluster, "retry", &[record(None, Some("climbed"), &[])]);
-    let copies = records(&cluster, ORDERS, 4);
-    assert_eq!(values(&copies), ["overdue", "at", "new", "climbed"]);
-    assert!(copies[3]["timestamp_ms"].as_i64() >= Some(sent_ms + 300), "{copies:?}");
-    wait_waiting(&cluster, LATER, 1);
-    cluster.assert_healthy();
-}
+use serde_json::Value;
+use vltava_tests::fixtures::scheduled_delivery::{
+    LATER, ORDERS, TO_ORDERS, alter, eventually, now_ms, produce, record, records, single, values,
+    wait_waiting,
+};
+use vltava_tests::fixtures::support::{create, three, wait_in_sync};
+use vltava_tests::fixtures::warnings::{wait_cleared, wait_warned};
+use vltava_tests::{Cluster, ClusterOptions, Role};
 
 #[test]
 fn bad_headers_and_targets_are_refused_at_once() {

@@ -11,22 +11,18 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use vltava_client::{Client, Record, TransactionalOptions, TransactionalProducer};
-use vltava_tests::cli::{self, CommandOutput};
+use vltava_tests::fixtures::scheduled_delivery::{eventually, now_ms, single};
+use vltava_tests::fixtures::search::{
+    CLOCK_MS, ORDERS, assert_json_is_matched_by_meaning, count_in, find, lines, produce, searched,
+};
+use vltava_tests::fixtures::support::{create, number, progress, rng, three, wait_in_sync};
+use vltava_tests::fixtures::tiered_storage::{TIERED, TOPIC as TIERED_TOPIC, any_store, wait_remote};
 use vltava_tests::load::{Load, LoadOptions};
-use vltava_tests::{Cluster, ClusterOptions, Role};
+use vltava_tests::{Cluster, ClusterOptions, Role, cli};
 
 use crate::record_formats::wait_decoded;
-use crate::scheduled_delivery::{eventually, now_ms, single};
-use crate::support::{create, number, progress, rng, three, wait_in_sync};
-use crate::tiered_storage::{TIERED, TOPIC as TIERED_TOPIC, any_store, wait_remote};
 
-const ORDERS: &str = "orders";
 const COMMITTED: &[&str] = &["--isolation", "read_committed"];
-const CLOCK_MS: i64 = 1_796_083_200_000;
-
-fn lines(text: &str) -> Vec<Value> {
-    text.lines().map(|line| line.parse().expect("it is JSON")).collect()
-}
 
 fn by_offset(mut records: Vec<Value>) -> Vec<Value> {
     records.sort_by_key(|record| (record["partition"].as_u64(), record["offset"].as_u64()));
@@ -40,20 +36,6 @@ fn consume(cluster: &Cluster, topic: &str, flags: &[&str]) -> Vec<Value> {
             .cli(&[&["consume", topic, "--from-beginning", "--to-end", "--output", "json"], flags].concat())
             .ok(),
     ))
-}
-
-fn find(cluster: &Cluster, topic: &str, flags: &[&str]) -> CommandOutput {
-    cluster.cli(&[&["find", topic, "--output", "json"], flags].concat())
-}
-
-fn produce(cluster: &Cluster, topic: &str, records: impl Iterator<Item = Value>, flags: &[&str]) {
-    let input: String = records.map(|record| format!("{record}\n")).collect();
-    cluster
-        .cli_with(
-            &[&["produce", topic, "--input", "json", "--batch-size", "2000"], flags].concat(),
-            input.as_bytes(),
-        )
-        .ok();
 }
 
 /// Its clock goes back now and then, and some of its values are not JSON.
@@ -89,22 +71,6 @@ fn run_shell(cluster: &Cluster, script: &str) -> (String, String) {
 
 fn command_that_goes_on(err: &str) -> Option<&str> {
     Some(err.split_once("To continue:\n")?.1.lines().next()?.trim())
-}
-
-/// The first number of the line with these words.
-#[track_caller]
-fn count_in(err: &str, words: &str) -> usize {
-    let rest = err.split_once(words).unwrap_or_else(|| panic!("no `{words}` in {err}")).1;
-    rest.split_whitespace()
-        .next()
-        .and_then(|count| count.replace(',', "").parse().ok())
-        .expect("a number follows")
-}
-
-/// By the summary; lines of progress begin with the program's name.
-#[track_caller]
-fn searched(err: &str) -> usize {
-    count_in(err.lines().find(|line| !line.starts_with("vltava")).unwrap_or(err), " in ")
 }
 
 /// Each kind of condition from both ends, and in SQL.
@@ -440,65 +406,6 @@ fn the_manual_runs_as_printed() {
     assert!(cluster.cli_with(&["query"], b"select 1;\npragma temp_store;").err.contains("only `select`"));
     cluster.cli_with(&["produce", "customers"], b"a\x1b[2J\xff\n").ok();
     assert!(cluster.cli(&["find", "customers", "--contains", "2J"]).ok().ends_with(" a\\u{1b}[2J\\xff\n"));
-}
-
-/// Each record is found only with the filter semantics of release 0.4.0.
-fn assert_json_is_matched_by_meaning(cluster: &Cluster) {
-    create(cluster, ORDERS, 1, 1, &[]);
-    let values = [
-        r#"{"team":"R\u0026D","paid":true}"#,
-        r#"{"id": 4711}"#,
-        r#"{"log.level":"error"}"#,
-        r#"{"n":7,"x":NaN}"#,
-    ];
-    let others = std::iter::repeat_n(r#"{"n":"3"}"#, 3_000);
-    produce(
-        cluster,
-        ORDERS,
-        others.chain(values).map(|value| json!({"value": value, "timestamp_ms": CLOCK_MS})),
-        &[],
-    );
-    let conditions = [
-        ["--contains", "R&D"],
-        ["--contains", "\"id\":4711"],
-        ["--json", "log.level=error"],
-        ["--json", "n > 5"],
-    ];
-    for (condition, value) in conditions.iter().zip(values) {
-        for flags in [&[][..], &["--newest", "--max-hits", "1"]] {
-            let output = find(cluster, ORDERS, &[&condition[..], flags].concat());
-            assert!(!flags.is_empty() || searched(&output.err) == 3_004, "{}", output.err);
-            let found: Vec<_> = lines(&output.ok()).iter().map(|hit| hit["value"].clone()).collect();
-            assert_eq!(found, [json!(value)], "{condition:?} {flags:?}");
-        }
-    }
-    assert_eq!(
-        cluster.cli(&["query", "select n from orders where n = 7", "--output", "json"]).json(),
-        json!([{"n": 7}])
-    );
-}
-
-#[test]
-fn find_and_query_share_their_paths_warnings_and_output_formats() {
-    let cluster = single("");
-    assert_json_is_matched_by_meaning(&cluster);
-    assert!(crate::tiered_storage::metric(&cluster, "vltava_broker_fetched_records_total") >= 3_004);
-    assert_eq!(
-        cluster.cli(&["find", ORDERS, "--json", "id = 4711", "--output", "csv"]).ok(),
-        "topic,partition,offset,timestamp,key,value\norders,0,3001,2026-12-01T00:00:00.000Z,,\"{\"\"id\"\": 4711}\"\n"
-    );
-    assert!(cluster.cli(&["query", ".tables"]).ok().contains("orders\n"));
-    let paid = ["query", "select paid from orders where paid", "--output", "json", "--typed"];
-    assert_eq!(cluster.cli(&paid).json(), json!([{"paid": true}]));
-    assert_eq!(cluster.cli(&paid[..4]).json(), json!([{"paid": 1}]));
-    for (arguments, words) in [
-        (&["query", "select count(*) from orders where n > 5"][..], "warning: `n > 5` compares text"),
-        (&["query", "select count(*) from orders where timestamp > 2026-12-01"], "is read as 1970-01-01"),
-        (&["find", ORDERS, "--since", "20261201", "--max-hits", "1"], "is read as 1970-01-01"),
-    ] {
-        let output = cluster.cli(arguments);
-        assert!(output.code == Some(0) && output.err.contains(words), "{arguments:?}: {}", output.err);
-    }
 }
 
 /// `.ci/released` runs it.

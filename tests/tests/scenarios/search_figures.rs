@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use vltava_model::batch::{BatchBuilder, Compression};
+use vltava_tests::fixtures::requests;
+use vltava_tests::fixtures::scheduled_delivery::{now_ms, single};
+use vltava_tests::fixtures::support::create;
 use vltava_tests::{Cluster, cli};
 
-use crate::requests;
-use crate::scheduled_delivery::{now_ms, single};
-use crate::support::create;
 use crate::tier_figures::{PROBED, connect, produce_p99};
 
 const MILLION: u64 = 1_000_000;

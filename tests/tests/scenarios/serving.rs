@@ -11,17 +11,15 @@ use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_kafka::messages::sasl_handshake_request::SaslHandshakeRequest;
 use vltava_load::connection::Connection as SecuredConnection;
 use vltava_model::ErrorCode;
-use vltava_proto::v1::InitTransactionsRequest;
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::transactional_producer_client::TransactionalProducerClient;
-use vltava_proto::v1::{MetadataRequest as MetadataByGrpc, MetadataResponse};
+use vltava_proto::v1::{InitTransactionsRequest, MetadataRequest as MetadataByGrpc, MetadataResponse};
+use vltava_tests::fixtures::api::Api;
+use vltava_tests::fixtures::inputs::encoded;
+use vltava_tests::fixtures::requests;
+use vltava_tests::fixtures::support::{RECOVERY, create, number, three};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
-
-use crate::api::Api;
-use crate::inputs::encoded;
-use crate::requests;
-use crate::support::{RECOVERY, create, number, three};
 
 const TOPIC: &str = "served";
 const PASSWORD: &str = "Moldau-430";

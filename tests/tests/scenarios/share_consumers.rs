@@ -4,13 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use serde_json::json;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use vltava_client::{
-    AcknowledgeType, Client, ClientError, ErrorCode, ShareConsumer, ShareOptions, ShareRecord,
-};
+use vltava_client::{AcknowledgeType, ClientError, ErrorCode};
 use vltava_proto::v1::share_consume_request::Action;
 use vltava_proto::v1::share_consume_response::Event;
 use vltava_proto::v1::share_group_client::ShareGroupClient;
@@ -18,109 +15,12 @@ use vltava_proto::v1::{
     self, AcknowledgeRecords, AcknowledgedRange, FetchShared, OpenShareSession, PartitionAcknowledgements,
     ShareConsumeRequest, ShareHeartbeatRequest, SharedPartition, SharedPartitions,
 };
+use vltava_tests::fixtures::share_consumers::{Worker, value};
+use vltava_tests::fixtures::share_groups::{
+    CONFIG, JOBS, WORKERS, configure, produce, single, wait_position,
+};
+use vltava_tests::fixtures::support::{RECOVERY, create, three, wait_in_sync};
 use vltava_tests::{Cluster, wait};
-
-use crate::share_groups::{CONFIG, JOBS, WORKERS, configure, produce, single, wait_position};
-use crate::support::{RECOVERY, create, three, wait_in_sync};
-
-/// A [`ShareConsumer`] for tests that block.
-pub struct Worker {
-    pub consumer: ShareConsumer,
-    runtime: Runtime,
-}
-
-impl Worker {
-    pub fn join(cluster: &Cluster, group: &str, topic: &str) -> Self {
-        let runtime = Runtime::new().expect("threads can be started");
-        let consumer = runtime.block_on(async {
-            let client = Client::connect(&cluster.servers()).expect("the addresses are well formed");
-            ShareConsumer::new(client, group, [topic], ShareOptions::default())
-        });
-        Self { consumer, runtime }
-    }
-
-    /// At least one record.
-    #[track_caller]
-    pub fn poll(&mut self) -> Vec<ShareRecord> {
-        let records = self.runtime.block_on(self.consumer.poll(RECOVERY)).expect("it may read");
-        assert!(!records.is_empty(), "no record has come");
-        records
-    }
-
-    pub fn commit(&mut self) -> Result<(), ClientError> {
-        self.runtime.block_on(self.consumer.commit())
-    }
-
-    pub fn close(self) {
-        self.runtime.block_on(self.consumer.close()).expect("its acknowledgements are stored");
-    }
-
-    /// Acknowledges so many deliveries as `decide` says, and returns their values with their delivery counts.
-    #[track_caller]
-    pub fn work(&mut self, count: usize, decide: impl Fn(&str) -> AcknowledgeType) -> Vec<(String, u32)> {
-        let mut seen = Vec::new();
-        while seen.len() < count {
-            for held in self.poll() {
-                self.consumer.acknowledge(&held, decide(&value(&held)));
-                seen.push((value(&held), held.delivery_count));
-            }
-        }
-        self.commit().expect("it holds them");
-        seen
-    }
-}
-
-fn value(held: &ShareRecord) -> String {
-    String::from_utf8_lossy(held.record.value.as_deref().unwrap_or_default()).into_owned()
-}
-
-#[test]
-fn an_attempt_counts_unless_the_member_closes() {
-    let mut cluster = single("");
-    produce(&cluster, "a\nb\nc\nd\ne\nf\ng\nh\ni\nj\n");
-    configure(&cluster, WORKERS, &["share.delivery.count.limit=2"]);
-    let first = |worker: &mut Worker| {
-        worker.poll().iter().map(|it| (value(it), it.delivery_count)).collect::<Vec<_>>()
-    };
-    for _ in 0..3 {
-        let mut worker = Worker::join(&cluster, WORKERS, JOBS);
-        assert_eq!(first(&mut worker), [("a".to_owned(), 1)]);
-        worker.close();
-    }
-    let mut crashing = Worker::join(&cluster, WORKERS, JOBS);
-    assert_eq!(first(&mut crashing), [("a".to_owned(), 1)]);
-    let described = cluster.cli(&["groups", "describe", WORKERS, "--output", "json"]).json();
-    let queue = &described["groups"][0]["partitions"][0]["queue"];
-    assert_eq!((&queue["in_progress"], &queue["waiting"]), (&json!(1), &json!(9)), "{described}");
-    drop(crashing);
-    wait::until("the end of its session", RECOVERY, || {
-        let described = cluster.cli(&["groups", "describe", WORKERS]).ok();
-        if described.contains("IN PROGRESS") { Err(described) } else { Ok(()) }
-    })
-    .unwrap();
-    let mut worker = Worker::join(&cluster, WORKERS, JOBS);
-    let held = worker.poll().remove(0);
-    assert_eq!((value(&held), held.delivery_count), ("a".to_owned(), 2));
-    for acknowledge_type in [AcknowledgeType::Renew, AcknowledgeType::Accept] {
-        worker.consumer.acknowledge(&held, acknowledge_type);
-        assert_eq!(worker.commit(), Ok(()));
-    }
-    worker.close();
-
-    // The command gets more records than it prints, and must not use up their attempts.
-    let consume =
-        |count: &str| cluster.cli(&["consume", JOBS, "--share-group", WORKERS, "--max-messages", count]).ok();
-    assert_eq!(["2", "2", "2", "3"].map(consume).concat(), "b\nc\nd\ne\nf\ng\nh\ni\nj\n");
-    wait_position(&cluster, WORKERS, (10, 0));
-
-    let new =
-        cluster.cli(&["consume", JOBS, "--share-group", "new", "--from-beginning", "--max-messages", "1"]);
-    assert!(new.err.contains("share.auto.offset.reset is earliest") && new.out == "a\n", "{new:?}");
-    cluster.cli(&["groups", "reset-offsets", "plain", "--topic", JOBS, "--to-earliest"]).ok();
-    let other_type = cluster.cli(&["consume", JOBS, "--share-group", "plain"]);
-    assert!(other_type.code != Some(0) && other_type.err.contains("is a consumer group"), "{other_type:?}");
-    cluster.assert_healthy();
-}
 
 #[test]
 fn a_group_that_waits_for_a_key_names_it() {

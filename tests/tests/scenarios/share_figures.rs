@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use vltava_kafka::client::{decode_response, frame_request};
 use vltava_kafka::messages::share_fetch_request::ShareFetchRequest;
+use vltava_tests::fixtures::scheduled_delivery::eventually;
+use vltava_tests::fixtures::share_groups::{CONFIG, JOBS, WORKERS, configure, single};
+use vltava_tests::fixtures::share_member::{ACCEPT, ShareMember, delivered};
+use vltava_tests::fixtures::support::{create, three};
+use vltava_tests::fixtures::workers::{Pool, lines};
 use vltava_tests::kafka::Connection;
 
-use crate::scheduled_delivery::eventually;
-use crate::share_groups::{CONFIG, JOBS, WORKERS, configure, single};
-use crate::share_member::{ACCEPT, ShareMember, delivered};
 use crate::share_races::{acknowledging_fetch, produce};
-use crate::support::{create, three};
-use crate::workers::{Pool, lines};
 
 #[test]
 #[ignore = "a measurement"]

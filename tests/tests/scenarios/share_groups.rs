@@ -7,124 +7,14 @@ use rand::RngExt;
 use serde_json::{Value, json};
 use vltava_kafka::messages::share_fetch_request::{AcknowledgementBatch, ShareFetchRequest};
 use vltava_model::ErrorCode;
+use vltava_tests::fixtures::share_groups::{
+    CONFIG, JOBS, WORKERS, configure, dead_letters, is, produce, single, wait_position,
+};
+use vltava_tests::fixtures::share_member::{ACCEPT, REJECT, RELEASE, ShareMember, result};
+use vltava_tests::fixtures::support::{RECOVERY, create, rng, three, wait_in_sync};
+use vltava_tests::fixtures::transactional_producer::{GROUP, Producer, Protocol, coordinator};
 use vltava_tests::kafka::Connection;
-use vltava_tests::{Cluster, ClusterOptions, Role, wait};
-
-use crate::share_member::{ACCEPT, REJECT, RELEASE, RENEW, ShareMember, result};
-use crate::support::{RECOVERY, create, rng, three, wait_in_sync};
-use crate::transactional_producer::{GROUP, Producer, Protocol, coordinator};
-
-pub const JOBS: &str = "jobs";
-pub const WORKERS: &str = "workers";
-
-/// Members send no heartbeats here, and locks end only where a test says so.
-pub const CONFIG: &str = "offsets.topic.num.partitions = 2\ntransaction.state.log.num.partitions = 1\n\
-    group.share.session.timeout.ms = 3600000\ngroup.share.record.lock.duration.ms = 3600000\n";
-
-pub fn single(extra: &str) -> Cluster {
-    let extra = format!("{CONFIG}{extra}");
-    let cluster =
-        Cluster::with(ClusterOptions { nodes: vec![Role::Both], extra, ..ClusterOptions::default() });
-    create(&cluster, JOBS, 1, 1, &[]);
-    cluster
-}
-
-pub fn configure(cluster: &Cluster, group: &str, configs: &[&str]) {
-    let configs =
-        configs.iter().chain(&["share.auto.offset.reset=earliest"]).flat_map(|it| ["--add-config", *it]);
-    cluster.cli(&["configs", "alter", "--group", group].into_iter().chain(configs).collect::<Vec<_>>()).ok();
-}
-
-pub fn produce(cluster: &Cluster, lines: &str) {
-    cluster.cli_with(&["produce", JOBS], lines.as_bytes()).ok();
-}
-
-/// The start offset and the lag, once they are as expected.
-pub fn wait_position(cluster: &Cluster, group: &str, expected: (u64, u64)) {
-    let found = wait::until("the group's position", RECOVERY, || {
-        let described = cluster.cli(&["groups", "describe", group, "--output", "json"]);
-        let described: Value = serde_json::from_str(&described.out).map_err(|_| described.err)?;
-        let at = &described["groups"][0]["partitions"][0];
-        let is_there = (&at["committed_offset"], &at["lag"]) == (&json!(expected.0), &json!(expected.1));
-        if is_there { Ok(()) } else { Err(described.to_string()) }
-    });
-    found.unwrap_or_else(|error| panic!("{error}, not {expected:?}\n{}", cluster.logs()));
-}
-
-/// The dead letters, once there are so many.
-fn dead_letters(cluster: &Cluster, topic: &str, count: usize) -> Vec<String> {
-    let found = wait::until("dead letters", RECOVERY, || {
-        let read = cluster.cli(&["consume", topic, "--from-beginning", "--to-end", "--output", "json"]);
-        let letters: Vec<String> = read.out.lines().map(str::to_owned).collect();
-        if letters.len() >= count { Ok(letters) } else { Err(format!("{read:?}")) }
-    });
-    found.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()))
-}
-
-fn is(value: &str, deliveries: i16) -> (String, i16) {
-    (value.to_owned(), deliveries)
-}
-
-#[test]
-fn a_record_comes_again_until_it_is_accepted_or_given_up() {
-    let mut cluster = single("");
-    produce(&cluster, "good\nrejected\npoison\n");
-    let dead_letters_on =
-        ["errors.deadletterqueue.topic.name=failed", "errors.deadletterqueue.copy.record.enable=true"];
-    configure(&cluster, WORKERS, &[&dead_letters_on[..], &["share.delivery.count.limit=3"]].concat());
-    let [mut a, mut b, mut c] = ["a", "b", "c"].map(|id| ShareMember::join(&cluster, WORKERS, id, JOBS));
-    assert_eq!(
-        [&mut a, &mut b, &mut c].map(|it| it.fetch_one(&cluster)),
-        ["good", "rejected", "poison"].map(|it| is(it, 1))
-    );
-
-    assert_eq!(a.acknowledge([(1, ACCEPT)]), Err(ErrorCode::InvalidRecordState), "another member holds it");
-    assert_eq!(a.acknowledge([(0, ACCEPT), (3, ACCEPT)]), Err(ErrorCode::InvalidRequest), "never fetched");
-    assert_eq!(a.acknowledge([(0, 9)]), Err(ErrorCode::InvalidRequest));
-    assert_eq!([a.acknowledge([(0, RENEW)]), b.acknowledge([(1, REJECT)])], [Ok(()); 2]);
-
-    // By a release, by the end of a connection, and by a new session of the same member.
-    assert_eq!(c.acknowledge([(2, RELEASE)]), Ok(()));
-    assert_eq!(c.fetch_one(&cluster), is("poison", 2));
-    c.session = None;
-    assert_eq!(b.fetch_one(&cluster), is("poison", 3));
-    let _replaced = b.session.take();
-    assert_eq!(b.try_fetch(&cluster, Duration::ZERO), Ok(Vec::new()));
-
-    // Neither is finished until it has its dead letter, and the topic for that does not exist.
-    assert_eq!(a.acknowledge([(0, ACCEPT)]), Ok(()));
-    wait_position(&cluster, WORKERS, (1, 2));
-    let metrics = cluster.page(1, "/metrics").expect("it is served");
-    let series = r#"{group="workers",topic="jobs",partition="0","#;
-    assert!(
-        metrics.contains(&format!(r#"vltava_share_group_records{series}state="given-up"}} 2"#)),
-        "{metrics}"
-    );
-    assert!(
-        metrics.contains(&format!(r#"vltava_share_group_records_total{series}event="delivered"}} 5"#)),
-        "{metrics}"
-    );
-    create(&cluster, "failed", 1, 1, &["errors.deadletterqueue.group.enable=true"]);
-    let letters = dead_letters(&cluster, "failed", 2);
-    for (letter, words) in
-        letters.iter().zip([["\"rejected\"", "rejected by a member"], ["\"poison\"", "delivery limit"]])
-    {
-        assert!(
-            words.iter().chain(&["__dlq.errors.offset", "workers"]).all(|it| letter.contains(it)),
-            "{letter}"
-        );
-    }
-    wait_position(&cluster, WORKERS, (3, 0));
-
-    // A reset counts although the sessions of former members keep the queue open.
-    let reset = ["groups", "reset-offsets", WORKERS, "--topic", JOBS, "--to-earliest"];
-    assert!(cluster.cli(&reset).err.contains("3 members"));
-    [&a, &b, &c].into_iter().for_each(|member| member.leave(&cluster));
-    cluster.cli(&reset).ok();
-    assert_eq!(ShareMember::join(&cluster, WORKERS, "d", JOBS).fetch_one(&cluster), is("good", 1));
-    assert!(cluster.cli(&["groups", "list"]).ok().contains("share"));
-    cluster.assert_healthy();
-}
+use vltava_tests::wait;
 
 #[test]
 fn configs_decide_which_records_a_group_gets_and_when() {

@@ -23,14 +23,15 @@ use vltava_kafka::messages::share_group_describe_request::ShareGroupDescribeRequ
 use vltava_kafka::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use vltava_model::ErrorCode;
 use vltava_model::batch::{BatchBuilder, Compression};
+use vltava_tests::fixtures::requests;
+use vltava_tests::fixtures::share_groups::{JOBS, configure};
+use vltava_tests::fixtures::share_member::{
+    ACCEPT, Delivered, REJECT, RELEASE, ShareMember, delivered, result,
+};
+use vltava_tests::fixtures::support::{RECOVERY, create, three};
+use vltava_tests::fixtures::transactional_producer::{GROUP, ask, coordinator};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
-
-use crate::requests;
-use crate::share_groups::{JOBS, configure};
-use crate::share_member::{ACCEPT, Delivered, REJECT, RELEASE, ShareMember, delivered, result};
-use crate::support::{RECOVERY, create, three};
-use crate::transactional_producer::{GROUP, ask, coordinator};
 
 const WORKERS: &str = "workers";
 

@@ -7,11 +7,11 @@ use vltava_client::ClientError;
 use vltava_model::ErrorCode;
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{FetchRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse, OffsetQuery};
+use vltava_tests::fixtures::api::{Api, append};
+use vltava_tests::fixtures::support::{RECOVERY, create};
 use vltava_tests::{Cluster, ClusterOptions, Role, cli, wait};
 
-use crate::api::{Api, append};
 use crate::serving::assert_closed;
-use crate::support::{RECOVERY, create};
 
 const TOPIC: &str = "known";
 const NOT_FOUND: Option<i32> = Some(3);

@@ -3,16 +3,16 @@
 use std::time::{Duration, Instant};
 
 use vltava_tests::Cluster;
+use vltava_tests::fixtures::scheduled_delivery::{now_ms, single};
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::tiered_storage::ENABLE;
 use vltava_tests::hanging_directory::HangingDirectory;
 use vltava_tests::s3_server::S3Server;
 
 use crate::object_stores::{backup, block_an_upload, single_with_directory};
-use crate::scheduled_delivery::{now_ms, single};
 use crate::store_faults::single_with;
-use crate::support::create;
 use crate::tier_figures::{PROBED, fill, produce_megabytes, produce_p99};
 use crate::tiered_restores::{Backup, target_cluster};
-use crate::tiered_storage::ENABLE;
 
 fn steady_p99(cluster: &Cluster) -> Duration {
     rustix::fs::sync();

@@ -2,16 +2,16 @@
 
 use std::time::Instant;
 
+use vltava_tests::fixtures::scheduled_delivery::{eventually, now_ms, single};
+use vltava_tests::fixtures::support::{create, three, wait_in_sync};
+use vltava_tests::fixtures::tiered_storage::{
+    ENABLE, QUICK, TIERED, TOPIC, alter, assert_records, directory, local_bytes, produce, wait_remote,
+};
+use vltava_tests::fixtures::warnings::{wait_cleared, wait_warned};
 use vltava_tests::s3_server::{BUCKET_URL, S3Fault, S3Server};
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
-use crate::scheduled_delivery::{eventually, now_ms, single};
-use crate::support::{create, three, wait_in_sync};
-use crate::tiered_storage::{
-    ENABLE, QUICK, TIERED, TOPIC, alter, assert_records, directory, local_bytes, produce, segments,
-    wait_remote,
-};
-use crate::warnings::{wait_cleared, wait_warned};
+use crate::tiered_storage::segments;
 
 pub fn single_with(server: &S3Server, config: &str) -> Cluster {
     Cluster::with(ClusterOptions {

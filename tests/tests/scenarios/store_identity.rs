@@ -2,108 +2,23 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use tokio::runtime::Runtime;
 use vltava_client::{Client, Record, TransactionalOptions, TransactionalProducer};
-use vltava_tests::cli::CommandOutput;
+use vltava_tests::fixtures::backups::backup;
+use vltava_tests::fixtures::scheduled_delivery::{eventually, now_ms, single};
+use vltava_tests::fixtures::store_identity::{
+    adopt, assert_refused, copy, empty, entries, tiered_node, upload, while_stopped,
+};
+use vltava_tests::fixtures::support::{create, wait_in_sync};
+use vltava_tests::fixtures::tiered_storage::{
+    TIERED, TOPIC, alter, assert_records, directory, produce, wait_remote,
+};
+use vltava_tests::fixtures::transactional_producer::count_committed;
+use vltava_tests::fixtures::warnings::{wait_cleared, wait_warned};
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
-use crate::backups::backup;
-use crate::scheduled_delivery::{eventually, now_ms, single};
-use crate::support::{create, wait_in_sync};
-use crate::tiered_storage::{
-    TIERED, TOPIC, alter, assert_records, directory, list_offset, local_bytes, metric, produce, segments,
-    wait_remote,
-};
-use crate::transactional_producer::count_committed;
-use crate::warnings::{wait_cleared, wait_warned};
-
-const OFFSET_NOT_AVAILABLE: i16 = 78;
-const EARLIEST: i64 = -2;
-
-fn upload(cluster: &Cluster, offsets: std::ops::Range<u64>) {
-    produce(cluster, offsets.clone(), now_ms() - 1_000);
-    wait_remote(cluster, offsets.end);
-}
-
-/// One node whose first 30 records are only in the store.
-fn tiered_node(config: &str) -> Cluster {
-    let cluster = single(config);
-    create(&cluster, TOPIC, 1, 1, TIERED);
-    upload(&cluster, 0..30);
-    cluster
-}
-
-fn while_stopped(cluster: &mut Cluster, change: impl FnOnce()) {
-    assert_eq!(cluster.terminate(1), Some(0));
-    change();
-    cluster.spawn(1);
-    cluster.wait_ready();
-}
-
-/// Replaces `to` by a copy of `from`.
-fn copy(from: &Path, to: &Path) {
-    if to.exists() {
-        fs::remove_dir_all(to).expect("the directory can be removed");
-    }
-    assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().expect("cp runs").success());
-}
-
-fn empty(directory: &Path) {
-    fs::remove_dir_all(directory).expect("the directory can be removed");
-    fs::create_dir(directory).expect("its name is free");
-}
-
-fn entries(directory: &Path) -> Vec<PathBuf> {
-    let mut paths: Vec<_> =
-        fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
-    paths.sort();
-    paths
-}
-
-fn adopt(cluster: &Cluster, store: &Path, flags: &[&str]) -> CommandOutput {
-    cluster.cli(&[&["store", "adopt", store.to_str().expect("the path is UTF-8")], flags].concat())
-}
-
-#[track_caller]
-fn assert_refused(output: &CommandOutput, text: &str) {
-    assert!(output.code != Some(0) && (output.out.contains(text) || output.err.contains(text)), "{output:?}");
-}
-
-#[test]
-fn an_empty_store_gets_no_upload_and_hides_no_record() {
-    let (store, config) = directory();
-    let mut cluster = tiered_node(&config);
-    let real = cluster.scratch().join("real");
-    while_stopped(&mut cluster, || {
-        copy(store.path(), &real);
-        empty(store.path());
-    });
-    produce(&cluster, 30..60, now_ms() - 1_000);
-    wait_warned(&cluster, "remote-store", "not mounted");
-    assert_eq!(list_offset(&cluster, EARLIEST), Err(OFFSET_NOT_AVAILABLE));
-    assert_eq!(metric(&cluster, "vltava_remote_store_rejected"), 1);
-    assert_refused(&cluster.cli(&["store", "check"]), "offsets 0 to 29 are lost");
-    assert_refused(&adopt(&cluster, store.path(), &[]), "--accept-data-loss");
-    assert_eq!(entries(store.path()), Vec::<PathBuf>::new());
-    assert!(local_bytes(&cluster, 1) > 30_000);
-
-    copy(&real, store.path());
-    wait_remote(&cluster, 60);
-    assert_records(&cluster, 0..60);
-    cluster.cli(&["store", "check"]).ok();
-
-    // This time the store is lost for good, under the running broker.
-    empty(store.path());
-    produce(&cluster, 60..90, now_ms() - 1_000);
-    wait_warned(&cluster, "remote-store", "vltava store adopt");
-    assert_eq!(entries(store.path()), Vec::<PathBuf>::new());
-    adopt(&cluster, store.path(), &["--accept-data-loss"]).ok();
-    wait_remote(&cluster, 90);
-    assert_records(&cluster, 60..90);
-    wait_cleared(&cluster, "remote-store");
-}
+use crate::tiered_storage::segments;
 
 #[test]
 fn an_older_store_is_refused_and_can_be_refilled_from_the_disk() {
@@ -244,7 +159,7 @@ fn records_written_after_a_rollback_replace_the_stores_only_on_request() {
     assert_records(&cluster, 0..40);
     assert_eq!(segments(store.path()).len(), 7, "superseded segments stay");
 
-    let (_directory, backups) = crate::backups::directory();
+    let (_directory, backups) = vltava_tests::fixtures::backups::directory();
     backup(&cluster, "create", &backups, &[]).ok();
     let mixed = [
         "--tier",

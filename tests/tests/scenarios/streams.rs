@@ -18,11 +18,10 @@ use vltava_proto::v1::{
     RecordFormat, produce_request,
 };
 use vltava_tests::cluster::http_get;
+use vltava_tests::fixtures::api::{Api, append};
+use vltava_tests::fixtures::inputs::encoded;
+use vltava_tests::fixtures::support::{PATIENT, RECOVERY, create, three, wait_in_sync};
 use vltava_tests::{Cluster, ClusterOptions, Role};
-
-use crate::api::{Api, append};
-use crate::inputs::encoded;
-use crate::support::{PATIENT, RECOVERY, create, three, wait_in_sync};
 
 const TOPIC: &str = "streams";
 
@@ -63,7 +62,8 @@ fn a_pipelining_producer_gets_backpressure_without_blocking_other_calls() {
     const CALLS: u32 = 200;
     const STALL: Duration = Duration::from_secs(1);
     // This budget gives a stream the smallest window.
-    let mut cluster = crate::scheduled_delivery::single("queued.max.request.bytes = \"128MiB\"");
+    let mut cluster =
+        vltava_tests::fixtures::scheduled_delivery::single("queued.max.request.bytes = \"128MiB\"");
     create(&cluster, TOPIC, 1, 1, &[]);
     let port = cluster.node(1).grpc;
     let sent = Arc::new(AtomicU64::new(0));
@@ -241,7 +241,7 @@ fn one_client_writes_and_reads_thousands_of_partitions() {
     let mut cluster = single();
     create(&cluster, TOPIC, PARTITIONS, 1, &[]);
     // The command does not wait for a busy broker to open so many logs.
-    crate::scheduled_delivery::eventually(&cluster, "the topic", || {
+    vltava_tests::fixtures::scheduled_delivery::eventually(&cluster, "the topic", || {
         let topics = cluster.cli(&["topics", "list"]).out;
         if topics.contains(TOPIC) { Ok(()) } else { Err(topics) }
     });

@@ -8,9 +8,8 @@ use std::process::Command;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
+use vltava_tests::fixtures::support::{RECOVERY, create};
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
-
-use crate::support::{RECOVERY, create};
 
 const FIRST_PASSWORD: &str = "first-Moldau-430";
 const PASSWORD: &str = "alices-Elbe-1094";

@@ -9,12 +9,15 @@ use vltava_model::batch::{BatchBuilder, BatchHeader, Compression};
 use vltava_model::store_url::StoreUrl;
 use vltava_remote_log::Store;
 use vltava_tests::Cluster;
+use vltava_tests::fixtures::requests;
+use vltava_tests::fixtures::scheduled_delivery::{now_ms, single};
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::tiered_storage::{
+    ENABLE, TOPIC, alter, any_store, directory, metric, wait_remote,
+};
 use vltava_tests::kafka::Connection;
 
-use crate::requests;
-use crate::scheduled_delivery::{now_ms, single};
-use crate::support::create;
-use crate::tiered_storage::{ENABLE, TOPIC, alter, any_store, directory, metric, segments, wait_remote};
+use crate::tiered_storage::segments;
 
 const BATCH_RECORDS: u64 = 500;
 const RECORD_BYTES: usize = 1_000;

@@ -6,15 +6,16 @@ use std::time::Duration;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::Value;
 use vltava_tests::Cluster;
+use vltava_tests::fixtures::scheduled_delivery::{eventually, now_ms, single};
+use vltava_tests::fixtures::share_groups::{self, JOBS, WORKERS, configure};
+use vltava_tests::fixtures::share_member::{ACCEPT, ShareMember};
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::tiered_storage::{TIERED, TOPIC, alter, directory, produce, wait_remote};
+use vltava_tests::fixtures::transactional_producer::{Producer, Protocol};
+use vltava_tests::fixtures::warnings::wait_warned;
 use vltava_tests::kafka::Connection;
 
-use crate::scheduled_delivery::{eventually, now_ms, single};
-use crate::share_groups::{self, JOBS, WORKERS, configure};
-use crate::share_member::{ACCEPT, ShareMember};
-use crate::support::create;
-use crate::tiered_storage::{TIERED, TOPIC, alter, directory, produce, segments, wait_remote};
-use crate::transactional_producer::{Producer, Protocol};
-use crate::warnings::wait_warned;
+use crate::tiered_storage::segments;
 
 const DAY_SECONDS: f64 = 86_400.0;
 const DAY_MS: i64 = 86_400_000;

@@ -5,14 +5,14 @@ use std::time::Duration;
 use tempfile::TempDir;
 use vltava_model::batch::{BatchBuilder, Compression, NO_TIMESTAMP};
 use vltava_tests::cli::{self, CommandOutput};
+use vltava_tests::fixtures::requests;
+use vltava_tests::fixtures::scheduled_delivery::{now_ms, single};
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::tiered_storage::{ENABLE, TOPIC};
 use vltava_tests::s3_server::{BUCKET_URL, S3Fault, S3Server};
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
-use crate::requests;
-use crate::scheduled_delivery::{now_ms, single};
-use crate::support::create;
 use crate::tier_figures::connect;
-use crate::tiered_storage::{ENABLE, TOPIC};
 
 const DAY_MS: i64 = 24 * 3_600_000;
 const SEGMENT_BYTES: u64 = 128 << 10;

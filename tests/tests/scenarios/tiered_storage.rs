@@ -6,46 +6,22 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rand::RngExt;
-use serde_json::Value;
-use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use vltava_client::{Client, Record, TransactionalOptions, TransactionalProducer};
-use vltava_kafka::messages::list_offsets_request::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
 use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{ProducerEpoch, ProducerId, Sequence};
+use vltava_tests::fixtures::requests;
+use vltava_tests::fixtures::scheduled_delivery::{eventually, now_ms, single};
+use vltava_tests::fixtures::support::{conclude, create, progress, rng, three, wait_in_sync};
+use vltava_tests::fixtures::tiered_storage::{
+    ENABLE, TIERED, TOPIC, alter, any_store, assert_records, directory, list_offset, local_bytes, metric,
+    produce, value, wait_remote,
+};
+use vltava_tests::fixtures::transactional_producer::count_committed;
+use vltava_tests::fixtures::warnings::{wait_cleared, wait_warned};
 use vltava_tests::kafka::Connection;
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, ClusterOptions};
-
-use crate::requests;
-use crate::scheduled_delivery::{eventually, now_ms, single};
-use crate::support::{conclude, create, progress, rng, three, wait_in_sync};
-use crate::transactional_producer::count_committed;
-use crate::warnings::{wait_cleared, wait_warned};
-
-pub const TOPIC: &str = "history";
-pub const ENABLE: &str = "remote.storage.enable=true";
-/// Records leave the disks as soon as they are in the store.
-pub const TIERED: &[&str] =
-    &[ENABLE, "segment.bytes=16384", "local.retention.ms=200", "file.delete.delay.ms=0"];
-pub const QUICK: &str = "log.retention.check.interval.ms = 200\nremote.log.manager.task.interval.ms = 50\n";
-
-pub fn directory() -> (TempDir, String) {
-    let store = tempfile::tempdir().expect("there is a place for temporary files");
-    let config = format!("{QUICK}remote.log.storage.url = {:?}", store.path());
-    (store, config)
-}
-
-pub fn any_store() -> (TempDir, String) {
-    let (store, config) = directory();
-    (
-        store,
-        std::env::var("VLTAVA_STORE_URL")
-            .map_or(config, |url| format!("{QUICK}remote.log.storage.url = {url:?}")),
-    )
-}
 
 pub fn segments(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
@@ -58,104 +34,6 @@ pub fn segments(folder: &Path) -> Vec<PathBuf> {
     }
     found.sort();
     found
-}
-
-fn value(offset: u64) -> String {
-    format!("{offset:01000}")
-}
-
-/// In batches of ten, each record with its offset as value, and so many milliseconds after `first_ms` as timestamp.
-pub fn produce(cluster: &Cluster, offsets: std::ops::Range<u64>, first_ms: i64) {
-    let port = cluster.node(cluster.leader(TOPIC, 0)).kafka[0];
-    let mut connection = Connection::open(port).expect("it listens");
-    for base in offsets.step_by(10) {
-        let mut batch = BatchBuilder::new(Compression::None);
-        for offset in base..base + 10 {
-            batch
-                .append(first_ms + offset as i64, None, Some(value(offset).as_bytes()), &[])
-                .expect("it fits");
-        }
-        let request = requests::produce(TOPIC, [0; 16], 0, batch.build());
-        eventually(cluster, "an acknowledgement", || {
-            let response =
-                &connection.call(9, &request).expect("it answers").responses[0].partition_responses[0];
-            if response.base_offset == base as i64 { Ok(()) } else { Err(format!("{response:?}")) }
-        });
-    }
-}
-
-#[track_caller]
-pub fn assert_records(cluster: &Cluster, offsets: std::ops::Range<u64>) {
-    let read = cluster.cli(&["consume", TOPIC, "--from-beginning", "--to-end"]).ok();
-    let found: Vec<u64> = read.lines().map(|line| line.parse().expect("it is a number")).collect();
-    assert!(found.iter().copied().eq(offsets.clone()), "not {offsets:?}: {found:?}\n{}", cluster.logs());
-}
-
-/// Waits until the leader's disk has nothing below an offset.
-pub fn wait_remote(cluster: &Cluster, offset: u64) -> Value {
-    cluster.wait_partition(TOPIC, 0, &format!("a local log start of {offset}"), |partition| {
-        (partition["remote"]["local_log_start_offset"].as_u64()? >= offset).then(|| partition.clone())
-    })
-}
-
-/// The error code or the offset.
-pub fn list_offset(cluster: &Cluster, timestamp: i64) -> Result<i64, i16> {
-    let partitions = vec![ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() }];
-    let topics = vec![ListOffsetsTopic { name: TOPIC.to_owned(), partitions }];
-    let request = ListOffsetsRequest { replica_id: -1, topics, ..ListOffsetsRequest::default() };
-    let mut connection =
-        Connection::open(cluster.node(cluster.leader(TOPIC, 0)).kafka[0]).expect("it listens");
-    let found = &connection.call(11, &request).expect("it answers").topics[0].partitions[0];
-    if found.error_code == 0 { Ok(found.offset) } else { Err(found.error_code) }
-}
-
-pub fn alter(cluster: &Cluster, configs: &[&str]) -> vltava_tests::cli::CommandOutput {
-    let configs = configs.iter().flat_map(|config| ["--add-config", config]);
-    cluster.cli(&["configs", "alter", "--topic", TOPIC].into_iter().chain(configs).collect::<Vec<_>>())
-}
-
-pub fn local_bytes(cluster: &Cluster, node: u32) -> u64 {
-    let id =
-        cluster.describe(TOPIC).expect("it is there")["topic_id"].as_str().expect("it has an id").to_owned();
-    let files = std::fs::read_dir(cluster.log_dirs(node)[0].join(format!("{id}-0")))
-        .expect("it has a replica")
-        .flatten();
-    let logs = files.filter(|file| file.path().extension().is_some_and(|it| it == "log"));
-    logs.map(|file| file.metadata().map_or(0, |it| it.len())).sum()
-}
-
-#[test]
-fn old_records_leave_the_disk_and_are_read_as_before() {
-    let (_store, config) = any_store();
-    let (mut cluster, first_ms) = (single(&config), now_ms() - 10_000);
-    create(&cluster, TOPIC, 1, 1, &["segment.bytes=16384", "file.delete.delay.ms=0"]);
-    produce(&cluster, 0..100, first_ms);
-    assert_eq!([-4, -5, -6].map(|at| list_offset(&cluster, at)), [Ok(0), Ok(-1), Ok(-1)]);
-    // An idle topic's active segment goes, too.
-    alter(&cluster, TIERED).ok();
-    assert_eq!(wait_remote(&cluster, 100)["remote"]["segments"], 10);
-    assert_eq!(local_bytes(&cluster, 1), 0);
-    alter(&cluster, &["local.retention.ms=3600000"]).ok();
-    produce(&cluster, 100..110, first_ms - 50);
-    assert_records(&cluster, 0..110);
-    let times = [-2, -1, -3, -4, -5, -6, first_ms + 37, first_ms + 100];
-    assert_eq!(times.map(|at| list_offset(&cluster, at)), [0, 110, 99, 100, 99, 100, 37, -1].map(Ok));
-    let metrics = cluster.page(1, "/metrics").expect("it is served");
-    assert!(metrics.contains(r#"vltava_remote_segments{topic="history",partition="0"} 10"#), "{metrics}");
-    assert!(cluster.cli(&["topics", "describe", TOPIC]).ok().contains("REMOTE END"));
-
-    cluster.cli(&["topics", "delete-records", TOPIC, "--partition", "0", "--before-offset", "35"]).ok();
-    cluster.kill(1);
-    cluster.spawn(1);
-    cluster.wait_ready();
-    assert_records(&cluster, 35..110);
-    assert_eq!(list_offset(&cluster, 0), Ok(35));
-    alter(&cluster, &["retention.bytes=45000"]).ok();
-    cluster.wait_partition(TOPIC, 0, "retention", |partition| {
-        (partition["log_start_offset"] == 60).then_some(())
-    });
-    assert_records(&cluster, 60..110);
-    cluster.assert_healthy();
 }
 
 #[test]
@@ -212,7 +90,7 @@ fn leaders_that_are_killed_or_stand_still_lose_no_record() {
     let options =
         LoadOptions { size: 500, pace: Duration::from_millis(2), ..LoadOptions::new(TOPIC, PARTITIONS) };
     let load = Load::start(&cluster.servers(), &options);
-    for round in 0..crate::support::number("VLTAVA_ROUNDS", 3) {
+    for round in 0..vltava_tests::fixtures::support::number("VLTAVA_ROUNDS", 3) {
         progress(&cluster, &load, rng.random_range(300..1_500));
         let leader = cluster.leader(TOPIC, rng.random_range(0..PARTITIONS as usize));
         if round % 3 == 1 {
@@ -402,13 +280,4 @@ fn a_bucket_that_refuses_holds_up_no_producer_and_gets_few_requests() {
         (metric(&cluster, "vltava_remote_requests_total"), began_at.elapsed().as_secs());
     assert!(requests <= 20 + 5 * seconds, "{requests} requests in {seconds} s");
     cluster.assert_healthy();
-}
-
-/// The sum of all series that begin so, on node 1.
-pub fn metric(cluster: &Cluster, name: &str) -> u64 {
-    let page = cluster.page(1, "/metrics").expect("it is served");
-    page.lines()
-        .filter(|line| line.starts_with(name))
-        .filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok())
-        .sum()
 }

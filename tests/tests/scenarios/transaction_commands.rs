@@ -2,11 +2,10 @@
 //! coordinator knows.
 
 use serde_json::{Value, json};
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::transactional_producer::{Producer, Protocol, committed};
+use vltava_tests::fixtures::transactions::{part, write};
 use vltava_tests::{Cluster, ClusterOptions, Role};
-
-use crate::support::create;
-use crate::transactional_producer::{Producer, Protocol, committed};
-use crate::transactions::{part, write};
 
 /// A producer id that no broker has allocated.
 const UNKNOWN_PRODUCER: u64 = 1 << 40;

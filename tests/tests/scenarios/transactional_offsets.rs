@@ -11,12 +11,11 @@ use vltava_kafka::messages::txn_offset_commit_request::{
 };
 use vltava_kafka::messages::txn_offset_commit_response::TxnOffsetCommitResponse;
 use vltava_model::ErrorCode;
-use vltava_tests::{Cluster, cli, wait};
-
-use crate::support::{RECOVERY, create, three, wait_in_sync};
-use crate::transactional_producer::{
+use vltava_tests::fixtures::support::{RECOVERY, create, three, wait_in_sync};
+use vltava_tests::fixtures::transactional_producer::{
     GROUP, Producer, Protocol, ask, committed, coordinator, count_committed,
 };
+use vltava_tests::{Cluster, cli, wait};
 
 const INPUT: &str = "orders";
 const OUTPUT: &str = "invoices";

@@ -6,44 +6,17 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::process::{Child, Stdio};
 use std::sync::mpsc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 use std::{fs, thread};
 
 use serde_json::{Value, json};
 use vltava_client::{Admin, Client};
 use vltava_proto::v1::{NamedPartition, PartitionReassignment, ReassignPartitionsRequest, ReplicaAssignment};
+use vltava_tests::fixtures::groups::Member;
+use vltava_tests::fixtures::support::{RECOVERY, create};
+use vltava_tests::fixtures::transactional_producer::{Producer, Protocol};
+use vltava_tests::fixtures::warnings::{wait_cleared, wait_texts, wait_warned};
 use vltava_tests::{Cluster, ClusterOptions, Role, cli, wait};
-
-use crate::groups::Member;
-use crate::support::{RECOVERY, create};
-use crate::transactional_producer::{Producer, Protocol};
-
-/// A throttled client is remembered for a minute.
-const PATIENCE: Duration = Duration::from_secs(150);
-
-/// Waits until the texts of the warnings of a kind are as wanted. Only a cluster without problems is sure to
-/// have found all warnings.
-#[track_caller]
-fn wait_texts(cluster: &Cluster, kind: &str, is_wanted: impl Fn(&[&str], bool) -> bool) {
-    let found = wait::until(&format!("a change of the warning {kind}"), PATIENCE, || {
-        let health = cluster.cli(&["cluster", "health", "--output", "json"]).out;
-        let parsed: Value = health.parse().map_err(|_| health.clone())?;
-        let of_kind = parsed["warnings"].as_array().into_iter().flatten().filter(|it| it["kind"] == kind);
-        let texts: Vec<&str> = of_kind.filter_map(|it| it["what"].as_str()).collect();
-        is_wanted(&texts, parsed["healthy"] == true).then_some(()).ok_or(health)
-    });
-    found.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-}
-
-#[track_caller]
-pub fn wait_warned(cluster: &Cluster, kind: &str, text: &str) {
-    wait_texts(cluster, kind, |texts, _| texts.iter().any(|it| it.contains(text)));
-}
-
-#[track_caller]
-pub fn wait_cleared(cluster: &Cluster, kind: &str) {
-    wait_texts(cluster, kind, |texts, is_healthy| texts.is_empty() && is_healthy);
-}
 
 fn two_brokers(extra: &str) -> Cluster {
     let nodes = vec![Role::Both, Role::Broker];

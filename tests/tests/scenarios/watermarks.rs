@@ -4,10 +4,9 @@ use vltava_kafka::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use vltava_model::ErrorCode;
+use vltava_tests::fixtures::support::{RECOVERY, create, wait_in_sync};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
-
-use crate::support::{RECOVERY, create, wait_in_sync};
 
 const TOPIC: &str = "orders";
 const EARLIEST: i64 = -2;

@@ -4,13 +4,14 @@ use std::fs::{self, File};
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
+use vltava_tests::fixtures::scheduled_delivery::eventually;
+use vltava_tests::fixtures::share_groups::{
+    CONFIG, JOBS, WORKERS, configure, produce, single, wait_position,
+};
+use vltava_tests::fixtures::support::{create, three, wait_in_sync};
+use vltava_tests::fixtures::transactional_producer::{Producer, Protocol};
+use vltava_tests::fixtures::workers::{Pool, dead_letters, lines};
 use vltava_tests::{Cluster, cli};
-
-use crate::scheduled_delivery::eventually;
-use crate::share_groups::{CONFIG, JOBS, WORKERS, configure, produce, single, wait_position};
-use crate::support::{create, three, wait_in_sync};
-use crate::transactional_producer::{Producer, Protocol};
-use crate::workers::{Pool, dead_letters, lines};
 
 /// Jobs named `long` run until [`release`].
 const SCRIPT: &str = "job=$(cat); echo $job $VLTAVA_RECORD_ATTEMPT >> begun

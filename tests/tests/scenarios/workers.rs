@@ -1,143 +1,21 @@
 //! `vltava work` with programs that behave in every way, the service `Queue` behind it, and records that expire.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::path::PathBuf;
-use std::process::Child;
+use std::fs::File;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
-use serde_json::{Value, json};
+use serde_json::json;
 use vltava_client::{Client, WorkStream};
 use vltava_proto::v1::work_request::Action;
 use vltava_proto::v1::work_response::Event;
 use vltava_proto::v1::{CloseQueue, Job, JoinQueue, ReleaseJob};
-use vltava_tests::{Cluster, cli};
-
-use crate::scheduled_delivery::{eventually, now_ms};
-use crate::share_groups::{CONFIG, JOBS, WORKERS, configure, produce, single, wait_position};
-use crate::support::{RECOVERY, create, three, wait_in_sync};
-
-/// `vltava work` with a shell script, in the cluster's scratch folder.
-pub struct Pool {
-    pub child: Child,
-    said: PathBuf,
-}
-
-impl Pool {
-    pub fn start(cluster: &Cluster, flags: &[&str], script: &str) -> Self {
-        let args = [&["work", JOBS, "--group", WORKERS], flags, &["--", "sh", "-c", script]].concat();
-        let said = cluster.scratch().join("said");
-        let file = File::create(&said).expect("there is room");
-        let mut command = cli::command(&cluster.servers(), &args);
-        command.current_dir(cluster.scratch()).stdout(file.try_clone().expect("it is open")).stderr(file);
-        Self { child: command.spawn().expect("it runs"), said }
-    }
-
-    pub fn interrupt(&self) {
-        kill_process(Pid::from_child(&self.child), Signal::INT).expect("it runs");
-    }
-
-    /// Waits until its output contains `text`. Counting lines would not do, because a slow join adds progress messages.
-    #[track_caller]
-    pub fn wait_for_output(&self, cluster: &Cluster, text: &str) {
-        eventually(cluster, &format!("the worker to print {text:?}"), || {
-            let output = fs::read_to_string(&self.said).map_err(|error| error.to_string())?;
-            if output.contains(text) { Ok(()) } else { Err(output) }
-        });
-    }
-
-    /// Its exit code, and the end of what it has written.
-    pub fn end(mut self, cluster: &Cluster) -> (Option<i32>, String) {
-        let status = eventually(cluster, "the worker to end", || {
-            self.child.try_wait().ok().flatten().ok_or_else(String::new)
-        });
-        let said = fs::read(&self.said).expect("it is there");
-        (status.code(), String::from_utf8_lossy(&said[said.len().saturating_sub(2_000)..]).into_owned())
-    }
-}
-
-impl Drop for Pool {
-    fn drop(&mut self) {
-        let _ = self.child.kill().and_then(|()| self.child.wait());
-    }
-}
-
-/// The lines of a file in the scratch folder, once it has so many.
-#[track_caller]
-pub fn lines(cluster: &Cluster, file: &str, count: usize) -> Vec<String> {
-    eventually(cluster, &format!("{count} lines in {file}"), || {
-        let text = fs::read_to_string(cluster.scratch().join(file)).unwrap_or_default();
-        if text.lines().count() >= count { Ok(text.lines().map(str::to_owned).collect()) } else { Err(text) }
-    })
-}
-
-/// The values and reasons of all dead letters, in the order of the values.
-pub fn dead_letters(cluster: &Cluster) -> Vec<(String, String)> {
-    let read =
-        cluster.cli(&["consume", "dlq.workers", "--from-beginning", "--to-end", "--output", "json"]).ok();
-    let letter = |line: &str| {
-        let letter: Value = line.parse().expect("it is JSON");
-        let headers = letter["headers"].as_array().expect("it has some");
-        let reason = headers.iter().find(|it| it["key"] == "__dlq.errors.message").expect("it has a reason");
-        [&letter["value"], &reason["value"]].map(|it| it.as_str().expect("it is text").to_owned()).into()
-    };
-    read.lines().map(letter).collect::<BTreeSet<_>>().into_iter().collect()
-}
-
-#[test]
-fn the_end_of_a_program_decides_what_becomes_of_its_record() {
-    let mut cluster = single("");
-    // The lock is shorter than the timeout, so a slow program needs extensions.
-    configure(
-        &cluster,
-        WORKERS,
-        &[
-            "share.delivery.count.limit=2",
-            "share.record.lock.duration.ms=3000",
-            "share.release.backoff.mode=off",
-        ],
-    );
-    let input = b"k:good\nk:bad\nk:flaky\nk:failing\nk:hanging\nk:killed\nk:loud\nk:slow\n";
-    cluster.cli_with(&["produce", JOBS, "--key-separator", ":", "--header", "trace-id=$(id) 7"], input).ok();
-    let script = r#"job=$(cat); case $job in
-        good) echo "$VLTAVA_RECORD_KEY $VLTAVA_RECORD_OFFSET $VLTAVA_RECORD_HEADER_TRACE_ID" > told ;;
-        bad) printf 'reading\nno image\n\n' >&2; exit 65 ;;
-        flaky) [ $VLTAVA_RECORD_ATTEMPT = 2 ] || exit 1 ;;
-        failing) echo 'disk full' >&2; exit 3 ;;
-        hanging) trap 'echo >> terminated; wait; exit 0' TERM; sleep 1000 & echo $! >> children; wait ;;
-        killed) kill -9 $$ ;;
-        loud) head -c 2000000 /dev/zero | tr '\0' x | tee /dev/fd/3 3>&1 >&2 ;;
-        slow) sleep 3.5 ;;
-        esac; echo $job $VLTAVA_RECORD_ATTEMPT >> done"#;
-    let pool = Pool::start(&cluster, &["--parallel", "8", "--timeout", "6s"], script);
-    wait_position(&cluster, WORKERS, (8, 0));
-    pool.interrupt();
-    let (code, said) = pool.end(&cluster);
-    assert!(code == Some(0) && said.contains("4 done, 1 rejected, 7 failed"), "{code:?}: {said}");
-
-    let done: BTreeSet<String> = lines(&cluster, "done", 4).into_iter().collect();
-    assert_eq!(done, ["flaky 2", "good 1", "loud 1", "slow 1"].map(str::to_owned).into());
-    assert_eq!(lines(&cluster, "told", 1), ["k 0 $(id) 7"]);
-    let expected = [
-        ("bad", "no image"),
-        ("failing", "disk full (exit code 3)"),
-        ("hanging", "killed after --timeout"),
-        ("killed", "signal 9"),
-    ];
-    let letters = dead_letters(&cluster);
-    let matches = letters
-        .iter()
-        .zip(expected)
-        .filter(|(found, (value, reason))| found.0 == *value && found.1.contains(reason));
-    assert_eq!((matches.count(), letters.len()), (4, 4), "{letters:?}");
-    lines(&cluster, "terminated", 2);
-    for child in lines(&cluster, "children", 2) {
-        let state = fs::read_to_string(format!("/proc/{child}/stat")).unwrap_or_default();
-        assert!(!state.contains("(sleep) S"), "a child of the program that hung is left: {state}");
-    }
-    cluster.assert_healthy();
-}
+use vltava_tests::Cluster;
+use vltava_tests::fixtures::scheduled_delivery::{eventually, now_ms};
+use vltava_tests::fixtures::share_groups::{
+    CONFIG, JOBS, WORKERS, configure, produce, single, wait_position,
+};
+use vltava_tests::fixtures::support::{RECOVERY, create, three, wait_in_sync};
+use vltava_tests::fixtures::workers::{Pool, dead_letters, lines};
 
 #[test]
 fn a_typo_or_an_interrupt_costs_no_attempt() {

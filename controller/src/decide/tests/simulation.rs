@@ -703,11 +703,22 @@ fn run_seeds(disks: Disks) {
 }
 
 #[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn every_entry_leaves_a_legal_state_and_everything_comes_back() {
     run_seeds(Disks::Reliable);
 }
 
 #[test]
+fn a_few_seeds_pass() {
+    for seed in 0..10 {
+        println!("VLTAVA_SEED={seed}");
+        run(seed, Disks::Reliable);
+        run(seed, Disks::Failing);
+    }
+}
+
+#[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn disks_that_fail_break_no_rule() {
     run_seeds(Disks::Failing);
 }

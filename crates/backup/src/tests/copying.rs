@@ -187,6 +187,14 @@ fn a_seed_determines_the_whole_simulation() {
 }
 
 #[test]
+fn a_few_seeds_pass() {
+    for seed in 0..10 {
+        run_simulation(seed);
+    }
+}
+
+#[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn every_backup_that_is_listed_gives_back_one_state_of_the_log() {
     let seeds =
         std::env::var("VLTAVA_SEED").map_or(0..120, |seed| seed.parse().map(|seed| seed..seed + 1).unwrap());

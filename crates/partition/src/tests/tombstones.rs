@@ -198,6 +198,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn a_deleted_key_never_comes_back() {
     let seed = std::env::var("VLTAVA_SIM_SEED").ok().map(|seed| seed.parse::<u64>().expect("a number"));
     let mut removed = 0;

@@ -97,7 +97,7 @@ fn run_or_panic(seed: u64) -> RunSummary {
         Err(_) => "it panicked, see above".to_owned(),
     };
     panic!(
-        "seed {seed}: {reason}\nreplay: VLTAVA_SIM_SEED={seed} cargo test -p vltava-partition --test simulation -- --nocapture"
+        "seed {seed}: {reason}\nreplay: VLTAVA_SIM_SEED={seed} cargo test -p vltava-partition --test simulation -- --ignored --nocapture"
     );
 }
 
@@ -113,6 +113,14 @@ fn plant() {
 }
 
 #[test]
+fn a_few_seeds_pass() {
+    for seed in 0..SEEDS / 10 {
+        run_or_panic(seed);
+    }
+}
+
+#[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn invariants_hold_and_all_recovers() {
     plant();
     let seeds = match (number("VLTAVA_SIM_SEED"), number("VLTAVA_SIM_SEEDS")) {

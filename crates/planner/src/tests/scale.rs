@@ -79,6 +79,7 @@ fn spread(cluster: &Cluster, of: impl Fn(&Partition, NodeId) -> u64) -> (f64, f6
 }
 
 #[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn a_cluster_of_full_size_is_balanced_at_little_cost() {
     let cluster = cluster();
     let moves = timed(&cluster, &Goal::Balance);

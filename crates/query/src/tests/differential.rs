@@ -289,6 +289,7 @@ fn reference(connection: &Connection, sql: &str) -> Result<Vec<String>, BoxError
 }
 
 #[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn generated_statements_agree_with_plain_sqlite() {
     let setting = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let seeds =

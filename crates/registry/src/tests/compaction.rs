@@ -56,6 +56,7 @@ fn an_id_is_not_reused_after_deletion_and_compaction() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn deleted_subjects_leave_nothing_behind() {
     const ROUNDS: u32 = 100_000;
     let mut log = Log::default();

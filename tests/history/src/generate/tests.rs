@@ -46,6 +46,7 @@ fn good_histories_pass() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn every_kind_of_violation_is_found_and_is_of_that_kind() {
     let good: Vec<Vec<Event>> = (0..25).map(|seed| good_history(seed, HistoryOptions::SMALL)).collect();
     for kind in ViolationKind::ALL {

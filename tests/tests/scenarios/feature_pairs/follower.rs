@@ -1,10 +1,10 @@
 //! The cluster for the pairs with follower reads: one broker leads everything, and the clients are in the other's rack.
 
 use vltava_tests::cluster::http_get;
+use vltava_tests::fixtures::support::PATIENT;
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
 use super::{POLL_INTERVAL, TIMEOUT};
-use crate::support::PATIENT;
 
 pub const NODE: u32 = 2;
 pub const RACK: &str = "b";

@@ -13,19 +13,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
+use standby::{PairMirror, Standby};
+use table::{Attempt, REFUSALS, working_pairs};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use vltava_history::combined::{Feature, Features, Pair, Setup};
 use vltava_load::workload::combined::CombinedTopic;
 use vltava_load::{Endpoints, RealTimeHarness, Run};
+use vltava_tests::fixtures::registry_cluster::register;
+use vltava_tests::fixtures::support::rng;
+use vltava_tests::fixtures::tiered_storage::directory;
 use vltava_tests::{Cluster, ClusterOptions, Role};
-
-use self::standby::{PairMirror, Standby};
-use self::table::{Attempt, REFUSALS, working_pairs};
-use crate::registry_cluster::register;
-use crate::support::rng;
-use crate::tiered_storage::directory;
 
 /// A pair mostly waits for segments to roll and for records to become due.
 const CONCURRENT_PAIRS: usize = 8;

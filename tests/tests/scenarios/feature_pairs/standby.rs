@@ -6,10 +6,10 @@ use vltava_client::Admin;
 use vltava_history::combined::{Feature, Pair};
 use vltava_load::workload::combined::CombinedTopic;
 use vltava_load::{Endpoints, RealTimeHarness, Run};
+use vltava_tests::fixtures::tiered_storage::directory;
 use vltava_tests::{Cluster, cli};
 
 use super::{POLL_INTERVAL, TIMEOUT, follower, has_follower_reads, topic_name};
-use crate::tiered_storage::directory;
 
 pub struct Standby {
     pub cluster: Cluster,

@@ -4,20 +4,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
-use vltava_client::{
-    Client, Consumer, ConsumerOptions, Record, StartAt, TransactionalOptions, TransactionalProducer,
-};
+use vltava_client::{Client, Consumer, ConsumerOptions, StartAt};
 use vltava_proto::v1::FetchRequest;
 use vltava_tests::Cluster;
-
-use super::{
-    FAR, LEADER, NEAR, RACK, TOPIC, create, grpc_request, lines, produce, reassign, sent_bytes, start,
-    wait_for_redirect,
+use vltava_tests::fixtures::api::Api;
+use vltava_tests::fixtures::follower_reads::{
+    FAR, LEADER, NEAR, RACK, TOPIC, consume, create, grpc_request, lines, produce, reassign, sent_bytes,
+    start, wait_for_redirect,
 };
-use crate::api::Api;
-use crate::scheduled_delivery::now_ms;
-use crate::support::PATIENT;
-use crate::tiered_storage;
+use vltava_tests::fixtures::support::PATIENT;
 
 /// A consumer in [`RACK`] that must get every offset once, in order.
 struct Reader {
@@ -66,10 +61,6 @@ impl Reader {
     }
 }
 
-fn consume(cluster: &Cluster, topic: &str, flags: &[&str]) -> String {
-    cluster.cli(&[&["consume", topic, "--from-beginning", "--rack", RACK], flags].concat()).ok()
-}
-
 #[test]
 fn a_consumer_leaves_a_failing_follower_and_returns_to_it() {
     let mut cluster = start("", |_| ());
@@ -115,82 +106,6 @@ fn a_consumer_survives_a_leader_change_after_a_long_idle_time() {
     });
     reassign(&cluster, "4,3");
     Reader { consumer, next: 0, runtime }.produce_and_read(&cluster);
-}
-
-#[test]
-fn followers_serve_groups_transactions_and_compacted_and_tiered_topics() {
-    let (_store, tiering) = tiered_storage::directory();
-    let mut cluster = start(&format!("{PATIENT}\n{tiering}\nlog.cleaner.backoff.ms = 200"), |_| ());
-
-    create(&cluster, TOPIC, &[]);
-    Runtime::new().unwrap().block_on(async {
-        let client = Client::connect(&cluster.servers()).unwrap();
-        let mut producer =
-            TransactionalProducer::new(client, TransactionalOptions::new("writer")).await.unwrap();
-        for value in ["first", "aborted", "last"] {
-            let mut transaction = producer.begin().await.unwrap();
-            transaction.send(Record::new(TOPIC).value(value)).await.unwrap();
-            // An abort would discard a record that is not sent yet.
-            cluster.eventually("the record at the follower", || {
-                let values = consume(&cluster, TOPIC, &["--to-end"]);
-                if values.contains(value) { Ok(()) } else { Err(values) }
-            });
-            match value {
-                "aborted" => transaction.abort().await.unwrap(),
-                _ => transaction.commit().await.unwrap(),
-            }
-        }
-    });
-    assert_eq!(consume(&cluster, TOPIC, &["--to-end"]), "first\naborted\nlast\n");
-    let in_group = ["--group", "billing", "--isolation", "read_committed", "--max-messages", "2"];
-    assert_eq!(consume(&cluster, TOPIC, &in_group), "first\nlast\n");
-    let mistyped = cluster.cli(&["consume", TOPIC, "--from-beginning", "--to-end", "--rack", "z"]);
-    assert!(
-        mistyped.err.contains("no broker is in rack 'z'") && mistyped.err.contains("a, b, c"),
-        "{mistyped:?}"
-    );
-    assert_eq!(mistyped.ok().lines().count(), 3);
-    let file = cluster.scratch().join("client.properties");
-    std::fs::write(&file, "client.rack = c \n").unwrap();
-    let read = ["consume", TOPIC, "--from-beginning", "--to-end"];
-    cluster.eventually("records from the file's rack", || {
-        cluster.cli_as(Some(&file), &read, b"").ok();
-        if sent_bytes(&cluster, FAR, "fetch", "c") > 0 { Ok(()) } else { Err("it has sent none".into()) }
-    });
-    let overridden = cluster.cli_as(Some(&file), &[&read[..], &["--rack", "z"]].concat(), b"");
-    assert!(overridden.err.contains("no broker is in rack 'z'"), "{overridden:?}");
-
-    create(
-        &cluster,
-        "table",
-        &["cleanup.policy=compact", "segment.bytes=16384", "min.cleanable.dirty.ratio=0.01"],
-    );
-    let updates: String = (0..1000).map(|version| format!("key:{version:0100}\n")).collect();
-    let args = ["produce", "table", "--key-separator", ":", "--batch-size", "4000"];
-    cluster.cli_with(&args, format!("other:kept\n{updates}").as_bytes()).ok();
-    cluster.eventually("a compacted follower", || {
-        let values = consume(&cluster, "table", &["--to-end"]);
-        assert!(values.starts_with("kept\n") && values.ends_with("999\n"), "{values}");
-        if values.lines().count() < 500 { Ok(()) } else { Err("it has most versions".into()) }
-    });
-    assert_eq!(sent_bytes(&cluster, LEADER, "fetch", RACK), 0);
-
-    // One stream starts in the remote store, which only the leader reads, and continues at the follower.
-    let tiered = tiered_storage::TOPIC;
-    create(&cluster, tiered, &[tiered_storage::ENABLE, "segment.bytes=16384", "local.retention.bytes=40000"]);
-    tiered_storage::produce(&cluster, 0..200, now_ms());
-    tiered_storage::wait_remote(&cluster, 100);
-    // Replicas apply local retention independently, and the leader serves all records while its log starts earlier.
-    cluster.eventually("the local records from the follower", || {
-        let sent_by = |node| sent_bytes(&cluster, node, "fetch", RACK);
-        let leader_before = sent_by(LEADER);
-        let follower_before = sent_by(NEAR);
-        let values = consume(&cluster, tiered, &["--to-end"]);
-        assert!(values.lines().map(|line| line.parse::<u64>().unwrap()).eq(0..200));
-        assert!(sent_by(LEADER) >= leader_before + 100_000);
-        if sent_by(NEAR) > follower_before { Ok(()) } else { Err("it has sent none".into()) }
-    });
-    cluster.assert_healthy();
 }
 
 #[test]

@@ -6,17 +6,17 @@ use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchT
 use vltava_kafka::messages::fetch_response::PartitionData;
 use vltava_model::ErrorCode;
 use vltava_model::batch::Batch;
+use vltava_proto::v1 as grpc;
+use vltava_proto::v1::ConsumeRequest;
 use vltava_proto::v1::log_client::LogClient;
-use vltava_proto::v1::{self as grpc, ConsumeRequest};
 use vltava_tests::Cluster;
-use vltava_tests::kafka::Connection;
-
-use super::{
+use vltava_tests::fixtures::api::Api;
+use vltava_tests::fixtures::follower_reads::{
     FAR, LEADER, NEAR, RACK, TOPIC, create, grpc_request, produce, reassign, sent_bytes, start,
     wait_for_redirect,
 };
-use crate::api::Api;
-use crate::support::PATIENT;
+use vltava_tests::fixtures::support::PATIENT;
+use vltava_tests::kafka::Connection;
 
 const VERSION: i16 = 12;
 const NOT_LEADER: Outcome = Outcome::Error(ErrorCode::NotLeaderOrFollower);

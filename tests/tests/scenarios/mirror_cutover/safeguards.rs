@@ -5,11 +5,12 @@ use tokio::runtime::Runtime;
 use vltava_client::{Admin, Client, ClientError};
 use vltava_proto::v1::{MirrorChange, MirrorTopicEnds, MirrorTopicsRequest};
 use vltava_tests::Cluster;
-
-use super::{Sites, assert_warns, catch_up, json_of, named, reverse_command, run};
-use crate::backups::{assert_fails, numbered, produce, records};
-use crate::mirror_records::fixture::Fixture;
-use crate::support::create;
+use vltava_tests::fixtures::backups::{assert_fails, numbered, produce, records};
+use vltava_tests::fixtures::mirror_cutover::{
+    Sites, assert_warns, catch_up, json_of, named, reverse_command, run,
+};
+use vltava_tests::fixtures::mirror_records::Fixture;
+use vltava_tests::fixtures::support::create;
 
 /// The topics have ten records each, in both clusters.
 fn mirrored(topics: &[&str], flags: &str) -> Sites {

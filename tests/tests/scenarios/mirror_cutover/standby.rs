@@ -9,19 +9,20 @@ use tokio::runtime::Runtime;
 use vltava_client::AcknowledgeType::{Accept, Reject, Release};
 use vltava_client::{Admin, Client};
 use vltava_proto::v1::ExportCatalogRequest;
-use vltava_tests::{Cluster, ClusterOptions, Role, cli};
-
-use super::{
+use vltava_tests::fixtures::backups::{
+    assert_fails, backup, directory, numbered, positions, produce, records,
+};
+use vltava_tests::fixtures::dead_letters::{TOPIC_NAME, create_dead_letter_topic, wait_count};
+use vltava_tests::fixtures::mirror_cutover::{
     Background, Sites, assert_warns, catch_up, json_of, named, reverse_command, run, wait_health_problem,
     wait_status,
 };
-use crate::backups::{assert_fails, backup, directory, numbered, positions, produce, records};
-use crate::dead_letters::{TOPIC_NAME, create_dead_letter_topic, wait_count};
-use crate::scheduled_delivery::{self, LATER, ORDERS, TO_ORDERS, record, wait_waiting};
-use crate::share_consumers::Worker;
-use crate::share_groups::{self, JOBS, WORKERS, configure, wait_position};
-use crate::support::{create, rng};
-use crate::transactional_producer::{Producer, Protocol, committed};
+use vltava_tests::fixtures::scheduled_delivery::{self, LATER, ORDERS, TO_ORDERS, record, wait_waiting};
+use vltava_tests::fixtures::share_consumers::Worker;
+use vltava_tests::fixtures::share_groups::{self, JOBS, WORKERS, configure, wait_position};
+use vltava_tests::fixtures::support::{create, rng};
+use vltava_tests::fixtures::transactional_producer::{Producer, Protocol, committed};
+use vltava_tests::{Cluster, ClusterOptions, Role, cli};
 
 /// Schedules one record for each delay, with that delay as its value.
 fn schedule(cluster: &Cluster, delays: &[impl AsRef<str>]) {

@@ -3,9 +3,8 @@
 use std::process::Command;
 
 use serde_json::json;
+use vltava_tests::fixtures::registry_cluster::{options, run, schema};
 use vltava_tests::{Cluster, ClusterOptions, Role};
-
-use super::{options, run, schema};
 
 /// The public key that verifies [`SIGNATURE`].
 const KEYS: &str = r#"{"keys":[{"kty":"EC","crv":"P-256","kid":"1",

@@ -1,11 +1,13 @@
 //! Copies of a registry never assign an id that the original may have assigned.
 
 use serde_json::{Value, json};
+use vltava_model::schema_registry::TOPIC;
+use vltava_tests::fixtures::registry_cluster::{
+    assert_read_only, get, options, register, run, schema, single, write_external,
+};
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::tiered_storage;
 use vltava_tests::{Cluster, ClusterOptions, Role};
-
-use super::{TOPIC, assert_read_only, get, options, register, run, schema, single, write_external};
-use crate::support::create;
-use crate::tiered_storage;
 
 const ID_SKIP: u32 = 100_000;
 

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use vltava_model::ErrorCode;
+use vltava_model::schema_registry::TOPIC;
 use vltava_tests::cluster::rest_call;
+use vltava_tests::fixtures::registry_cluster::{
+    VALIDATED, assert_produce, framed, get, metric, options, register, run, schema,
+};
+use vltava_tests::fixtures::support::number;
 use vltava_tests::{Cluster, ClusterOptions, Network, Role};
-
-use super::validation::{VALIDATED, assert_produce, framed};
-use super::{TOPIC, get, metric, options, register, run, schema};
-use crate::support::number;
 
 const CLIENTS: usize = 6;
 const SUBJECTS: usize = 4;

@@ -6,10 +6,9 @@ use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_model::ErrorCode;
 use vltava_proto::v1::CallSchemaRegistryRequest;
 use vltava_tests::cluster::READY;
+use vltava_tests::fixtures::registry_cluster::{assert_refused, options, run, schema};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role};
-
-use super::{assert_refused, options, run, schema};
 
 const PASSWORD: &str = "a-long-password";
 

@@ -4,14 +4,14 @@ use serde_json::json;
 use vltava_kafka::messages::find_coordinator_request::FindCoordinatorRequest;
 use vltava_kafka::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use vltava_kafka::messages::leave_group_request::LeaveGroupRequest;
-use vltava_tests::kafka::Connection;
-use vltava_tests::{Cluster, Role};
-
-use super::{
-    TOPIC, assert_read_only, assert_refused, delete_permanently, get, metric, register, run, schema, single,
+use vltava_model::schema_registry::TOPIC;
+use vltava_tests::fixtures::registry_cluster::{
+    assert_read_only, assert_refused, delete_permanently, get, metric, register, run, schema, single,
     try_register, write_external,
 };
-use crate::support::create;
+use vltava_tests::fixtures::support::create;
+use vltava_tests::kafka::Connection;
+use vltava_tests::{Cluster, Role};
 
 const GROUP: &str = "schema-registry";
 

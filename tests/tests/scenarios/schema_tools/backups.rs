@@ -1,9 +1,10 @@
 //! Schemas in backups and restores.
 
+use vltava_tests::fixtures::schema_tools::{
+    ID, NOTE, assert_output, contents, order, register, report, run, single, single_options,
+};
+use vltava_tests::fixtures::support::create;
 use vltava_tests::{Cluster, ClusterOptions, Role};
-
-use super::{ID, NOTE, assert_output, contents, order, register, report, run, single, single_options};
-use crate::support::create;
 
 #[test]
 fn a_restore_merges_schemas_skips_ids_and_refuses_conflicts() {

@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use vltava_client::{Admin, Client, ClientOptions};
 use vltava_model::batch::{BatchBuilder, Compression};
 use vltava_proto::v1::SchemaRecord;
+use vltava_tests::fixtures::requests;
+use vltava_tests::fixtures::scheduled_delivery::now_ms;
+use vltava_tests::fixtures::schema_tools::{order, register, run, single};
+use vltava_tests::fixtures::support::{create, number, wait_in_sync};
 use vltava_tests::{Cluster, ClusterOptions};
 
-use super::{order, register, run, single};
-use crate::requests;
-use crate::scheduled_delivery::now_ms;
-use crate::support::{create, number, wait_in_sync};
 use crate::tier_figures::connect;
 
 /// The two sides of a comparison alternate, so that both see the same machine.

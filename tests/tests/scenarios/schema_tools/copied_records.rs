@@ -2,11 +2,10 @@
 
 use serde_json::json;
 use vltava_tests::Cluster;
-
-use super::{ID, assert_output, order, register, run, single};
-use crate::share_groups::{self, JOBS, WORKERS};
-use crate::support::create;
-use crate::workers::Pool;
+use vltava_tests::fixtures::schema_tools::{ID, assert_output, order, register, run, single};
+use vltava_tests::fixtures::share_groups::{self, JOBS, WORKERS};
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::workers::Pool;
 
 const RECORD: &str = r#"{"secret":5}"#;
 const WARNING: &str = "may be decoded wrongly";

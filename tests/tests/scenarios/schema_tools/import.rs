@@ -2,8 +2,9 @@
 
 use serde_json::json;
 use vltava_tests::Cluster;
-
-use super::{ID, NOTE, assert_output, contents, order, register, report, run, single, url};
+use vltava_tests::fixtures::schema_tools::{
+    ID, NOTE, assert_output, contents, order, register, report, run, single, url,
+};
 
 /// Returns the highest id, whose schema is permanently deleted.
 fn fill(source: &Cluster) -> u64 {

@@ -1,10 +1,9 @@
 //! Commands and the console reach the registry with their user's login.
 
+use vltava_tests::fixtures::console::{ALICE, PASSWORD, assert_response, refusals};
+use vltava_tests::fixtures::schema_tools::{ID, NOTE, assert_output, order, register, run, single_options};
+use vltava_tests::fixtures::support::create;
 use vltava_tests::{Cluster, ClusterOptions};
-
-use super::{ID, NOTE, assert_output, order, register, run, single_options};
-use crate::console::{ALICE, PASSWORD, assert_response, refusals};
-use crate::support::create;
 
 #[test]
 fn a_user_sees_only_the_schemas_of_readable_topics() {

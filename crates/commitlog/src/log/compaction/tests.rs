@@ -562,6 +562,7 @@ fn old_segments_can_be_read_while_others_take_their_place() {
 
 /// Records a run with compactions, truncations and appends, then crashes it after every operation.
 #[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn a_crash_at_any_moment_loses_nothing() {
     for seed in 0..2 {
         let mut rng = StdRng::seed_from_u64(seed);

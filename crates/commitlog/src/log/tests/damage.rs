@@ -84,6 +84,7 @@ fn is_needed(path: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn every_flipped_bit_of_every_file_is_noticed_or_harmless() {
     let (whole, batches, point) = closed();
     let paths = names(&whole);

@@ -378,6 +378,7 @@ impl ModelHarness {
 }
 
 #[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn readers_of_committed_records_see_exactly_those() {
     for seed in 0..80 {
         let run = std::panic::AssertUnwindSafe(|| {

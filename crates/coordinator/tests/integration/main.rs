@@ -1,0 +1,11 @@
+//! Tests of the state machines through their public API: rules, transcripts and simulations.
+
+mod common;
+mod consumer_groups;
+mod expiry;
+mod share_groups;
+mod share_partition;
+mod simulation;
+mod transactional_offsets;
+mod transactions;
+mod transcripts;

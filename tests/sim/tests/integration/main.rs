@@ -1,0 +1,5 @@
+//! Runs the simulator as a process, as `cargo xtask sim` does.
+
+mod determinism;
+mod search;
+mod seeds;
