@@ -28,7 +28,7 @@ pub use open_connections::{ClientIdentity, OpenConnection, OpenConnections, Reco
 pub use response_guards::{GuardedBody, ResponseGuards, WithResponseGuards};
 pub use tls::{
     ClientAuth, ClientTls, ClientTlsOptions, HandshakeMismatch, Pem, ServerTls, ServerTlsOptions,
-    StorePasswords, TlsError, subject_text, test_handshake, unusable_authorities,
+    StorePasswords, TlsError, parse_certificate, subject_text, test_handshake, unusable_authorities,
 };
 pub use web::{InvalidWebAddress, WebAddress, WebError, WebRequest, WebResponse};
 

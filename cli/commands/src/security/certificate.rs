@@ -6,8 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use chrono::{DateTime, SecondsFormat, Utc};
 use serde::Serializer;
-use vltava_transport::subject_text;
-use x509_cert::der::Decode;
+use vltava_transport::{parse_certificate, subject_text};
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
@@ -38,7 +37,7 @@ pub fn parse_all(text: &str) -> Result<Vec<Certificate>, String> {
         let (digits, after) = begun.split_once(END).ok_or_else(damaged)?;
         let digits: String = digits.split_whitespace().collect();
         let der = BASE64.decode(digits).map_err(|_| damaged())?;
-        let certificate = x509_cert::Certificate::from_der(&der).map_err(|_| damaged())?;
+        let certificate = parse_certificate(&der).map_err(|_| damaged())?;
         certificates.push(view(&certificate));
         rest = after;
     }

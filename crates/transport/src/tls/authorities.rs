@@ -1,7 +1,6 @@
 //! Finds authorities in a truststore whose signatures can't be verified: every certificate that they sign is
 //! refused, which surprises whoever added them.
 
-use x509_cert::Certificate;
 use x509_cert::der::{AnyRef, Decode, Encode};
 
 use super::error::TlsError;
@@ -23,7 +22,7 @@ pub fn unusable_authorities(truststore: &Pem) -> Result<Vec<String>, TlsError> {
     let certificates = pem::certificates(&text)?;
     let unusable = certificates.iter().filter_map(|der| {
         // An unreadable certificate is reported by whoever uses the truststore.
-        let certificate = Certificate::from_der(der).ok()?;
+        let certificate = super::parse_certificate(der).ok()?;
         let certificate = certificate.tbs_certificate();
         (!has_known_key(certificate.subject_public_key_info())?).then(|| {
             format!(

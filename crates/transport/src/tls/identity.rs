@@ -8,8 +8,8 @@ use rustls::client::verify_server_name;
 use rustls::pki_types::CertificateDer;
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use x509_cert::certificate::{Certificate, TbsCertificate};
-use x509_cert::der::{Decode, Encode};
+use x509_cert::certificate::TbsCertificate;
+use x509_cert::der::Encode;
 use x509_cert::time::Validity;
 
 use super::client::server_name;
@@ -35,7 +35,7 @@ impl Identity {
         let (key, mut chain) = pem::keystore(text)?;
         let mut certificates = Vec::with_capacity(chain.len());
         for (number, certificate) in (1..).zip(&chain) {
-            let certificate = Certificate::from_der(certificate)
+            let certificate = super::parse_certificate(certificate)
                 .map_err(|error| text.error(Problem::BadCertificate { number, cause: error.to_string() }))?;
             certificates.push(certificate.tbs_certificate().clone());
         }

@@ -21,6 +21,7 @@
 mod accept;
 mod algorithms;
 mod authorities;
+mod certificate;
 mod client;
 mod ec_key;
 mod error;
@@ -39,6 +40,7 @@ pub(crate) mod testing;
 mod tests;
 
 pub use authorities::unusable_authorities;
+pub use certificate::parse_certificate;
 pub use client::{ClientTls, ClientTlsOptions};
 pub use error::TlsError;
 pub use handshake_test::{HandshakeMismatch, test_handshake};

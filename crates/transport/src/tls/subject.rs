@@ -4,9 +4,8 @@
 use std::fmt::Write;
 
 use rustls::pki_types::CertificateDer;
-use x509_cert::Certificate;
 use x509_cert::attr::AttributeTypeAndValue;
-use x509_cert::der::{self, Decode, Encode, Tag, Tagged};
+use x509_cert::der::{self, Encode, Tag, Tagged};
 use x509_cert::name::Name;
 
 /// Attribute types that have a name. All others are written as numbers.
@@ -23,7 +22,7 @@ const NAMES: &[(&str, &str)] = &[
 ];
 
 pub(super) fn of(certificate: &CertificateDer<'_>) -> der::Result<String> {
-    Ok(subject_text(Certificate::from_der(certificate)?.tbs_certificate().subject()))
+    Ok(subject_text(super::parse_certificate(certificate)?.tbs_certificate().subject()))
 }
 
 /// A certificate's subject or issuer in the form of
@@ -83,6 +82,8 @@ fn hex(value: &impl Encode) -> String {
 
 #[cfg(test)]
 mod tests {
+    use x509_cert::der::Decode;
+
     use super::*;
 
     /// The name with that DER, in hexadecimal digits.
