@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior};
+use vltava_metadata::BrokerState;
 use vltava_model::NodeId;
 
 use crate::active_term::ActiveTerm;
@@ -147,6 +148,8 @@ async fn replace_unreachable_leaders(queue: &Queue, active_term: &ActiveTerm) {
 enum FenceOutcome {
     NotExpired,
     Fenced,
+    /// Its session ended during a controlled shutdown, as expected.
+    ShutDown,
     AlreadyFenced,
 }
 
@@ -157,7 +160,11 @@ async fn fence(queue: &Queue, active_term: &Arc<ActiveTerm>, node: NodeId) {
             return Ok(Decision::unchanged(FenceOutcome::NotExpired));
         }
         let Decision { records, response: () } = decide::fence_broker::decide(view, node);
-        let response = if records.is_empty() { FenceOutcome::AlreadyFenced } else { FenceOutcome::Fenced };
+        let response = match view.image.broker(node).map(|broker| broker.state) {
+            None | Some(BrokerState::Fenced) => FenceOutcome::AlreadyFenced,
+            Some(BrokerState::ShuttingDown) => FenceOutcome::ShutDown,
+            Some(_) => FenceOutcome::Fenced,
+        };
         Ok(Decision { records, response })
     });
     match fenced.await {
@@ -170,6 +177,8 @@ async fn fence(queue: &Queue, active_term: &Arc<ActiveTerm>, node: NodeId) {
             // A fenced broker that reconnects and expires again is not logged twice.
             if is_still_expired && done.response == FenceOutcome::Fenced {
                 tracing::warn!(broker = %node, "a broker's session has expired: it is fenced");
+            } else if done.response == FenceOutcome::ShutDown {
+                tracing::info!(broker = %node, "fenced a broker that was shutting down");
             }
         }
         Ok(_) | Err(QueueError::NotActive { .. }) => {}

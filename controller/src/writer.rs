@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use openraft::error::{Fatal, RaftError};
 use prost::Message;
 use rand::RngExt;
 use tokio::sync::{mpsc, watch};
@@ -262,6 +263,8 @@ impl Writer {
                         // Refused when it was applied, by every node: another leader came in between.
                         Ok(_) => Err(self.not_active()),
                         Err(error) if error.forward_to_leader().is_some() => Err(QueueError::OutcomeUnknown),
+                        // This controller is shutting down.
+                        Err(RaftError::Fatal(Fatal::Stopped)) => Err(QueueError::OutcomeUnknown),
                         Err(error) => {
                             tracing::error!(%error, "a metadata entry could not be written");
                             Err(QueueError::OutcomeUnknown)

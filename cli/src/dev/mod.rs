@@ -24,7 +24,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(20);
 const GRPC_PORT: u16 = 7092;
 
 pub fn run(args: DevArgs) -> CliResult {
-    telemetry::init(args.log_format.into(), "warn").map_err(CliError::usage)?;
+    // Short stalls are normal here: the build is usually unoptimized, and all nodes share one runtime.
+    telemetry::init(args.log_format.into(), "warn,vltava_node::watchdog=error").map_err(CliError::usage)?;
     let cluster = dev_cluster::DevCluster {
         nodes: args.nodes,
         port_offset: args.port_offset,
