@@ -7,6 +7,7 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use vltava_cluster::remove_kafka_variables;
 
 use crate::cargo;
 
@@ -120,19 +121,16 @@ pub fn run(servers: &str, args: &[&str], input: &[u8]) -> CommandOutput {
 /// A `vltava` command with piped output, ready to be spawned.
 pub fn command(servers: &str, args: &[&str]) -> Command {
     let mut command = Command::new(binary());
-    command.args(args).env("VLTAVA_SERVER", servers);
-    remove_kafka_variables(&mut command);
-    command.env_remove("VLTAVA_COMMAND_CONFIG").env_remove("VLTAVA_LOG");
-    // Never the contexts and saved offsets of whoever runs the tests.
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests lie below the workspace");
-    command.env("VLTAVA_HOME", target(root).join("test-home")).env_remove("VLTAVA_CONTEXT");
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    set_environment(&mut command, servers);
+    command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
-/// A node reads its config from `KAFKA_*` variables too, and developers often have some set for Kafka's tools.
-pub(crate) fn remove_kafka_variables(command: &mut Command) {
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KAFKA_")) {
-        command.env_remove(name);
-    }
+/// Directs a command, or the commands of a shell, to `servers`, without the settings of whoever runs the tests.
+pub fn set_environment(command: &mut Command, servers: &str) {
+    command.env("VLTAVA_SERVER", servers);
+    remove_kafka_variables(command);
+    command.env_remove("VLTAVA_COMMAND_CONFIG").env_remove("VLTAVA_LOG");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests lie below the workspace");
+    command.env("VLTAVA_HOME", target(root).join("test-home")).env_remove("VLTAVA_CONTEXT");
 }

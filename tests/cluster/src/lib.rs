@@ -13,7 +13,7 @@ use std::time::Duration;
 
 pub use config::{Listener, NodeConfig, Role};
 pub use port::free_port;
-pub use processes::Processes;
+pub use processes::{Processes, remove_kafka_variables};
 pub use rustix::process::Signal;
 
 /// The page that responds with status 200 once a node is ready.

@@ -186,3 +186,10 @@ impl Drop for Processes {
 fn not_running(id: u32) -> io::Error {
     io::Error::other(format!("node {id} is not running"))
 }
+
+/// A node reads its config from `KAFKA_*` variables too, and developers often have some set for Kafka's tools.
+pub fn remove_kafka_variables(command: &mut Command) {
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KAFKA_")) {
+        command.env_remove(name);
+    }
+}

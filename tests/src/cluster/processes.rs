@@ -47,7 +47,7 @@ impl Cluster {
             command = Command::new("sh");
             command.args(["-c", &format!("{ulimits}exec \"$0\" \"$@\"")]).arg(binary);
         }
-        cli::remove_kafka_variables(&mut command);
+        vltava_cluster::remove_kafka_variables(&mut command);
         command.envs(self.options.environment.clone());
         if self.options.clocks == Clocks::Shifted {
             self.processes.preload_clock(id, &mut command, cli::clock_library());

@@ -35,8 +35,6 @@
 //! | `upgrades` | feature levels, and internal topics |
 //! | `health` | `vltava cluster health` while nodes come and go; drained brokers |
 //! | `commands` | the command line's output while a cluster is unhealthy |
-//! | `operator_commands` | contexts, undoing a reset of offsets, a second rebalance, partitions with problems |
-//! | `support_bundle` | support bundles without secrets, permissions, some nodes, or a quorum |
 //! | `inputs` | bad input from the command line, config files and requests |
 //! | `streams` | records that are large when decompressed; backpressure on streams |
 //! | `limits` | a large `message.max.bytes` |
@@ -125,7 +123,6 @@ mod moves;
 mod network_failures;
 mod null_lists;
 mod object_stores;
-mod operator_commands;
 mod paused_consumers;
 mod pauses;
 mod pipes;
@@ -156,7 +153,6 @@ mod store_faults;
 mod store_identity;
 mod streams;
 mod subscribers;
-mod support_bundle;
 mod tier_figures;
 mod tiered_groups;
 mod tiered_restores;

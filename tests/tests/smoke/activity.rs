@@ -74,7 +74,7 @@ fn on_terminal(cluster: &Cluster, command: &str, steps: &[(&str, &str)]) -> Stri
     let mut script = Command::new("timeout");
     let command = format!("stty rows 40 cols 120; \"$VLTAVA\" {command}");
     script.args(["100", "script", "--quiet", "--return", "--command", &command, "/dev/null"]);
-    script.env("VLTAVA", cli::binary()).env("VLTAVA_SERVER", cluster.servers());
+    cli::set_environment(script.env("VLTAVA", cli::binary()), &cluster.servers());
     let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("script runs");
     let mut keyboard = script.stdin.take().expect("it is piped");
     let mut screen = script.stdout.take().expect("it is piped");

@@ -12,8 +12,9 @@ use table::{RUNNABLE_TIERS, TABLE, Table, Test};
 use crate::test_program::TestProgram;
 use crate::tools;
 
-const USAGE: &str =
-    "usage: cargo xtask test [ci] [extended] [-- OPTIONS OF THE TEST RUNNER], or cargo xtask test --check";
+const USAGE: &str = "usage: cargo xtask test [ci] [extended] [-- --RUNNER-OPTION=VALUE...]
+       cargo xtask test --check
+To run one scenario: cargo test --workspace --test smoke --test scenarios NAME";
 
 struct Suite {
     program: TestProgram,
@@ -47,6 +48,8 @@ pub fn run(root: &Path, args: &[String]) -> Vec<String> {
     let tiers = parts.next().unwrap_or_default();
     let runner_options = parts.next().unwrap_or_default();
     let tiers = match tiers {
+        // The runner would add a name to the tier's tests, instead of selecting among them.
+        _ if runner_options.iter().any(|option| !option.starts_with('-')) => return vec![USAGE.to_owned()],
         [only] if only == "--check" => &[],
         [_, ..] if tiers.iter().all(|tier| RUNNABLE_TIERS.contains(&tier.as_str())) => tiers,
         _ => return vec![USAGE.to_owned()],

@@ -1,7 +1,6 @@
 //! Compares the tests in the source files with Cargo's targets. A test that no target compiles would silently never
 //! run, and a target without tests only costs build time.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde_json::Value;
@@ -26,7 +25,7 @@ fn check_package(package: &Value, suites: &[Suite]) -> Result<Vec<String>, Strin
     let folder = Path::new(manifest).parent().expect("a manifest is in a folder");
     let mut problems = Vec::new();
 
-    let mut compiled = BTreeSet::new();
+    let mut compiled = Vec::new();
     for Suite { program, tests } in suites.iter().filter(|suite| suite.program.working_dir == folder) {
         compiled.extend(tests.iter().filter_map(|test| test.name.rsplit("::").next()));
         if tests.is_empty() {
@@ -37,9 +36,14 @@ fn check_package(package: &Value, suites: &[Suite]) -> Result<Vec<String>, Strin
     for file in ["src", "tests", "examples"].iter().flat_map(|name| tidy::source_files(&folder.join(name))) {
         let source = read(&file)?;
         has_doctests |= file.starts_with(folder.join("src")) && has_doctest(&source);
-        for name in test_functions(&source).into_iter().filter(|name| !compiled.contains(name)) {
+        for name in test_functions(&source) {
+            // Each compiled test accounts for one function, because names can repeat within a crate.
+            if let Some(index) = compiled.iter().position(|other| *other == name) {
+                compiled.swap_remove(index);
+                continue;
+            }
             problems.push(format!(
-                "{}: the test {name} belongs to no tier, because it is not compiled: declare its module, or remove `test = false`",
+                "{}: a test named {name} belongs to no tier, because it is not compiled: declare its module, or remove `test = false`",
                 file.display()
             ));
         }

@@ -698,7 +698,7 @@ fn run_seeds(disks: Disks) {
     };
     for seed in seeds {
         let result = std::panic::catch_unwind(|| run(seed, disks));
-        assert!(result.is_ok(), "\nseed {seed} failed: VLTAVA_SEED={seed} runs it alone");
+        assert!(result.is_ok(), "\nseed {seed} failed: VLTAVA_SEED={seed} with --ignored runs it alone");
     }
 }
 
@@ -711,7 +711,7 @@ fn every_entry_leaves_a_legal_state_and_everything_comes_back() {
 #[test]
 fn a_few_seeds_pass() {
     for seed in 0..10 {
-        println!("VLTAVA_SEED={seed}");
+        println!("seed {seed}");
         run(seed, Disks::Reliable);
         run(seed, Disks::Failing);
     }

@@ -176,7 +176,7 @@ fn run_simulation(seed: u64) -> (i64, Vec<String>) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runtime.block_on(simulate(seed))))
-        .unwrap_or_else(|_| panic!("VLTAVA_SEED={seed}"))
+        .unwrap_or_else(|_| panic!("replay with VLTAVA_SEED={seed} and --ignored"))
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! A model: logs of keys and values without bytes, copied record by record, and surveys whose responses
 //! arrive concurrently.
 //!
-//! `VLTAVA_SIM_SEED=n` runs one seed.
+//! With `--ignored`, `VLTAVA_SIM_SEED=n` runs one seed.
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@
 //! are checked at each step. At the end all faults are healed, and the partition must work again with every
 //! acknowledged record.
 //!
-//! `VLTAVA_SIM_SEED=n` runs one seed, `VLTAVA_SIM_SEEDS=n` as many from 0 on, `VLTAVA_SIM_TRACE=1` prints all
+//! With `--ignored`, `VLTAVA_SIM_SEED=n` runs one seed, `VLTAVA_SIM_SEEDS=n` as many from 0 on, `VLTAVA_SIM_TRACE=1` prints all
 //! events.
 
 mod controller;

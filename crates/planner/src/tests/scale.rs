@@ -1,6 +1,6 @@
 //! A cluster of 100 brokers and 200,000 partitions, just after 20 of the brokers were added. The time limit
 //! applies to release builds only:
-//! `cargo test -p vltava-planner --release -- --nocapture full_size`.
+//! `cargo test -p vltava-planner --release -- --ignored --nocapture full_size`.
 
 #![allow(clippy::disallowed_methods)] // It measures time: nothing here is part of the crate.
 

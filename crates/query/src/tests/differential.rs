@@ -1,4 +1,4 @@
-//! Compares generated statements with SQLite on plain tables. `VLTAVA_SEED` repeats one seed, and `VLTAVA_SEEDS` sets their number.
+//! Compares generated statements with SQLite on plain tables. With `--ignored`, `VLTAVA_SEED` repeats one seed, and `VLTAVA_SEEDS` sets their number.
 //!
 //! `«a¦b»` in a statement stands for `a` in a query and for `b` in the reference. It marks the two documented differences: the
 //! join of a number with its text, and time comparisons.

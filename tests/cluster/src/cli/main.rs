@@ -41,7 +41,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Create a cluster without nodes. Its nodes inherit this command's environment
+    /// Create a cluster without nodes. Its nodes inherit this command's environment, except KAFKA_* variables
     Up {
         /// Kill the nodes when this process exits [default: the caller]
         #[arg(long, value_name = "PID")]
@@ -66,7 +66,7 @@ enum Action {
         /// Return as soon as the processes exist
         #[arg(long)]
         no_wait: bool,
-        /// The binary, optionally after a wrapper such as `env NAME=VALUE`. Set the variable before `up`
+        /// The binary, optionally after a wrapper such as `env NAME=VALUE`
         #[arg(last = true, env = "VLTAVA_BIN", required = true)]
         command: Vec<String>,
     },
@@ -128,7 +128,7 @@ fn run(action: Action) -> io::Result<()> {
         return supervisor::serve(owner, subnet);
     }
     match (action, UnixStream::connect(SOCKET)) {
-        (_, Ok(stream)) => forward_arguments(stream),
+        (action, Ok(stream)) => forward_arguments(action, stream),
         (Action::Up { owner, subnet }, Err(_)) => spawn_supervisor(owner.unwrap_or_else(parent_id), subnet),
         (Action::Down, Err(_)) => Ok(()),
         (_, Err(error)) => Err(io::Error::other(format!("no cluster is up: {error}"))),
@@ -142,13 +142,24 @@ fn spawn_supervisor(owner: u32, subnet: Option<String>) -> io::Result<()> {
     let listener = OwnedFd::from(UnixListener::bind(SOCKET)?);
     let mut command = Command::new(env::current_exe()?);
     command.args(["--dir", ".", "supervise", &owner.to_string()]).args(subnet);
+    vltava_cluster::remove_kafka_variables(&mut command);
     // An inherited pipe would block a caller that reads this command's output.
     command.stdin(listener).stdout(Stdio::null()).stderr(fs::File::create("supervisor.log")?);
     command.spawn().map(drop)
 }
 
-fn forward_arguments(mut stream: UnixStream) -> io::Result<()> {
-    stream.write_all(env::args().collect::<Vec<_>>().join("\0").as_bytes())?;
+fn forward_arguments(action: Action, mut stream: UnixStream) -> io::Result<()> {
+    let mut arguments: Vec<String> = env::args().collect();
+    // The command may come from this process's VLTAVA_BIN, which the supervisor does not see.
+    if let Action::Start { command, .. } = action {
+        arguments = arguments
+            .into_iter()
+            .take_while(|word| word != "--")
+            .chain(["--".to_owned()])
+            .chain(command)
+            .collect();
+    }
+    stream.write_all(arguments.join("\0").as_bytes())?;
     stream.shutdown(Shutdown::Write)?;
     let response = io::read_to_string(stream)?;
     match response.strip_prefix(SUCCESS) {

@@ -105,7 +105,7 @@ impl Supervisor {
     }
 
     fn port(&mut self, id: u32, listener: &str) -> u16 {
-        *self.ports.entry((id, listener.to_owned())).or_insert_with(free_port)
+        *self.ports.entry((id, listener.to_uppercase())).or_insert_with(free_port)
     }
 
     fn address(&mut self, id: u32, listener: &str) -> String {

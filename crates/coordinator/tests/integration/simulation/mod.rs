@@ -5,7 +5,7 @@
 //! owns it; an acknowledged commit is neither lost nor rewound; a member that only missed a response is not
 //! removed; and soon after the last fault every partition has an owner.
 //!
-//! `VLTAVA_SEED=7` runs one seed, `VLTAVA_SEEDS=10000` more of them.
+//! With `--ignored`, `VLTAVA_SEED=7` runs one seed, `VLTAVA_SEEDS=10000` more of them.
 
 mod classic;
 mod consumer;

@@ -3,7 +3,7 @@
 //! partitions lose their leader; epochs overflow.
 //!
 //! Invariants: all records of a transaction end in the same way, and as its client was told; no record is in
-//! a later transaction than its own; every transaction ends. `VLTAVA_SEED=7` runs one seed,
+//! a later transaction than its own; every transaction ends. With `--ignored`, `VLTAVA_SEED=7` runs one seed,
 //! `VLTAVA_SEEDS=10000` more of them.
 //!
 //! V1 clients keep their epoch, so a delayed `EndTxn` or marker can't be told from a new one. Theirs are

@@ -1,4 +1,4 @@
-//! The main path of the `upgrades` scenarios.
+//! Clients cannot change internal topics.
 
 use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::controller_client::ControllerClient;
