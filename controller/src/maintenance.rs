@@ -182,6 +182,10 @@ async fn fence(queue: &Queue, active_term: &Arc<ActiveTerm>, node: NodeId) {
             }
         }
         Ok(_) | Err(QueueError::NotActive { .. }) => {}
+        // This controller is stopping or has lost its quorum, which is logged where it is noticed.
+        Err(error @ QueueError::OutcomeUnknown) => {
+            tracing::info!(broker = %node, %error, "a broker could not be fenced yet");
+        }
         Err(error) => tracing::warn!(broker = %node, %error, "a broker could not be fenced yet"),
     }
 }

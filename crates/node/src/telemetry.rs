@@ -15,7 +15,8 @@ pub const FILTER_VARIABLE: &str = "VLTAVA_LOG";
 /// Libraries with more log lines than anybody reads. The controller itself reports once that a peer is down,
 /// or that Raft has stopped, while openraft logs the former as an error at each election and each read.
 const QUIET: &str = "h2=warn,hyper=warn,tonic=warn,tower=warn,sled=warn,\
-    openraft=error,openraft::replication=off,openraft::core::raft_core=off,openraft::raft::raft_inner=off";
+    openraft=error,openraft::replication=off,openraft::core::raft_core=off,openraft::raft=off,\
+    openraft::raft_state=error";
 
 /// How much of the log stays in memory: some thousand lines.
 const RECENT_BYTES: usize = 1 << 20;
