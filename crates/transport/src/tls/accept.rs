@@ -103,7 +103,7 @@ async fn handshake(
         start.into_stream(config).into_fallible().await.map_err(|(error, stream)| (error, Some(stream)))?;
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(subject::of);
     let certificate = certificate.transpose().map_err(|error| {
-        let error = format!("the subject of its certificate cannot be read: {error}");
+        let error = format!("its certificate cannot be read: {error}");
         (io::Error::new(io::ErrorKind::InvalidData, error), None)
     })?;
     let session = Session { certificate: certificate.map(Arc::from) };

@@ -58,6 +58,9 @@ impl Supervisor {
     fn execute(&mut self, action: Action) -> io::Result<String> {
         let mut response = SUCCESS.to_owned();
         match action {
+            Action::Configure(settings) if settings.nodes.ids.len() > 1 && !settings.log_dirs.is_empty() => {
+                return Err(io::Error::other("nodes cannot share --log-dirs: configure one node at a time"));
+            }
             Action::Configure(settings) => {
                 settings.nodes.ids.iter().try_for_each(|id| self.configure(*id, &settings))?;
             }
