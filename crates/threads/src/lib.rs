@@ -7,6 +7,7 @@
 //! | instead of | use |
 //! |---|---|
 //! | `thread::spawn`, `JoinHandle::join` | [`spawn`], [`JoinHandle::join`] |
+//! | `thread::scope` | [`try_for_each_concurrently`] |
 //! | a channel's `recv`, `recv_timeout` | those of a [`queue`] |
 //! | `select!` over several channels | one [`Notifier`] for their [`queue`]s |
 //! | `Condvar` | [`ChangeSignal`] |
@@ -16,6 +17,7 @@
 //! A lock needs no care if none of these calls is made while it is held.
 
 mod change_signal;
+mod concurrent;
 mod idle_hook;
 mod lock;
 mod notifier;
@@ -27,6 +29,7 @@ mod simulator;
 mod thread;
 
 pub use change_signal::ChangeSignal;
+pub use concurrent::try_for_each_concurrently;
 pub use idle_hook::{run_idle_hook, set_idle_hook};
 pub use lock::{lock, read, write};
 pub use notifier::Notifier;
