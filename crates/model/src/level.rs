@@ -11,7 +11,7 @@ use std::fmt;
 pub struct Level(u32);
 
 /// The first release that can read each level, from level 1 on.
-const RELEASES: &[&str] = &["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+const RELEASES: &[&str] = &["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 impl Level {
     /// The level of release 0.1.0, and of a node that has no metadata yet.
@@ -73,6 +73,10 @@ impl Level {
     pub const STORE_IDENTITY: Self = Self(4);
     /// Mirrors: earlier releases could not read such metadata.
     pub const MIRRORS: Self = Self(4);
+    /// A journal of more than four files: earlier releases read all of it into memory when they start.
+    pub const LARGE_JOURNAL: Self = Self(5);
+    /// Dynamic values of the brokers' resource limits: earlier releases would ignore them.
+    pub const DYNAMIC_LIMITS: Self = Self(5);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);
