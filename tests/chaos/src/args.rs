@@ -62,6 +62,9 @@ pub struct Args {
     /// The kind of disks that nodes get
     #[arg(long, value_enum, default_value = "auto")]
     pub disk: DiskKind,
+    /// Make the disks behave like cloud volumes: an fsync takes 2 ms, and a node completes at most 3,000 per second
+    #[arg(long)]
+    pub cloud_disk: bool,
     /// Do not move replicas between brokers
     #[arg(long)]
     pub no_moves: bool,
@@ -168,6 +171,9 @@ impl Args {
         }
         if self.bit_flips {
             line.push_str(" --bit-flips");
+        }
+        if self.cloud_disk {
+            line.push_str(" --cloud-disk");
         }
         if self.no_moves {
             line.push_str(" --no-moves");

@@ -29,6 +29,8 @@ pub struct ClusterOptions {
     pub brokers: u32,
     pub binary: PathBuf,
     pub disks: DiskKind,
+    /// Whether fsyncs have the latency and the IOPS limit of a cloud volume.
+    pub has_cloud_disks: bool,
     /// Longer than the run but shorter than the large clock steps, which must not delete any record.
     pub retention: Duration,
     /// Properties that override the config files, as `NAME=VALUE`.
@@ -106,6 +108,9 @@ impl Cluster {
             processes: Processes::new(dir, Duration::from_millis(10)),
             store,
         };
+        if options.has_cloud_disks && cluster.clock_library.is_none() {
+            return Err("--cloud-disk needs libvltava_chaos_clock.so: run `cargo xtask chaos`".into());
+        }
         if options.is_secured {
             let hosts: BTreeSet<String> = cluster.nodes.iter().map(|node| cluster.host(node.id)).collect();
             security::create_certificates(&options.binary, dir, &hosts, cluster.clock_library.as_deref())?;
@@ -206,6 +211,7 @@ impl Cluster {
         if let Some(library) = &self.clock_library {
             self.processes.preload_clock(id, &mut command, library);
         }
+        command.envs(self.options.has_cloud_disks.then_some(("VLTAVA_CLOUD_DISK", "1")));
         let overrides = self.options.overrides.iter().flat_map(|setting| ["--override", setting]);
         let pid = self.processes.spawn(id, command, |command| command.args(overrides).spawn())?;
         self.net.backend().started(id, pid);

@@ -183,6 +183,7 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
         brokers: args.brokers,
         binary: args.bin.clone().ok_or("the binary was not found outside the sandbox")?,
         disks: args.disk,
+        has_cloud_disks: args.cloud_disk,
         retention: args.span() + FINAL_CHECKS_MAX,
         overrides: args.overrides.clone(),
         is_secured: args.secured,

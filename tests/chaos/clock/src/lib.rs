@@ -1,5 +1,8 @@
 //! A library for `LD_PRELOAD` that shifts a node's wall clock by an offset in a file, which the chaos tool
-//! changes while the node runs. Like a real clock step, it leaves monotonic clocks alone.
+//! changes while the node runs. Like a real clock step, it leaves monotonic clocks alone. It can also slow
+//! down fsyncs: see [`cloud_disk`].
+
+pub mod cloud_disk;
 
 use std::fs::File;
 use std::ptr;

@@ -1,0 +1,48 @@
+//! Makes a process's disks behave like a cloud volume, if `VLTAVA_CLOUD_DISK` is set: an fsync takes at least 2 ms,
+//! fsyncs overlap, and at most 3,000 start per second. The real fsync still runs.
+
+use std::os::fd::BorrowedFd;
+use std::sync::{LazyLock, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+const LATENCY: Duration = Duration::from_millis(2);
+const INTERVAL: Duration = Duration::from_nanos(1_000_000_000 / 3_000);
+
+/// The earliest start of the next fsync; `None` on an ordinary disk.
+static NEXT_START: LazyLock<Option<Mutex<Instant>>> =
+    LazyLock::new(|| std::env::var_os("VLTAVA_CLOUD_DISK").map(|_| Mutex::new(Instant::now())));
+
+unsafe extern "C" {
+    fn __errno_location() -> *mut i32;
+}
+
+fn sync(fd: i32, real: fn(BorrowedFd<'_>) -> rustix::io::Result<()>) -> i32 {
+    let done_at = NEXT_START.as_ref().map(|next| {
+        let mut next = next.lock().unwrap_or_else(PoisonError::into_inner);
+        let start = Instant::now().max(*next);
+        *next = start + INTERVAL;
+        start + LATENCY
+    });
+    // SAFETY: the descriptor is not negative, and is used only for this call, which checks that it is open.
+    let result =
+        if fd < 0 { Err(rustix::io::Errno::BADF) } else { real(unsafe { BorrowedFd::borrow_raw(fd) }) };
+    if let Some(done_at) = done_at {
+        std::thread::sleep(done_at.saturating_duration_since(Instant::now()));
+    }
+    let Err(error) = result else { return 0 };
+    // SAFETY: the C library returns the address of this thread's `errno`.
+    unsafe { *__errno_location() = error.raw_os_error() };
+    -1
+}
+
+/// Replaces the C library's function.
+#[unsafe(no_mangle)]
+pub extern "C" fn fsync(fd: i32) -> i32 {
+    sync(fd, |fd| rustix::fs::fsync(fd))
+}
+
+/// Replaces the C library's function.
+#[unsafe(no_mangle)]
+pub extern "C" fn fdatasync(fd: i32) -> i32 {
+    sync(fd, |fd| rustix::fs::fdatasync(fd))
+}
