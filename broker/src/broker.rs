@@ -93,6 +93,7 @@ impl Broker {
             journal_file_bytes: options.journal_file_bytes,
             min_free_bytes: options.min_free_bytes,
             tail_bytes: options.tail_bytes,
+            index_cache_bytes: options.index_cache_bytes,
         })?);
         let state = Arc::new(BrokerState::new(options, directories)?);
         let mut tasks = JoinSet::new();
@@ -236,8 +237,12 @@ async fn maintain(groups: Arc<GroupCoordinators>, shards: Shards) {
         for shard in shards.iter() {
             shard.send_waiting(Command::Maintain { retention }).await;
         }
+        let journal_bytes = state.limits().journal_bytes;
         let directories = state.directories.clone();
-        let reserving = vltava_threads::offload_waiting(move || directories.set_room_aside());
+        let reserving = vltava_threads::offload_waiting(move || {
+            directories.limit_journals(journal_bytes);
+            directories.set_room_aside();
+        });
         if let Err(error) = reserving.await {
             std::panic::resume_unwind(error.into_panic());
         }
@@ -420,6 +425,32 @@ impl BrokerHandle {
             "vltava_journal_stalls_total",
             "Groups that waited for journal space because the disk is too slow.",
             sum(|m| m.stalls),
+        ));
+        samples.push(counter(
+            "vltava_journal_checkpoints_total",
+            "Checkpoints, each of which fsyncs all written partitions and frees journal files.",
+            sum(|m| m.checkpoints),
+        ));
+        samples.push(counter(
+            "vltava_journal_segment_syncs_total",
+            "Segments fsynced by journals, each with two files.",
+            sum(|m| m.segment_syncs),
+        ));
+        samples.push(gauge(
+            "vltava_journal_size_bytes",
+            "Disk space of all journals.",
+            sum(|m| m.size_bytes) as f64,
+        ));
+        let indexes = self.state.directories.index_cache();
+        samples.push(gauge(
+            "vltava_index_cache_bytes",
+            "Memory of segment indexes.",
+            indexes.used_bytes() as f64,
+        ));
+        samples.push(gauge(
+            "vltava_index_cache_max_bytes",
+            "The memory budget of segment indexes.",
+            indexes.max_bytes() as f64,
         ));
         samples
     }

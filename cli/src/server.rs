@@ -35,7 +35,7 @@ pub fn run(args: ServerArgs) -> CliResult {
     telemetry::init(args.log_format.into(), "info").map_err(CliError::usage)?;
     limits::refuse_huge_pages();
     allocator::start_purging().map_err(thread_error)?;
-    let descriptors = Descriptors::share(limits::raise_open_files(), 1);
+    let descriptors = Descriptors::share(limits::raise_open_files(), 1, config.limits.connections_max);
     let runtime = runtime(config.limits.network_threads)?;
     let result = runtime.block_on(serve(config, descriptors));
     runtime.shutdown_timeout(Duration::from_secs(5));

@@ -198,6 +198,17 @@ tests:
           - {labels: 'ALERTS{alertname="VltavaDiskTooSlow", alertstate="firing", instance="a", severity="warning"}', value: 1}
           - {labels: 'ALERTS{alertname="VltavaDiskTooSlow", alertstate="firing", instance="b", severity="warning"}', value: 1}
 
+  - name: compaction that falls behind on one broker, and keeps up on another
+    interval: 1m
+    input_series:
+      - {series: 'vltava_compaction_delay_seconds{instance="a"}', values: "0+60x60"}
+      - {series: 'vltava_compaction_delay_seconds{instance="b"}', values: "0+60x29 0+60x29"}
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 50m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaCompactionBehind", alertstate="firing", instance="a", severity="warning"}', value: 1}
+
   - name: a machine with too little processor time, and one with too few descriptors
     interval: 1m
     input_series:

@@ -164,6 +164,15 @@ groups:
             This extrapolates the last six hours. Look for unusual growth in `vltava topics list`, a group that blocks
             retention, failing tiered storage uploads, or other programs on that disk.
 
+      - alert: VltavaCompactionBehind
+        expr: vltava_compaction_delay_seconds > 1800
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Compaction on {{ $labels.instance }} is behind by {{ $value | humanizeDuration }}"
+          description: >-
+            Compacted topics grow until it catches up. `vltava cluster health` names the topic and the remedy.
+
       - alert: VltavaDiskTooSlow
         expr: >-
           rate(vltava_journal_stalls_total[5m]) > 0

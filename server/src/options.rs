@@ -2,15 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
 use vltava_access::Access;
 use vltava_broker::{AdvertisedEndpoint, BrokerOptions, FatalReason, GroupOptions, TransactionOptions};
 use vltava_broker_core::options::MirrorSources;
-use vltava_broker_core::scrubber::Pace;
-use vltava_broker_services::compaction;
 use vltava_controller::decide;
 use vltava_controller::{ConfiguredVoter, ControllerOptions, ControllerSettings, Listen};
 use vltava_model::batch::MAX_BATCH_BYTES;
@@ -112,10 +109,8 @@ pub fn broker(
         journal_file_bytes,
         retention_check_interval,
         scrubber_interval,
-        scrubber_bytes_per_second,
-        cleaner_backoff,
+        index_cache_bytes,
         cleaner_buffer_bytes,
-        cleaner_bytes_per_second,
         free_bytes_min,
         mirror_sources_dir,
         // Used by the controller.
@@ -130,11 +125,12 @@ pub fn broker(
         queued_max_bytes,
         request_max_bytes,
         connections_idle_max,
-        connections_per_address,
         topic_metrics_max,
         tail_bytes,
         // Used for the runtime in `server/mod.rs`.
         network_threads: _,
+        // Used to divide the file descriptors.
+        connections_max: _,
     } = &config.limits;
     BrokerOptions {
         node_id: config.node_id,
@@ -142,7 +138,6 @@ pub fn broker(
         rack: config.rack.clone(),
         files,
         connections_max,
-        connections_per_address: *connections_per_address,
         log_dirs: log_dirs.clone(),
         advertised: advertised(config),
         controllers: config.voters.iter().map(|voter| voter.address.to_string()).collect(),
@@ -157,13 +152,9 @@ pub fn broker(
         replica_window_bytes: *replica_fetch_response_max_bytes,
         has_follower_reads: *has_follower_reads,
         retention_interval: *retention_check_interval,
-        scrubber: NonZeroU64::new(*scrubber_bytes_per_second)
-            .map(|bytes_per_second| Pace { bytes_per_second, interval: *scrubber_interval }),
-        compaction: compaction::Pace {
-            backoff: *cleaner_backoff,
-            buffer_bytes: usize::try_from(*cleaner_buffer_bytes).unwrap_or(usize::MAX),
-            bytes_per_second: NonZeroU64::new(*cleaner_bytes_per_second).unwrap_or(NonZeroU64::MIN),
-        },
+        scrubber_interval: *scrubber_interval,
+        cleaner_buffer_bytes: usize::try_from(*cleaner_buffer_bytes).unwrap_or(usize::MAX),
+        index_cache_bytes: usize::try_from(*index_cache_bytes).unwrap_or(usize::MAX),
         // Opening its store may fail.
         tiering: None,
         min_free_bytes: *free_bytes_min,

@@ -174,7 +174,6 @@ const GRAPH: &[(&str, &[&str])] = &[
             "history",
             "client",
             "broker",
-            "broker-services",
             "broker-core",
             "controller",
             "access",

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
-use vltava_commitlog::log::{Log, LogConfig, LogContext, RecoveryInput, TailBudget};
+use vltava_commitlog::log::{IndexCache, Log, LogConfig, LogContext, RecoveryInput, TailBudget};
 use vltava_model::batch::{Batch, BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{
     BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,
@@ -57,6 +57,7 @@ impl Replica {
             partition: TopicPartition::new(TopicId::new(7), PartitionIndex::new(0)),
             topic_name: "topic".to_owned(),
             tail_budget: TailBudget::new(64 << 20),
+            index_cache: IndexCache::new(64 << 20),
         };
         // Replication reads from the in-memory tail, so it has to hold everything.
         let config = LogConfig { tail_bytes_max: 64 << 20, ..LogConfig::default() };

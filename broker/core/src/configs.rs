@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use vltava_metadata::{ConfigTarget, Image, TopicImage};
 use vltava_model::configs::share::ShareConfig;
-use vltava_model::configs::{self, CleanupPolicy, ClusterConfig, ConfigKey, ConfigScope, TopicConfig};
+use vltava_model::configs::{
+    self, BrokerLimits, CleanupPolicy, ClusterConfig, ConfigKey, ConfigScope, TopicConfig,
+};
 use vltava_model::{ErrorCode, Level, Refusal};
 use vltava_node::config::{
     EffectiveProperty, Origin, Property, PropertyKind, kafka_property_advice, properties,
@@ -70,6 +72,16 @@ pub fn may_expire_offsets(image: &Image, options: &BrokerOptions) -> bool {
 pub fn cluster(image: &Image, options: &BrokerOptions) -> ClusterConfig {
     let file = |name: &str| options.static_configs.get(name).map(String::as_str);
     image.cluster_config(&file).unwrap_or_default()
+}
+
+/// This broker's resource limits, as far as the cluster's feature level allows them.
+pub fn limits(image: &Image, options: &BrokerOptions) -> BrokerLimits {
+    let file = |name: &str| options.static_configs.get(name).map(String::as_str);
+    let mut limits = image.broker_limits(options.node_id, &file);
+    if image.level() < Level::LARGE_JOURNAL {
+        limits.journal_bytes = 0;
+    }
+    limits
 }
 
 /// The config of a share group, or the defaults if a later release recorded a value that this one cannot parse.
@@ -302,6 +314,19 @@ mod tests {
 
     use super::*;
     use crate::testing;
+
+    #[test]
+    fn the_journal_grows_only_when_a_rollback_is_ruled_out() {
+        let mut options = testing::options(&MemoryStorage::new());
+        options.static_configs.insert("log.journal.max.bytes".into(), "1000000000".into());
+        for (level, bytes) in [(Level::MIRRORS, 0), (Level::LARGE_JOURNAL, 1_000_000_000)] {
+            let mut image = Image::empty();
+            image
+                .apply(MetadataOffset::ZERO, &[record::cluster(ClusterId::new(5)), record::level(level)])
+                .unwrap();
+            assert_eq!(limits(&image, &options).journal_bytes, bytes);
+        }
+    }
 
     #[test]
     fn variables_that_delete_data_wait_for_the_feature_level() {

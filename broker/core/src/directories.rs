@@ -10,8 +10,8 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 use vltava_commitlog::directory::LogDirectory;
-use vltava_commitlog::durability::{Journal, JournalMetricsSnapshot, RecoveredFrame};
-use vltava_commitlog::log::TailBudget;
+use vltava_commitlog::durability::{Journal, JournalMetricsSnapshot, StoredFrames};
+use vltava_commitlog::log::{IndexCache, TailBudget};
 use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, TopicPartition};
 use vltava_storage::{FilePool, FilePoolMetrics, Storage};
 use vltava_threads::lock;
@@ -64,9 +64,10 @@ pub struct Directories {
     all: BTreeMap<DirectoryId, Directory>,
     configured: usize,
     placed: Mutex<Placement>,
-    frames: Mutex<BTreeMap<TopicPartition, Vec<RecoveredFrame>>>,
+    frames: Mutex<BTreeMap<TopicPartition, StoredFrames>>,
     failed: watch::Sender<BTreeSet<DirectoryId>>,
     tails: TailBudget,
+    indexes: IndexCache,
     files: FilePool,
     min_free_bytes: u64,
     /// Each batch of deleted files holds a clone until its space is free.
@@ -168,6 +169,10 @@ impl Directories {
             return None;
         }
         lock(&self.get(id).journal).clone()
+    }
+
+    pub fn index_cache(&self) -> &IndexCache {
+        &self.indexes
     }
 
     pub fn file_metrics(&self) -> FilePoolMetrics {

@@ -7,8 +7,10 @@
 //! | [`load`] | the recent rate in bytes per second |
 //! | [`rates`], [`history`] | the last ten minutes by topic, client and group |
 //! | [`racks`] | bytes sent to each rack |
+//! | [`compaction`] | the compaction backlog |
 //! | [`free_space`] | when a disk will be full |
 
+pub mod compaction;
 pub mod free_space;
 pub mod history;
 pub mod load;
@@ -27,6 +29,7 @@ use tokio::time::Instant;
 use vltava_model::DirectoryId;
 use vltava_node::metrics::{Distribution, MetricValue, Sample};
 
+use self::compaction::CompactionBacklogs;
 use self::free_space::FreeSpace;
 use self::racks::RackTraffic;
 use self::rates::Rates;
@@ -38,6 +41,21 @@ pub struct Counter(AtomicU64);
 impl Counter {
     pub fn add(&self, by: u64) {
         self.0.fetch_add(by, Ordering::Relaxed);
+    }
+
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// A value that is the sum of parts, each of which has one writer.
+#[derive(Default)]
+pub struct Gauge(AtomicU64);
+
+impl Gauge {
+    /// Changes the caller's `part` of the sum to `value`.
+    pub fn replace_part(&self, part: &mut u64, value: u64) {
+        self.0.fetch_add(value.wrapping_sub(std::mem::replace(part, value)), Ordering::Relaxed);
     }
 
     pub fn get(&self) -> u64 {
@@ -81,6 +99,11 @@ pub struct BrokerMetrics {
     pub compacted_bytes: Counter,
     /// Bytes that compaction read and wrote.
     pub compaction_bytes: Counter,
+    pub compaction_backlogs: CompactionBacklogs,
+    /// Bytes that the scrubber has yet to read in its current round.
+    pub scrubber_backlog: Gauge,
+    /// The producer ids that all logs remember.
+    pub producer_ids: Gauge,
     /// Damaged replicas that were deleted and recreated empty.
     pub recreated: Counter,
     /// The free space of the log directories' disks.
@@ -97,7 +120,28 @@ impl BrokerMetrics {
     }
 
     pub fn samples(&self) -> Vec<Sample> {
+        let backlog = self.compaction_backlogs.total();
         vec![
+            gauge(
+                "vltava_compaction_backlog_bytes",
+                "Uncompacted bytes of the logs that are due for compaction.",
+                backlog.as_ref().map_or(0.0, |backlog| backlog.bytes as f64),
+            ),
+            gauge(
+                "vltava_compaction_delay_seconds",
+                "The longest time that a log has been due for compaction, in seconds.",
+                backlog.map_or(0.0, |backlog| backlog.delay().as_secs_f64()),
+            ),
+            gauge(
+                "vltava_scrubber_backlog_bytes",
+                "Bytes that the scrubber has yet to read in its current pass.",
+                self.scrubber_backlog.get() as f64,
+            ),
+            gauge(
+                "vltava_broker_producer_ids",
+                "Producer ids that this broker remembers, summed over its partitions.",
+                self.producer_ids.get() as f64,
+            ),
             counter(
                 "vltava_broker_replicated_bytes_total",
                 "Bytes appended as a follower.",
@@ -186,4 +230,8 @@ impl BrokerMetrics {
 
 fn counter(name: &'static str, help: &'static str, counter: &Counter) -> Sample {
     Sample { name, help, value: MetricValue::Counter(counter.get() as f64) }
+}
+
+fn gauge(name: &'static str, help: &'static str, value: f64) -> Sample {
+    Sample { name, help, value: MetricValue::Gauge(value) }
 }

@@ -4,7 +4,6 @@ pub mod groups;
 pub mod transactions;
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -49,26 +48,6 @@ pub type FatalHook = Arc<dyn Fn(FatalReason, String) + Send + Sync>;
 /// Returns the certificate expiry of each listener that has one. Certificates are replaced at run time.
 pub type CertificateEnds = Arc<dyn Fn() -> Vec<(String, SystemTime)> + Send + Sync>;
 
-/// The scrubber's I/O limits.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ScrubberPace {
-    /// `log.scrubber.io.max.bytes.per.second`.
-    pub bytes_per_second: NonZeroU64,
-    /// `log.scrubber.interval.ms`: the minimum time between the starts of two rounds.
-    pub interval: Duration,
-}
-
-/// The resource limits of compaction.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct CompactionPace {
-    /// `log.cleaner.backoff.ms`: how often logs are checked for work.
-    pub backoff: Duration,
-    /// `log.cleaner.dedupe.buffer.size`.
-    pub buffer_bytes: usize,
-    /// `log.cleaner.io.max.bytes.per.second`.
-    pub bytes_per_second: NonZeroU64,
-}
-
 #[derive(Clone)]
 pub struct TieringOptions {
     /// The one that the config names, or a simulated one.
@@ -97,8 +76,6 @@ pub struct BrokerOptions {
     pub files: FilePool,
     /// The most open connections on all listeners together; further ones wait until others close.
     pub connections_max: usize,
-    /// `max.connections.per.ip`: how many of them one address may have.
-    pub connections_per_address: usize,
     /// `connections.max.idle.ms`: how long a Kafka connection may be idle.
     pub connections_idle_max: Duration,
     /// `log.dirs`: at least one.
@@ -124,9 +101,12 @@ pub struct BrokerOptions {
     pub has_follower_reads: bool,
     /// `log.retention.check.interval.ms`.
     pub retention_interval: Duration,
-    /// `None` disables the scrubber, so that only readers find damage.
-    pub scrubber: Option<ScrubberPace>,
-    pub compaction: CompactionPace,
+    /// `log.scrubber.interval.ms`: the minimum time between the starts of two rounds.
+    pub scrubber_interval: Duration,
+    /// `log.cleaner.dedupe.buffer.size`.
+    pub cleaner_buffer_bytes: usize,
+    /// `log.index.cache.bytes`.
+    pub index_cache_bytes: usize,
     /// `None` without a remote store.
     pub tiering: Option<TieringOptions>,
     pub mirror_sources: Option<MirrorSources>,

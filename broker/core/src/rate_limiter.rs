@@ -7,20 +7,22 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vltava_threads::lock;
 
+/// The rate is an argument, so that it can change at any time.
 pub struct RateLimiter {
-    bytes_per_second: NonZeroU64,
-    /// When the bytes read and written so far are paid for at that rate.
+    /// When the bytes read and written so far are paid for.
     busy_until: Mutex<Instant>,
 }
 
-impl RateLimiter {
-    pub fn new(bytes_per_second: NonZeroU64) -> Self {
-        Self { bytes_per_second, busy_until: Mutex::new(Instant::now()) }
+impl Default for RateLimiter {
+    fn default() -> Self {
+        Self { busy_until: Mutex::new(Instant::now()) }
     }
+}
 
+impl RateLimiter {
     /// Accounts for bytes read and written, and returns until when to pause.
-    pub fn reserve(&self, bytes: usize) -> Instant {
-        let time = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second.get() as f64);
+    pub fn reserve(&self, bytes: usize, bytes_per_second: NonZeroU64) -> Instant {
+        let time = Duration::from_secs_f64(bytes as f64 / bytes_per_second.get() as f64);
         let mut busy_until = lock(&self.busy_until);
         *busy_until = (*busy_until).max(Instant::now()) + time;
         *busy_until
@@ -33,11 +35,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn all_callers_share_the_rate() {
-        let limiter = RateLimiter::new(NonZeroU64::new(1_000).expect("it is not 0"));
+        let limiter = RateLimiter::default();
+        let rate = NonZeroU64::new(1_000).unwrap();
         let start = Instant::now();
         let pause_ms = |until: Instant| (until - start).as_millis();
-        assert_eq!([500, 0, 250].map(|bytes| pause_ms(limiter.reserve(bytes))), [500, 500, 750]);
+        assert_eq!([500, 0, 250].map(|bytes| pause_ms(limiter.reserve(bytes, rate))), [500, 500, 750]);
         tokio::time::advance(Duration::from_secs(5)).await;
-        assert_eq!(pause_ms(limiter.reserve(100)), 5_100, "unused time does not accumulate");
+        assert_eq!(pause_ms(limiter.reserve(100, rate)), 5_100, "unused time does not accumulate");
     }
 }

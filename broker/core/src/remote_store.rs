@@ -124,7 +124,7 @@ impl RemoteStore {
             store,
             uploads: JobLimit(Arc::new(Semaphore::new(UPLOADS_AT_ONCE))),
             manifests: JobLimit(Arc::new(Semaphore::new(MANIFESTS_AT_ONCE))),
-            upload_rate: RateLimiter::new(config.copy_bytes_per_second),
+            upload_rate: RateLimiter::default(),
             identity: watch::Sender::default(),
             recheck_identity: Notify::new(),
             diverged: watch::Sender::default(),

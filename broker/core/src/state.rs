@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use verified_partitions::VerifiedPartitions;
 use vltava_access::Access;
 use vltava_metadata::Image;
+use vltava_model::configs::BrokerLimits;
 use vltava_model::configs::TopicConfig;
 use vltava_model::{
     BrokerEpoch, ClusterId, DirectoryId, ErrorCode, IncarnationId, MetadataOffset, NodeId, Refusal, TopicId,
@@ -95,6 +96,8 @@ vltava_model::send_and_sync! {
         pub published: watch::Sender<MetadataOffset>,
         pub partitions: ArcSwap<Partitions>,
         pub configs: ArcSwap<Configs>,
+        /// The resource limits, which operators can change at run time.
+        pub limits: watch::Sender<BrokerLimits>,
     }
 }
 
@@ -109,11 +112,10 @@ impl BrokerState {
         let links = Arc::new(Links::default());
         let controller = Arc::new(ControllerChannel::default());
         let window = options.replica_window_bytes;
-        let connection_limits =
-            ConnectionLimits::new(options.connections_max).per_address(options.connections_per_address);
+        let connection_limits = ConnectionLimits::new(options.connections_max);
         let remote =
             options.tiering.clone().map(|tiering| RemoteStore::new(tiering, &options, directories.clone()));
-        Ok(Self {
+        let state = Self {
             remote: remote.map(Arc::new),
             node_id: options.node_id,
             clean_epoch: directories.clean_shutdown_epoch(),
@@ -151,8 +153,23 @@ impl BrokerState {
             published,
             partitions: ArcSwap::default(),
             configs: ArcSwap::default(),
+            limits: watch::Sender::default(),
             options,
-        })
+        };
+        state.apply_limits(&Image::empty());
+        Ok(state)
+    }
+
+    pub fn limits(&self) -> BrokerLimits {
+        *self.limits.borrow()
+    }
+
+    /// Applies the resource limits that `image` and the config file set.
+    pub fn apply_limits(&self, image: &Image) {
+        let limits = crate::configs::limits(image, &self.options);
+        self.connection_limits.set_subset_max(limits.connections as usize);
+        self.connection_limits.set_address_max(limits.connections_per_address as usize);
+        self.limits.send_if_modified(|known| std::mem::replace(known, limits) != limits);
     }
 
     /// The cluster. Known since the first registration, before which no request is served.

@@ -79,6 +79,11 @@ async fn describe(
         broker.expiring_dead_letters.retain(|it| {
             may_describe(Resource::Group(&it.group_id)) && may_describe(Resource::Topic(&it.topic))
         });
+        if let Some(backlog) = &mut broker.compaction_backlog
+            && !may_describe(Resource::Topic(&backlog.topic))
+        {
+            backlog.topic.clear();
+        }
         broker.unwritten_dead_letters.retain(|it| may_describe(Resource::Group(&it.group_id)));
         broker
             .overdue_transactions
@@ -161,6 +166,14 @@ fn describe_local(services: &Services) -> BrokerCondition {
             .map(follower_latency)
             .collect(),
         is_leaving_isr: state.image().broker_config(state.node_id).is_leaving_isr,
+        compaction_backlog: state.metrics.compaction_backlogs.total().map(|backlog| v1::CompactionBacklog {
+            bytes: backlog.bytes,
+            delay_seconds: backlog.delay().as_secs(),
+            topic: backlog.topic.to_string(),
+            is_throttled: state.limits().cleaner_rate.is_some(),
+        }),
+        producer_ids: state.metrics.producer_ids.get(),
+        producer_id_warning_threshold: state.limits().producer_warning_threshold,
     }
 }
 

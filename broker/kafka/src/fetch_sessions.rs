@@ -14,11 +14,15 @@ use vltava_model::ErrorCode;
 
 use super::errors::NONE;
 
-/// As in Kafka (`max.incremental.fetch.session.cache.slots`).
+/// Kafka's default for `max.incremental.fetch.session.cache.slots`.
 const SESSIONS_MAX: usize = 1000;
 
-/// Across all sessions.
+/// By default a broker has one session for this many connections, if that is more.
+const CONNECTIONS_PER_SESSION: usize = 10;
+
+/// The partitions of all sessions may reach the larger of these: a total, and a number for each slot.
 const PARTITIONS_MAX: usize = 500_000;
+const PARTITIONS_PER_SLOT: usize = 100;
 
 /// The longest valid topic name. A request with a longer one gets no session.
 const NAME_MAX: usize = 249;
@@ -154,14 +158,32 @@ impl FetchSession {
 }
 
 /// All sessions of a broker.
-#[derive(Default)]
 pub struct FetchSessions {
+    /// The maximum number of sessions.
+    slots: usize,
     by_session_id: HashMap<i32, FetchSession>,
     /// The total across all sessions.
     partitions: usize,
 }
 
+impl Default for FetchSessions {
+    fn default() -> Self {
+        Self { slots: SESSIONS_MAX, by_session_id: HashMap::new(), partitions: 0 }
+    }
+}
+
 impl FetchSessions {
+    /// Applies `max.incremental.fetch.session.cache.slots`, whose default depends on `connections_max`. Sessions
+    /// beyond a lower limit stay until they are closed or evicted.
+    pub fn set_slots(&mut self, configured: Option<u64>, connections_max: usize) {
+        let default = SESSIONS_MAX.max(connections_max / CONNECTIONS_PER_SESSION);
+        self.slots = configured.map_or(default, |slots| usize::try_from(slots).unwrap_or(usize::MAX));
+    }
+
+    fn partitions_max(&self) -> usize {
+        PARTITIONS_MAX.max(self.slots.saturating_mul(PARTITIONS_PER_SLOT))
+    }
+
     /// Applies a request's added and forgotten partitions to its session. Fails if the session is unknown, or
     /// its epoch or use of topic ids differs.
     pub fn open(
@@ -179,6 +201,7 @@ impl FetchSessions {
                 if is_first { FetchKind::Full { by_id: request.by_id } } else { FetchKind::Sessionless };
             return Ok(FetchContext { partitions: added, kind });
         }
+        let partitions_max = self.partitions_max();
         let session =
             self.by_session_id.get_mut(&request.session).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch != request.epoch {
@@ -188,7 +211,7 @@ impl FetchSessions {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         let before = session.positions.len();
-        if self.partitions + added.len() > PARTITIONS_MAX || !added.iter().all(|(key, _)| has_valid_name(key))
+        if self.partitions + added.len() > partitions_max || !added.iter().all(|(key, _)| has_valid_name(key))
         {
             // The client starts over, and then gets no session.
             self.remove(request.session);
@@ -253,8 +276,8 @@ impl FetchSessions {
         now: Instant,
     ) -> Option<i32> {
         let has_room = |sessions: &Self| {
-            sessions.by_session_id.len() < SESSIONS_MAX
-                && sessions.partitions + results.len() <= PARTITIONS_MAX
+            sessions.by_session_id.len() < sessions.slots
+                && sessions.partitions + results.len() <= sessions.partitions_max()
         };
         if !results.iter().all(|((key, _), _)| has_valid_name(key)) {
             return None;

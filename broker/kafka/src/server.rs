@@ -47,7 +47,11 @@ impl KafkaServer {
 
     /// The lock must not be held across an await.
     pub fn sessions(&self) -> MutexGuard<'_, FetchSessions> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        let state = &self.services.state;
+        let slots = state.limits.borrow().fetch_sessions;
+        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        sessions.set_slots(slots, state.options.connections_max);
+        sessions
     }
 
     /// The lock must not be held across an await.

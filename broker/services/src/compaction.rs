@@ -1,9 +1,11 @@
-//! Compacts the logs of topics with `cleanup.policy=compact` or `deliver.to`: one log at a time in each log
-//! directory, under a shared rate limit. Every replica compacts independently.
+//! Compacts the logs of topics with `cleanup.policy=compact` or `deliver.to`: in each log directory, one
+//! log of an internal topic and one other log at a time, under a shared rate limit. Every replica compacts
+//! independently.
 //!
 //! Decides when and in which order. `vltava_commitlog::log::Compactor` does the work, and the shard installs
 //! the results. `tombstones` finds the tombstones that other replicas still need.
 
+mod backlog;
 mod delivered;
 mod tombstones;
 
@@ -14,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-pub use vltava_broker_core::options::CompactionPace as Pace;
+use vltava_broker_core::metrics::compaction::CleanerScope;
 use vltava_broker_core::rate_limiter::RateLimiter;
 use vltava_broker_core::scrubber;
 use vltava_broker_core::shard::command::Command;
@@ -24,15 +26,24 @@ use vltava_commitlog::log::{
     CompactError, CompactionResult, CompactionSettings, CompactionStats, CompactionStep, Compactor,
     DirtyStats, LogReader, ReadError,
 };
-use vltava_model::DirectoryId;
 use vltava_model::configs::TopicConfig;
 use vltava_schedule::ScheduleState;
 use vltava_storage::{is_full, is_out_of_descriptors};
 
+use self::backlog::{BacklogTracker, DueLog, automatic_rate};
 use self::delivered::{Delivered, Passes};
 use self::tombstones::Tombstones;
 pub use self::tombstones::describe;
 use crate::schedules::{Schedules, state_requests};
+
+/// The key map for internal topics has this fraction of the memory of the other one. Their segments are small.
+const INTERNAL_BUFFER_DIVISOR: usize = 4;
+
+/// The shortest interval at which the backlog is measured again during a round.
+const SURVEY_INTERVAL_MIN: Duration = Duration::from_secs(5);
+
+/// A shorter pause is left to accumulate, because the timer would round it up to a millisecond.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 struct Candidate {
     handle: PartitionHandle,
@@ -49,18 +60,20 @@ struct Candidate {
 pub async fn run(schedules: Arc<Schedules>) {
     let state = &schedules.state;
     let directories = state.directories.working();
-    let buffer_bytes = state.options.compaction.buffer_bytes / directories.len().max(1);
-    let limiter = Arc::new(RateLimiter::new(state.options.compaction.bytes_per_second));
+    let buffer_bytes = state.options.cleaner_buffer_bytes / directories.len().max(1);
+    let limiter = Arc::new(RateLimiter::default());
     let mut all = JoinSet::new();
     // A slow disk delays only its own logs.
-    for directory in directories {
+    for (directory, is_internal) in directories.into_iter().flat_map(|id| [(id, true), (id, false)]) {
         let cleaner = Cleaner {
             state: state.clone(),
             schedules: schedules.clone(),
             passes: Passes::default(),
-            directory,
+            scope: CleanerScope { directory, is_internal },
             limiter: limiter.clone(),
-            buffer_bytes,
+            buffer_bytes: if is_internal { buffer_bytes / INTERNAL_BUFFER_DIVISOR } else { buffer_bytes },
+            backlog: BacklogTracker::default(),
+            surveyed_at: Instant::now(),
             tombstones: Tombstones::default(),
             is_out_of_space: false,
         };
@@ -73,12 +86,14 @@ pub async fn run(schedules: Arc<Schedules>) {
     }
 }
 
-/// Compacts the logs of one directory.
+/// Compacts the logs of one scope.
 struct Cleaner {
     state: Arc<BrokerState>,
     schedules: Arc<Schedules>,
     passes: Passes,
-    directory: DirectoryId,
+    scope: CleanerScope,
+    backlog: BacklogTracker,
+    surveyed_at: Instant,
     limiter: Arc<RateLimiter>,
     /// Memory for the map of keys.
     buffer_bytes: usize,
@@ -89,20 +104,61 @@ struct Cleaner {
 
 impl Cleaner {
     async fn run(mut self) {
+        let mut limits = self.state.limits.subscribe();
+        let mut began_at = Instant::now();
         loop {
-            tokio::time::sleep(self.state.options.compaction.backoff).await;
-            self.run_round().await;
+            // Counted from the start of the last round, so that a cleaner that is behind never rests.
+            let next_at = began_at + limits.borrow_and_update().cleaner_backoff;
+            if tokio::time::timeout_at(next_at, limits.changed()).await.is_err() {
+                began_at = Instant::now();
+                self.run_round().await;
+            }
+        }
+    }
+
+    /// Measures all logs of this cleaner, and publishes the backlog.
+    async fn survey(&mut self) -> Vec<Candidate> {
+        let image = self.state.image();
+        let mut candidates = Vec::new();
+        for (partition, handle) in self.state.partitions().iter() {
+            let is_internal = image.stored_topic(partition.topic).is_some_and(|topic| topic.is_internal);
+            if is_internal == self.scope.is_internal
+                && self.state.directories.of(*partition) == Some(self.scope.directory)
+            {
+                candidates.extend(candidate(&self.schedules, handle).await);
+            }
+        }
+        let due = candidates.iter().filter(|log| self.is_due(log)).map(|log| DueLog {
+            partition: log.handle.partition(),
+            topic: log.handle.shared().topic_name(),
+            dirty_bytes: log.stats.dirty_bytes,
+            compacted_to: log.reader.compacted_to(),
+            end: log.stats.end,
+        });
+        let due: Vec<_> = due.collect();
+        self.surveyed_at = Instant::now();
+        let backlog = self.backlog.update(due.into_iter(), self.surveyed_at);
+        self.state.metrics.compaction_backlogs.set(self.scope, backlog);
+        candidates
+    }
+
+    /// Waits as long as the rate limit demands after a step. A round can take hours, so this also keeps the
+    /// backlog and with it the rate current.
+    async fn pause(&mut self, bytes: usize) {
+        let limits = self.state.limits();
+        if self.surveyed_at.elapsed() >= limits.cleaner_backoff.max(SURVEY_INTERVAL_MIN) {
+            self.survey().await;
+        }
+        let backlog_bytes = self.state.metrics.compaction_backlogs.total().map_or(0, |backlog| backlog.bytes);
+        let until = self.limiter.reserve(bytes, limits.cleaner_rate.unwrap_or(automatic_rate(backlog_bytes)));
+        if until >= Instant::now() + PAUSE_MIN {
+            tokio::time::sleep_until(until).await;
         }
     }
 
     async fn run_round(&mut self) {
         self.passes.retain(|partition| self.state.partition(partition).is_some());
-        let mut candidates = Vec::new();
-        for (partition, handle) in self.state.partitions().iter() {
-            if self.state.directories.of(*partition) == Some(self.directory) {
-                candidates.extend(candidate(&self.schedules, handle).await);
-            }
-        }
+        let candidates = self.survey().await;
         let with_old_tombstones = candidates.iter().filter(|log| has_old_tombstones(&log.stats, log.now_ms));
         let with_old_tombstones = with_old_tombstones.map(|log| log.handle.partition()).collect();
         self.tombstones.survey(&self.state, with_old_tombstones).await;
@@ -113,13 +169,16 @@ impl Cleaner {
             .collect();
         // The dirtiest first.
         due.sort_by_key(|(dirty_ppm, _)| std::cmp::Reverse(*dirty_ppm));
-        for (_, handle) in due {
+        for (_, handle) in &due {
             // The previous logs may have taken hours, during which the topic's configs may have changed.
-            if let Some(log) = candidate(&self.schedules, &handle).await
+            if let Some(log) = candidate(&self.schedules, handle).await
                 && self.is_due(&log)
             {
                 self.compact(log).await;
             }
+        }
+        if !due.is_empty() {
+            self.survey().await;
         }
     }
 
@@ -147,7 +206,7 @@ impl Cleaner {
         handle.send_waiting(Command::Inspect { partition: handle.partition(), callback }).await;
         let Ok(mut compactor) = made.await else { return };
         let directories = self.state.directories.clone();
-        let directory = self.directory;
+        let directory = self.scope.directory;
         compactor.limit_space(move || directories.spare_bytes(directory));
         if let Some(schedule) = schedule {
             compactor.remove_delivered(Delivered(schedule));
@@ -159,7 +218,7 @@ impl Cleaner {
             match step {
                 Ok((CompactionStep::More, bytes)) => {
                     self.state.metrics.compaction_bytes.add(bytes as u64);
-                    tokio::time::sleep_until(self.limiter.reserve(bytes)).await;
+                    self.pause(bytes).await;
                 }
                 Ok((CompactionStep::Ready(compacted), _)) => {
                     if !install(&handle, &reader, compacted).await {
@@ -215,7 +274,7 @@ impl Cleaner {
             }
             CompactError::Write(error) => {
                 tracing::error!(partition = partition(), %error, "a write failed: its log directory goes offline");
-                self.state.directories.fail(self.directory, &error.to_string());
+                self.state.directories.fail(self.scope.directory, &error.to_string());
             }
         }
     }

@@ -14,7 +14,7 @@ use vltava_access::grpc::ON_BEHALF;
 use vltava_broker_core::channel::GRPC;
 use vltava_broker_core::directories::{Directories, OpenInput};
 use vltava_broker_core::metrics::traffic::TopicTraffic;
-use vltava_broker_core::options::{BrokerOptions, CompactionPace, GroupOptions, TransactionOptions};
+use vltava_broker_core::options::{BrokerOptions, GroupOptions, TransactionOptions};
 use vltava_broker_core::shard::command::{Acks, AppendOrigin, Assign, Command, Produce};
 use vltava_broker_core::shard::handle::{PartitionHandle, ShardHandle};
 use vltava_broker_core::shard::shared::PartitionShared;
@@ -50,6 +50,7 @@ pub fn open(storage: &MemoryStorage) -> Directories {
         journal_file_bytes: 1 << 16,
         min_free_bytes: 0,
         tail_bytes: 64 << 20,
+        index_cache_bytes: 1 << 20,
     };
     Directories::open(&input).unwrap()
 }
@@ -61,7 +62,6 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
         rack: None,
         files: files(storage),
         connections_max: 100,
-        connections_per_address: usize::MAX,
         log_dirs: vec![DIR.into()],
         advertised: Vec::new(),
         controllers: Vec::new(),
@@ -74,17 +74,14 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
         replica_window_bytes: 1 << 20,
         has_follower_reads: true,
         retention_interval: Duration::from_secs(300),
-        scrubber: None,
+        scrubber_interval: Duration::from_secs(3600),
         tiering: None,
-        compaction: CompactionPace {
-            backoff: Duration::from_secs(15),
-            buffer_bytes: 1 << 20,
-            bytes_per_second: std::num::NonZeroU64::MAX,
-        },
+        cleaner_buffer_bytes: 1 << 20,
         topic_metrics_max: 10,
         mirror_sources: None,
         min_free_bytes: 0,
         tail_bytes: 64 << 20,
+        index_cache_bytes: 1 << 20,
         shutdown_timeout: Duration::from_secs(1),
         groups: GroupOptions::default(),
         transactions: TransactionOptions::default(),

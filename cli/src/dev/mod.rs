@@ -2,6 +2,7 @@
 
 mod dev_cluster;
 
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use vltava_commands::exit::{CliError, CliResult};
@@ -12,7 +13,7 @@ use vltava_node::fatal::FatalHandler;
 use vltava_node::limits::Descriptors;
 use vltava_node::shutdown::Shutdown;
 use vltava_node::{limits, memory, telemetry};
-use vltava_server::{NodeHandle, run_node};
+use vltava_server::{NodeHandle, StartError, run_node};
 
 use crate::allocator;
 use crate::server;
@@ -22,6 +23,10 @@ const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The port of commands without `--server`.
 const GRPC_PORT: u16 = 7092;
+
+/// A data directory keeps the ports of its first start.
+const OTHER_PORTS: &str =
+    "start a cluster on other ports: vltava dev --port-offset 100 --data-dir vltava-data-100";
 
 pub fn run(args: DevArgs) -> CliResult {
     // Short stalls are normal here: the build is usually unoptimized, and all nodes share one runtime.
@@ -42,7 +47,8 @@ pub fn run(args: DevArgs) -> CliResult {
     }
     limits::refuse_huge_pages();
     allocator::start_purging().map_err(server::thread_error)?;
-    let descriptors = Descriptors::share(limits::raise_open_files(), configs.len());
+    let connections_max = configs.iter().map(|config| config.limits.connections_max).min().unwrap_or(0);
+    let descriptors = Descriptors::share(limits::raise_open_files(), configs.len(), connections_max);
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let runtime = server::runtime(processors.max(2))?;
     let result = runtime.block_on(serve(&args, configs, descriptors));
@@ -60,7 +66,7 @@ async fn serve(args: &DevArgs, configs: Vec<Config>, descriptors: Descriptors) -
             Ok(node) => nodes.push(node),
             Err(error) => {
                 stop(nodes).await;
-                return Err(CliError::failed(error));
+                return Err(start_error(error));
             }
         }
     }
@@ -76,6 +82,17 @@ async fn serve(args: &DevArgs, configs: Vec<Config>, descriptors: Descriptors) -
     output::write_out(b"\nStopping; a second Ctrl-C ends at once.\n")?;
     stop(nodes).await;
     output::write_out(b"Stopped. `vltava dev` starts it again with all its data.\n")
+}
+
+/// A node's own advice for an occupied port names its config file, which a dev cluster does not have.
+fn start_error(error: StartError) -> CliError {
+    match error {
+        StartError::Bind(error) if error.source.kind() == ErrorKind::AddrInUse => CliError::failed(format!(
+            "cannot listen on {}://{}: the port is in use. Stop the program that uses it, or {OTHER_PORTS}",
+            error.name, error.address
+        )),
+        error => CliError::failed(error),
+    }
 }
 
 async fn wait_ready(nodes: &[NodeHandle]) {
@@ -119,7 +136,12 @@ fn introduction(args: &DevArgs, nodes: &[NodeHandle]) -> String {
         ]);
     }
     let (count, noun) = (nodes.len(), if nodes.len() == 1 { "node" } else { "nodes" });
-    let table: String = rows.render().lines().map(|line| format!("  {line}\n")).collect();
+    let mut table: String = rows.render().lines().map(|line| format!("  {line}\n")).collect();
+    if nodes.iter().any(|node| node.listeners().get(&ListenerName::KAFKA).is_none()) {
+        table.push_str(&format!(
+            "\nAnother program has a Kafka port of this cluster. To use Kafka clients, {OTHER_PORTS}\n"
+        ));
+    }
     let grpc = nodes.first().and_then(|node| node.listeners().get(&ListenerName::Grpc));
     let commands = suggestions(
         args.nodes,

@@ -179,7 +179,8 @@ pub(super) fn check_value(view: &View, scope: ConfigScope, name: &str, value: &s
             && view.image.level() < gated.level
             && !(gated.is_readable)(gated.key, value)
     };
-    if GATED_CONFIGS.iter().any(is_unreadable) {
+    let is_limit = table::LIMIT_KEYS.iter().any(|limit| is_name_of(limit, name));
+    if GATED_CONFIGS.iter().any(is_unreadable) || (is_limit && view.image.level() < Level::DYNAMIC_LIMITS) {
         let what = format!(
             "{name} can't be set to {value} until the upgrade is finalized: run `vltava upgrade \
                  finalize`"
@@ -231,6 +232,7 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     gated(&table::SCHEMA_REGISTRY_RESERVED_IDS, Level::SCHEMA_REGISTRY),
     gated(&table::UNSAFE_PARTITION_GROWTH_ENABLE, Level::UNSAFE_CONFIGS),
     gated(&table::UNSAFE_REDRIVE_ENABLE, Level::UNSAFE_CONFIGS),
+    gated(&table::FOLLOWER_REBUILD_THROTTLED_RATE, Level::DYNAMIC_LIMITS),
     gated(&vltava_model::configs::share::ACQUIRE_POLICY, Level::ACQUIRE_POLICY),
     GatedConfig {
         key: &table::REMOTE_STORAGE_ENABLE,

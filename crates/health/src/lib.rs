@@ -19,6 +19,7 @@
 //! | [`permissions`], [`shell`] | what the user may see; the commands that remedies suggest |
 
 mod brokers;
+mod capacity;
 mod links;
 pub mod mirrors;
 pub mod moves;

@@ -64,6 +64,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(outdated_catalog(&snapshot.conditions));
     warnings.extend(impaired_schema_registry(&snapshot.conditions));
     warnings.extend(overdue_transactions(&snapshot.conditions));
+    warnings.extend(crate::capacity::warnings(&snapshot.conditions));
     warnings.extend(throttled_clients(&snapshot.conditions));
     warnings
 }

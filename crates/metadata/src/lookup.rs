@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use vltava_model::configs::{BrokerConfig, ClusterConfig, ConfigError, Layer, TopicConfig};
+use vltava_model::configs::{BrokerConfig, BrokerLimits, ClusterConfig, ConfigError, Layer, TopicConfig};
 use vltava_model::{BrokerEpoch, ClusterId, Level, NodeId, ProducerId, TopicId, TopicPartition};
 
 use crate::image::{
@@ -298,6 +298,14 @@ impl Image {
         let of_node = |name: &str| self.configs.value(&ConfigTarget::Broker(node), name);
         let of_cluster = |name: &str| self.configs.value(&ConfigTarget::Cluster, name);
         BrokerConfig::resolve(&[&of_node, &of_cluster]).unwrap_or_default()
+    }
+
+    /// A broker's resource limits: values set on it, then on the cluster, then in its config file. The defaults
+    /// apply if a later release recorded a value that this one cannot parse.
+    pub fn broker_limits<'a>(&'a self, node: NodeId, file: Layer<'_, 'a>) -> BrokerLimits {
+        let of_node = |name: &str| self.configs.value(&ConfigTarget::Broker(node), name);
+        let of_cluster = |name: &str| self.configs.value(&ConfigTarget::Cluster, name);
+        BrokerLimits::resolve(&[&of_node, &of_cluster, &|name| file(name)]).unwrap_or_default()
     }
 
     /// The cluster's effective config: values set on it, then in the config file.

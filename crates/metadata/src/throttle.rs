@@ -32,6 +32,16 @@ impl Image {
         }
         share(sent, destinations.len()).into_iter().chain(share(received, sources.len())).min()
     }
+
+    /// The bytes per second that one leader may send to the replicas of `follower` that catch up outside the
+    /// ISR: its part of `follower.rebuild.throttled.rate`. `None` if that is not set.
+    pub fn rebuild_rate(&self, follower: NodeId) -> Option<u64> {
+        let rate = self.broker_limits(follower, &|_| None).rebuild_rate?;
+        let partitions = self.partitions_on(follower).filter_map(|of| self.partition(of));
+        let behind = partitions.filter(|it| !it.isr.contains(&follower) && !it.adding.contains(&follower));
+        let sources: BTreeSet<NodeId> = behind.filter_map(|partition| partition.leader).collect();
+        share(Some(rate), sources.len().max(1))
+    }
 }
 
 fn share(rate: Option<u64>, among: usize) -> Option<u64> {

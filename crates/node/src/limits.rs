@@ -14,9 +14,6 @@ const UNLIMITED: u64 = 1 << 20;
 /// moment.
 const RESERVED: usize = 192;
 
-/// The maximum number of connections for which descriptors are reserved.
-const CONNECTIONS_MAX: usize = 50_000;
-
 /// How many files and connections a node may have open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Descriptors {
@@ -26,12 +23,13 @@ pub struct Descriptors {
 }
 
 impl Descriptors {
-    /// The share of each of `nodes` nodes in a process that may open `limit` files; `None` for no limit.
-    pub fn share(limit: Option<u64>, nodes: usize) -> Self {
+    /// The share of each of `nodes` nodes in a process that may open `limit` files; `None` for no limit. A
+    /// quarter is for connections, up to `connections_max`.
+    pub fn share(limit: Option<u64>, nodes: usize, connections_max: usize) -> Self {
         let limit = usize::try_from(limit.unwrap_or(UNLIMITED)).unwrap_or(usize::MAX) / nodes.max(1);
         // With a very low limit it takes half of it, and waits if that is not enough.
         let available = limit.saturating_sub(RESERVED).max(limit / 2);
-        let connections = (available / 4).clamp(1, CONNECTIONS_MAX);
+        let connections = (available / 4).min(connections_max).max(1);
         Self { files: available.saturating_sub(connections).max(2), connections }
     }
 }
@@ -75,11 +73,17 @@ mod tests {
 
     #[test]
     fn logs_and_connections_together_leave_room_for_the_rest() {
-        assert_eq!(Descriptors::share(Some(20_000), 1), Descriptors { files: 14_856, connections: 4_952 });
-        assert_eq!(Descriptors::share(Some(20_000), 3), Descriptors { files: 4_856, connections: 1_618 });
-        assert_eq!(Descriptors::share(None, 1).connections, CONNECTIONS_MAX);
+        assert_eq!(
+            Descriptors::share(Some(20_000), 1, 130_000),
+            Descriptors { files: 14_856, connections: 4_952 }
+        );
+        assert_eq!(
+            Descriptors::share(Some(20_000), 3, 130_000),
+            Descriptors { files: 4_856, connections: 1_618 }
+        );
+        assert_eq!(Descriptors::share(None, 1, 130_000).connections, 130_000);
         for limit in 8..5_000 {
-            let Descriptors { files, connections } = Descriptors::share(Some(limit), 1);
+            let Descriptors { files, connections } = Descriptors::share(Some(limit), 1, 130_000);
             assert!(files >= 2 && connections >= 1);
             let rest = limit as usize - files - connections;
             assert!(rest >= RESERVED.min(limit as usize / 2), "{limit}");

@@ -15,11 +15,19 @@ pub struct ConnectionLimits {
     all: Limit,
     /// A lower limit for some of the listeners.
     subset: Option<Limit>,
-    addresses: Option<Arc<AddressCounts>>,
+    operator: Arc<OperatorLimits>,
+    addresses: Arc<AddressCounts>,
     /// Counters by the names of the listeners.
     counts: Arc<Mutex<BTreeMap<String, Arc<ListenerCounts>>>>,
     /// The counters of the listener that these limits are for, and how to raise its limit.
     listener: Option<(Arc<ListenerCounts>, &'static str)>,
+}
+
+/// The limits that can change while connections are open.
+#[derive(Debug)]
+struct OperatorLimits {
+    subset: AtomicUsize,
+    per_address: AtomicUsize,
 }
 
 /// A maximum, and the permits that are left.
@@ -62,19 +70,26 @@ pub(crate) struct ConnectionPermit {
 }
 
 /// The number of open connections of each address that has any.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct AddressCounts {
-    max: usize,
     open: Mutex<BTreeMap<IpAddr, usize>>,
 }
 
-/// Counts as one connection of its address until it is dropped; `None` if addresses have no limit.
+/// Counts as one connection of its address until it is dropped; `None` if the address is unknown.
 pub(crate) struct AddressPermit(Option<(Arc<AddressCounts>, IpAddr)>);
 
 impl ConnectionLimits {
     pub fn new(connections_max: usize) -> Self {
         let all = Limit::new(connections_max);
-        Self { all, subset: None, addresses: None, counts: Arc::default(), listener: None }
+        let operator = Arc::new(OperatorLimits { subset: usize::MAX.into(), per_address: usize::MAX.into() });
+        Self {
+            all,
+            subset: None,
+            operator,
+            addresses: Arc::default(),
+            counts: Arc::default(),
+            listener: None,
+        }
     }
 
     /// The same limits, with a lower maximum for the listeners that use the result: the rest is left to
@@ -84,12 +99,23 @@ impl ConnectionLimits {
         Self { subset: Some(Limit::new(connections_max)), ..self.clone() }
     }
 
-    /// The same limits, with a maximum for each address. Further connections from there are closed at once.
-    /// Clones count together.
-    #[must_use]
-    pub fn per_address(self, max: usize) -> Self {
-        let addresses = (max < usize::MAX).then(|| Arc::new(AddressCounts { max, open: Mutex::default() }));
-        Self { addresses, ..self }
+    /// Sets the maximum for each address, in all clones. Further connections from there are closed at once.
+    pub fn set_address_max(&self, max: usize) {
+        self.operator.per_address.store(max, Ordering::Relaxed);
+    }
+
+    /// Lowers or restores the maximum of the listeners that were given one by [`Self::at_most`], in all clones.
+    /// Open connections stay.
+    pub fn set_subset_max(&self, max: usize) {
+        self.operator.subset.store(max, Ordering::Relaxed);
+    }
+
+    /// Whether the limit of [`Self::set_subset_max`] is reached.
+    fn is_at_subset_max(&self) -> bool {
+        let open = |subset: &Limit| subset.max - subset.free.available_permits();
+        self.subset
+            .as_ref()
+            .is_some_and(|subset| open(subset) >= self.operator.subset.load(Ordering::Relaxed))
     }
 
     /// The same limits for a listener with counters of its own. A connection beyond the maximum is closed at
@@ -118,9 +144,10 @@ impl ConnectionLimits {
 
     /// Counts a connection for its address; `None`, with a log line, if that has too many.
     pub(crate) fn admit_address(&self, peer: Option<SocketAddr>) -> Option<AddressPermit> {
-        let (Some(addresses), Some(peer)) = (&self.addresses, peer) else { return Some(AddressPermit(None)) };
-        let (address, max) = (peer.ip().to_canonical(), addresses.max);
-        let mut all = addresses.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(peer) = peer else { return Some(AddressPermit(None)) };
+        let address = peer.ip().to_canonical();
+        let max = self.operator.per_address.load(Ordering::Relaxed);
+        let mut all = self.addresses.open.lock().unwrap_or_else(PoisonError::into_inner);
         let open = all.get(&address).copied().unwrap_or_default();
         if open >= max {
             drop(all);
@@ -131,12 +158,13 @@ impl ConnectionLimits {
             return None;
         }
         all.insert(address, open + 1);
-        Some(AddressPermit(Some((addresses.clone(), address))))
+        Some(AddressPermit(Some((self.addresses.clone(), address))))
     }
 
     pub(crate) fn try_acquire(&self) -> Option<ConnectionPermit> {
         let acquire = |limit: &Limit| limit.free.clone().try_acquire_owned().ok();
         let subset = match &self.subset {
+            Some(_) if self.is_at_subset_max() => return None,
             Some(subset) => Some(acquire(subset)?),
             None => None,
         };
@@ -165,6 +193,14 @@ impl ConnectionLimits {
     pub(crate) fn refuses(&self, peer: Option<SocketAddr>) -> bool {
         let Some((counts, remedy)) = &self.listener else { return false };
         counts.refused.fetch_add(1, Ordering::Relaxed);
+        if self.is_at_subset_max() {
+            let max = self.operator.subset.load(Ordering::Relaxed);
+            client_log::refused(
+                peer,
+                &format!("the connection limit is reached, {max}: raise `max.connections`"),
+            );
+            return true;
+        }
         let is_own = self.subset.as_ref().is_some_and(|subset| subset.free.available_permits() == 0);
         let max = if is_own { counts.max } else { self.all.max };
         client_log::refused(peer, &format!("the connection limit is reached, {max}: {remedy}"));

@@ -375,7 +375,8 @@ mod tests {
     async fn one_address_leaves_permits_to_others() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
-        let limits = ConnectionLimits::new(10).per_address(2);
+        let limits = ConnectionLimits::new(10);
+        limits.set_address_max(2);
         let mut incoming = Listener::from(socket).incoming(limits.at_most(5));
         let call = async |from: &str| {
             let socket = tokio::net::TcpSocket::new_v4().unwrap();

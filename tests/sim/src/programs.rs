@@ -3,7 +3,6 @@
 
 use std::future::pending;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,8 +10,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use vltava_access::ListenerAccess;
 use vltava_broker::{AdvertisedEndpoint, Broker, BrokerOptions, GroupOptions, HandOver, TransactionOptions};
-use vltava_broker_core::scrubber::Pace;
-use vltava_broker_services::compaction;
 use vltava_controller::{ConfiguredVoter, Controller, ControllerOptions, ControllerSettings, Listen, decide};
 use vltava_model::NodeId;
 use vltava_storage::FilePool;
@@ -32,17 +29,15 @@ pub const KAFKA_PORT: u16 = 9092;
 /// The log directory of every broker.
 pub const LOG_DIR: &str = "/data";
 
-/// The scrubber's rate in bytes a second.
-const SCRUB_RATE: NonZeroU64 = NonZeroU64::new(1 << 20).expect("it is not 0");
 const SCRUB_INTERVAL: Duration = Duration::from_secs(10);
 
 const RETENTION_INTERVAL: Duration = Duration::from_secs(4);
-const COMPACTION_INTERVAL: Duration = Duration::from_secs(5);
-/// How much compaction reads and writes, in bytes a second.
-const COMPACTION_RATE: NonZeroU64 = NonZeroU64::new(16 << 20).expect("it is not 0");
 
 /// The brokers' config file. Even with few writes, a compacted topic's segments are sealed within seconds.
-const STATIC_CONFIGS: [(&str, &str); 3] = [
+const STATIC_CONFIGS: [(&str, &str); 6] = [
+    ("log.scrubber.io.max.bytes.per.second", "1048576"),
+    ("log.cleaner.backoff.ms", "5000"),
+    ("log.cleaner.io.max.bytes.per.second", "16777216"),
     ("replica.lag.time.max.ms", "10000"),
     ("log.cleaner.max.compaction.lag.ms", "3000"),
     DELETED_TOPIC_RETENTION,
@@ -242,7 +237,6 @@ fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, sto
             // So few that files are closed and reopened all the time.
             files: FilePool::new(storage, OPEN_FILES, yield_to_others),
             connections_max: 10_000,
-            connections_per_address: usize::MAX,
             log_dirs: vec![PathBuf::from(LOG_DIR)],
             advertised: [(GRPC, BROKER_PORT), (KAFKA, KAFKA_PORT)].map(advertised).into(),
             controllers: voters().into_iter().map(|voter| voter.address).collect(),
@@ -256,12 +250,10 @@ fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, sto
             has_follower_reads: true,
             retention_interval: RETENTION_INTERVAL,
             tiering: crate::tiers::broker_options(),
-            scrubber: Some(Pace { bytes_per_second: SCRUB_RATE, interval: SCRUB_INTERVAL }),
-            compaction: compaction::Pace {
-                backoff: COMPACTION_INTERVAL,
-                buffer_bytes: 1 << 20,
-                bytes_per_second: COMPACTION_RATE,
-            },
+            scrubber_interval: SCRUB_INTERVAL,
+            cleaner_buffer_bytes: 1 << 20,
+            // Small enough that indexes are evicted in every run.
+            index_cache_bytes: 2 << 10,
             topic_metrics_max: 100,
             mirror_sources: Some(crate::mirror::sources()),
             min_free_bytes: 0,

@@ -12,6 +12,7 @@
 //! | `restarts` | rolling and full restarts, replaced disks, separate controllers and brokers |
 //! | `quorum` | controllers lost, wiped, added and removed; many changes of metadata |
 //! | `replicas` | too few replicas, and replicas with a large backlog |
+//! | `rebuilds` | the throttle for replicas that catch up outside the ISR |
 //! | `moves` | reassignments while nodes are killed |
 //! | `command_failover` | long commands that lose their server |
 //! | `compatibility` | behaviour and names of earlier releases |
@@ -130,6 +131,7 @@ mod point_in_time;
 mod quorum;
 mod rack_aware_clients;
 mod racks;
+mod rebuilds;
 mod record_formats;
 mod redrive_safety;
 mod registry_cluster;

@@ -13,6 +13,7 @@ mod damage;
 mod dead_letters;
 mod deleted_topics;
 mod dev;
+mod dynamic_limits;
 mod follower_reads;
 mod groups;
 mod grpc_transactions;

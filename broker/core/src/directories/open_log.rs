@@ -60,10 +60,12 @@ impl Directories {
         settings: (LogConfig, ScanMode),
         now_ms: i64,
     ) -> Result<Log, OpenLogError> {
-        let frames = lock(&self.frames).remove(&partition).unwrap_or_default();
+        let stored = lock(&self.frames).remove(&partition).unwrap_or_default();
+        // The journal was intact a moment ago, so the disk is at fault, and the directory goes offline.
+        let frames = stored.load().map_err(|error| OpenLogError::Io(std::io::Error::other(error)))?;
         let opened = self.open_with(id, partition, topic_name, settings, &frames, now_ms);
         if let Err(OpenLogError::DiskFull) = opened {
-            self.postpone(id, partition, frames);
+            self.postpone(id, partition, stored);
         }
         opened
     }
@@ -91,6 +93,7 @@ impl Directories {
             partition,
             topic_name: topic_name.to_owned(),
             tail_budget: self.tails.clone(),
+            index_cache: self.indexes.clone(),
         };
         let input = RecoveryInput {
             recovery_point: directory.points.lock().of(partition),
@@ -105,6 +108,8 @@ impl Directories {
             self.keep_frames(id, partition, frames)?;
         }
         let mut log = opened?;
+        // `create_partition` has synced it.
+        log.mark_directory_durable();
         if let Some(last) = lock(&directory.appends).of(partition) {
             log.restore_last_append(last);
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use vltava_commitlog::durability::RecoveredFrame;
+use vltava_commitlog::durability::StoredFrames;
 use vltava_model::{DirectoryId, TopicPartition};
 use vltava_threads::lock;
 
@@ -37,7 +37,7 @@ impl Directories {
     }
 
     /// Keeps the frames of a log that could not be opened until there is disk space.
-    pub(super) fn postpone(&self, id: DirectoryId, partition: TopicPartition, frames: Vec<RecoveredFrame>) {
+    pub(super) fn postpone(&self, id: DirectoryId, partition: TopicPartition, frames: StoredFrames) {
         if !frames.is_empty() {
             lock(&self.get(id).replay).waiting.insert(partition);
             lock(&self.frames).insert(partition, frames);

@@ -13,6 +13,9 @@ use super::{Directories, Directory};
 /// How long a measurement of free space is cached.
 const FREE_SPACE_TTL: Duration = Duration::from_millis(200);
 
+/// A journal takes at most this fraction of the space that it shares with new records.
+const JOURNAL_SPACE_DIVISOR: u64 = 4;
+
 /// The capacity of a log directory's disk.
 pub struct Usage {
     pub path: PathBuf,
@@ -26,6 +29,10 @@ pub struct Usage {
 /// Free bytes on a directory's disk. If the query fails, the next write detects the broken disk.
 fn free_bytes(directory: &Path) -> u64 {
     rustix::fs::statvfs(directory).map_or(u64::MAX, |stat| stat.f_bavail.saturating_mul(stat.f_frsize))
+}
+
+fn journal_limit(max_bytes: u64, journal_bytes: u64, spare_bytes: u64) -> u64 {
+    max_bytes.min(spare_bytes.saturating_add(journal_bytes) / JOURNAL_SPACE_DIVISOR)
 }
 
 impl Directories {
@@ -109,6 +116,18 @@ impl Directories {
         }
     }
 
+    /// Lets each journal grow to `max_bytes` if its disk has the space, and makes it shrink otherwise.
+    /// Queries the disks.
+    pub fn limit_journals(&self, max_bytes: u64) {
+        for id in self.working() {
+            let spare_bytes = self.spare_bytes(id);
+            // Not cloned, because a shutdown needs the only reference.
+            if let Some(journal) = &*lock(&self.get(id).journal) {
+                journal.set_size_limit(journal_limit(max_bytes, journal.metrics().size_bytes, spare_bytes));
+            }
+        }
+    }
+
     /// Restores the space reserve where it was used.
     pub fn set_room_aside(&self) {
         for (id, directory) in self.all.iter().filter(|(id, _)| !self.has_failed(**id)) {
@@ -119,5 +138,17 @@ impl Directories {
                 self.fail(*id, &error.to_string());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_journal_leaves_most_of_a_filling_disk_to_records() {
+        assert_eq!(journal_limit(8 << 30, 2 << 30, u64::MAX), 8 << 30);
+        assert_eq!(journal_limit(8 << 30, 2 << 30, 6 << 30), 2 << 30);
+        assert_eq!(journal_limit(8 << 30, 2 << 30, 0), 512 << 20);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 use vltava_commitlog::directory::{DirectoryError, LastShutdown, LogDirectory};
 use vltava_commitlog::durability::{Journal, JournalOptions, RecoverError};
-use vltava_commitlog::log::TailBudget;
+use vltava_commitlog::log::{IndexCache, TailBudget};
 use vltava_model::{ClusterId, DirectoryId, NodeId};
 use vltava_storage::{FilePool, Storage};
 use vltava_threads::lock;
@@ -45,6 +45,8 @@ pub struct OpenInput<'a> {
     pub min_free_bytes: u64,
     /// Memory that the newest batches of all partitions share, in bytes.
     pub tail_bytes: usize,
+    /// Memory that the segment indexes of all partitions share, in bytes.
+    pub index_cache_bytes: usize,
 }
 
 impl Directories {
@@ -58,6 +60,7 @@ impl Directories {
             frames: Mutex::default(),
             failed,
             tails: TailBudget::new(input.tail_bytes),
+            indexes: IndexCache::new(input.index_cache_bytes),
             files: input.files.clone(),
             min_free_bytes: input.min_free_bytes,
             freeing: Arc::default(),
@@ -115,6 +118,7 @@ impl Directories {
         let options = JournalOptions {
             file_bytes: input.journal_file_bytes,
             first_bytes: JournalOptions::default().first_bytes.min(input.journal_file_bytes),
+            partition_bytes_max: input.journal_file_bytes,
             fresh_salt: rand::random(),
             ..JournalOptions::default()
         };

@@ -32,6 +32,7 @@ fn open(storage: &MemoryStorage) -> Directories {
         journal_file_bytes: 1 << 16,
         min_free_bytes: 0,
         tail_bytes: 64 << 20,
+        index_cache_bytes: 1 << 20,
     };
     Directories::open(&input).unwrap()
 }
@@ -418,7 +419,7 @@ fn startup_defers_the_sync_of_journaled_records() {
     loop {
         match again.take_synced(|_, _| true)[..] {
             [] => assert!(Instant::now() < deadline, "the journal synced nothing"),
-            [(of, end)] => break assert_eq!((of, end), (partition(0), Offset::new(6))),
+            [(of, end)] => break assert_eq!((of, end), (partition(0), Offset::new(9))),
             ref more => panic!("{more:?}"),
         }
         std::thread::yield_now();

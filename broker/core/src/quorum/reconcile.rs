@@ -156,7 +156,14 @@ impl Reconciler {
         // Until every shard has opened its logs, the journal may have the only copy of their records.
         self.reconcile(&all).await?;
         self.state.directories.remove_strays(&self.image, self.state.node_id).await;
-        self.state.directories.replay_done();
+        self.state.apply_limits(&self.image);
+        let state = self.state.clone();
+        let finishing = vltava_threads::offload_waiting(move || {
+            // This comes first, or the journals would remove the files that the previous process has added.
+            state.directories.limit_journals(state.limits().journal_bytes);
+            state.directories.replay_done();
+        });
+        finishing.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         self.publish(&all);
         self.phase = ReconcilerPhase::Following;
         tracing::info!(
@@ -375,6 +382,7 @@ impl Reconciler {
         };
         if everything {
             image.stored_topics().for_each(|topic| resolve(topic.id));
+            self.state.apply_limits(image);
         }
         delta.topics().keys().copied().for_each(&mut resolve);
         for target in delta.configs() {

@@ -7,6 +7,7 @@
 mod backlog;
 mod congestion_window;
 mod copier;
+mod copy_queue;
 mod sender;
 mod subscription;
 mod throttle;
@@ -296,7 +297,7 @@ impl StreamReader {
                     sent_watermark: high_watermark,
                     sent_log_start: log_start,
                     last_sent: Instant::now(),
-                    is_copy: (None, false),
+                    copy_kind: (None, None),
                     joining_until: None,
                 };
                 let watermark = Watermark {

@@ -53,6 +53,8 @@ pub struct Worker {
     next_tick: Instant,
     /// The last [`crate::clock::Clock::corrected_ms`] that was applied to the logs.
     restamped_ms: Option<i64>,
+    /// The producer ids of this shard that the metrics include.
+    counted_producers: u64,
 }
 
 /// What a shard waits for between turns, besides completions.
@@ -105,6 +107,7 @@ impl Worker {
             points: Vec::new(),
             next_tick: origin + TICK,
             restamped_ms: None,
+            counted_producers: 0,
         }
     }
 

@@ -24,7 +24,7 @@ impl Throttle {
     pub fn set_rate(&self, rate: Option<NonZeroU64>) {
         if self.rate() != rate {
             self.0.send_replace(
-                rate.map(|rate| Rate { bytes_per_second: rate, limiter: RateLimiter::new(rate) }),
+                rate.map(|rate| Rate { bytes_per_second: rate, limiter: RateLimiter::default() }),
             );
         }
     }
@@ -42,7 +42,8 @@ impl Throttle {
     /// The pause after a fetch: as long as its bytes take at the rate, or as long as the source's quota demands.
     pub fn pause(&self, bytes: usize, source_pause_end: Option<Instant>) -> Option<Pause> {
         let mut rates = self.0.subscribe();
-        let end = rates.borrow_and_update().as_ref().map(|rate| rate.limiter.reserve(bytes));
+        let end =
+            rates.borrow_and_update().as_ref().map(|rate| rate.limiter.reserve(bytes, rate.bytes_per_second));
         Some(Pause { end: end.max(source_pause_end)?, rates })
     }
 }

@@ -80,7 +80,8 @@ async fn copy(replica: &TieredReplica, upload: &mut SegmentUpload, end: Offset) 
         }
         // Reserved before the last reservation ends, or the time for reading would be added to each pause.
         let send_at = reserved_until;
-        reserved_until = replica.remote.upload_rate.reserve(batches.len());
+        reserved_until =
+            replica.remote.upload_rate.reserve(batches.len(), replica.remote.config.copy_bytes_per_second);
         sleep_until(send_at).await;
         upload.push(batches, &aborted).await?;
     }

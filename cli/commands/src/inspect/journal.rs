@@ -57,13 +57,17 @@ pub fn run(args: &JournalArgs, format: Format) -> CliResult {
         return Err(CliError::new(Failure::NotFound, message));
     }
     let recovered = Journal::recover(&RealStorage, &directory).map_err(CliError::failed)?;
-    let partitions = recovered.partitions.iter().map(|(partition, frames)| Partition {
-        partition: partition.to_string(),
-        frames: frames.len(),
-        bytes: frames.iter().map(bytes).sum(),
-        listed: if args.frames { frames.iter().map(frame).collect() } else { Vec::new() },
-    });
-    let view = JournalView { partitions: partitions.collect(), directory };
+    let mut partitions = Vec::new();
+    for (partition, stored) in &recovered.partitions {
+        let frames = stored.load().map_err(CliError::failed)?;
+        partitions.push(Partition {
+            partition: partition.to_string(),
+            frames: frames.len(),
+            bytes: frames.iter().map(bytes).sum(),
+            listed: if args.frames { frames.iter().map(frame).collect() } else { Vec::new() },
+        });
+    }
+    let view = JournalView { partitions, directory };
     output::print(format, &view, table)
 }
 

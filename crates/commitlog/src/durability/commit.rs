@@ -7,13 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, TopicPartition};
 
-use super::dirty::{DirtySegments, add_segment};
+use super::dirty::add_segment;
 use super::entry::{EntryBody, JournalEntry};
 use super::error::{CompletionCallback, JournalError, failed};
 use super::file::JournalFile;
@@ -21,10 +21,9 @@ use super::format::{FILE_HEADER_BYTES, FRAME_HEADER_BYTES};
 use super::group::{GroupBuilder, block_filler, group_len};
 use super::queue::Reservation;
 use super::shared::{GrowthRequest, JournalShared, SealedFile, SpareDemand, Stage};
-use super::syncer::sync_segment;
-use vltava_storage::StorageFile;
-use vltava_threads::lock;
+use super::sizing::SYNC_THREADS_MAX;
 use vltava_threads::queue::{Disconnected, Receiver};
+use vltava_threads::{lock, try_for_each_concurrently};
 
 /// What one caller has submitted.
 pub(super) struct Submission {
@@ -43,10 +42,6 @@ pub(super) struct Committer {
     /// Where the next group begins in the current file.
     pos: u64,
     next_sequence: u64,
-    /// Segments that the current file's groups left unsynced.
-    dirty: DirtySegments,
-    /// Full files that may not be free yet, oldest first.
-    sealed: Vec<Arc<SealedFile>>,
     /// The capacity at which space was last requested.
     requested_at: Option<u64>,
     builder: GroupBuilder,
@@ -57,6 +52,16 @@ pub(super) struct Committer {
 /// For partitions whose segments were synced with a group: the end of the log to report once the group is
 /// durable.
 type SyncedEnds = BTreeMap<TopicPartition, Option<Offset>>;
+
+/// How the next group is made durable.
+struct GroupPlan {
+    /// How many entries it has.
+    entries: usize,
+    /// The partitions whose segments are synced, instead of copying their batches into the journal.
+    by_segment: BTreeSet<TopicPartition>,
+    /// The size of all other batches.
+    payload: u64,
+}
 
 impl Committer {
     pub fn new(
@@ -73,8 +78,6 @@ impl Committer {
             current: Arc::new(current),
             pos,
             next_sequence,
-            dirty: DirtySegments::default(),
-            sealed: Vec::new(),
             requested_at: None,
             builder: GroupBuilder::default(),
             entries: Vec::new(),
@@ -102,7 +105,9 @@ impl Committer {
                 return nothing.map(drop);
             }
         }
-        let outcome = self.shared.check().and_then(|()| self.commit());
+        let entries = mem::take(&mut self.entries);
+        let outcome = self.shared.check().and_then(|()| self.commit(&entries));
+        self.entries = entries;
         if let Err(error) = &outcome {
             self.shared.fail(error);
         }
@@ -144,46 +149,48 @@ impl Committer {
         }
     }
 
-    /// Makes `entries` durable as one group.
-    fn commit(&mut self) -> Result<(), JournalError> {
+    /// Makes `entries` durable, as one group unless they are too large for it.
+    fn commit(&mut self, mut entries: &[JournalEntry]) -> Result<(), JournalError> {
+        loop {
+            let plan = self.plan(entries);
+            let (group, rest) = entries.split_at(plan.entries);
+            self.commit_group(group, &plan)?;
+            if rest.is_empty() {
+                return Ok(());
+            }
+            entries = rest;
+        }
+    }
+
+    fn commit_group(&mut self, entries: &[JournalEntry], plan: &GroupPlan) -> Result<(), JournalError> {
         let began = Instant::now();
-        let (by_segment, payload) = self.plan();
-        let synced = self.sync_segments(&by_segment)?;
-        let len = group_len(self.entries.len(), payload);
+        let synced = self.sync_segments(entries, &plan.by_segment)?;
+        let len = group_len(entries.len(), plan.payload);
         self.ensure_space(len)?;
-        let sync = self.write_group(&by_segment, len)?;
+        let sync = self.write_group(entries, &plan.by_segment, len)?;
         self.pos += len;
         self.next_sequence += 1;
-        let entries = mem::take(&mut self.entries);
-        let mut pieces = Vec::new();
-        for entry in &entries {
-            match &entry.body {
-                EntryBody::Delete | EntryBody::Empty { .. } => self.forget(entry.partition),
-                EntryBody::Truncate { .. } => {
-                    self.clear_end(entry.partition);
-                    self.dirty.add(entry);
-                }
-                _ if by_segment.contains(&entry.partition) => {}
-                _ => pieces.extend(self.dirty.add(entry)),
-            }
-        }
-        self.entries = entries;
-        if !pieces.is_empty() {
-            self.shared.change(|state| state.pieces.append(&mut pieces));
-        }
+        let mut dirty = lock(&self.shared.dirty);
+        let journaled = entries.iter().filter(|entry| !plan.by_segment.contains(&entry.partition));
+        let mut pieces: Vec<_> = journaled.filter_map(|entry| dirty.add(entry)).collect();
         for (partition, end) in synced {
-            self.forget(partition);
+            dirty.forget(partition);
             if let Some(end) = end {
                 self.shared.observer.synced(partition, end);
             }
         }
-        self.shared.metrics.group(self.entries.len(), len, sync, began.elapsed());
+        drop(dirty);
+        if !pieces.is_empty() {
+            self.shared.change(|state| state.pieces.append(&mut pieces));
+        }
+        self.shared.metrics.group(entries.len(), len, sync, began.elapsed());
         self.request_space();
         Ok(())
     }
 
     fn write_group(
         &mut self,
+        entries: &[JournalEntry],
         by_segment: &BTreeSet<TopicPartition>,
         len: u64,
     ) -> Result<Duration, JournalError> {
@@ -191,7 +198,7 @@ impl Committer {
         let pos = self.pos;
         let filler = block_filler(pos + len, current.capacity());
         self.builder
-            .write(self.shared.salt, self.next_sequence, &self.entries, by_segment, filler, |slices| {
+            .write(self.shared.salt, self.next_sequence, entries, by_segment, filler, |slices| {
                 current.file.write_all_at(pos, slices)
             })
             .map_err(failed("writing", &current.path))?;
@@ -202,46 +209,58 @@ impl Committer {
         Ok(began.elapsed())
     }
 
-    /// Chooses the partitions whose segments are synced, instead of copying their batches into the journal.
-    /// Also returns the size of all other batches.
-    fn plan(&self) -> (BTreeSet<TopicPartition>, u64) {
+    /// Plans a group of as many of `entries` as fit. A partition's segments are synced instead of copying its
+    /// batches if these are large, or if it has too much in the journal already.
+    fn plan(&self, entries: &[JournalEntry]) -> GroupPlan {
         let options = &self.shared.options;
-        let mut by_segment: BTreeSet<_> = self
-            .entries
-            .iter()
-            .filter(|entry| matches!(entry.body, EntryBody::Sync { .. }))
-            .map(|entry| entry.partition)
-            .collect();
-        let total: u64 = self.entries.iter().map(|entry| entry.body.payload().len() as u64).sum();
-        let fits = |payload| group_len(self.entries.len(), payload) <= options.group_len_max();
-        if by_segment.is_empty() && total < options.segment_sync_bytes && fits(total) {
-            return (by_segment, total);
-        }
-        let mut sizes = BTreeMap::<TopicPartition, u64>::new();
-        for entry in &self.entries {
-            *sizes.entry(entry.partition).or_default() += entry.body.payload().len() as u64;
-        }
-        let mut threshold = options.segment_sync_bytes;
-        loop {
-            let large = sizes.iter().filter(|(_, size)| **size >= threshold && **size > 0);
-            by_segment.extend(large.map(|(partition, _)| *partition));
-            let small = sizes.iter().filter(|(partition, _)| !by_segment.contains(partition));
-            let payload = small.map(|(_, size)| size).sum();
-            if fits(payload) {
-                return (by_segment, payload);
+        let size = |entry: &JournalEntry| entry.body.payload().len() as u64;
+        let dirty = lock(&self.shared.dirty);
+        let needs_sync = |entry: &&JournalEntry| match entry.body {
+            EntryBody::Sync { .. } => true,
+            EntryBody::Append { .. } => {
+                dirty.written_bytes(entry.partition) >= options.partition_bytes_max
+                    || group_len(1, size(entry)) > options.group_len_max()
             }
-            // The limit for a submission guarantees that the frames alone always fit.
-            assert!(threshold > 0, "{} frames do not fit into a group", self.entries.len());
-            threshold /= 2;
+            _ => false,
+        };
+        let mut by_segment: BTreeSet<_> = entries.iter().filter(needs_sync).map(|it| it.partition).collect();
+        drop(dirty);
+        if entries.iter().map(size).sum::<u64>() >= options.segment_sync_bytes {
+            let mut sizes = BTreeMap::<TopicPartition, u64>::new();
+            for entry in entries {
+                *sizes.entry(entry.partition).or_default() += size(entry);
+            }
+            sizes.retain(|_, size| *size >= options.segment_sync_bytes.max(1));
+            by_segment.extend(sizes.into_keys());
         }
+        let mut plan = GroupPlan { entries: 0, by_segment, payload: 0 };
+        for entry in entries {
+            let copied = if plan.by_segment.contains(&entry.partition) { 0 } else { size(entry) };
+            if group_len(plan.entries + 1, plan.payload + copied) > options.group_len_max() {
+                assert!(plan.entries > 0, "an entry that is too large for a group is not copied");
+                let included: BTreeSet<_> = entries[..plan.entries].iter().map(|it| it.partition).collect();
+                plan.by_segment.retain(|partition| included.contains(partition));
+                break;
+            }
+            plan.entries += 1;
+            plan.payload += copied;
+        }
+        plan
     }
 
     /// Syncs everything unsynced of these partitions, in segments of earlier groups, too: the frame will say
     /// that no earlier frame is needed.
-    fn sync_segments(&self, by_segment: &BTreeSet<TopicPartition>) -> Result<SyncedEnds, JournalError> {
+    fn sync_segments(
+        &self,
+        entries: &[JournalEntry],
+        by_segment: &BTreeSet<TopicPartition>,
+    ) -> Result<SyncedEnds, JournalError> {
+        if by_segment.is_empty() {
+            return Ok(SyncedEnds::new());
+        }
         let mut synced = SyncedEnds::new();
         let mut segments = Vec::new();
-        for entry in self.entries.iter().filter(|entry| by_segment.contains(&entry.partition)) {
+        for entry in entries.iter().filter(|entry| by_segment.contains(&entry.partition)) {
             let end = synced.entry(entry.partition).or_default();
             match &entry.body {
                 EntryBody::Append { end_offset, segment, .. } => {
@@ -256,40 +275,16 @@ impl Committer {
                 EntryBody::StartOffset { .. } | EntryBody::Delete | EntryBody::Empty { .. } => {}
             }
         }
-        for partition in by_segment {
-            self.earlier_segments(*partition, &mut segments);
+        let dirty = lock(&self.shared.dirty);
+        for segment in by_segment.iter().flat_map(|partition| dirty.segments(*partition)) {
+            add_segment(&mut segments, segment);
         }
-        for segment in &segments {
-            sync_segment(&self.shared, &**segment)?;
-        }
+        drop(dirty);
+        let shared = Arc::clone(&self.shared);
+        try_for_each_concurrently("journal-segment", SYNC_THREADS_MAX, segments, move |segment| {
+            shared.sync_segment(&*segment)
+        })?;
         Ok(synced)
-    }
-
-    /// Adds the segments that earlier groups left unsynced of a partition.
-    fn earlier_segments(&self, partition: TopicPartition, segments: &mut Vec<Arc<dyn StorageFile>>) {
-        let mut add = |dirty: &DirtySegments| {
-            let earlier = dirty.get(partition).into_iter().flat_map(|dirty| &dirty.segments);
-            earlier.for_each(|segment| add_segment(segments, segment));
-        };
-        add(&self.dirty);
-        self.earlier().for_each(|dirty| add(&lock(dirty)));
-    }
-
-    /// The segments that groups in earlier files left unsynced.
-    fn earlier(&self) -> impl Iterator<Item = &Mutex<DirtySegments>> {
-        self.sealed.iter().map(|sealed| &sealed.dirty).chain([&self.shared.replayed])
-    }
-
-    /// Forgets where a truncated log ended according to earlier files, so that this is not reported to the
-    /// observer.
-    fn clear_end(&self, partition: TopicPartition) {
-        self.earlier().for_each(|dirty| lock(dirty).clear_end(partition));
-    }
-
-    /// Removes a partition for which nothing has to be synced any more.
-    fn forget(&mut self, partition: TopicPartition) {
-        self.dirty.forget(partition);
-        self.earlier().for_each(|dirty| lock(dirty).forget(partition));
     }
 
     /// Makes sure that `len` bytes fit at `pos`, if need be in another file.
@@ -326,19 +321,14 @@ impl Committer {
 
     /// Hands over the current file, so that its segments are synced and it can be reused.
     fn seal(&mut self) {
-        let sealed = Arc::new(SealedFile {
-            file: Arc::clone(&self.current),
-            dirty: Mutex::new(mem::take(&mut self.dirty)),
-            end_sequence: self.next_sequence,
-        });
+        let sealed = SealedFile { file: Arc::clone(&self.current), end_sequence: self.next_sequence };
+        let written_partitions = lock(&self.shared.dirty).written_partitions();
         self.shared.change(|state| {
-            // Files that are not there any more are free.
-            self.sealed.retain(|known| state.sealed.iter().any(|left| Arc::ptr_eq(known, left)));
-            state.sealed.push_back(Arc::clone(&sealed));
+            state.sealed.push_back(sealed);
+            state.sizing.written_partitions = written_partitions;
             state.spare = SpareDemand::Yes;
             state.growth = GrowthRequest::Enough;
         });
-        self.sealed.push(sealed);
     }
 
     /// Makes the next empty file the current one, and waits for one if need be: this is how a slow disk slows

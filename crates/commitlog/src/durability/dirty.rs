@@ -11,79 +11,105 @@ use super::entry::{EntryBody, JournalEntry};
 use super::write_out::PIECE_BYTES;
 use vltava_storage::StorageFile;
 
-/// The segments that the groups of one journal file left unsynced, by partition.
+/// The segments that groups have left unsynced, by partition.
 #[derive(Default)]
-pub(super) struct DirtySegments(BTreeMap<TopicPartition, DirtyPartition>);
+pub(super) struct DirtySegments {
+    /// Written since the last checkpoint began.
+    next: BTreeMap<TopicPartition, DirtyPartition>,
+    /// What the running checkpoint has not synced yet.
+    running: BTreeMap<TopicPartition, DirtyPartition>,
+}
 
-#[derive(Clone, Default)]
-pub(super) struct DirtyPartition {
+#[derive(Default)]
+struct DirtyPartition {
     /// Where the log ended after its last frame; `None` if nothing was appended, or the log was truncated
     /// since.
-    pub end: Option<Offset>,
+    end: Option<Offset>,
     /// Without duplicates.
-    pub segments: Vec<Arc<dyn StorageFile>>,
-    /// Bytes appended since the last piece was written out.
-    unwritten_bytes: u64,
+    segments: Vec<Arc<dyn StorageFile>>,
+    /// The size of its batches in the journal.
+    bytes: u64,
 }
 
 impl DirtySegments {
-    /// Adds the segment of an entry whose batches are in the journal. Returns it if a piece of
-    /// [`PIECE_BYTES`] is to be written out.
+    /// Records a durable entry. An append must have its batches in the journal; its segment is returned if a
+    /// piece of [`PIECE_BYTES`] is to be written out.
     pub fn add(&mut self, entry: &JournalEntry) -> Option<Arc<dyn StorageFile>> {
         match &entry.body {
             EntryBody::Append { end_offset, segment, bytes, .. } => {
-                let partition = self.0.entry(entry.partition).or_default();
+                let partition = self.next.entry(entry.partition).or_default();
                 partition.end = Some(*end_offset);
                 add_segment(&mut partition.segments, segment);
-                partition.unwritten_bytes += bytes.len() as u64;
-                if partition.unwritten_bytes >= PIECE_BYTES {
-                    partition.unwritten_bytes -= PIECE_BYTES;
+                let pieces = partition.bytes / PIECE_BYTES;
+                partition.bytes += bytes.len() as u64;
+                if partition.bytes / PIECE_BYTES > pieces {
                     return Some(segment.clone());
                 }
             }
             EntryBody::Truncate { .. } => self.clear_end(entry.partition),
-            EntryBody::StartOffset { .. }
-            | EntryBody::Delete
-            | EntryBody::Empty { .. }
-            | EntryBody::Sync { .. } => {}
+            EntryBody::Delete | EntryBody::Empty { .. } => self.forget(entry.partition),
+            EntryBody::StartOffset { .. } | EntryBody::Sync { .. } => {}
         }
         None
     }
 
     /// Adds segments that hold, unsynced, the frames that were recovered for the partition.
     pub fn keep(&mut self, partition: TopicPartition, end: Offset, segments: Vec<Arc<dyn StorageFile>>) {
-        self.0.insert(partition, DirtyPartition { end: Some(end), segments, unwritten_bytes: 0 });
+        self.next.insert(partition, DirtyPartition { end: Some(end), segments, bytes: 0 });
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// How many partitions were written since the last checkpoint began.
+    pub fn written_partitions(&self) -> usize {
+        self.next.len()
+    }
+
+    /// The size of the batches that the journal has taken from a partition since the last checkpoint began.
+    pub fn written_bytes(&self, partition: TopicPartition) -> u64 {
+        self.next.get(&partition).map_or(0, |dirty| dirty.bytes)
     }
 
     /// The log is truncated, so it does not end where it did, though its segments still have to be synced.
     /// Nor does it end exactly at the truncation, if that is within a batch.
-    pub fn clear_end(&mut self, partition: TopicPartition) {
-        if let Some(partition) = self.0.get_mut(&partition) {
-            partition.end = None;
+    fn clear_end(&mut self, partition: TopicPartition) {
+        for dirty in self.next.get_mut(&partition).into_iter().chain(self.running.get_mut(&partition)) {
+            dirty.end = None;
         }
     }
 
+    /// Removes a partition for which nothing has to be synced any more.
     pub fn forget(&mut self, partition: TopicPartition) {
-        self.0.remove(&partition);
+        self.next.remove(&partition);
+        self.running.remove(&partition);
     }
 
-    pub fn get(&self, partition: TopicPartition) -> Option<&DirtyPartition> {
-        self.0.get(&partition)
+    /// All unsynced segments of a partition, possibly with duplicates.
+    pub fn segments(&self, partition: TopicPartition) -> impl Iterator<Item = &Arc<dyn StorageFile>> {
+        let dirty = self.running.get(&partition).into_iter().chain(self.next.get(&partition));
+        dirty.flat_map(|dirty| &dirty.segments)
     }
 
-    /// Any remaining partition.
-    pub fn next(&self) -> Option<(TopicPartition, DirtyPartition)> {
-        self.0.first_key_value().map(|(partition, dirty)| (*partition, dirty.clone()))
+    /// Starts a checkpoint of everything that is unsynced, and returns its partitions.
+    pub fn begin_checkpoint(&mut self) -> Vec<TopicPartition> {
+        assert!(self.running.is_empty(), "the previous checkpoint has not synced all its partitions");
+        self.running = std::mem::take(&mut self.next);
+        self.running.keys().copied().collect()
+    }
+
+    /// The segments that the running checkpoint has to sync for a partition.
+    pub fn checkpoint_segments(&self, partition: TopicPartition) -> Vec<Arc<dyn StorageFile>> {
+        self.running.get(&partition).map(|dirty| dirty.segments.clone()).unwrap_or_default()
+    }
+
+    /// Removes a partition that the running checkpoint has synced. Returns the offset below which its log is
+    /// durable, unless the log was truncated or deleted meanwhile.
+    pub fn finish_partition(&mut self, partition: TopicPartition) -> Option<Offset> {
+        self.running.remove(&partition)?.end
     }
 }
 
 /// Adds a file to a short list, unless it is there.
 pub(super) fn add_segment(segments: &mut Vec<Arc<dyn StorageFile>>, segment: &Arc<dyn StorageFile>) {
-    if !segments.iter().any(|known| Arc::ptr_eq(known, segment)) {
+    if !segments.iter().rev().any(|known| Arc::ptr_eq(known, segment)) {
         segments.push(Arc::clone(segment));
     }
 }

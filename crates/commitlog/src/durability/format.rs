@@ -207,7 +207,7 @@ pub(super) fn decode_frames(group: &Bytes) -> Result<Vec<(TopicPartition, Recove
     Ok(frames)
 }
 
-fn decode_frame(
+pub(super) fn decode_frame(
     header: &[u8; FRAME_HEADER_BYTES],
     bytes: Bytes,
 ) -> Result<(TopicPartition, RecoveredFrame), FormatError> {
@@ -219,6 +219,9 @@ fn decode_frame(
     let end_offset = offset(40)?;
     let body = match header[0] {
         kind if kind == FrameKind::Append as u8 => RecoveredBody::Append { base_offset, end_offset, bytes },
+        _ if !bytes.is_empty() => {
+            return Err(FormatError::Damaged("batches in a frame that is not an append"));
+        }
         kind if kind == FrameKind::Synced as u8 => RecoveredBody::Synced { end_offset },
         kind if kind == FrameKind::Truncate as u8 => RecoveredBody::Truncate { to: end_offset },
         kind if kind == FrameKind::StartOffset as u8 => RecoveredBody::StartOffset { to: end_offset },

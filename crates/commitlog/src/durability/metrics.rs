@@ -14,6 +14,8 @@ pub struct JournalMetrics {
     segment_syncs: AtomicU64,
     recycled_files: AtomicU64,
     stalls: AtomicU64,
+    checkpoints: AtomicU64,
+    size_bytes: AtomicU64,
 }
 
 /// The counters at one moment.
@@ -35,6 +37,10 @@ pub struct JournalMetricsSnapshot {
     pub recycled_files: u64,
     /// How often a group had to wait for space in the journal.
     pub stalls: u64,
+    /// Completed checkpoints.
+    pub checkpoints: u64,
+    /// The disk space that the journal's files take.
+    pub size_bytes: u64,
 }
 
 impl JournalMetrics {
@@ -50,6 +56,8 @@ impl JournalMetrics {
             segment_syncs: read(&self.segment_syncs),
             recycled_files: read(&self.recycled_files),
             stalls: read(&self.stalls),
+            checkpoints: read(&self.checkpoints),
+            size_bytes: read(&self.size_bytes),
         }
     }
 
@@ -67,6 +75,23 @@ impl JournalMetrics {
 
     pub(super) fn file_recycled(&self) {
         add(&self.recycled_files, 1);
+    }
+
+    pub(super) fn checkpoint_finished(&self) {
+        add(&self.checkpoints, 1);
+    }
+
+    pub(super) fn grown(&self, bytes: u64) {
+        add(&self.size_bytes, bytes);
+    }
+
+    pub(super) fn shrunk(&self, bytes: u64) {
+        self.size_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// A value that changes whenever the disk has completed work that a waiting group may depend on.
+    pub(super) fn progress(&self) -> [u64; 3] {
+        [&self.segment_syncs, &self.recycled_files, &self.size_bytes].map(|it| it.load(Ordering::Relaxed))
     }
 
     pub(super) fn stalled(&self) {

@@ -4,9 +4,11 @@
 //! submit ──▶ queue ──▶ committer: one group = one write + one sync ──▶ done, in the order of submission
 //!                          │ full file           ▲ empty file, space in the current one
 //!                          ▼                     │
-//!                       syncer: the segments     preparer
-//!                       that its groups touched
+//!                       checkpointer: syncs the  preparer
+//!                       written segments
 //! ```
+//!
+//! A fourth thread, the syncer, runs the callers' own background fsyncs.
 //!
 //! Rules that hold for its users:
 //! - Bytes are in the segment (a buffered write) before they are submitted; the segment's name is synced by
@@ -24,6 +26,7 @@
 //! waits and everything later gets that error. The journal waits only for disk space. Knows nothing of logs,
 //! replication or configuration files.
 
+mod checkpointer;
 mod claim;
 mod commit;
 mod dirty;
@@ -38,10 +41,11 @@ mod preparer;
 mod queue;
 mod recovery;
 mod shared;
+mod sizing;
+mod stored_frames;
 mod syncer;
 mod write_out;
 
-use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -53,9 +57,7 @@ use claim::CommitterSlot;
 use commit::{Committer, Submission};
 use error::failed;
 use queue::Admission;
-use shared::{
-    BackgroundTask, GrowthRequest, JournalShared, JournalState, ReplayStatus, SpareDemand, Stage, SyncRequest,
-};
+use shared::{BackgroundTask, JournalShared, JournalState, ReplayStatus, SealedFile, Stage, SyncRequest};
 use vltava_storage::{Storage, StorageFile};
 
 pub use claim::CommitClaim;
@@ -65,6 +67,7 @@ pub use metrics::{JournalMetrics, JournalMetricsSnapshot};
 pub use options::{JournalObserver, JournalOptions};
 pub use recovery::RecoveredJournal;
 pub use shared::SyncPriority;
+pub use stored_frames::StoredFrames;
 
 /// A running journal. Dropping it finishes what was submitted; [`Journal::close`] also empties it.
 pub struct Journal {
@@ -100,21 +103,11 @@ impl Journal {
         options.check();
         let resumed = recovery::resume(&storage, &mut recovered, options.first_bytes, options.fresh_salt)?;
         options.first_bytes = resumed.first_bytes;
-        let full =
-            resumed.full.into_iter().map(|file| shared::SealedFile::recovered(file, recovered.next_sequence));
-        let sealed: VecDeque<_> = full.map(Arc::new).collect();
-        let state = JournalState {
-            files: sealed.len() + 1 + resumed.spares.len(),
-            sealed,
-            spares: resumed.spares.into(),
-            spare: SpareDemand::No,
-            growth: GrowthRequest::Enough,
-            replay: ReplayStatus::Pending,
-            stage: Stage::Running,
-            syncs: VecDeque::new(),
-            tasks: VecDeque::new(),
-            pieces: Vec::new(),
-        };
+        let files = resumed.full.iter().chain(&resumed.spares).chain([&resumed.current]);
+        let size_bytes = files.map(|file| file.capacity()).sum();
+        let seal = |file| SealedFile { file: Arc::new(file), end_sequence: recovered.next_sequence };
+        let state =
+            JournalState::new(&options, resumed.full.into_iter().map(seal).collect(), resumed.spares.into());
         let salt = resumed.current.header.salt;
         let admission = Arc::new(Admission::new(options.queue_max, options.queue_bytes_max));
         let shared = Arc::new(JournalShared::new(
@@ -126,6 +119,7 @@ impl Journal {
             resumed.next_generation,
             state,
         ));
+        shared.metrics.grown(size_bytes);
         // Bounded by the admission, which counts bytes as well. The slot wakes the thread, not the queue.
         let (queue, receiver) = channel::unbounded(&Notifier::new());
         let committer = Committer::new(
@@ -139,6 +133,7 @@ impl Journal {
         let committing = Arc::clone(&slot);
         let preparing = Arc::clone(&shared);
         let syncing = Arc::clone(&shared);
+        let checkpointing = Arc::clone(&shared);
         let mut journal = Self {
             shared,
             admission,
@@ -149,6 +144,9 @@ impl Journal {
         };
         journal.background_threads.push(journal.spawn("journal-prepare", move || preparer::run(&preparing))?);
         journal.background_threads.push(journal.spawn("journal-sync", move || syncer::run(&syncing))?);
+        journal
+            .background_threads
+            .push(journal.spawn("journal-flush", move || checkpointer::run(&checkpointing))?);
         journal.committer = Some(journal.spawn("journal-commit", move || committing.run())?);
         Ok(journal)
     }
@@ -161,13 +159,20 @@ impl Journal {
     /// partition, up to `end`, in `segments`. They are synced in the background after the replay. Until then
     /// no file is reused that may hold the frames. Call this before anything is submitted for the partition.
     pub fn sync_later(&self, partition: TopicPartition, end: Offset, segments: Vec<Arc<dyn StorageFile>>) {
-        lock(&self.shared.replayed).keep(partition, end, segments);
+        lock(&self.shared.dirty).keep(partition, end, segments);
+        self.shared.state().has_unsynced_replay = true;
     }
 
     /// All recovered frames are in segments that are synced, or were passed to [`Self::sync_later`]. The
     /// journal may reuse the files with the frames once those are synced, too.
     pub fn replay_done(&self) {
         self.shared.change(|state| state.replay = ReplayStatus::Done);
+    }
+
+    /// Lets the journal grow to `bytes` if many partitions are written, or makes it shrink to that size. It may
+    /// always have [`JournalOptions::base_files`], which is also the limit until this is called.
+    pub fn set_size_limit(&self, bytes: u64) {
+        self.shared.change(|state| state.sizing.set_limit(bytes));
     }
 
     /// Submits entries. `done` is called when all of them are on stable storage, or when the journal has
@@ -205,7 +210,7 @@ impl Journal {
         self.slot.claim()
     }
 
-    /// Syncs files in the background, on the thread that syncs segments; `done` is called when all are on
+    /// Syncs files in the background, on several threads if there are many; `done` is called when all are on
     /// stable storage. For topics that do not sync every append.
     ///
     /// # Errors
@@ -226,8 +231,8 @@ impl Journal {
         })
     }
 
-    /// Runs a task that waits for the disk on the thread for background syncs. If the journal fails before,
-    /// the task never runs.
+    /// Runs a task that waits for the disk in the background, possibly at the same time as other tasks. If the
+    /// journal fails before, the task never runs.
     ///
     /// # Errors
     /// The task does not run then.

@@ -17,18 +17,22 @@ pub struct JournalOptions {
     pub growth_bytes: u64,
     /// How much zeroed space is kept ready after the newest group.
     pub ahead_bytes: u64,
-    /// The maximum number of files; twice as many while groups wait for the replay to be done.
-    pub files_max: usize,
-    /// The maximum size of the batches in a group. Beyond it, more partitions have their segments synced
-    /// instead.
+    /// How many files there may be whatever the limit of [`super::Journal::set_size_limit`].
+    pub base_files: usize,
+    /// How much the journal takes for each written partition before a checkpoint syncs their segments.
+    pub checkpoint_bytes_per_partition: u64,
+    /// The maximum size of the batches in a group. A larger submission is split.
     pub group_bytes_max: u64,
     /// If a partition has so many bytes in a group, its segment is synced instead.
     pub segment_sync_bytes: u64,
+    /// If a partition has written so many bytes since the last checkpoint began, its segments are synced too. A
+    /// replay holds the frames of one partition in memory, which are at most twice as large.
+    pub partition_bytes_max: u64,
     /// The maximum number of submissions that wait.
     pub queue_max: usize,
     /// The maximum number of bytes that wait.
     pub queue_bytes_max: u64,
-    /// How long a group waits for space before the disk counts as failed.
+    /// How long a group waits for space, while no fsync completes, before the disk counts as failed.
     pub stall_max: Duration,
     /// A random number that a new journal keeps in its files. It distinguishes groups from bytes that a
     /// client chose.
@@ -42,9 +46,11 @@ impl Default for JournalOptions {
             first_bytes: 4 << 20,
             growth_bytes: 1 << 20,
             ahead_bytes: 8 << 20,
-            files_max: 4,
+            base_files: 4,
+            checkpoint_bytes_per_partition: 384 << 10,
             group_bytes_max: 4 << 20,
             segment_sync_bytes: 256 << 10,
+            partition_bytes_max: 64 << 20,
             queue_max: 4096,
             queue_bytes_max: 64 << 20,
             stall_max: Duration::from_secs(60),
@@ -71,7 +77,7 @@ impl JournalOptions {
             self.file_bytes >= self.first_bytes,
             "a journal file's maximum size is below its initial size"
         );
-        assert!(self.files_max >= 2, "a journal needs two files: one is released while the other fills");
+        assert!(self.base_files >= 2, "a journal needs two files: one is released while the other fills");
         assert!(self.growth_bytes > 0 && self.group_bytes_max >= FILE_HEADER_BYTES);
     }
 }

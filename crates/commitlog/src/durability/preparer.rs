@@ -1,5 +1,5 @@
 //! The journal's thread that keeps space ready for the committer: first in the current file, then in another
-//! one.
+//! one. It also removes empty files when the journal has to shrink.
 //!
 //! Knows nothing of groups, and syncs no segments: that may take long.
 
@@ -19,6 +19,7 @@ enum Job {
     /// A file, and the size that is wanted.
     Grow(Arc<JournalFile>, u64),
     Create,
+    RemoveSpare,
 }
 
 /// Runs until the committer has ended.
@@ -27,6 +28,7 @@ pub(super) fn run(shared: &JournalShared) {
         let result = match job {
             Job::Grow(file, wanted) => grow(shared, &file, wanted),
             Job::Create => create(shared),
+            Job::RemoveSpare => shared.remove_newest_spare(),
         };
         if let Err(error) = result {
             shared.fail(&error);
@@ -48,6 +50,12 @@ fn next_job(shared: &JournalShared) -> Option<Job> {
             if state.spares.is_empty() && state.files < files_max(shared, &state) {
                 return Some(Job::Create);
             }
+            // One spare stays, because a group may be about to need it.
+            let is_too_large =
+                state.replay == ReplayStatus::Done && state.files > state.sizing.files_allowed();
+            if is_too_large && state.spares.len() > 1 {
+                return Some(Job::RemoveSpare);
+            }
         }
         state = shared.wait(state);
     }
@@ -59,8 +67,10 @@ fn next_job(shared: &JournalShared) -> Option<Job> {
 fn files_max(shared: &JournalShared, state: &JournalState) -> usize {
     match (state.spare, state.replay) {
         (SpareDemand::No | SpareDemand::OnlyFreed, _) => 0,
-        (SpareDemand::Yes, _) | (SpareDemand::Now, ReplayStatus::Done) => shared.options.files_max,
-        (SpareDemand::Now, ReplayStatus::Pending) => 2 * shared.options.files_max,
+        (SpareDemand::Yes, _) | (SpareDemand::Now, ReplayStatus::Done) => state.sizing.files_allowed(),
+        (SpareDemand::Now, ReplayStatus::Pending) => {
+            state.sizing.files_allowed().max(state.recovered_files) + shared.options.base_files
+        }
     }
 }
 
@@ -70,12 +80,14 @@ fn grow(shared: &JournalShared, file: &JournalFile, wanted: u64) -> Result<(), J
     let largest = shared.options.growth_bytes;
     let missing = wanted.saturating_sub(file.capacity()).max(1);
     let step = missing.next_multiple_of(largest.div_ceil(SMALL_STEPS)).min(largest);
-    let next = (file.capacity() + step).min(shared.options.file_bytes);
+    let capacity = file.capacity();
+    let next = (capacity + step).min(shared.options.file_bytes);
     let is_disk_full = match file.grow(next) {
         Ok(()) => false,
         Err(error) if is_full(&error.source) => true,
         Err(error) => return Err(error),
     };
+    shared.metrics.grown(file.capacity() - capacity);
     shared.change(|state| match &state.growth {
         // The committer may have switched to another file meanwhile.
         GrowthRequest::Wanted { file: wanted, .. } if !std::ptr::eq(&**wanted, file) => {}
@@ -105,6 +117,7 @@ fn create(shared: &JournalShared) -> Result<(), JournalError> {
         // No group has been written to it, so any floor will do.
         let header = FileHeader { salt: shared.salt, generation, floor: 0 };
         let file = unfinished.finish(storage, dir, header)?;
+        shared.metrics.grown(file.capacity());
         shared.change(|state| {
             state.files += 1;
             state.spares.push_back(file);

@@ -17,7 +17,11 @@ use vltava_model::TopicPartition;
 use super::entry::{RecoveredBody, RecoveredFrame};
 use super::error::{JournalError, RecoverError, corrupt, failed};
 use super::file::{JournalFile, SUFFIX, UnfinishedFile};
-use super::format::{self, FILE_HEADER_BYTES, FileHeader, FormatError, GroupHeader, SECTOR_BYTES};
+use super::format::{
+    self, FILE_HEADER_BYTES, FRAME_HEADER_BYTES, FileHeader, FormatError, GROUP_HEADER_BYTES, GroupHeader,
+    SECTOR_BYTES,
+};
+use super::stored_frames::{FrameFile, StoredFrames};
 use vltava_storage::{Storage, StorageFile, create_dir_durably, is_full, with_reserve};
 
 /// A longer file is not one of the journal's.
@@ -30,7 +34,7 @@ const SMALL_BYTES: u64 = 512 << 10;
 pub struct RecoveredJournal {
     /// For each partition the frames that the segments may lack, in order. They have to be applied, and the
     /// changed segments synced, before [`super::Journal::replay_done`].
-    pub partitions: BTreeMap<TopicPartition, Vec<RecoveredFrame>>,
+    pub partitions: BTreeMap<TopicPartition, StoredFrames>,
     pub(super) dir: PathBuf,
     /// All files with a header, in the order of their generations.
     pub(super) files: Vec<JournalFile>,
@@ -70,9 +74,11 @@ pub(super) fn recover(storage: &dyn Storage, dir: &Path) -> Result<RecoveredJour
     }
     recovered.files.sort_unstable_by_key(|file| file.header.generation);
     recovered.check_generations()?;
+    let source = |file: &JournalFile| FrameFile { path: file.path.clone(), file: Arc::clone(&file.file) };
+    let sources: Arc<[FrameFile]> = recovered.files.iter().map(source).collect();
     let mut expected = None;
     for index in 0..recovered.files.len() {
-        expected = recovered.read(index, expected)?;
+        expected = recovered.read(&sources, index, expected)?;
     }
     let floor = recovered.files.iter().map(|file| file.header.floor).max().unwrap_or(0);
     recovered.next_sequence = expected.unwrap_or(0).max(floor);
@@ -80,9 +86,9 @@ pub(super) fn recover(storage: &dyn Storage, dir: &Path) -> Result<RecoveredJour
 }
 
 impl RecoveredJournal {
-    /// Takes the frames of one partition, in order.
-    pub fn take(&mut self, partition: TopicPartition) -> Vec<RecoveredFrame> {
-        self.partitions.remove(&partition).unwrap_or_default()
+    /// Takes the frames of one partition, and reads them.
+    pub fn take(&mut self, partition: TopicPartition) -> Result<Vec<RecoveredFrame>, RecoverError> {
+        self.partitions.remove(&partition).unwrap_or_default().load()
     }
 
     /// Opens a file and reads its header.
@@ -125,11 +131,16 @@ impl RecoveredJournal {
 
     /// Reads the groups of one file. `expected` is the sequence that has to come next, if known; returns the
     /// same for the next file.
-    fn read(&mut self, index: usize, expected: Option<u64>) -> Result<Option<u64>, RecoverError> {
+    fn read(
+        &mut self,
+        sources: &Arc<[FrameFile]>,
+        index: usize,
+        expected: Option<u64>,
+    ) -> Result<Option<u64>, RecoverError> {
         let JournalFile { path, header, file, .. } = &self.files[index];
         let path = path.clone();
         let header = *header;
-        let bytes = read(&**file, &path, 0, self.files[index].capacity())?;
+        let bytes = Bytes::from(read(&**file, &path, 0, self.files[index].capacity())?);
         let mut pos = FILE_HEADER_BYTES;
         let mut next = expected;
         while let Some((group, len)) = group_at(&bytes, pos, &header, &path)? {
@@ -144,10 +155,18 @@ impl RecoveredJournal {
                     format!("unreadable, though group {} in a later file is readable", group.sequence);
                 return Err(corrupt(&self.files[empty].path, FILE_HEADER_BYTES, reason));
             }
-            let whole = Bytes::copy_from_slice(&bytes[pos as usize..][..group.length as usize]);
+            let whole = bytes.slice(pos as usize..pos as usize + group.length as usize);
             let frames =
                 format::decode_frames(&whole).map_err(|malformed| format_error(&path, pos, malformed))?;
-            frames.into_iter().for_each(|(partition, frame)| self.add(partition, frame));
+            let mut at = GROUP_HEADER_BYTES;
+            for (partition, RecoveredFrame { body, .. }) in frames {
+                let payload = if let RecoveredBody::Append { bytes, .. } = &body { bytes.len() } else { 0 };
+                let stored = &whole[at..at + FRAME_HEADER_BYTES + payload];
+                let frames =
+                    self.partitions.entry(partition).or_insert_with(|| StoredFrames::new(sources.clone()));
+                frames.push(&body, index, (pos + at as u64) as u32, stored);
+                at += stored.len();
+            }
             self.last_group = Some(LastGroup { file: index, pos, len: len as u64 });
             next = Some(group.sequence + 1);
             pos += len as u64;
@@ -185,22 +204,6 @@ impl RecoveredJournal {
             pos += SECTOR_BYTES;
         }
         Ok(())
-    }
-
-    /// Adds a frame, and removes earlier ones that it makes obsolete.
-    fn add(&mut self, partition: TopicPartition, frame: RecoveredFrame) {
-        let frames = self.partitions.entry(partition).or_default();
-        match frame.body {
-            RecoveredBody::Synced { .. } => {
-                frames.retain(|frame| matches!(frame.body, RecoveredBody::StartOffset { .. }));
-            }
-            RecoveredBody::Delete | RecoveredBody::Empty { .. } => frames.clear(),
-            RecoveredBody::Truncate { to } => frames.retain(
-                |frame| !matches!(frame.body, RecoveredBody::Append { base_offset, .. } if base_offset >= to),
-            ),
-            RecoveredBody::Append { .. } | RecoveredBody::StartOffset { .. } => {}
-        }
-        frames.push(frame);
     }
 }
 

@@ -1,11 +1,13 @@
 //! State shared by the journal's threads and its handle: the failure, and the files that are not being
 //! written.
 //!
-//! The committer takes empty files and returns full ones. The syncer syncs the segments that the full ones
-//! cover and empties them; the preparer creates more. Each use of a file takes the next generation, and full
-//! files are emptied oldest first, so the generations on disk never have a gap. Knows nothing of groups.
+//! The committer takes empty files and returns full ones. The checkpointer syncs the segments that the full
+//! ones cover and empties them; the preparer creates more. Each use of a file takes the next generation. Full
+//! files are emptied oldest first, and empty ones are removed newest first, so the generations on disk never
+//! have a gap. Knows nothing of groups.
 
 use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,8 +17,12 @@ use super::error::{CompletionCallback, JournalError, failed};
 use super::file::JournalFile;
 use super::metrics::JournalMetrics;
 use super::options::{JournalObserver, JournalOptions};
+use super::sizing::{CheckpointPace, JournalSizing};
 use vltava_storage::{Storage, StorageFile};
 use vltava_threads::{ChangeSignal, lock};
+
+/// How often a waiting group checks for progress within [`JournalOptions::stall_max`].
+const PROGRESS_CHECKS: u32 = 16;
 
 pub(super) struct JournalShared {
     pub storage: Arc<dyn Storage>,
@@ -25,9 +31,8 @@ pub(super) struct JournalShared {
     pub salt: u64,
     pub observer: Arc<dyn JournalObserver>,
     pub metrics: JournalMetrics,
-    /// Segments that hold the recovered frames, unsynced. They are synced before any recovered file is
-    /// reused.
-    pub replayed: Mutex<DirtySegments>,
+    /// Never locked together with `state`.
+    pub dirty: Mutex<DirtySegments>,
     failure: OnceLock<JournalError>,
     /// The generation for the next use of a file. Locked while a header is written, so that headers get to
     /// the disk in order.
@@ -39,14 +44,19 @@ pub(super) struct JournalShared {
 /// The files that are not being written, and the threads' requests to each other.
 pub(super) struct JournalState {
     /// Full files by generation; their segments have to be synced.
-    pub sealed: VecDeque<Arc<SealedFile>>,
+    pub sealed: VecDeque<SealedFile>,
     /// Empty files by generation, ready to be used.
     pub spares: VecDeque<JournalFile>,
     pub spare: SpareDemand,
     pub growth: GrowthRequest,
     /// How many files there are, including the one that is being written.
     pub files: usize,
+    /// How many files the previous process has left.
+    pub recovered_files: usize,
+    pub sizing: JournalSizing,
     pub replay: ReplayStatus,
+    /// Whether a checkpoint must follow the replay at once, so that another crash does not repeat its work.
+    pub has_unsynced_replay: bool,
     pub stage: Stage,
     pub syncs: VecDeque<SyncRequest>,
     pub tasks: VecDeque<BackgroundTask>,
@@ -54,9 +64,43 @@ pub(super) struct JournalState {
     pub pieces: Vec<Arc<dyn StorageFile>>,
 }
 
+impl JournalState {
+    /// The state of a journal that has these files besides the one that is being written.
+    pub fn new(
+        options: &JournalOptions,
+        sealed: VecDeque<SealedFile>,
+        spares: VecDeque<JournalFile>,
+    ) -> Self {
+        let files = sealed.len() + 1 + spares.len();
+        Self {
+            sealed,
+            spares,
+            spare: SpareDemand::No,
+            growth: GrowthRequest::Enough,
+            files,
+            recovered_files: files,
+            sizing: JournalSizing::new(options),
+            replay: ReplayStatus::Pending,
+            has_unsynced_replay: false,
+            stage: Stage::Running,
+            syncs: VecDeque::new(),
+            tasks: VecDeque::new(),
+            pieces: Vec::new(),
+        }
+    }
+
+    /// The pace of the running checkpoint, which frees `covered` files.
+    pub fn checkpoint_pace(&self, covered: usize) -> CheckpointPace {
+        if self.stage != Stage::Running || self.spare == SpareDemand::OnlyFreed {
+            return CheckpointPace::FULL;
+        }
+        self.sizing.pace(covered, self.sealed.len())
+    }
+}
+
+#[derive(Clone)]
 pub(super) struct SealedFile {
     pub file: Arc<JournalFile>,
-    pub dirty: Mutex<DirtySegments>,
     /// The sequence after that of its last group.
     pub end_sequence: u64,
 }
@@ -96,7 +140,7 @@ pub(super) enum Stage {
     Running,
     /// The committer is about to end; then everything is synced.
     Closing,
-    /// The committer has ended; the syncer syncs everything, then ends.
+    /// The committer has ended; the checkpointer syncs everything, then ends.
     Emptying,
     /// All threads end, without further syncs.
     Stopping,
@@ -137,7 +181,7 @@ impl JournalShared {
             salt,
             observer,
             metrics: JournalMetrics::default(),
-            replayed: Mutex::default(),
+            dirty: Mutex::default(),
             failure: OnceLock::new(),
             generation: Mutex::new(generation),
             state: Mutex::new(state),
@@ -178,6 +222,43 @@ impl JournalShared {
         Ok(())
     }
 
+    /// Removes the newest empty file, if there is one, and makes its generation the next. Only the thread that
+    /// creates files may call this, or the name of an unfinished file could be given out again.
+    pub fn remove_newest_spare(&self) -> Result<(), JournalError> {
+        let mut generation = lock(&self.generation);
+        self.check()?;
+        let Some(spare) = self.change(|state| state.spares.pop_back().inspect(|_| state.files -= 1)) else {
+            return Ok(());
+        };
+        assert_eq!(spare.header.generation + 1, *generation, "empty files have the newest generations");
+        self.remove_file(&spare).inspect_err(|error| self.fail(error))?;
+        *generation -= 1;
+        Ok(())
+    }
+
+    /// Removes a file durably.
+    pub fn remove_file(&self, file: &JournalFile) -> Result<(), JournalError> {
+        self.storage.remove(&file.path).map_err(failed("removing", &file.path))?;
+        self.storage.sync_dir(&self.dir).map_err(failed("syncing", &self.dir))?;
+        self.metrics.shrunk(file.capacity());
+        Ok(())
+    }
+
+    pub fn sync_segment(&self, segment: &dyn StorageFile) -> Result<(), JournalError> {
+        let synced = segment.sync_data().map_err(failed("syncing a segment for", &self.dir));
+        self.metrics.segment_synced();
+        synced
+    }
+
+    /// Syncs a segment in the background. If its partition was deleted meanwhile, so is the directory, and
+    /// nothing has to be synced.
+    pub fn sync_unless_deleted(&self, segment: &dyn StorageFile) -> Result<(), JournalError> {
+        match self.sync_segment(segment) {
+            Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(()),
+            synced => synced,
+        }
+    }
+
     /// A number for the name of a new file. It is unique, because each new file takes a generation after it
     /// got its number.
     pub fn file_name(&self) -> u64 {
@@ -209,33 +290,34 @@ impl JournalShared {
         self.changed.wait(&self.state, state, Some(limit))
     }
 
-    /// Waits until `ready` returns something, the journal fails, or the disk has stalled for too long.
+    /// Waits until `ready` returns something or the journal fails. A slow disk only delays the caller: it has
+    /// failed if it completes no fsync for [`JournalOptions::stall_max`].
     pub fn wait_for<R>(
         &self,
         mut ready: impl FnMut(&mut JournalState) -> Option<R>,
     ) -> Result<R, JournalError> {
-        let deadline = Instant::now() + self.options.stall_max;
+        let stall_max = self.options.stall_max;
+        let mut progress = self.metrics.progress();
+        let mut progress_at = Instant::now();
         let mut state = self.state();
         loop {
             self.check()?;
             if let Some(result) = ready(&mut state) {
                 return Ok(result);
             }
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                let error = std::io::Error::new(std::io::ErrorKind::TimedOut, "the disk is too slow");
-                return Err(failed("waiting for room in", &self.dir)(error));
+            let now = self.metrics.progress();
+            if std::mem::replace(&mut progress, now) != now {
+                progress_at = Instant::now();
+            } else if progress_at.elapsed() >= stall_max {
+                let cause = format!("the disk has completed no fsync for {} s", stall_max.as_secs());
+                return Err(failed("waiting for space in", &self.dir)(io::Error::new(
+                    ErrorKind::TimedOut,
+                    cause,
+                )));
             }
-            state = self.changed.wait(&self.state, state, Some(left));
+            // A completed fsync sends no notification.
+            state = self.changed.wait(&self.state, state, Some(stall_max / PROGRESS_CHECKS));
         }
-    }
-}
-
-impl SealedFile {
-    /// A full file from before the restart. The logs that replay its frames sync them, or leave that to
-    /// `replayed`.
-    pub fn recovered(file: JournalFile, end_sequence: u64) -> Self {
-        Self { file: Arc::new(file), dirty: Mutex::default(), end_sequence }
     }
 }
 
@@ -247,20 +329,9 @@ mod tests {
 
     #[test]
     fn no_generation_follows_one_whose_header_failed() {
-        let state = JournalState {
-            sealed: VecDeque::new(),
-            spares: VecDeque::new(),
-            spare: SpareDemand::No,
-            growth: GrowthRequest::Enough,
-            files: 1,
-            replay: ReplayStatus::Done,
-            stage: Stage::Running,
-            syncs: VecDeque::new(),
-            tasks: VecDeque::new(),
-            pieces: Vec::new(),
-        };
         let storage = Arc::new(MemoryStorage::new());
         let options = JournalOptions::default();
+        let state = JournalState::new(&options, VecDeque::new(), VecDeque::new());
         let shared = JournalShared::new(storage, PathBuf::from("/"), options, 0, Arc::new(()), 7, state);
         let mut begun = Vec::new();
         let mut begin = |outcome: Result<(), JournalError>| {

@@ -1,55 +1,45 @@
-//! The journal's background thread for syncs, in this order: files that a caller waits for, other callers'
-//! tasks, pieces of segments that are written out early, data that a start left unsynced, then the segments
-//! of full journal files, oldest first, so that those files can be reused.
+//! The journal's thread for its callers' background work, in this order: files that a caller waits for, other
+//! tasks, and pieces of segments that are written out early.
 //!
-//! A sync may take long, so this thread does nothing that the committer needs soon. Knows nothing of groups.
+//! An fsync may take long, so this thread does nothing that the committer needs. Knows nothing of groups.
 
-use std::collections::VecDeque;
-use std::io::ErrorKind;
-use std::sync::{Arc, Mutex};
+use std::collections::{HashSet, VecDeque};
+use std::convert::Infallible;
+use std::sync::Arc;
 
-use vltava_model::seeded::{SeededBug, seeded};
-
-use super::dirty::DirtySegments;
-use super::error::{JournalError, failed};
-use super::format::FileHeader;
-use super::shared::{BackgroundTask, JournalShared, ReplayStatus, SealedFile, Stage, SyncRequest};
-use super::write_out::{WriteOutResult, write_out, write_out_routine, write_pieces};
 use vltava_storage::StorageFile;
-use vltava_threads::lock;
+use vltava_threads::try_for_each_concurrently;
 
-/// Whether there was a partition to sync.
-enum SyncProgress {
-    More,
-    Finished,
-}
+use super::shared::{BackgroundTask, JournalShared, Stage, SyncPriority, SyncRequest};
+use super::sizing::SYNC_THREADS_MAX;
+use super::write_out::{write_out_routine, write_pieces};
+
+/// Work that nobody waits for gets one thread for this many items, so that a little of it does not compete
+/// with the journal's own fsyncs.
+const ITEMS_PER_THREAD: usize = 64;
+
+/// The most threads for tasks, and how many tasks run before other work is considered again.
+const TASK_THREADS_MAX: usize = 8;
+const TASKS_PER_ROUND: usize = 128;
 
 enum Job {
     Sync(VecDeque<SyncRequest>),
-    BackgroundTask(BackgroundTask),
+    Tasks { tasks: Vec<BackgroundTask>, threads: usize },
     Pieces(Vec<Arc<dyn StorageFile>>),
-    Replayed,
-    Release(Arc<SealedFile>),
 }
 
 /// Runs until the journal ends.
-pub(super) fn run(shared: &JournalShared) {
+pub(super) fn run(shared: &Arc<JournalShared>) {
     while let Some(job) = next_job(shared) {
-        let result = match job {
+        match job {
             Job::Sync(requests) => sync(shared, requests),
-            Job::BackgroundTask(task) => {
-                task();
-                Ok(())
+            Job::Tasks { tasks, threads } => {
+                let Ok(()) = try_for_each_concurrently("journal-task", threads, tasks, |task| {
+                    task();
+                    Ok::<(), Infallible>(())
+                });
             }
-            Job::Pieces(segments) => {
-                write_pieces(&segments);
-                Ok(())
-            }
-            Job::Replayed => sync_one(shared, &shared.replayed).map(drop),
-            Job::Release(sealed) => release_step(shared, &sealed),
-        };
-        if let Err(error) = result {
-            shared.fail(&error);
+            Job::Pieces(segments) => write_pieces(&segments),
         }
     }
 }
@@ -62,116 +52,41 @@ fn next_job(shared: &JournalShared) -> Option<Job> {
             // Also after a failure, which is then reported to the callers.
             return Some(Job::Sync(std::mem::take(&mut state.syncs)));
         }
-        let failed = shared.check().is_err();
-        if !failed
-            && state.stage != Stage::Stopping
-            && let Some(task) = state.tasks.pop_front()
-        {
-            return Some(Job::BackgroundTask(task));
+        if !state.tasks.is_empty() && shared.check().is_ok() && state.stage != Stage::Stopping {
+            let waiting = state.tasks.len();
+            let tasks = state.tasks.drain(..waiting.min(TASKS_PER_ROUND)).collect();
+            return Some(Job::Tasks {
+                tasks,
+                threads: waiting.div_ceil(ITEMS_PER_THREAD).min(TASK_THREADS_MAX),
+            });
         }
         if !state.pieces.is_empty() {
             return Some(Job::Pieces(std::mem::take(&mut state.pieces)));
         }
-        let next = match state.replay {
-            ReplayStatus::Done if failed => None,
-            ReplayStatus::Done if !lock(&shared.replayed).is_empty() => Some(Job::Replayed),
-            ReplayStatus::Done => state.sealed.front().map(|sealed| Job::Release(Arc::clone(sealed))),
-            ReplayStatus::Pending => None,
-        };
-        match (state.stage, next) {
-            (Stage::Running | Stage::Closing | Stage::Emptying, Some(job)) => return Some(job),
-            (Stage::Stopping, _) | (Stage::Emptying, None) => return None,
-            (Stage::Running | Stage::Closing, None) => state = shared.wait(state),
+        match state.stage {
+            Stage::Stopping | Stage::Emptying => return None,
+            Stage::Running | Stage::Closing => state = shared.wait(state),
         }
     }
 }
 
-/// Syncs each file once, however many wait for it.
-fn sync(shared: &JournalShared, requests: VecDeque<SyncRequest>) -> Result<(), JournalError> {
+/// Syncs each file once, however many requests name it.
+fn sync(shared: &Arc<JournalShared>, requests: VecDeque<SyncRequest>) {
     write_out_routine(shared, &requests);
-    let mut synced: Vec<Arc<dyn StorageFile>> = Vec::new();
-    let mut result = Ok(());
+    let mut seen = HashSet::new();
+    let files = requests.iter().flat_map(|request| &request.files);
+    let files: Vec<_> = files.filter(|file| seen.insert(Arc::as_ptr(file).cast::<()>())).cloned().collect();
+    let urgent = requests.iter().filter(|request| request.priority == SyncPriority::Urgent).count();
+    let threads = urgent.max(files.len().div_ceil(ITEMS_PER_THREAD)).min(SYNC_THREADS_MAX);
+    let syncing = Arc::clone(shared);
+    let synced = try_for_each_concurrently("journal-sync", threads, files, move |file| {
+        syncing.check()?;
+        syncing.sync_unless_deleted(&*file)
+    });
+    if let Err(error) = &synced {
+        shared.fail(error);
+    }
     for request in requests {
-        for file in request.files {
-            if result.is_ok() && !synced.iter().any(|known| Arc::ptr_eq(known, &file)) {
-                result = shared.check().and_then(|()| sync_unless_deleted(shared, &*file));
-                synced.push(file);
-            }
-        }
-        if let Err(error) = &result {
-            shared.fail(error);
-        }
-        (request.done)(result.clone().and_then(|()| shared.check()));
+        (request.done)(shared.check());
     }
-    result
-}
-
-/// Syncs one partition of a full file; if none is left, makes the file reusable.
-fn release_step(shared: &JournalShared, sealed: &SealedFile) -> Result<(), JournalError> {
-    match sync_one(shared, &sealed.dirty)? {
-        SyncProgress::More => Ok(()),
-        SyncProgress::Finished => recycle(shared, sealed),
-    }
-}
-
-/// Syncs one partition, if one is left.
-fn sync_one(shared: &JournalShared, dirty: &Mutex<DirtySegments>) -> Result<SyncProgress, JournalError> {
-    let next = lock(dirty).next();
-    let Some((partition, left)) = next else { return Ok(SyncProgress::Finished) };
-    if left.segments.iter().any(|segment| write_out(shared, &**segment) == WriteOutResult::Interrupted) {
-        return Ok(SyncProgress::More);
-    }
-    for segment in left.segments.iter().filter(|_| !seeded(SeededBug::RecyclesBeforeSync)) {
-        sync_unless_deleted(shared, &**segment)?;
-    }
-    // Removed only after the sync: until then, a sync of the whole partition has to find it here. If the log
-    // was truncated or deleted meanwhile, there is no end to report. The lock is held until after the report,
-    // so that a truncation comes before or after it.
-    let mut dirty = lock(dirty);
-    let end = dirty.get(partition).and_then(|left| left.end);
-    dirty.forget(partition);
-    if let Some(end) = end {
-        shared.observer.synced(partition, end);
-    }
-    Ok(SyncProgress::More)
-}
-
-/// Empties a full file whose segments are synced, so that it can be reused, or removes it if there are too
-/// many.
-fn recycle(shared: &JournalShared, sealed: &SealedFile) -> Result<(), JournalError> {
-    let is_surplus = shared.state().files > shared.options.files_max;
-    if is_surplus {
-        let path = &sealed.file.path;
-        shared.storage.remove(path).map_err(failed("removing", path))?;
-        shared.storage.sync_dir(&shared.dir).map_err(failed("syncing", &shared.dir))?;
-        shared.change(|state| {
-            state.sealed.pop_front();
-            state.files -= 1;
-        });
-        return Ok(());
-    }
-    shared.next_generation(|generation| {
-        let header = FileHeader { salt: shared.salt, generation, floor: sealed.end_sequence };
-        let file = sealed.file.reuse(header)?;
-        shared.metrics.file_recycled();
-        shared.change(|state| {
-            state.sealed.pop_front();
-            state.spares.push_back(file);
-        });
-        Ok(())
-    })
-}
-
-/// Syncs a segment in the background. If its partition was deleted meanwhile, so is the directory, and
-/// nothing has to be synced.
-fn sync_unless_deleted(shared: &JournalShared, segment: &dyn StorageFile) -> Result<(), JournalError> {
-    match sync_segment(shared, segment) {
-        Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(()),
-        synced => synced,
-    }
-}
-
-pub(super) fn sync_segment(shared: &JournalShared, segment: &dyn StorageFile) -> Result<(), JournalError> {
-    shared.metrics.segment_synced();
-    segment.sync_data().map_err(failed("syncing a segment for", &shared.dir))
 }

@@ -1,6 +1,7 @@
 //! The journal from its users' point of view.
 
 mod basics;
+mod checkpoints;
 mod claim;
 mod crash;
 mod damage;
@@ -27,9 +28,11 @@ fn tiny() -> JournalOptions {
         first_bytes: 16 << 10,
         growth_bytes: 4 << 10,
         ahead_bytes: 6 << 10,
-        files_max: 3,
+        base_files: 3,
+        checkpoint_bytes_per_partition: 16 << 10,
         group_bytes_max: 8 << 10,
         segment_sync_bytes: 3 << 10,
+        partition_bytes_max: u64::MAX,
         queue_max: 64,
         queue_bytes_max: 1 << 20,
         stall_max: Duration::from_secs(10),

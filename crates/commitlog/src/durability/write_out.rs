@@ -2,7 +2,7 @@
 //! every other sync, and with it acknowledgements.
 //!
 //! A busy segment is written out while the journal's file fills, as soon as there is a piece; the rest
-//! follows when the file is full, a piece at a time, with pauses. Logs that are not journaled are written out
+//! follows at the checkpoint, a piece at a time, with pauses. Logs that are not journaled are written out
 //! that way before their routine syncs.
 //!
 //! Makes nothing durable: the sync does, and finds little left. Knows nothing of the segments' owners.
@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::shared::{JournalShared, JournalState, Stage, SyncPriority, SyncRequest};
+use super::shared::{JournalShared, Stage, SyncPriority, SyncRequest};
 use vltava_storage::StorageFile;
 
 /// The size of a piece. A disk with 250 MB/s needs a millisecond for it.
@@ -29,50 +29,25 @@ pub(super) fn write_pieces(segments: &[Arc<dyn StorageFile>]) {
     }
 }
 
-/// The result of [`write_out`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum WriteOutResult {
-    /// Everything is being written, or there is no time for it: sync the segment.
-    Finished,
-    /// Another job waits for this thread: do that first, then go on.
-    Interrupted,
-}
-
-/// The pause after a piece, which leaves the disk to others. The more full files wait to be reused, the
-/// shorter it is: when there are as many as allowed, groups have to wait for one.
-fn pause(state: &JournalState) -> Option<Duration> {
-    match state.sealed.len() {
-        _ if state.stage != Stage::Running => None,
-        0 | 1 => Some(Duration::from_millis(10)),
-        2 => Some(Duration::from_millis(2)),
-        _ => None,
-    }
-}
-
-/// Writes out what the page cache holds of a segment, but no more than a journal file covers, in case the
-/// segment grows.
-pub(super) fn write_out(shared: &JournalShared, segment: &dyn StorageFile) -> WriteOutResult {
+/// Writes out what the page cache holds of a segment, at the pace of a checkpoint that frees `covered` files.
+/// It stops after the size of a journal file, in case the segment grows.
+pub(super) fn write_out(shared: &JournalShared, segment: &dyn StorageFile, covered: usize) {
     for _ in 0..shared.options.file_bytes.div_ceil(PIECE_BYTES) {
         let written = segment.write_out(PIECE_BYTES);
         if written == 0 {
-            break;
+            return;
         }
         let began = Instant::now();
         let mut state = shared.state();
         loop {
-            if !state.syncs.is_empty() || !state.tasks.is_empty() || !state.pieces.is_empty() {
-                return WriteOutResult::Interrupted;
-            }
-            let Some(pause) = pause(&state) else { return WriteOutResult::Finished };
-            let pause = pause.mul_f64(written as f64 / PIECE_BYTES as f64);
-            let left = pause.saturating_sub(began.elapsed());
+            let Some(pause) = state.checkpoint_pace(covered).pause else { return };
+            let left = pause.mul_f64(written as f64 / PIECE_BYTES as f64).saturating_sub(began.elapsed());
             if left.is_zero() {
                 break;
             }
             state = shared.wait_timeout(state, left);
         }
     }
-    WriteOutResult::Finished
 }
 
 /// Writes out the files of routine syncs, as long as no urgent one waits.

@@ -188,7 +188,8 @@ impl Log {
         let mut segments = view.segments.clone();
         segments.push(Arc::new(Segment::fresh(self.location.clone(), end)));
         self.shared.view.store(Arc::new(LogView { log_start: view.log_start, segments }));
-        self.save_producers(end)
+        // This snapshot is at a segment's base, so it makes no other one obsolete.
+        self.write_snapshot(end)
     }
 }
 

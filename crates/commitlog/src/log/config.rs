@@ -40,8 +40,6 @@ pub struct LogConfig {
     pub retention_bytes: Option<u64>,
     /// How far a record's timestamp may lie ahead of the clock before retention stops believing it.
     pub timestamp_ahead_max: Duration,
-    /// `producer.id.expiration.ms`: how long an idempotent producer is remembered after its last batch.
-    pub producer_expiration: Duration,
     /// The limit for the newest batches that one log keeps in memory: enough for several large batches in
     /// flight, so that followers read them from there.
     pub tail_bytes_max: usize,
@@ -60,7 +58,6 @@ impl Default for LogConfig {
             segment_age: SegmentAge::SinceAppend,
             retention_bytes: None,
             timestamp_ahead_max: Duration::from_secs(3600),
-            producer_expiration: Duration::from_secs(24 * 3600),
             tail_bytes_max: 8 << 20,
         }
     }

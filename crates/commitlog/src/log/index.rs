@@ -1,7 +1,7 @@
 //! Sparse indexes of one segment: from an offset or a timestamp to the batch where a search starts.
 //!
 //! The active segment's index is in memory; a sealed segment's is written as `<base>.index` and
-//! `<base>.timeindex` and read back when first needed. An index is a hint and a copy: readers verify it, and
+//! `<base>.timeindex` and read back for lookups by time. An index is a hint and a copy: readers verify it, and
 //! it can be rebuilt from the `.check` file at any time, so a file that fails its checksum is simply not
 //! used.
 //!
@@ -81,6 +81,15 @@ impl SparseIndex {
     pub(crate) fn floor_timestamp(&self, timestamp: i64) -> u32 {
         let after = self.times.partition_point(|entry| entry.max_timestamp < timestamp);
         after.checked_sub(1).map_or(0, |at| self.times[at].ordinal + 1)
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.offsets.capacity() * size_of::<OffsetEntry>() + self.times.capacity() * size_of::<TimeEntry>()
+    }
+
+    /// The largest size that the offset index of a segment can have as a file.
+    pub(crate) fn offset_file_bytes_max(coverage: Coverage, interval_bytes: u32) -> usize {
+        coverage.batches.min(coverage.bytes.div_ceil(interval_bytes.max(1))) as usize * OFFSET_ENTRY_BYTES
     }
 
     /// The size of the offset index as a file.

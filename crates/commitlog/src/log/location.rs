@@ -11,6 +11,7 @@ use vltava_model::{Offset, TopicPartition};
 
 use super::damage::{Damage, INVALID_CONTENT};
 use super::error::too_new;
+use super::index_cache::IndexCache;
 use super::log::LogContext;
 use super::recovery::RecoveryError;
 use vltava_storage::checkpoint::{Checkpoint, CheckpointError, CheckpointKind, read_checkpoint};
@@ -73,6 +74,7 @@ pub(crate) struct LogLocation {
     pub partition: TopicPartition,
     pub topic_name: Arc<str>,
     pub index_interval_bytes: u32,
+    pub index_cache: IndexCache,
     /// How often the log's owner has written the file of leader epochs, or closed the log. Locked while
     /// anybody writes the file: a thread that was to save older epochs finds another number, and does
     /// nothing.
@@ -86,7 +88,7 @@ pub(crate) struct LogLocation {
 
 impl LogLocation {
     pub(crate) fn new(context: LogContext, index_interval_bytes: u32) -> Self {
-        let LogContext { files, dir, partition, topic_name, tail_budget: _ } = context;
+        let LogContext { files, dir, partition, topic_name, index_cache, tail_budget: _ } = context;
         let topic_name = topic_name.into();
         Self {
             storage: files.storage(),
@@ -95,6 +97,7 @@ impl LogLocation {
             partition,
             topic_name,
             index_interval_bytes,
+            index_cache,
             epochs_written: Mutex::new(0),
             name_synced: AtomicBool::new(false),
             generation: None,
@@ -111,10 +114,16 @@ impl LogLocation {
             partition: self.partition,
             topic_name: self.topic_name.clone(),
             index_interval_bytes: self.index_interval_bytes,
+            index_cache: self.index_cache.clone(),
             epochs_written: Mutex::new(0),
             name_synced: AtomicBool::new(self.name_synced.load(Ordering::Acquire)),
             generation: Some(generation),
         })
+    }
+
+    /// Records that the directory's own name is durable.
+    pub(crate) fn mark_name_synced(&self) {
+        self.name_synced.store(true, Ordering::Release);
     }
 
     /// Makes the directory's own name durable: without it, nothing in the directory is.
@@ -123,7 +132,7 @@ impl LogLocation {
             if let Some(parent) = self.dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
                 self.storage.sync_dir(parent)?;
             }
-            self.name_synced.store(true, Ordering::Release);
+            self.mark_name_synced();
         }
         Ok(())
     }

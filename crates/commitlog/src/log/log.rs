@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{LeaderEpoch, Offset, TopicPartition};
@@ -14,6 +15,7 @@ use super::aborted::AbortedWatermark;
 use super::compaction::CompactionProgress;
 use super::config::{LogConfig, millis};
 use super::error::{LogError, had_space};
+use super::index_cache::IndexCache;
 use super::kept_frames;
 use super::leader_epoch_file::{self, UnsavedEpochs};
 use super::location::{FileKind, LogLocation};
@@ -28,6 +30,9 @@ use super::tail::{Tail, TailBudget};
 use super::truncation_history::TruncationHistory;
 use vltava_storage::{FilePool, StorageFile, is_full};
 
+/// With up to this many producers, a snapshot is cheap enough to be written whenever the recovery point moves.
+const SMALL_SNAPSHOT_PRODUCERS: usize = 1_000;
+
 /// The location of a log, and what it shares with other logs.
 #[derive(Clone)]
 pub struct LogContext {
@@ -41,6 +46,8 @@ pub struct LogContext {
     pub topic_name: String,
     /// Memory shared by the newest batches of all logs.
     pub tail_budget: TailBudget,
+    /// Memory shared by the segment indexes of all logs.
+    pub index_cache: IndexCache,
 }
 
 /// What to sync so that everything below `up_to` is on stable storage in the segments.
@@ -187,18 +194,23 @@ impl Log {
         &self.producers
     }
 
-    /// Forgets producers that were idle for longer than `producer.id.expiration.ms`.
-    pub fn expire_producers(&mut self, now_ms: i64) {
-        self.producers.expire(now_ms.saturating_sub(millis(self.config.producer_expiration)));
+    /// Forgets producers that were idle for longer than `expiration` and have no open transaction.
+    pub fn expire_producers(&mut self, now_ms: i64, expiration: Duration) {
+        self.producers.expire(now_ms.saturating_sub(millis(expiration)));
     }
 
-    /// The size of all segments. Opens those that were not used since the log was opened.
+    /// The size of all segments.
     pub fn size_bytes(&self) -> Result<u64, LogError> {
         let mut bytes = 0;
         for segment in &self.shared.view.load().segments {
-            bytes += u64::from(segment.extent()?.bytes);
+            bytes += segment.size_bytes()?;
         }
         Ok(bytes)
+    }
+
+    /// Tells the log that its directory's name is durable, which saves an fsync of the parent directory.
+    pub fn mark_directory_durable(&self) {
+        self.location.mark_name_synced();
     }
 
     /// Begins a leader epoch at the log's end, before a new leader appends anything.
@@ -298,13 +310,9 @@ impl Log {
         self.change(|log| {
             let view = log.shared.view.load();
             let mut files: Vec<Arc<dyn StorageFile>> = Vec::new();
-            for segment in &view.segments {
-                // Sealed segments below the recovery point are not even opened.
-                let is_below = view
-                    .segments
-                    .iter()
-                    .any(|next| next.base() > segment.base() && next.base() <= log.recovery_point);
-                if !is_below && segment.is_on_disk() && segment.extent()?.end > log.recovery_point {
+            // Sealed segments below the recovery point are not even opened.
+            for segment in &view.segments[view.position_of(log.recovery_point).unwrap_or(0)..] {
+                if segment.is_on_disk() && segment.extent()?.end > log.recovery_point {
                     files.push(segment.files()?);
                 }
             }
@@ -340,12 +348,23 @@ impl Log {
                 kept_frames::forget(&log.location)?;
                 log.has_kept_frames = false;
             }
-            // A log that never had a record needs no snapshot: there may be very many such logs.
-            if log.good_snapshot != Some(end) && end > Offset::ZERO {
+            if log.lacks_snapshot(end) && log.is_snapshot_worthwhile(end) {
                 log.save_producers(end)?;
             }
             log.forget_truncations()
         })
+    }
+
+    /// A log that never had a record needs no snapshot: there may be very many such logs.
+    fn lacks_snapshot(&self, end: Offset) -> bool {
+        self.good_snapshot != Some(end) && end > Offset::ZERO
+    }
+
+    /// A large snapshot waits until it saves a recovery at least one record per producer, so that its cost
+    /// follows the records that are written.
+    fn is_snapshot_worthwhile(&self, end: Offset) -> bool {
+        let records = end.since(self.good_snapshot.unwrap_or_default().min(end));
+        self.producers.len() <= SMALL_SNAPSHOT_PRODUCERS || records >= self.producers.len() as u64
     }
 
     /// Whether moving the recovery point to `to` has to wait for the disk, to save the leader epochs. This
@@ -388,9 +407,8 @@ impl Log {
         Ok(())
     }
 
-    /// Writes a producer snapshot of the log's end, and removes snapshots that recovery does not need. A full
-    /// disk is no error: a snapshot only saves time.
-    pub(super) fn save_producers(&mut self, end: Offset) -> Result<(), LogError> {
+    /// Writes a producer snapshot of the log's end. A full disk is no error: a snapshot only saves time.
+    pub(super) fn write_snapshot(&mut self, end: Offset) -> Result<(), LogError> {
         let start = self.log_start();
         if end == start && self.has_intact_snapshot(start)? {
             // Writing it again would undo its sync.
@@ -412,6 +430,16 @@ impl Log {
         if self.snapshots.last() != Some(&end) {
             self.snapshots.push(end);
         }
+        Ok(())
+    }
+
+    /// As [`Self::write_snapshot`], and then removes the snapshots that recovery does not need.
+    pub(super) fn save_producers(&mut self, end: Offset) -> Result<(), LogError> {
+        self.write_snapshot(end)?;
+        if self.good_snapshot != Some(end) {
+            return Ok(());
+        }
+        let start = self.log_start();
         let newest_usable = self.snapshots.iter().rfind(|offset| **offset <= self.recovery_point).copied();
         let view = self.shared.view.load();
         let is_base =
@@ -512,6 +540,9 @@ impl Log {
             Ok(())
         })?;
         self.synced(&point)?;
+        if self.lacks_snapshot(point.up_to) {
+            self.change(|log| log.save_producers(point.up_to))?;
+        }
         Ok(self.recovery_point)
     }
 }

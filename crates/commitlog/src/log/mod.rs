@@ -14,7 +14,7 @@
 //! | `compaction` | keeps the last record of each key |
 //! | `reader`, `planned_read`, `tail` | reading |
 //! | `recovery`, `replay`, `scan` | opening |
-//! | `segment`, `check`, `index`, `location` | files |
+//! | `segment`, `check`, `index`, `index_cache`, `location` | files |
 //! | `producers`, `producer_snapshot`, `producers_at_start` | idempotence and open transactions |
 //! | `aborted` | aborted transactions |
 //! | `leader_epoch_file`, `state_file`, `kept_frames` | checkpoints |
@@ -34,6 +34,7 @@ mod config;
 mod damage;
 mod error;
 mod index;
+mod index_cache;
 mod inspect;
 mod kept_frames;
 mod leader_epoch_file;
@@ -66,6 +67,7 @@ pub use compaction::{
 pub use config::{LogConfig, SegmentAge};
 pub use damage::Damage;
 pub use error::{AppendError, LogError, NewerFormat};
+pub use index_cache::IndexCache;
 pub use inspect::{AbortedFile, CheckFile, CheckedBatch, IndexFile, IndexedBatch, SegmentId};
 pub use kept_frames::keep_frames;
 pub use leader_epoch_file::UnsavedEpochs;

@@ -12,7 +12,9 @@
 //! coordinator epoch (4), with 0 for none; and after all producers the last transaction in the file of
 //! [`aborted`](super::aborted) transactions: 1 + its marker (8) and the checksum (4).
 
-use std::io::{self, IoSlice};
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io;
 
 use vltava_model::fields::FieldReader;
 use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
@@ -25,6 +27,9 @@ use super::producers::{LastMarker, ProducedBatch, ProducerState, Producers, REME
 const MAGIC: &[u8; 4] = b"VPRD";
 const VERSION: u32 = 1;
 const VERSION_WITH_TRANSACTIONS: u32 = 2;
+
+/// A snapshot is written and verified in pieces of about this size, so that a large one needs no copy in memory.
+const PIECE_BYTES: usize = 256 << 10;
 
 /// The content of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,6 +58,21 @@ pub(crate) fn encode(
     producers: &Producers,
     aborted: Option<AbortedWatermark>,
 ) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let Ok(()) = encode_pieces(seed, offset, producers, aborted, |piece| {
+        bytes.extend_from_slice(piece);
+        Ok::<(), Infallible>(())
+    });
+    bytes
+}
+
+fn encode_pieces<E>(
+    seed: CheckSeed,
+    offset: Offset,
+    producers: &Producers,
+    aborted: Option<AbortedWatermark>,
+    mut write: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
     // Release 0.1.0 reads only the first version.
     let is_plain = |state: &ProducerState| state.open_from.is_none() && state.marker.is_none();
     let version = match aborted.is_none() && producers.iter().all(|(_, state)| is_plain(state)) {
@@ -60,12 +80,18 @@ pub(crate) fn encode(
         false => VERSION_WITH_TRANSACTIONS,
     };
     let or_zero = |offset: Option<Offset>| offset.map_or(0, |offset| offset.get() + 1).to_be_bytes();
-    let mut bytes = Vec::with_capacity(24 + producers.len() * 64);
+    let mut bytes = Vec::with_capacity(PIECE_BYTES.min(24 + producers.len() * 64));
+    let mut sum = seed.sum(&[]);
     bytes.extend_from_slice(MAGIC);
     bytes.extend_from_slice(&version.to_be_bytes());
     bytes.extend_from_slice(&offset.get().to_be_bytes());
     bytes.extend_from_slice(&(producers.len() as u32).to_be_bytes());
     for (id, state) in producers.iter() {
+        if bytes.len() >= PIECE_BYTES {
+            sum = crc32c::crc32c_append(sum, &bytes);
+            write(&bytes)?;
+            bytes.clear();
+        }
         bytes.extend_from_slice(&id.get().to_be_bytes());
         bytes.extend_from_slice(&state.epoch.get().to_be_bytes());
         bytes.extend_from_slice(&state.last_append_ms.to_be_bytes());
@@ -88,9 +114,9 @@ pub(crate) fn encode(
         bytes.extend_from_slice(&or_zero(aborted.map(|written| written.marker)));
         bytes.extend_from_slice(&aborted.map_or(0, |written| written.sum).to_be_bytes());
     }
-    let sum = seed.sum(&bytes);
+    sum = crc32c::crc32c_append(sum, &bytes);
     bytes.extend_from_slice(&sum.to_be_bytes());
-    bytes
+    write(&bytes)
 }
 
 /// Decodes a snapshot; `None` if it is damaged, or of another log or offset.
@@ -121,7 +147,7 @@ pub(crate) fn decode(seed: CheckSeed, offset: Offset, bytes: &[u8]) -> Option<Pr
         if usize::from(count) > REMEMBERED_BATCHES {
             return None;
         }
-        let batches = Default::default();
+        let batches = VecDeque::with_capacity(count.into());
         let mut state = ProducerState { epoch, batches, last_append_ms, open_from: None, marker: None };
         for _ in 0..count {
             state.batches.push_back(ProducedBatch {
@@ -156,10 +182,27 @@ pub(crate) fn write(
     producers: &Producers,
     aborted: Option<AbortedWatermark>,
 ) -> io::Result<()> {
-    let bytes = encode(CheckSeed::new(location.partition, offset), offset, producers, aborted);
     let file = location.storage.create(&location.path(offset, FileKind::Snapshot))?;
-    file.write_all_at(0, &[IoSlice::new(&bytes)])?;
-    file.set_len(bytes.len() as u64)
+    let mut len = 0;
+    encode_pieces(CheckSeed::new(location.partition, offset), offset, producers, aborted, |piece| {
+        file.write_at(len, piece).map(|()| len += piece.len() as u64)
+    })?;
+    file.set_len(len)
+}
+
+/// Whether a snapshot exists and has the right checksum, which also identifies its log and its offset.
+pub(crate) fn is_intact(location: &LogLocation, offset: Offset) -> io::Result<bool> {
+    let file = match location.storage.open(&location.path(offset, FileKind::Snapshot)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        file => file?,
+    };
+    let Some(body) = file.len()?.checked_sub(4) else { return Ok(false) };
+    let mut sum = CheckSeed::new(location.partition, offset).sum(&[]);
+    for position in (0..body).step_by(PIECE_BYTES) {
+        let piece = file.read_new(position, (body - position).min(PIECE_BYTES as u64) as usize)?;
+        sum = crc32c::crc32c_append(sum, &piece);
+    }
+    Ok(body > 0 && file.read_new(body, 4)? == sum.to_be_bytes())
 }
 
 pub(crate) fn sync(location: &LogLocation, offset: Offset) -> io::Result<()> {

@@ -96,7 +96,8 @@ pub struct ProducerState {
 /// All producers that a log remembers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Producers {
-    by_id: BTreeMap<ProducerId, ProducerState>,
+    /// Boxed, because ids ascend, which leaves the nodes of the tree half empty.
+    by_id: BTreeMap<ProducerId, Box<ProducerState>>,
     /// Open transactions by their first offsets.
     open: BTreeSet<(Offset, ProducerId)>,
 }
@@ -230,7 +231,7 @@ impl Producers {
     }
 
     fn record_batch(&mut self, header: &BatchHeader, stamp: ProducerStamp, append_ms: i64) {
-        let state = self.by_id.entry(stamp.id).or_insert_with(|| ProducerState::new(stamp.epoch));
+        let state = self.by_id.entry(stamp.id).or_insert_with(|| Box::new(ProducerState::new(stamp.epoch)));
         if stamp.epoch != state.epoch
             && let Some(first) = state.open_from.take()
         {
@@ -242,6 +243,9 @@ impl Producers {
         if state.batches.len() == REMEMBERED_BATCHES {
             state.batches.pop_front();
         }
+        // Short-lived producers write one batch, and there can be millions of them.
+        let remembered = state.batches.len();
+        state.batches.reserve_exact(if remembered == 0 { 1 } else { REMEMBERED_BATCHES - remembered });
         state.batches.push_back(ProducedBatch {
             base_sequence: stamp.base_sequence,
             last_sequence: stamp.last_sequence(header.written_count()),
@@ -257,7 +261,7 @@ impl Producers {
 
     fn end(&mut self, marker: &EndMarker, offset: Offset, append_ms: i64) -> Option<EndedTransaction> {
         let EndMarker { producer, epoch, result, coordinator_epoch } = *marker;
-        let state = self.by_id.entry(producer).or_insert_with(|| ProducerState::new(epoch));
+        let state = self.by_id.entry(producer).or_insert_with(|| Box::new(ProducerState::new(epoch)));
         state.begin(epoch, append_ms);
         state.marker = Some(LastMarker { offset, coordinator_epoch });
         let first = state.open_from.take()?;
@@ -292,7 +296,7 @@ impl Producers {
                 batches: state.batches.iter().copied().filter(|batch| batch.last_offset < offset).collect(),
                 open_from: state.open_from.filter(|first| *first < offset),
                 marker: state.marker.filter(|marker| marker.offset < offset),
-                ..*state
+                ..**state
             };
             // A state without batches expects sequence 0, which is true only if there was none since the marker.
             if !state.batches.is_empty() || (has_no_batches && state.marker.is_some()) {
@@ -335,7 +339,7 @@ impl Producers {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerState)> {
-        self.by_id.iter().map(|(id, state)| (*id, state))
+        self.by_id.iter().map(|(id, state)| (*id, &**state))
     }
 
     pub fn len(&self) -> usize {
@@ -349,7 +353,7 @@ impl Producers {
     /// Adds a producer that was read from a snapshot.
     pub(crate) fn restore(&mut self, id: ProducerId, state: ProducerState) {
         self.open.extend(state.open_from.map(|first| (first, id)));
-        self.by_id.insert(id, state);
+        self.by_id.insert(id, Box::new(state));
     }
 }
 
@@ -360,13 +364,7 @@ fn last_of(pending: &[Batch], producer: ProducerId) -> Option<&BatchHeader> {
 
 impl ProducerState {
     fn new(epoch: ProducerEpoch) -> Self {
-        Self {
-            epoch,
-            batches: VecDeque::with_capacity(REMEMBERED_BATCHES),
-            last_append_ms: 0,
-            open_from: None,
-            marker: None,
-        }
+        Self { epoch, batches: VecDeque::new(), last_append_ms: 0, open_from: None, marker: None }
     }
 
     /// Notes an append in `epoch`. Sequence numbers restart in each epoch.

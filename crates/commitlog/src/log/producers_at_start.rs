@@ -33,7 +33,7 @@ impl Log {
     }
 
     pub(super) fn has_intact_snapshot(&self, offset: Offset) -> Result<bool, LogError> {
-        Ok(self.snapshots.contains(&offset) && producer_snapshot::read(&self.location, offset)?.is_some())
+        Ok(self.snapshots.contains(&offset) && producer_snapshot::is_intact(&self.location, offset)?)
     }
 
     /// Syncs the snapshot at an offset that is about to become the log start. Returns whether there is one.

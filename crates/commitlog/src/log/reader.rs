@@ -376,7 +376,7 @@ impl LogReader {
     pub fn size_bytes(&self) -> Result<u64, ReadError> {
         let _gate = self.shared.enter();
         let view = self.shared.view.load();
-        view.segments.iter().try_fold(0, |bytes, segment| Ok(bytes + u64::from(segment.extent()?.bytes)))
+        view.segments.iter().try_fold(0, |bytes, segment| Ok(bytes + segment.size_bytes()?))
     }
 
     /// The first record with the largest timestamp of all below `end_exclusive`.

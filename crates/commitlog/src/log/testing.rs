@@ -5,7 +5,7 @@ use std::sync::Arc;
 use vltava_model::batch::{Batch, BatchBuilder, Compression};
 use vltava_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
-use super::{LogContext, TailBudget};
+use super::{IndexCache, LogContext, TailBudget};
 use vltava_storage::{FilePool, Storage};
 
 /// A batch of `records` records at `base`.
@@ -37,5 +37,6 @@ pub(crate) fn log_context_with(storage: Arc<dyn Storage>, open_files: usize) -> 
         partition: TopicPartition::new(TopicId::new(77), PartitionIndex::new(0)),
         topic_name: "topic".into(),
         tail_budget: TailBudget::new(1 << 20),
+        index_cache: IndexCache::new(2 << 10),
     }
 }

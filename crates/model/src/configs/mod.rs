@@ -12,6 +12,7 @@ mod broker;
 mod cluster;
 mod error;
 pub mod kafka;
+mod limits;
 mod nearest;
 mod restore_source;
 mod schema_validation;
@@ -26,6 +27,7 @@ use std::fmt;
 pub use broker::BrokerConfig;
 pub use cluster::{ClusterConfig, SessionTimeoutTooShort};
 pub use error::{ConfigError, Remedy};
+pub use limits::BrokerLimits;
 pub use nearest::{in_millis, nearest};
 pub use restore_source::RestoreSource;
 pub use schema_validation::{SchemaValidation, SubjectStrategy};
@@ -322,14 +324,26 @@ fn plain_integer(text: &str) -> Option<i64> {
 /// All configs of a scope, from the tables in which they stand.
 fn keys(scope: ConfigScope) -> impl Iterator<Item = &'static ConfigKey> {
     let tables = match scope {
-        ConfigScope::Topic => {
-            [table::KEYS, table::RACK_KEYS, table::TOPIC_KEYS, kafka::TOPIC_KEYS, kafka::FORMER_TOPIC_KEYS]
+        ConfigScope::Topic => [
+            table::KEYS,
+            table::RACK_KEYS,
+            table::TOPIC_KEYS,
+            kafka::TOPIC_KEYS,
+            kafka::FORMER_TOPIC_KEYS,
+            &[],
+        ],
+        ConfigScope::Broker => [
+            table::KEYS,
+            table::RACK_KEYS,
+            table::COPY_KEYS,
+            table::LIMIT_KEYS,
+            table::BROKER_KEYS,
+            kafka::BROKER_KEYS,
+        ],
+        ConfigScope::Cluster => {
+            [table::KEYS, table::RACK_KEYS, table::COPY_KEYS, table::LIMIT_KEYS, kafka::BROKER_KEYS, &[]]
         }
-        ConfigScope::Broker => {
-            [table::KEYS, table::RACK_KEYS, table::COPY_KEYS, table::BROKER_KEYS, kafka::BROKER_KEYS]
-        }
-        ConfigScope::Cluster => [table::KEYS, table::RACK_KEYS, table::COPY_KEYS, kafka::BROKER_KEYS, &[]],
-        ConfigScope::Group => [table::GROUP_KEYS, share::KEYS, &[], &[], &[]],
+        ConfigScope::Group => [table::GROUP_KEYS, share::KEYS, &[], &[], &[], &[]],
     };
     tables.into_iter().flatten().copied()
 }
@@ -355,7 +369,7 @@ pub fn on_brokers() -> Vec<(&'static str, &'static ConfigKey)> {
 
 /// The configs whose default a node's config file can set, sorted by their names there.
 pub fn in_files() -> Vec<(&'static str, &'static ConfigKey)> {
-    named(table::KEYS.iter().copied(), ConfigScope::Cluster)
+    named(table::KEYS.iter().chain(table::LIMIT_KEYS).copied(), ConfigScope::Cluster)
 }
 
 /// The config of that name.
@@ -367,6 +381,7 @@ pub fn find(scope: ConfigScope, name: &str) -> Result<&'static ConfigKey, Config
         let of_cluster = table::KEYS
             .iter()
             .chain(table::RACK_KEYS)
+            .chain(table::LIMIT_KEYS)
             .find(|key| key.cluster_name == name && !key.per_broker);
         if let (ConfigScope::Broker, Some(key)) = (scope, of_cluster) {
             return ConfigError::ClusterOnly { name: key.cluster_name };

@@ -308,10 +308,56 @@ keys! {
         ConfigKind::Limit { min: 1 }, "-1", "50MiB",
         "The maximum bytes per second that a broker receives for replicas that a reassignment adds to it; \
          -1 means no limit. In Kafka it applies to the replicas in follower.replication.throttled.replicas.");
+    FOLLOWER_REBUILD_THROTTLED_RATE = broker("follower.rebuild.throttled.rate",
+        ConfigKind::Limit { min: 1 }, "-1", "100MiB",
+        "The maximum bytes per second that a broker receives for replicas that are catching up outside the \
+         ISR, as after the loss of a disk; -1 means no limit. Kafka has no such config.");
     REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND = ConfigKey { has_effect: false, ..broker(
         "replica.alter.log.dirs.io.max.bytes.per.second", ConfigKind::Limit { min: 1 }, "-1", "50000000",
         "Has no effect: replicas do not move from one log directory of a broker to another. Kafka's tools \
          set and clear it.") };
+}
+
+keys! {
+    /// The resource limits of brokers. They are dynamic, for all brokers or one, and a node's config file can
+    /// give each a default.
+    LIMIT_KEYS:
+    LOG_JOURNAL_MAX_BYTES = broker("log.journal.max.bytes", integer(0, i64::MAX), "8589934592", "4GiB",
+        "The size to which the journal of a log directory can grow when many partitions are written. It also \
+         stays within a quarter of the free disk space, but can always have four files. A start after a crash \
+         reads all of it.");
+    LOG_CLEANER_BACKOFF_MS = broker("log.cleaner.backoff.ms", integer(100, 86_400_000), "15000", "1m",
+        "The interval between checks for logs that are due for compaction, in milliseconds.");
+    LOG_CLEANER_IO_MAX_BYTES_PER_SECOND = broker("log.cleaner.io.max.bytes.per.second",
+        ConfigKind::Limit { min: 1 << 16 }, "-1", "100MiB",
+        "The maximum read and write throughput of compaction on a broker. With -1, it starts at 32 MiB/s and \
+         rises with the compaction backlog.");
+    LOG_SCRUBBER_IO_MAX_BYTES_PER_SECOND = broker("log.scrubber.io.max.bytes.per.second",
+        ConfigKind::Limit { min: 0 }, "-1", "20MiB",
+        "The read throughput of the scrubber on a broker. With -1, it is high enough to read all logs within a \
+         week or a longer log.scrubber.interval.ms, and at least 4 MiB/s. With 0, corruption is detected only \
+         when the data is read.");
+    REPLICA_REASSIGNMENT_MIN_BYTES_PER_SECOND = broker("replica.reassignment.min.bytes.per.second",
+        integer(0, i64::MAX), "524288", "100MiB",
+        "The throughput below which a reassignment stops yielding to other traffic, from this broker to each \
+         other one. A replication throttle takes precedence. Kafka has no such config.");
+    PRODUCER_ID_EXPIRATION_MS = cluster("producer.id.expiration.ms", integer(1, INT), "86400000", "1h",
+        "The idle time after which a partition forgets an idempotent producer that has no open transaction, \
+         in milliseconds. Keep it above the producers' delivery.timeout.ms, or a retry can be stored twice.");
+    PRODUCER_ID_WARNING_THRESHOLD = broker("producer.id.warning.threshold", integer(1, i64::MAX), "1000000",
+        "5000000",
+        "The number of producer ids, summed over a broker's partitions, above which `vltava cluster health` \
+         warns. No producer is forgotten because of it. Kafka has no such config.");
+    MAX_CONNECTIONS = broker("max.connections", integer(0, INT), "2147483647", "10000",
+        "The maximum number of connections to a broker's Kafka listeners. Further connections are closed, and \
+         open ones stay. The limit of open files also applies.");
+    MAX_CONNECTIONS_PER_IP = broker("max.connections.per.ip", integer(1, INT), "2147483647", "1000",
+        "The maximum number of open connections per IP address. Further connections are closed, and open \
+         ones stay.");
+    MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS = broker("max.incremental.fetch.session.cache.slots",
+        ConfigKind::Limit { min: 0 }, "-1", "20000",
+        "The maximum number of fetch sessions on a broker. With -1, there is one for every ten connections \
+         that the broker can accept, and at least Kafka's default of 1,000.");
 }
 
 keys! {

@@ -393,7 +393,14 @@ fn another(key: &ConfigKey) -> Option<String> {
 /// Each config changes a typed value, or its description says that it has no effect.
 #[test]
 fn every_config_has_a_reader() {
-    let ours = [table::KEYS, table::RACK_KEYS, table::COPY_KEYS, table::BROKER_KEYS, table::TOPIC_KEYS];
+    let ours = [
+        table::KEYS,
+        table::RACK_KEYS,
+        table::COPY_KEYS,
+        table::LIMIT_KEYS,
+        table::BROKER_KEYS,
+        table::TOPIC_KEYS,
+    ];
     let kafkas = [kafka::TOPIC_KEYS, kafka::FORMER_TOPIC_KEYS, kafka::BROKER_KEYS];
     for key in ours.into_iter().chain(kafkas).flatten() {
         let value = another(key).expect("a config with one value is none");
@@ -401,7 +408,8 @@ fn every_config_has_a_reader() {
         let cluster = ClusterConfig::resolve(&[&layer(&set)]).unwrap() != ClusterConfig::default();
         let mut own = prerequisites(key.name());
         let broker_unset = BrokerConfig::resolve(&[&layer(&own)]).unwrap();
-        let broker = BrokerConfig::resolve(&[&layer(&set), &layer(&own)]).unwrap() != broker_unset;
+        let broker = BrokerConfig::resolve(&[&layer(&set), &layer(&own)]).unwrap() != broker_unset
+            || BrokerLimits::resolve(&[&layer(&set)]).unwrap() != BrokerLimits::default();
         let unset = TopicConfig::resolve(&layer(&own), &[]).unwrap();
         let topics = TopicConfig::resolve(&layer(&own), &[&layer(&set)]).unwrap() != unset;
         assert_eq!(key.has_effect, !key.doc.starts_with("Has no effect"), "{}", key.name());

@@ -24,12 +24,19 @@ const FEED_BYTES: u64 = 32 << 20;
 /// The maximum size of the newest batches that a broker keeps in memory.
 const TAIL_BYTES: u64 = 64 << 20;
 
+/// A node has one connection for this much memory, of which an idle connection uses about a tenth.
+const MEMORY_PER_CONNECTION: u64 = 128 << 10;
+
+/// The number of connections that any node accepts, if its limit of open files allows it.
+const CONNECTIONS_MIN: u64 = 50_000;
+
 /// Bytes in a request in addition to the largest batch.
 const REQUEST_OVERHEAD: u64 = 1 << 20;
 
 const QUEUED: &str = "queued.max.request.bytes";
 const REQUEST: &str = "socket.request.max.bytes";
 const CLEANER: &str = "log.cleaner.dedupe.buffer.size";
+const INDEXES: &str = "log.index.cache.bytes";
 const REPLICA: &str = "replica.fetch.response.max.bytes";
 const BATCH: &str = "message.max.bytes";
 
@@ -45,6 +52,17 @@ impl ConfigBuilder {
     /// `log.cleaner.dedupe.buffer.size`.
     pub(super) fn cleaner_buffer_bytes(&self) -> u64 {
         self.budget(CLEANER, OTHER_DIVISOR)
+    }
+
+    /// `log.index.cache.bytes`.
+    pub(super) fn index_cache_bytes(&self) -> u64 {
+        self.budget(INDEXES, OTHER_DIVISOR)
+    }
+
+    /// See [`super::LimitsConfig::connections_max`].
+    pub(super) fn connections_max(&self) -> usize {
+        let connections = self.memory.unwrap_or(0) / MEMORY_PER_CONNECTION;
+        usize::try_from(connections.max(CONNECTIONS_MIN)).unwrap_or(usize::MAX)
     }
 
     /// `replica.fetch.response.max.bytes`.
@@ -104,7 +122,7 @@ impl ConfigBuilder {
     /// release 0.2.0 started with such a file.
     pub(super) fn lower_oversized_budgets(&mut self, warnings: &mut Vec<String>) {
         let Some(memory) = self.memory else { return };
-        for name in [QUEUED, REQUEST, CLEANER, REPLICA] {
+        for name in [QUEUED, REQUEST, CLEANER, INDEXES, REPLICA] {
             let bytes = self.unsigned(name);
             if bytes > memory && self.values.remove(name).is_some() {
                 warnings.push(format!(

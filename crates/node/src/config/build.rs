@@ -21,11 +21,9 @@ use super::{
 };
 use super::{kafka, source, table};
 
-/// More threads that own partitions are useless, because the journal syncs for all of them.
-const IO_THREADS_MAX: usize = 4;
-
-/// Kafka's value for an unlimited number of connections from one address.
-const UNLIMITED: usize = i32::MAX as usize;
+/// Up to this many cores, each gets a shard. Beyond it, half of the cores are left to the network threads, which
+/// do about as much work.
+const SMALL_MACHINE_CORES: usize = 4;
 
 #[cfg(test)]
 thread_local! {
@@ -313,10 +311,8 @@ impl ConfigBuilder {
             journal_file_bytes: self.unsigned("log.journal.file.bytes"),
             retention_check_interval: self.millis("log.retention.check.interval.ms"),
             scrubber_interval: self.millis("log.scrubber.interval.ms"),
-            scrubber_bytes_per_second: self.unsigned("log.scrubber.io.max.bytes.per.second"),
-            cleaner_backoff: self.millis("log.cleaner.backoff.ms"),
+            index_cache_bytes: self.index_cache_bytes(),
             cleaner_buffer_bytes: self.cleaner_buffer_bytes(),
-            cleaner_bytes_per_second: self.unsigned("log.cleaner.io.max.bytes.per.second"),
             free_bytes_min: self.unsigned("log.dir.free.bytes.min"),
         }
     }
@@ -353,24 +349,20 @@ impl ConfigBuilder {
 
     fn limits(&mut self, topics: &TopicConfig, warnings: &mut Vec<String>) -> LimitsConfig {
         let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let threads = |name| match self.count(name) {
+        let network_threads = match self.count("num.network.threads") {
             0 => processors,
             threads => threads,
         };
-        let (io_threads, network_threads) = (threads("num.io.threads"), threads("num.network.threads"));
         let RequestBudgets { queued_max_bytes, request_max_bytes } = self.request_budgets(topics, warnings);
         LimitsConfig {
-            io_threads: io_threads.min(IO_THREADS_MAX),
+            io_threads: shard_count(self.count("num.io.threads"), processors),
             network_threads,
             queued_max_requests: self.count("queued.max.requests"),
             queued_max_bytes,
             request_max_bytes,
             tail_bytes: usize::try_from(self.tail_bytes()).unwrap_or(usize::MAX),
             connections_idle_max: self.millis("connections.max.idle.ms"),
-            connections_per_address: match self.count("max.connections.per.ip") {
-                UNLIMITED => usize::MAX,
-                connections => connections,
-            },
+            connections_max: self.connections_max(),
             topic_metrics_max: self.count("metrics.topics.max"),
         }
     }
@@ -401,6 +393,15 @@ impl ConfigBuilder {
     }
 }
 
+/// The number of shards for a value of `num.io.threads`. Configs from Kafka often have far more threads than cores,
+/// which would only make the journal's groups smaller.
+fn shard_count(configured: usize, cores: usize) -> usize {
+    match configured {
+        0 => cores.min(SMALL_MACHINE_CORES).max(cores / 2),
+        threads => threads.min(SMALL_MACHINE_CORES.max(2 * cores)),
+    }
+}
+
 /// Resolves a path relative to `base`, which has no symbolic links, so that leading `..` can be removed.
 fn resolve(base: &Path, dir: &str) -> PathBuf {
     let mut resolved = base.to_path_buf();
@@ -414,4 +415,15 @@ fn resolve(base: &Path, dir: &str) -> PathBuf {
         components.next();
     }
     resolved.join(components.collect::<PathBuf>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::shard_count;
+
+    #[test]
+    fn shards_scale_with_the_cores() {
+        assert_eq!([1, 2, 4, 6, 8, 32].map(|cores| shard_count(0, cores)), [1, 2, 4, 4, 4, 16]);
+        assert_eq!([1, 2, 4, 32].map(|cores| shard_count(48, cores)), [4, 4, 8, 48]);
+    }
 }

@@ -79,6 +79,7 @@ impl Config {
             "queued.max.request.bytes" => Some(self.limits.queued_max_bytes.to_string()),
             "socket.request.max.bytes" => Some(self.limits.request_max_bytes.to_string()),
             "log.cleaner.dedupe.buffer.size" => Some(self.storage.cleaner_buffer_bytes.to_string()),
+            "log.index.cache.bytes" => Some(self.storage.index_cache_bytes.to_string()),
             "replica.fetch.response.max.bytes" => {
                 Some(self.broker.replica_fetch_response_max_bytes.to_string())
             }

@@ -169,14 +169,10 @@ pub struct StorageConfig {
     pub retention_check_interval: Duration,
     /// `log.scrubber.interval.ms`.
     pub scrubber_interval: Duration,
-    /// `log.scrubber.io.max.bytes.per.second`; 0 turns the scrubber off.
-    pub scrubber_bytes_per_second: u64,
-    /// `log.cleaner.backoff.ms`.
-    pub cleaner_backoff: Duration,
+    /// `log.index.cache.bytes`.
+    pub index_cache_bytes: u64,
     /// `log.cleaner.dedupe.buffer.size`.
     pub cleaner_buffer_bytes: u64,
-    /// `log.cleaner.io.max.bytes.per.second`.
-    pub cleaner_bytes_per_second: u64,
     /// `log.dir.free.bytes.min`.
     pub free_bytes_min: u64,
 }
@@ -228,8 +224,8 @@ pub struct LimitsConfig {
     pub request_max_bytes: usize,
     /// `connections.max.idle.ms`.
     pub connections_idle_max: Duration,
-    /// `max.connections.per.ip`; `usize::MAX` for no limit.
-    pub connections_per_address: usize,
+    /// The number of connections for which the node has memory.
+    pub connections_max: usize,
     /// The memory for the newest batches of all partitions, in bytes.
     pub tail_bytes: usize,
     /// `metrics.topics.max`.

@@ -87,7 +87,9 @@ fn unit(key: &ConfigKey) -> Option<Unit> {
     let ends_with = |suffix| is_number && key.cluster_name.ends_with(suffix);
     match () {
         () if ends_with(".ms") => Some(Unit::Millis),
-        () if ends_with(".bytes") || ends_with(".rate") => Some(Unit::Bytes),
+        () if ends_with(".bytes") || ends_with(".rate") || ends_with(".bytes.per.second") => {
+            Some(Unit::Bytes)
+        }
         () => None,
     }
 }
@@ -102,6 +104,8 @@ fn with_unit(key: &ConfigKey, text: &str) -> Option<i64> {
 fn group(name: &str, key: &ConfigKey) -> PropertyGroup {
     match name.split('.').next() {
         _ if key.topic_name.is_some() => PropertyGroup::Topics,
+        Some("log") if configs::table::LIMIT_KEYS.contains(&key) => PropertyGroup::Storage,
+        Some("max" | "producer") => PropertyGroup::Limits,
         Some("broker") => PropertyGroup::Brokers,
         Some("replica") => PropertyGroup::Replication,
         Some("leader") => PropertyGroup::Controllers,

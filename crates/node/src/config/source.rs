@@ -99,6 +99,10 @@ fn syntax_error(origin: &str, text: &str, error: &toml::de::Error) -> ConfigErro
     let duplicate = error.message().contains("duplicate key");
     let advice = match duplicate {
         true => "keep one of the two",
+        // TOML reads `max.connections.per.ip` as a key within `max.connections`.
+        false if error.message().contains("with a dotted key") => {
+            "put the name in \"quotes\", because another name is the start of it"
+        }
         false => "write one `name = value` a line, text in \"quotes\", lists in [brackets]",
     };
     ConfigError {

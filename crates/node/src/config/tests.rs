@@ -246,7 +246,16 @@ fn line(name: &str, example: &str) -> String {
     let value = Setting::from_text(example);
     let quoted = matches!(value, Setting::Text(_)) && !example.starts_with('"');
     let quote = if quoted { "\"" } else { "" };
+    // Unquoted, it would clash with `max.connections.per.ip`.
+    let name = if name == "max.connections" { "\"max.connections\"" } else { name };
     format!("{name} = {quote}{example}{quote}\n")
+}
+
+#[test]
+fn a_name_that_extends_another_gets_advice() {
+    let error = parse(&format!("{MINIMAL}max.connections = 9\nmax.connections.per.ip = 3\n")).unwrap_err();
+    assert!(error.to_string().contains("put the name in \"quotes\""), "{error}");
+    parse(&format!("{MINIMAL}max.connections = 9\n\"max.connections.per.ip\" = 3\n")).unwrap();
 }
 
 /// A property without a reader does nothing, whatever its page says.

@@ -45,6 +45,7 @@ pub fn in_own_unit(name: &str, value: &str) -> String {
     let number = match name.rsplit('.').next() {
         Some("ms") => millis(value),
         Some("bytes" | "rate") => bytes(value),
+        Some("second") if name.ends_with(".bytes.per.second") => bytes(value),
         _ => None,
     };
     number.map_or_else(|| value.to_owned(), |number| number.to_string())

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use vltava_commitlog::durability::Journal;
+use vltava_commitlog::durability::{Journal, RecoverError};
 use vltava_storage::{MemoryStorage, Storage};
 
 use super::process::{Assignment, AuditError, DIR, Process, Setup, audit, catch_panic, empty_disk};
@@ -45,7 +45,7 @@ impl Template {
     fn with_all_file_kinds(seed: u64, ending: Ending) -> Self {
         for number in 0.. {
             let random = Random::for_case(seed ^ 0xb175, number);
-            let setup = Setup { journal_file_bytes: 8192, segment_bytes: 500 };
+            let setup = Setup { journal_file_bytes: 8192, journal_max_bytes: 0, segment_bytes: 500 };
             let template = Self::new(random, setup, 30, ending);
             let has = |kind: &&str| template.files.iter().any(|path| path.to_string_lossy().ends_with(*kind));
             if FILE_SUFFIXES.iter().all(has) {
@@ -71,7 +71,10 @@ impl Template {
     /// Damage before a readable group is not such a case.
     fn shortens_journal(&self, damaged: &MemoryStorage) -> bool {
         let dir = Path::new(DIR).join("journal");
-        let frames = |storage: &MemoryStorage| Journal::recover(storage, &dir).map(|found| found.partitions);
+        let frames = |storage: &MemoryStorage| -> Result<Vec<_>, RecoverError> {
+            let stored = Journal::recover(storage, &dir)?.partitions;
+            stored.into_iter().map(|(partition, frames)| Ok((partition, frames.load()?))).collect()
+        };
         match (frames(&self.workload.storage), frames(damaged)) {
             (Ok(whole), Ok(found)) => whole != found,
             (Ok(_) | Err(_), _) => false,

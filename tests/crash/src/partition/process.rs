@@ -36,6 +36,8 @@ const CLUSTER: ClusterId = ClusterId::new(5);
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
     pub journal_file_bytes: u64,
+    /// `log.journal.max.bytes`.
+    pub journal_max_bytes: u64,
     /// `segment.bytes`.
     pub segment_bytes: u32,
 }
@@ -43,9 +45,12 @@ pub struct Setup {
 impl Setup {
     /// Random sizes, small enough that a few dozen calls reach every edge case.
     pub fn random(random: &mut Random) -> Self {
+        let journal_file_bytes = 8192 + 4096 * random.below(3);
+        let segment_bytes = [500, 900, 4000][random.below(3) as usize];
         Self {
-            journal_file_bytes: 8192 + 4096 * random.below(3),
-            segment_bytes: [500, 900, 4000][random.below(3) as usize],
+            journal_file_bytes,
+            segment_bytes,
+            journal_max_bytes: if segment_bytes == 900 { 0 } else { 7 * journal_file_bytes },
         }
     }
 
@@ -133,6 +138,7 @@ impl Process {
         let is_stray = |found: &TopicPartition| !assignment.served.contains(found);
         let strays: Vec<_> = process.found.iter().copied().filter(is_stray).collect();
         process.delete(&strays);
+        process.directories.limit_journals(setup.journal_max_bytes);
         process.directories.replay_done();
         Ok(process)
     }
@@ -167,6 +173,7 @@ impl Process {
             journal_file_bytes: setup.journal_file_bytes,
             min_free_bytes: 0,
             tail_bytes: 64 << 20,
+            index_cache_bytes: 256,
         };
         let directories = Directories::open(&input).map_err(|error| error.to_string())?;
         directories.bind(CLUSTER)?;

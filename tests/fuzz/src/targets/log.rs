@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use vltava_commitlog::log::{Log, LogConfig, LogContext, RecoveryInput, ScanMode, TailBudget};
+use vltava_commitlog::log::{IndexCache, Log, LogConfig, LogContext, RecoveryInput, ScanMode, TailBudget};
 use vltava_model::batch::{Batch, BatchBuilder, Compression, EndMarker, ProducerStamp, TransactionResult};
 use vltava_model::{
     LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,
@@ -34,6 +34,7 @@ fn context(storage: &MemoryStorage) -> LogContext {
         partition: partition(),
         topic_name: "topic".into(),
         tail_budget: TailBudget::new(4 << 10),
+        index_cache: IndexCache::new(256),
     }
 }
 

@@ -27,42 +27,15 @@ const LATENCY_WINDOW: Duration = Duration::from_secs(60);
 /// rather than in a queue, so the limits grow in proportion.
 const SHORT_PATH: Duration = Duration::from_millis(10);
 
-/// The traffic that copies must yield to.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Contention {
-    /// None that is known to wait for disks.
-    Idle,
-    /// Producers, which wait for every sync.
-    Producers,
-}
+/// The largest piece. Other data for the follower waits behind it, on the connection and for its fsync.
+const PIECE_MAX: u64 = 1024 * 1024;
 
-impl Contention {
-    /// The largest piece. Other data for the follower waits behind it, on the connection and for its sync.
-    const fn piece_max(self) -> u64 {
-        match self {
-            Self::Idle => 512 * 1024,
-            Self::Producers => 128 * 1024,
-        }
-    }
+/// The most bytes in flight on a short path: enough to keep an idle disk busy while the next piece is read.
+const WINDOW_MAX: u64 = 4 * PIECE_MAX;
 
-    /// The most bytes in flight on a short path: enough to keep an idle disk busy while the next piece is read.
-    const fn window_max(self) -> u64 {
-        8 * self.piece_max()
-    }
-
-    /// The target latency of a piece, given the minimum. The margin allows for the jitter of syncs.
-    fn target_latency(self, min_latency: Duration) -> Duration {
-        match self {
-            Self::Idle => 2 * min_latency + Duration::from_millis(4),
-            Self::Producers => {
-                // A batch cannot be split, and TCP spreads a large one over much of a round trip even when
-                // nothing else uses the path.
-                let transmission = min_latency.saturating_sub(SHORT_PATH).mul_f64(0.8);
-                min_latency.mul_f64(1.2) + transmission + Duration::from_micros(500)
-            }
-        }
-    }
-}
+/// How much longer than twice the minimum a piece may take before the window shrinks. It must exceed the jitter
+/// of fsyncs and of the scheduler, or an occasional producer would look like congestion.
+const QUEUE_DELAY: Duration = Duration::from_millis(10);
 
 /// Whether the next piece may be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,7 +50,6 @@ pub(super) enum SendPermission {
 
 #[derive(Debug)]
 pub(super) struct CongestionWindow {
-    contention: Contention,
     /// The limit on bytes in flight: sent, and not synced by the follower.
     window: u64,
     bytes_in_flight: u64,
@@ -92,7 +64,6 @@ pub(super) struct CongestionWindow {
 impl Default for CongestionWindow {
     fn default() -> Self {
         Self {
-            contention: Contention::Idle,
             window: PIECE_MIN,
             bytes_in_flight: 0,
             min_latency: MinLatency::default(),
@@ -109,25 +80,16 @@ impl CongestionWindow {
         Self { budget: credit / 2, ..Self::default() }
     }
 
-    fn window_max(&self, contention: Contention) -> u64 {
-        let short = contention.window_max();
-        ((short as f64 * self.path_length) as u64).min(self.budget).max(short)
-    }
-
-    pub(super) fn set_contention(&mut self, contention: Contention) {
-        self.contention = contention;
-        self.window = self.window.min(self.window_max(contention));
+    fn window_max(&self) -> u64 {
+        ((WINDOW_MAX as f64 * self.path_length) as u64).min(self.budget).max(WINDOW_MAX)
     }
 
     /// What may be sent now. `is_urgent` disregards other traffic.
     pub(super) fn permission(&self, is_urgent: bool, now: Instant) -> SendPermission {
-        let (window, piece_max) = match is_urgent {
-            true => (self.window_max(Contention::Idle), Contention::Idle.piece_max()),
-            false => (self.window.max(PIECE_MIN), self.contention.piece_max()),
-        };
+        let window = if is_urgent { self.window_max() } else { self.window.max(PIECE_MIN) };
         // Two pieces at a time, so that one is read while the other is synced. Filling any free room would
         // make pieces ever smaller.
-        let piece = (window / 2).clamp(PIECE_MIN, piece_max);
+        let piece = (window / 2).clamp(PIECE_MIN, PIECE_MAX);
         match self.paused_until {
             Some(until) if until > now && !is_urgent => SendPermission::At(until),
             _ if self.bytes_in_flight + piece > window => SendPermission::WhenSynced,
@@ -143,14 +105,14 @@ impl CongestionWindow {
     pub(super) fn synced(&mut self, bytes: u64, latency: Duration, now: Instant) {
         self.bytes_in_flight -= bytes;
         let min_latency = self.min_latency.update(latency, now);
-        let target = self.contention.target_latency(min_latency);
+        let target = 2 * min_latency + QUEUE_DELAY;
         let change = bytes.min(self.window) / 4;
         self.path_length = min_latency.div_duration_f64(SHORT_PATH).max(1.0);
         // Growing by an eighth in each round trip would take seconds to fill a long path.
         let has_room = min_latency > SHORT_PATH && latency <= (min_latency + target) / 2;
         let increase = if has_room { 2 * change } else { change / 2 };
         self.window = if latency <= target { self.window + increase } else { self.window - change };
-        self.window = self.window.clamp(WINDOW_MIN, self.window_max(self.contention));
+        self.window = self.window.clamp(WINDOW_MIN, self.window_max());
         if self.window < PIECE_MIN {
             // On a long path the disk rests while a piece travels, and a long pause would restart TCP's slow start.
             let pause = latency.mul_f64((PIECE_MIN as f64 / self.window as f64 - 1.0) / self.path_length);

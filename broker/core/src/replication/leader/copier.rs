@@ -1,5 +1,5 @@
-//! Schedules the copying of replicas that a reassignment adds, on one stream: one replica at a time, at the
-//! lowest priority.
+//! Schedules the copying of replicas that a reassignment adds, and of throttled rebuilds, on one stream: one
+//! replica at a time, after the replicas that are in sync.
 //!
 //! [`InFlightCopies`] is shared by both tasks of the stream, and [`Copier`] makes the sender's decisions.
 //! Reads and sends nothing.
@@ -15,18 +15,15 @@ use vltava_metadata::Image;
 use vltava_model::{NodeId, Offset, TopicPartition};
 use vltava_threads::lock;
 
-use super::congestion_window::{CongestionWindow, Contention, SendPermission};
-use super::subscription::Subscription;
+use super::congestion_window::{CongestionWindow, SendPermission};
+use super::copy_queue::CopyQueue;
+use super::subscription::{CopyKind, Subscription};
 use super::throttle::Throttle;
 use crate::metrics::racks::TrafficKind;
 use crate::state::BrokerState;
 
 /// After this time a throttled copy gives its turn to the next replica: producers may outrun it for ever.
 const TURN_MAX: Duration = Duration::from_secs(60);
-
-/// What a copy gets in bytes per second, however busy the nodes are. On nodes that are short of CPU, pieces
-/// are slow for reasons that pauses do not cure, and the congestion window alone would allow a tenth of this.
-const RATE_MIN: f64 = 512.0 * 1024.0;
 
 /// A copy that is at most this far behind is about to join the ISR. Producers then wait for it, so it must
 /// not be throttled.
@@ -35,11 +32,12 @@ const ABOUT_TO_JOIN: Duration = Duration::from_millis(500);
 /// How long such a copy stays unthrottled.
 const JOINING_MAX: Duration = Duration::from_secs(5);
 
-/// How often the throttle rate and producer activity are sampled.
+/// How often the configured rates are read.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The delay of the second sample, which is the first that can detect producers.
-const SECOND_SAMPLE_DELAY: Duration = Duration::from_millis(100);
+/// A turn makes up for at most this much time below the minimum rate. Otherwise a minimum that is raised hours
+/// into a copy would be exceeded for hours.
+const DEFICIT_MAX: Duration = Duration::from_secs(10);
 
 /// Pieces that were sent and are not synced yet.
 #[derive(Default)]
@@ -109,8 +107,8 @@ pub(super) struct Copier {
     state: Arc<BrokerState>,
     follower: NodeId,
     in_flight: Arc<InFlightCopies>,
-    /// The slots of the replicas to copy; the first has the turn.
-    queue: VecDeque<u32>,
+    queue: CopyQueue,
+    /// The turn of the queue's first replica.
     turn: Option<CopyTurn>,
     /// The slot being read, and since when.
     reading: Option<(u32, Instant)>,
@@ -119,34 +117,48 @@ pub(super) struct Copier {
     sample: Option<Sample>,
 }
 
-/// A sample of the throttle rate and of producer activity.
+/// The configured rates of this stream, in bytes per second.
 #[derive(Clone, Copy)]
 struct Sample {
     /// When the next sample is due.
     next_at: Instant,
-    /// The configured throttle, in bytes per second.
-    rate: Option<u64>,
-    /// How many produce requests this broker had acknowledged.
-    acknowledged: u64,
+    move_max: Option<u64>,
+    move_min: u64,
+    rebuild_max: Option<u64>,
 }
 
 struct CopyTurn {
+    slot: u32,
     since: Instant,
-    /// The bytes sent since then.
-    sent: u64,
+    /// Whether a throttle applied to its last piece.
+    is_throttled: bool,
+    /// Until when the bytes sent so far satisfy the minimum rate.
+    on_schedule_until: Instant,
     lap: Lap,
 }
 
 impl CopyTurn {
+    fn new(slot: u32, lap: Lap) -> Self {
+        Self { slot, since: lap.at, is_throttled: false, on_schedule_until: lap.at, lap }
+    }
+
     /// Whether the copy must go on regardless of other traffic.
     fn is_urgent(&self, next: Offset, end: Offset, now: Instant) -> bool {
-        self.lap.is_outrun(next, end) || (self.sent as f64) < (now - self.since).as_secs_f64() * RATE_MIN
+        self.lap.is_outrun(next, end) || self.on_schedule_until < now
+    }
+
+    /// Credits sent bytes against `min_rate`. The credit is limited too, so that a raised minimum applies soon.
+    fn record_sent(&mut self, bytes: u64, min_rate: u64, now: Instant) {
+        let credit = (bytes as f64 / min_rate.max(1) as f64).min(DEFICIT_MAX.as_secs_f64());
+        let earliest = now.checked_sub(DEFICIT_MAX).unwrap_or(now);
+        let until = self.on_schedule_until.max(earliest) + Duration::from_secs_f64(credit);
+        self.on_schedule_until = until.min(now + DEFICIT_MAX);
     }
 
     /// Only a throttle ends a turn. Without one the copy is sure to finish, but only as long as it has the
     /// turn: copies that took turns would each lose in waiting what they had gained on their producers.
-    fn is_over(&self, is_throttled: bool, now: Instant) -> bool {
-        is_throttled && now - self.since >= TURN_MAX
+    fn is_over(&self, now: Instant) -> bool {
+        self.is_throttled && now - self.since >= TURN_MAX
     }
 }
 
@@ -168,21 +180,24 @@ impl Lap {
 
 impl Copier {
     pub(super) fn new(state: Arc<BrokerState>, follower: NodeId, in_flight: Arc<InFlightCopies>) -> Self {
-        let queue = VecDeque::new();
+        let queue = CopyQueue::default();
         let throttle = Throttle::default();
         Self { state, follower, in_flight, queue, turn: None, reading: None, throttle, sample: None }
     }
 
-    /// Whether a reassignment adds this replica, and it has not been in sync yet.
-    pub(super) fn is_copy(&self, subscription: &mut Subscription) -> bool {
+    fn kind(&self, subscription: &mut Subscription) -> Option<CopyKind> {
         let image = self.state.image.load();
-        let (known_at, is_copy) = subscription.is_copy;
-        if known_at == Some(image.offset()) {
-            return is_copy;
+        if subscription.copy_kind.0 != Some(image.offset()) {
+            let kind = copy_kind(&image, subscription.shared.partition(), self.follower);
+            subscription.copy_kind = (Some(image.offset()), kind);
         }
-        let is_copy = is_copied_to(&image, subscription.shared.partition(), self.follower);
-        subscription.is_copy = (Some(image.offset()), is_copy);
-        is_copy
+        subscription.copy_kind.1
+    }
+
+    /// The kind of a replica whose reads from disk must wait for their turn here.
+    pub(super) fn paced_kind(&mut self, subscription: &mut Subscription) -> Option<CopyKind> {
+        let kind = self.kind(subscription).filter(|_| !subscription.is_joining())?;
+        (kind == CopyKind::Move || self.sample(Instant::now()).rebuild_max.is_some()).then_some(kind)
     }
 
     pub(super) fn follower(&self) -> NodeId {
@@ -191,7 +206,7 @@ impl Copier {
 
     /// Counts sent batches as a move or as replication.
     pub(super) fn count(&self, subscription: &mut Subscription, bytes: u64) {
-        let kind = if self.is_copy(subscription) {
+        let kind = if self.kind(subscription) == Some(CopyKind::Move) {
             self.state.metrics.moved_bytes.add(bytes);
             TrafficKind::Move
         } else {
@@ -215,17 +230,13 @@ impl Copier {
     }
 
     /// Queues a replica, unless it is queued already.
-    pub(super) fn enqueue(&mut self, slot: u32) {
-        if !self.queue.contains(&slot) {
-            self.queue.push_back(slot);
-        }
+    pub(super) fn enqueue(&mut self, slot: u32, kind: CopyKind) {
+        self.queue.push(slot, kind);
     }
 
     pub(super) fn dequeue(&mut self, slot: u32) {
-        if self.queue.front() == Some(&slot) {
-            self.turn = None;
-        }
-        self.queue.retain(|waiting| *waiting != slot);
+        self.turn.take_if(|turn| turn.slot == slot);
+        self.queue.remove(slot);
     }
 
     /// The subscription has ended.
@@ -234,22 +245,35 @@ impl Copier {
         self.in_flight.forget(slot);
     }
 
-    /// The slot that has the turn.
-    pub(super) fn first(&mut self, now: Instant) -> Option<u32> {
-        if self.turn.as_ref().is_some_and(|turn| turn.is_over(self.is_throttled(), now)) {
-            self.turn = None;
-            self.queue.rotate_left(1);
+    /// The replica that has the turn.
+    pub(super) fn first(&mut self, now: Instant) -> Option<(CopyKind, u32)> {
+        if let Some(turn) = self.turn.take_if(|turn| turn.is_over(now)) {
+            self.queue.move_to_back(turn.slot);
         }
-        self.queue.front().copied()
+        let (kind, slot) = self.queue.first()?;
+        // A rebuild interrupts a move.
+        self.turn.take_if(|turn| turn.slot != slot);
+        Some((kind, slot))
     }
 
-    /// What may be sent of the current replica, which has everything below `next` of a log that ends at
-    /// `end`.
-    pub(super) fn permission(&mut self, next: Offset, end: Offset, now: Instant) -> SendPermission {
-        let lap = Lap { at: now, from: next, to: end };
-        let turn = self.turn.get_or_insert(CopyTurn { since: now, sent: 0, lap });
-        let is_urgent = turn.is_urgent(next, end, now);
-        let rate = self.sample_rate(now);
+    /// What may be sent of the replica that has the turn, which has everything below `next` of a log that ends
+    /// at `end`.
+    pub(super) fn permission(
+        &mut self,
+        kind: CopyKind,
+        next: Offset,
+        end: Offset,
+        now: Instant,
+    ) -> SendPermission {
+        let sample = self.sample(now);
+        let rate = match kind {
+            CopyKind::Rebuild => sample.rebuild_max,
+            CopyKind::Move => sample.move_max,
+        };
+        let (_, slot) = self.queue.first().expect("a replica has the turn");
+        let turn = self.turn.get_or_insert(CopyTurn::new(slot, Lap { at: now, from: next, to: end }));
+        turn.is_throttled = rate.is_some();
+        let is_urgent = kind == CopyKind::Rebuild || turn.is_urgent(next, end, now);
         if let Some(at) = rate.and_then(|rate| self.throttle.free_at(rate, now)) {
             return SendPermission::At(at);
         }
@@ -262,27 +286,17 @@ impl Copier {
         }
     }
 
-    fn is_throttled(&self) -> bool {
-        self.sample.is_some_and(|sample| sample.rate.is_some())
-    }
-
-    /// Returns the configured throttle. Periodically checks whether there are producers to yield to.
-    fn sample_rate(&mut self, now: Instant) -> Option<u64> {
-        if let Some(Sample { next_at, rate, .. }) = self.sample
-            && now < next_at
-        {
-            return rate;
+    fn sample(&mut self, now: Instant) -> Sample {
+        if let Some(sample) = self.sample.filter(|sample| now < sample.next_at) {
+            return sample;
         }
-        let rate = self.state.image.load().copy_rate(self.state.node_id, self.follower);
-        let acknowledged = self.state.metrics.produce_time.count();
-        let (wait, has_producers) = match self.sample {
-            Some(before) => (SAMPLE_INTERVAL, before.acknowledged != acknowledged),
-            None => (SECOND_SAMPLE_DELAY, true),
-        };
-        let contention = if has_producers { Contention::Producers } else { Contention::Idle };
-        lock(&self.in_flight.inner).congestion.set_contention(contention);
-        self.sample = Some(Sample { next_at: now + wait, rate, acknowledged });
-        rate
+        let image = self.state.image.load();
+        *self.sample.insert(Sample {
+            next_at: now + SAMPLE_INTERVAL,
+            move_max: image.copy_rate(self.state.node_id, self.follower),
+            move_min: self.state.limits().reassignment_min_rate,
+            rebuild_max: image.rebuild_rate(self.follower),
+        })
     }
 
     pub(super) fn begin(&mut self, slot: u32, now: Instant) {
@@ -299,12 +313,13 @@ impl Copier {
         let now = Instant::now();
         let end = subscription.next;
         self.in_flight.sent(slot, Piece { end, bytes, begun });
+        let min_rate = self.sample(now).move_min;
+        let Some(turn) = self.turn.as_mut().filter(|turn| turn.slot == slot) else { return };
         // Bytes sent without a throttle do not count against a later one.
-        if self.is_throttled() {
+        if turn.is_throttled {
             self.throttle.sent(bytes);
         }
-        let Some(turn) = &mut self.turn else { return };
-        turn.sent += bytes;
+        turn.record_sent(bytes, min_rate, now);
         if end >= turn.lap.to {
             if now - turn.lap.at <= ABOUT_TO_JOIN {
                 subscription.joining_until = Some(now + JOINING_MAX);
@@ -314,9 +329,9 @@ impl Copier {
     }
 }
 
-fn is_copied_to(image: &Image, partition: TopicPartition, follower: NodeId) -> bool {
-    let partition = image.partition(partition);
-    partition.is_some_and(|known| known.adding.contains(&follower) && !known.isr.contains(&follower))
+fn copy_kind(image: &Image, partition: TopicPartition, follower: NodeId) -> Option<CopyKind> {
+    let partition = image.partition(partition).filter(|known| !known.isr.contains(&follower))?;
+    Some(if partition.adding.contains(&follower) { CopyKind::Move } else { CopyKind::Rebuild })
 }
 
 #[cfg(test)]
@@ -332,26 +347,41 @@ mod tests {
         assert!(!lap.is_outrun(at(200), at(1100)), "two records for each new one");
     }
 
-    fn turn_of_a_quiet_partition(since: Instant, sent: u64) -> CopyTurn {
-        CopyTurn { since, sent, lap: Lap { at: since, from: Offset::new(0), to: Offset::new(1000) } }
+    fn turn_of_a_quiet_partition(since: Instant) -> CopyTurn {
+        CopyTurn::new(0, Lap { at: since, from: Offset::new(0), to: Offset::new(1000) })
+    }
+
+    fn is_urgent(turn: &CopyTurn, now: Instant) -> bool {
+        turn.is_urgent(Offset::new(10), Offset::new(1000), now)
     }
 
     #[test]
-    fn a_copy_below_the_least_rate_does_not_yield() {
+    fn a_copy_below_the_minimum_rate_does_not_yield() {
         let since = Instant::now();
-        let turn = turn_of_a_quiet_partition(since, 1024 * 1024);
-        let is_urgent =
-            |ms| turn.is_urgent(Offset::new(10), Offset::new(1000), since + Duration::from_millis(ms));
-        assert!(!is_urgent(1900));
-        assert!(is_urgent(2100));
+        let mut turn = turn_of_a_quiet_partition(since);
+        turn.record_sent(1 << 20, 512 << 10, since);
+        assert!(!is_urgent(&turn, since + Duration::from_millis(1900)));
+        assert!(is_urgent(&turn, since + Duration::from_millis(2100)));
+    }
+
+    #[test]
+    fn a_changed_minimum_rate_applies_within_seconds() {
+        let since = Instant::now();
+        let mut turn = turn_of_a_quiet_partition(since);
+        (0..1000).for_each(|_| turn.record_sent(1 << 20, 1, since));
+        assert!(is_urgent(&turn, since + 2 * DEFICIT_MAX), "earlier bytes are no credit for long");
+        let later = since + Duration::from_secs(3600);
+        (0..11).for_each(|_| turn.record_sent(1 << 20, 1 << 20, later));
+        assert!(!is_urgent(&turn, later), "an hour below the minimum is not made up for");
     }
 
     #[test]
     fn only_a_throttled_copy_loses_its_turn() {
         let since = Instant::now();
-        let turn = turn_of_a_quiet_partition(since, 0);
-        assert!(!turn.is_over(true, since + TURN_MAX / 2));
-        assert!(turn.is_over(true, since + TURN_MAX));
-        assert!(!turn.is_over(false, since + 100 * TURN_MAX));
+        let mut turn = turn_of_a_quiet_partition(since);
+        assert!(!turn.is_over(since + 100 * TURN_MAX));
+        turn.is_throttled = true;
+        assert!(!turn.is_over(since + TURN_MAX / 2));
+        assert!(turn.is_over(since + TURN_MAX));
     }
 }

@@ -232,8 +232,8 @@ impl Sender {
                 self.add_batches(slot, read.batches, read.end, message);
             } else if self.copier.is_reading(slot) {
                 // The next offset is known only once that read is sent.
-            } else if self.copier.is_copy(subscription) && !subscription.is_joining() {
-                self.copier.enqueue(slot);
+            } else if let Some(kind) = self.copier.paced_kind(subscription) {
+                self.copier.enqueue(slot, kind);
             } else if cold.is_none() {
                 let reader = subscription.reader.clone();
                 *cold = Some(vltava_threads::offload(move || {
@@ -249,11 +249,10 @@ impl Sender {
     /// has to pass.
     fn begin_copy(&mut self) -> (Option<ColdRead>, Option<Instant>) {
         let now = Instant::now();
-        while let Some(slot) = self.copier.first(now) {
-            let copier = &self.copier;
-            let waits = |it: &mut Subscription| {
-                it.next < it.shared.log_end() && !it.is_joining() && copier.is_copy(it)
-            };
+        while let Some((kind, slot)) = self.copier.first(now) {
+            let copier = &mut self.copier;
+            let mut waits =
+                |it: &mut Subscription| it.next < it.shared.log_end() && copier.paced_kind(it) == Some(kind);
             let Some(subscription) = self.slots.get_mut(&slot).and_then(|it| waits(it).then_some(it)) else {
                 self.copier.dequeue(slot);
                 self.wake.mark(slot);
@@ -264,7 +263,7 @@ impl Sender {
             let end = subscription.shared.log_end();
             // The other half is reserved for replicas that are or were in sync.
             let granted = self.credit.left().div_ceil(2);
-            let bytes = match self.copier.permission(next, end, now) {
+            let bytes = match self.copier.permission(kind, next, end, now) {
                 SendPermission::Send(bytes) => bytes.min(granted),
                 SendPermission::At(at) => return (None, Some(at)),
                 SendPermission::WhenSynced => return (None, None),

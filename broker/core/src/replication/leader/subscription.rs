@@ -9,6 +9,15 @@ use vltava_proto::v1::Watermark;
 
 use crate::shard::shared::PartitionShared;
 
+/// Why a replica has to catch up. Rebuilds come first, because their partitions lack a replica.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum CopyKind {
+    /// It has left the ISR, or lost its data.
+    Rebuild,
+    /// A reassignment adds it.
+    Move,
+}
+
 pub(super) struct Subscription {
     pub shared: Arc<PartitionShared>,
     pub reader: LogReader,
@@ -21,8 +30,8 @@ pub(super) struct Subscription {
     pub sent_log_start: Offset,
     /// When data was last sent.
     pub last_sent: Instant,
-    /// Whether a reassignment adds this replica, cached for that metadata offset.
-    pub is_copy: (Option<MetadataOffset>, bool),
+    /// Why the replica is outside the ISR, if it is, cached for that metadata offset.
+    pub copy_kind: (Option<MetadataOffset>, Option<CopyKind>),
     /// Until when it is treated as in sync, although it is not yet.
     pub joining_until: Option<Instant>,
 }

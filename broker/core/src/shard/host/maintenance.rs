@@ -52,7 +52,7 @@ impl Host {
     /// leader has deleted, which it learns even while it is suspended.
     pub fn retain(&mut self, turn: &mut Turn<'_>, now_ms: Option<i64>) {
         if let Some(now_ms) = now_ms {
-            self.log.expire_producers(now_ms);
+            self.log.expire_producers(now_ms, turn.state.limits().producer_expiration);
         }
         let due = match now_ms {
             _ if !self.is_leader() => RetentionScope::BelowStart,

@@ -107,12 +107,19 @@ impl Worker {
                 }
             });
         }
+        self.count_producers();
         self.save_points_later();
         if retention {
             self.save_last_appends();
         }
         // Retention may have freed enough space.
         self.retry_open();
+    }
+
+    /// Updates this shard's part of the broker's count of producer ids.
+    fn count_producers(&mut self) {
+        let count = self.hosts.values_mut().map(|host| host.log().producers().len() as u64).sum();
+        self.state.metrics.producer_ids.replace_part(&mut self.counted_producers, count);
     }
 
     /// Lets idle logs age even if the node restarts often. Skipped while the time is uncertain.

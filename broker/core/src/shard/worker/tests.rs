@@ -213,7 +213,7 @@ fn appends_after_a_truncation_are_journaled_in_its_epoch() {
     assert_eq!(follower.after_power_cut().log_end(), Offset::new(6));
     let disk = follower.survivor(CrashMode::LoseUnsynced);
     let mut journal = Journal::recover(&disk, &std::path::Path::new(DIR).join("journal")).unwrap();
-    let frames = journal.take(partition());
+    let frames = journal.take(partition()).unwrap();
     let appends = frames.iter().filter(|frame| matches!(frame.body, RecoveredBody::Append { .. }));
     // If the last three had epoch 2, the record of the truncation would void them once its frame is gone.
     let epochs: Vec<u32> = appends.map(|frame| frame.leader_epoch.get()).collect();

@@ -43,13 +43,13 @@ fn committed_entries_survive_with_every_field() {
         end_offset: Offset::new(105),
         bytes: Bytes::from_static(b"hello"),
     };
-    assert_eq!(found.take(partition(1)), frame(hello));
-    assert_eq!(found.take(partition(1)), []);
-    assert_eq!(ranges(&found.take(partition(2))), [(0, 2000)]);
-    assert_eq!(found.take(partition(3)), frame(RecoveredBody::StartOffset { to: Offset::new(12) }));
-    assert_eq!(found.take(partition(4)), frame(RecoveredBody::Truncate { to: Offset::new(8) }));
-    assert_eq!(found.take(partition(5)), frame(RecoveredBody::Delete));
-    assert_eq!(found.take(partition(6)), frame(RecoveredBody::Empty { to: Offset::new(90) }));
+    assert_eq!(found.take(partition(1)).unwrap(), frame(hello));
+    assert_eq!(found.take(partition(1)).unwrap(), []);
+    assert_eq!(ranges(&found.take(partition(2)).unwrap()), [(0, 2000)]);
+    assert_eq!(found.take(partition(3)).unwrap(), frame(RecoveredBody::StartOffset { to: Offset::new(12) }));
+    assert_eq!(found.take(partition(4)).unwrap(), frame(RecoveredBody::Truncate { to: Offset::new(8) }));
+    assert_eq!(found.take(partition(5)).unwrap(), frame(RecoveredBody::Delete));
+    assert_eq!(found.take(partition(6)).unwrap(), frame(RecoveredBody::Empty { to: Offset::new(90) }));
 }
 
 #[test]
@@ -163,10 +163,10 @@ fn a_large_append_syncs_its_partition_and_leaves_a_frame_that_says_so() {
     let mut found = Journal::recover(&survivor, &dir()).unwrap();
     let synced = RecoveredBody::Synced { end_offset: Offset::new(5010) };
     assert_eq!(
-        found.take(partition(1)),
+        found.take(partition(1)).unwrap(),
         [RecoveredFrame { leader_epoch: LeaderEpoch::new(4), body: synced }]
     );
-    assert_eq!(ranges(&found.take(partition(2))), [(0, 10)]);
+    assert_eq!(ranges(&found.take(partition(2)).unwrap()), [(0, 10)]);
     let len = |name: &str| survivor.open(&Path::new("/log").join(name)).unwrap().len().unwrap();
     assert_eq!((len("old"), len("new"), len("other")), (10, 5000, 0));
     assert_eq!(*observer.synced.lock().unwrap(), [(partition(1), Offset::new(5010))]);
@@ -205,7 +205,7 @@ fn a_log_that_leaves_the_journal_voids_its_frames() {
     let body = EntryBody::Sync { end_offset: Offset::new(20), segments: vec![unseen] };
     commit(&journal, vec![entry(1, body)]).unwrap();
     let survivor = storage.survivor(&mut StdRng::seed_from_u64(0), CrashMode::LoseUnsynced);
-    let found = Journal::recover(&survivor, &dir()).unwrap().take(partition(1));
+    let found = Journal::recover(&survivor, &dir()).unwrap().take(partition(1)).unwrap();
     assert_eq!(found[0].body, RecoveredBody::Synced { end_offset: Offset::new(20) });
     for name in ["submitted", "unseen"] {
         assert_eq!(survivor.open(&Path::new("/log").join(name)).unwrap().len().unwrap(), 10);
@@ -229,7 +229,7 @@ fn files_are_used_again_only_when_their_segments_are_synced() {
     let synced = observer.synced.lock().unwrap().clone();
     let survivor = storage.survivor(&mut StdRng::seed_from_u64(0), CrashMode::LoseUnsynced);
     let in_segment = survivor.open(Path::new("/log/a")).unwrap().len().unwrap();
-    let in_journal = ranges(&Journal::recover(&survivor, &dir()).unwrap().take(partition(1)));
+    let in_journal = ranges(&Journal::recover(&survivor, &dir()).unwrap().take(partition(1)).unwrap());
     assert!(in_journal.windows(2).all(|pair| pair[0].1 == pair[1].0));
     assert!(in_journal[0].0 <= in_segment, "the journal begins where the segment ends, or before");
     assert_eq!(in_journal.last().unwrap().1, 200_000);
@@ -300,7 +300,7 @@ fn a_full_journal_grows_during_the_replay_and_shrinks_after_it() {
     }
     assert!(storage.list(&dir()).unwrap().len() > paths.len());
     let survivor = storage.survivor(&mut StdRng::seed_from_u64(0), CrashMode::LoseUnsynced);
-    assert_eq!(Journal::recover(&survivor, &dir()).unwrap().take(partition(2)).len(), 40);
+    assert_eq!(Journal::recover(&survivor, &dir()).unwrap().take(partition(2)).unwrap().len(), 40);
     journal.replay_done();
     journal.close().unwrap();
     assert_eq!(storage.list(&dir()).unwrap().len(), paths.len());
@@ -314,7 +314,7 @@ fn a_deleted_partition_is_neither_synced_nor_replayed() {
     journal.replay_done();
     commit(&journal, vec![append(1, 0, vec![1; 10], &file)]).unwrap();
     commit(&journal, vec![entry(1, EntryBody::Delete)]).unwrap();
-    let found = recover_after_power_cut(&storage).take(partition(1));
+    let found = recover_after_power_cut(&storage).take(partition(1)).unwrap();
     assert!(matches!(found[..], [RecoveredFrame { body: RecoveredBody::Delete, .. }]));
     journal.close().unwrap();
     let survivor = storage.survivor(&mut StdRng::seed_from_u64(0), CrashMode::LoseUnsynced);
@@ -348,7 +348,7 @@ fn a_dropped_journal_finishes_what_was_submitted() {
         (0..50).map(|i| submit(&journal, vec![append(1, i, vec![1], &file)]).unwrap()).collect();
     drop(journal);
     assert!(outcomes.iter().all(|outcome| outcome.recv().unwrap().is_ok()));
-    assert_eq!(recover_after_power_cut(&storage).take(partition(1)).len(), 50);
+    assert_eq!(recover_after_power_cut(&storage).take(partition(1)).unwrap().len(), 50);
 }
 
 #[test]
@@ -372,8 +372,8 @@ fn syncs_files_that_were_never_submitted() {
 fn the_file_limit_can_be_lowered() {
     let storage = MemoryStorage::new();
     let file = segment(&storage, "a");
-    let fill = |files_max, replay_done_at| {
-        let journal = start(&storage, JournalOptions { files_max, ..tiny() });
+    let fill = |base_files, replay_done_at| {
+        let journal = start(&storage, JournalOptions { base_files, ..tiny() });
         for i in 0..100 {
             commit(&journal, vec![append(1, i, vec![1; 1000], &file)]).unwrap();
             if i == replay_done_at {
@@ -404,7 +404,7 @@ fn works_on_real_files() {
     };
     let start = || {
         let recovered = Journal::recover(&*storage, &dir).unwrap();
-        let frames = recovered.partitions.values().map(Vec::len).sum::<usize>();
+        let frames = recovered.partitions.values().map(|frames| frames.load().unwrap().len()).sum::<usize>();
         (Journal::start(Arc::clone(&storage), recovered, options.clone(), Arc::new(())).unwrap(), frames)
     };
     let (journal, found) = start();
@@ -438,5 +438,5 @@ fn a_write_ends_on_a_block_boundary_and_the_next_group_overwrites_its_filler() {
         commit(&journal, vec![append(0, base, vec![1; 10], &segment)]).unwrap();
         assert_eq!(file.read_new(8191, 2).unwrap(), [0, 7]);
     }
-    assert_eq!(Journal::recover(&storage, &dir()).unwrap().take(partition(0)).len(), 2);
+    assert_eq!(Journal::recover(&storage, &dir()).unwrap().take(partition(0)).unwrap().len(), 2);
 }

@@ -20,7 +20,7 @@ fn a_claimed_group_is_durable_before_its_callback_and_later_ones_follow() {
     claim.commit(|| {
         assert!(first.try_recv().is_err());
         let survivor = storage.survivor(&mut StdRng::seed_from_u64(0), CrashMode::LoseUnsynced);
-        assert_eq!(Journal::recover(&survivor, &dir()).unwrap().take(partition(1)).len(), 1);
+        assert_eq!(Journal::recover(&survivor, &dir()).unwrap().take(partition(1)).unwrap().len(), 1);
         second = submit(&journal, vec![append(1, 1, vec![2], &file)]).ok();
     });
     first.try_recv().unwrap().unwrap();

@@ -21,7 +21,7 @@ fn fresh() -> MemoryStorage {
 fn recover(storage: &MemoryStorage) -> (RecoveredJournal, Vec<ModelLog>) {
     let mut recovered = Journal::recover(storage, &dir()).unwrap();
     let models = (0..PARTITIONS)
-        .map(|index| ModelLog::open(storage, index, &recovered.take(partition(index))))
+        .map(|index| ModelLog::open(storage, index, &recovered.take(partition(index)).unwrap()))
         .collect();
     (recovered, models)
 }
@@ -40,13 +40,17 @@ fn run_process(storage: &MemoryStorage, rng: &mut StdRng, steps: usize) -> Proce
     storage.record();
     let (found, mut models) = recover(storage);
     let before = models.iter().map(|model| model.cells.clone()).collect();
-    let journal = Journal::start(Arc::new(storage.clone()), found, tiny(), Arc::new(())).unwrap();
+    let options = JournalOptions { partition_bytes_max: 12 << 10, ..tiny() };
+    let journal = Journal::start(Arc::new(storage.clone()), found, options, Arc::new(())).unwrap();
     models.iter().for_each(ModelLog::sync);
     let recovered = storage.operations();
     let replay_done_at = rng.random_range(0..steps / 4);
     for step in 0..steps {
         if step == replay_done_at {
             journal.replay_done();
+        }
+        if step % 40 == 0 {
+            journal.set_size_limit(if rng.random_bool(0.5) { u64::MAX } else { 0 });
         }
         let model = &mut models[rng.random_range(0..PARTITIONS) as usize];
         match rng.random_range(0..20) {

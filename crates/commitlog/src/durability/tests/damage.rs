@@ -20,7 +20,7 @@ fn filled() -> (MemoryStorage, PathBuf) {
 }
 
 fn frames(storage: &MemoryStorage) -> Result<usize, RecoverError> {
-    Journal::recover(storage, &dir()).map(|mut found| found.take(partition(1)).len())
+    Journal::recover(storage, &dir()).map(|mut found| found.take(partition(1)).unwrap().len())
 }
 
 #[test]

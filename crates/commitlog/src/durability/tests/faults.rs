@@ -52,7 +52,7 @@ fn check_failure_is_final(fault: Fault, large: bool) {
     // A journal file is emptied once its segments are synced, so the journal only has to hold the rest.
     let synced = observer.synced.lock().unwrap().iter().map(|(_, end)| *end).max();
     let mut durable = synced.unwrap_or(Offset::new(0));
-    for frame in Journal::recover(&survivor, &dir()).unwrap().take(partition(1)) {
+    for frame in Journal::recover(&survivor, &dir()).unwrap().take(partition(1)).unwrap() {
         durable = durable.max(match frame.body {
             RecoveredBody::Append { base_offset, end_offset, .. } if base_offset <= durable => end_offset,
             RecoveredBody::Synced { end_offset } => end_offset,
@@ -143,7 +143,7 @@ fn every_pending_submission_gets_the_failure() {
     waiting.extend((2..10).map(submit));
     drop(paused);
     assert!(waiting.iter().all(|outcome| outcome.recv().unwrap().is_err()));
-    let written = Journal::recover(&storage, &dir()).unwrap().take(partition(1)).len();
+    let written = Journal::recover(&storage, &dir()).unwrap().take(partition(1)).unwrap().len();
     assert_eq!(written, 2, "nothing is written after the failure");
 }
 
@@ -184,7 +184,7 @@ fn a_group_of_a_failed_sync_leaves_no_hole_after_a_restart() {
     let journal = start(&storage, tiny());
     commit(&journal, vec![append(1, 2, vec![1], &file)]).unwrap();
     let survivor = storage.survivor(&mut StdRng::seed_from_u64(1), CrashMode::LoseUnsynced);
-    assert_eq!(Journal::recover(&survivor, &dir()).unwrap().take(partition(1)).len(), 3);
+    assert_eq!(Journal::recover(&survivor, &dir()).unwrap().take(partition(1)).unwrap().len(), 3);
 }
 
 /// Restarts, closes the journal, and cuts the power: the journal must still be readable.

@@ -24,7 +24,7 @@ fn after_power_cut(storage: &MemoryStorage) -> (u64, bool) {
     let survivor = storage.survivor(&mut StdRng::seed_from_u64(0), CrashMode::LoseUnsynced);
     let mut found = Journal::recover(&survivor, &dir()).unwrap();
     let length = survivor.open(Path::new("/log/slow-one")).unwrap().len().unwrap();
-    (length, !found.take(partition(1)).is_empty())
+    (length, !found.take(partition(1)).unwrap().is_empty())
 }
 
 /// Fills more than the file that has the frame.
@@ -48,7 +48,7 @@ fn frames_stay_until_replayed_segments_are_synced() {
     drop(paused);
     journal.close().unwrap();
     assert_eq!(after_power_cut(&storage), (10, false));
-    assert_eq!(observer.synced.lock().unwrap()[0], (partition(1), Offset::new(10)));
+    assert!(observer.synced.lock().unwrap().contains(&(partition(1), Offset::new(10))));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_synced_frame_covers_replayed_segments() {
     let next = segment(&storage, "next");
     commit(&journal, vec![append(1, 10, vec![1; 4000], &next)]).unwrap();
     let survivor = storage.survivor(&mut StdRng::seed_from_u64(0), CrashMode::LoseUnsynced);
-    let found = Journal::recover(&survivor, &dir()).unwrap().take(partition(1));
+    let found = Journal::recover(&survivor, &dir()).unwrap().take(partition(1)).unwrap();
     assert!(matches!(found[..], [RecoveredFrame { body: RecoveredBody::Synced { .. }, .. }]), "{found:?}");
     assert_eq!(after_power_cut(&storage).0, 10);
 }

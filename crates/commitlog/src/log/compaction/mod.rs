@@ -215,6 +215,7 @@ impl Log {
         // Removed records must not be read from memory, either.
         self.shared.tail().release_below(extent.end);
         // Readers keep them open.
+        sources.iter().for_each(|segment| segment.mark_replaced());
         for replaced_segment in &sources[1..] {
             remove_files(&self.location, replaced_segment.base())?;
         }

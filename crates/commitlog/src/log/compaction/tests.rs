@@ -176,6 +176,20 @@ fn the_last_record_of_each_key_stays_where_it_was() {
 }
 
 #[test]
+fn replaced_segments_are_closed_although_the_journal_refers_to_them() {
+    let storage = MemoryStorage::new();
+    let mut log = open(&storage, RecoveryInput::default());
+    for _ in 0..100 {
+        append(&mut log, 1, &[("key", Some("value"))]);
+    }
+    let journaled = log.sync_point().unwrap();
+    let before = storage.open_files();
+    compact(&mut log, settings(0));
+    assert!(storage.open_files() < before / 2, "{} of {before} files are open", storage.open_files());
+    journaled.files.iter().for_each(|file| file.sync_data().unwrap());
+}
+
+#[test]
 fn a_log_with_more_keys_than_memory_takes_several_passes() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage, RecoveryInput::default());

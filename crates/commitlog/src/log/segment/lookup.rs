@@ -10,10 +10,11 @@ use vltava_model::batch::Batch;
 use vltava_model::seeded::{SeededBug, seeded};
 
 use super::files::ReadMode;
-use super::{Segment, SegmentFiles};
+use super::{LOOKUP_ENTRIES, Segment, SegmentFiles};
 use crate::log::check::CheckEntry;
 use crate::log::damage::SegmentError;
 use crate::log::index::SparseIndex;
+use crate::log::index_cache::CachedIndex;
 use crate::log::location::FileKind;
 use crate::log::segment::Extent;
 
@@ -59,14 +60,17 @@ impl Segment {
         loop {
             let mut state = self.write_state();
             let extent = state.extent.expect("an extent that is known stays known");
-            if let Some(index) = &state.index {
+            if let Some(cached) = &state.index {
                 // Another thread has loaded it.
-                return Ok(lookup(index, extent));
+                return Ok(lookup(cached.for_lookup(), extent));
             }
             if loaded.batches == extent.batches {
                 let extent = Extent { max_timestamp: Some(loaded.max_timestamp), ..extent };
                 state.extent = Some(extent);
-                return Ok(lookup(state.index.insert(loaded.index), extent));
+                let cached = state.index.insert(CachedIndex::new(loaded.index, &self.location.index_cache));
+                let found = lookup(cached.for_lookup(), extent);
+                self.charge_index(state);
+                return Ok(found);
             }
             drop(state);
             // The segment has grown meanwhile. It is not truncated while it has readers.
@@ -78,7 +82,7 @@ impl Segment {
     /// As [`Self::with_index`]; `None` if the index is not in memory.
     fn with_loaded_index<R>(&self, lookup: impl Fn(&SparseIndex, Extent) -> R) -> Option<R> {
         let state = self.read_state();
-        Some(lookup(state.index.as_ref()?, state.extent?))
+        Some(lookup(state.index.as_ref()?.for_lookup(), state.extent?))
     }
 
     /// The largest timestamp of any record, -1 if there is none.
@@ -137,10 +141,37 @@ impl Segment {
         u32::try_from(offset.since(self.base)).unwrap_or(u32::MAX)
     }
 
-    /// Where, according to the index, the search for the batch with the offset `relative` to the base begins.
+    /// Where the search for the batch with the offset `relative` to the base begins.
     fn floor(&self, relative: u32) -> Result<SearchStart, SegmentError> {
-        let indexed = self.with_index(|index, extent| (index.floor_offset(relative), extent))?;
-        self.check_floor(&*self.files()?, ReadMode::Blocking, indexed, relative)
+        let extent = self.extent()?;
+        self.floor_in(&*self.files()?, ReadMode::Blocking, extent, relative)
+    }
+
+    /// Uses the index if it is in memory, and otherwise a binary search of the `.check` file: a few small reads
+    /// cost far less than loading an index that may be evicted again.
+    fn floor_in(
+        &self,
+        files: &SegmentFiles,
+        mode: ReadMode,
+        extent: Extent,
+        relative: u32,
+    ) -> Result<SearchStart, SegmentError> {
+        if let Some(indexed) = self.with_loaded_index(|index, extent| (index.floor_offset(relative), extent))
+        {
+            return self.check_floor(files, mode, indexed, relative);
+        }
+        let mut start = SearchStart { ordinal: 0, before: None, extent };
+        let mut end = extent.batches;
+        while end - start.ordinal > LOOKUP_ENTRIES / 2 {
+            let middle = start.ordinal.midpoint(end);
+            let entry = self.entry(files, mode, middle)?;
+            if entry.last < relative {
+                start = SearchStart { ordinal: middle + 1, before: Some(entry), extent };
+            } else {
+                end = middle;
+            }
+        }
+        Ok(start)
     }
 
     /// Checks what the index says against the entries.
@@ -204,9 +235,7 @@ impl Segment {
     pub(crate) fn locate_cached(&self, from: Offset, bytes_max: usize, limit: Offset) -> Option<Span> {
         let mode = ReadMode::Cached;
         let files = self.lock_files().clone()?;
-        let relative = self.relative(from);
-        let indexed = self.with_loaded_index(|index, extent| (index.floor_offset(relative), extent))?;
-        let floor = self.check_floor(&files, mode, indexed, relative).ok()?;
+        let floor = self.floor_in(&files, mode, self.loaded_extent()?, self.relative(from)).ok()?;
         let limit = limit.min(floor.extent.end);
         let span =
             self.locate_from(&files, mode, floor, from..limit, bytes_max.min(CACHED_READ_MAX)).ok()??;

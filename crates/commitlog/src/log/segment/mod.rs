@@ -15,8 +15,10 @@ mod write;
 
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{
+    Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak,
+};
 
 use vltava_model::Offset;
 use vltava_model::batch::{BatchHeader, HEADER_BYTES as BATCH_HEADER_BYTES};
@@ -30,6 +32,7 @@ use super::check::{self, CheckEntry, CheckSeed, ENTRY_BYTES};
 use super::damage::{Damage, SegmentError};
 use super::error::too_new;
 use super::index::{Coverage, SparseIndex, decode_summary};
+use super::index_cache::{CachedIndex, IndexHolder};
 use super::location::{FileKind, LogLocation};
 
 /// How many check entries the first read of a lookup gets.
@@ -63,10 +66,33 @@ impl Extent {
 struct SegmentState {
     /// `None` until a sealed segment is first used.
     extent: Option<Extent>,
-    /// `None` until it is needed. If there is an index, the extent's largest timestamp is known.
-    index: Option<SparseIndex>,
+    /// `None` until it is needed, and after its eviction. If there is an index, the extent's largest timestamp
+    /// is known.
+    index: Option<CachedIndex>,
+    /// Whether the index cache knows this segment.
+    is_in_cache: bool,
     /// Whether the files were created.
     is_on_disk: bool,
+    /// Its open files, while others are about to take their names. The index must then stay in memory.
+    pinned: Vec<Arc<dyn StorageFile>>,
+}
+
+impl SegmentState {
+    fn new(extent: Option<Extent>, index: Option<CachedIndex>, is_on_disk: bool) -> Self {
+        Self { extent, index, is_in_cache: false, is_on_disk, pinned: Vec::new() }
+    }
+}
+
+impl IndexHolder for RwLock<SegmentState> {
+    fn try_evict(&self) -> bool {
+        let Ok(mut state) = self.try_write() else { return false };
+        if !state.pinned.is_empty() || state.index.as_mut().is_some_and(CachedIndex::take_was_used) {
+            return false;
+        }
+        state.index = None;
+        state.is_in_cache = false;
+        true
+    }
 }
 
 pub(crate) struct Segment {
@@ -75,11 +101,22 @@ pub(crate) struct Segment {
     seed: CheckSeed,
     files: Mutex<Option<Arc<SegmentFiles>>>,
     names_synced: Arc<AtomicBool>,
-    state: RwLock<SegmentState>,
+    state: Arc<RwLock<SegmentState>>,
     /// Where a sealed segment that was found on disk has to end.
     expected_end: Option<Offset>,
-    /// Its open files, while others are about to take their names.
-    pinned: Mutex<Vec<Arc<dyn StorageFile>>>,
+    /// The length of the `.log` file of a sealed segment whose extent is not loaded.
+    file_bytes: OnceLock<u64>,
+    /// Whether a compacted segment has taken its place.
+    is_replaced: AtomicBool,
+}
+
+impl Drop for Segment {
+    fn drop(&mut self) {
+        // The journal may refer to the files until its next checkpoint, which would keep their disk space.
+        if *self.is_replaced.get_mut() {
+            self.abandon_files();
+        }
+    }
 }
 
 impl Segment {
@@ -96,31 +133,23 @@ impl Segment {
             base,
             files: Mutex::new(None),
             names_synced: Arc::new(AtomicBool::new(synced)),
-            state: RwLock::new(state),
+            state: Arc::new(RwLock::new(state)),
             expected_end,
-            pinned: Mutex::default(),
+            file_bytes: OnceLock::new(),
+            is_replaced: AtomicBool::new(false),
         }
     }
 
     /// A new segment, whose files the first append creates.
     pub(crate) fn fresh(location: Arc<LogLocation>, base: Offset) -> Self {
-        let state = SegmentState {
-            extent: Some(Extent::empty(base)),
-            index: Some(SparseIndex::default()),
-            is_on_disk: false,
-        };
+        let index = CachedIndex::new(SparseIndex::default(), &location.index_cache);
+        let state = SegmentState::new(Some(Extent::empty(base)), Some(index), false);
         Self::with(location, base, state, false, None)
     }
 
     /// A segment below the recovery point, which is opened when it is first used.
     pub(crate) fn sealed(location: Arc<LogLocation>, base: Offset, end: Offset) -> Self {
-        Self::with(
-            location,
-            base,
-            SegmentState { extent: None, index: None, is_on_disk: true },
-            true,
-            Some(end),
-        )
+        Self::with(location, base, SegmentState::new(None, None, true), true, Some(end))
     }
 
     /// A segment that recovery has checked.
@@ -130,14 +159,10 @@ impl Segment {
         extent: Extent,
         files: Arc<SegmentFiles>,
     ) -> Self {
-        let index = (extent.batches == 0).then(SparseIndex::default);
-        let mut segment = Self::with(
-            location,
-            base,
-            SegmentState { extent: Some(extent), index, is_on_disk: true },
-            false,
-            None,
-        );
+        let index =
+            (extent.batches == 0).then(|| CachedIndex::new(SparseIndex::default(), &location.index_cache));
+        let mut segment =
+            Self::with(location, base, SegmentState::new(Some(extent), index, true), false, None);
         segment.names_synced = files.names_synced();
         segment.files = Mutex::new(Some(files));
         segment
@@ -145,37 +170,42 @@ impl Segment {
 
     /// A compacted segment whose files have just got their final names.
     pub(crate) fn installed(location: Arc<LogLocation>, base: Offset, extent: Extent) -> Self {
-        let state = SegmentState { extent: Some(extent), index: None, is_on_disk: true };
+        let state = SegmentState::new(Some(extent), None, true);
         Self::with(location, base, state, true, Some(extent.end))
     }
 
     /// Keeps the files open for readers while other files take their names: the pool would open those.
     pub(crate) fn pin(&self) -> Result<(), SegmentError> {
-        self.with_index(|_, _| ())?;
         let files = self.files()?;
         let open: Vec<Arc<dyn StorageFile>> = vec![files.log.pin()?, files.check.pin()?];
-        *self.pinned() = open;
-        Ok(())
+        self.write_state().pinned = open;
+        self.with_index(|_, _| ()).inspect_err(|_| self.unpin())
     }
 
     /// Ends [`Self::pin`], if the files keep their names.
     pub(crate) fn unpin(&self) {
-        self.pinned().clear();
+        // Closed after the lock is released.
+        let _files = std::mem::take(&mut self.write_state().pinned);
+    }
+
+    /// Has the files closed when the last reader has dropped this segment.
+    pub(crate) fn mark_replaced(&self) {
+        self.is_replaced.store(true, Ordering::Relaxed);
     }
 
     /// Removes the files, which no reader uses any more. The journal may sync them for long yet, but their
     /// space is free at once.
     pub(crate) fn remove(&self) -> io::Result<()> {
         remove_files(&self.location, self.base)?;
+        self.abandon_files();
+        Ok(())
+    }
+
+    fn abandon_files(&self) {
         if let Some(files) = &*self.lock_files() {
             files.log.abandon();
             files.check.abandon();
         }
-        Ok(())
-    }
-
-    fn pinned(&self) -> MutexGuard<'_, Vec<Arc<dyn StorageFile>>> {
-        self.pinned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) const fn base(&self) -> Offset {
@@ -229,10 +259,35 @@ impl Segment {
 
     /// Frees what can be loaded again.
     pub(crate) fn release(&self) {
-        let is_pinned = !self.pinned().is_empty();
         let mut state = self.write_state();
-        if state.is_on_disk && !is_pinned {
+        if state.is_on_disk && state.pinned.is_empty() {
             state.index = None;
+        }
+    }
+
+    /// Charges the cache for the growth of the index, which may evict this index or others.
+    fn charge_index(&self, mut state: RwLockWriteGuard<'_, SegmentState>) {
+        if state.index.as_mut().is_some_and(CachedIndex::charge) {
+            let is_new = !std::mem::replace(&mut state.is_in_cache, true);
+            drop(state);
+            let holder = || Arc::downgrade(&self.state) as Weak<dyn IndexHolder>;
+            self.location.index_cache.enforce(is_new.then(holder));
+        }
+    }
+
+    /// The size of the batches. Unlike [`Self::extent`], this neither reads nor keeps open a sealed segment.
+    pub(crate) fn size_bytes(&self) -> Result<u64, SegmentError> {
+        if let Some(bytes) = self.loaded_extent().map(|it| it.bytes.into()).or(self.file_bytes.get().copied())
+        {
+            return Ok(bytes);
+        }
+        match self.location.storage.open(&self.location.path(self.base, FileKind::Log)) {
+            Ok(file) => {
+                let bytes = file.len()?;
+                Ok(*self.file_bytes.get_or_init(|| bytes))
+            }
+            // This reports a missing file as corruption.
+            Err(_) => Ok(self.extent()?.bytes.into()),
         }
     }
 

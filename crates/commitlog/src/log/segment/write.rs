@@ -9,11 +9,12 @@ use vltava_model::batch::Batch;
 use vltava_model::{LeaderEpoch, Offset};
 
 use super::files::{SegmentFiles, remove_files, remove_if_exists};
-use super::{Extent, Segment, SegmentState};
+use super::{Extent, Segment};
 use crate::log::append_times::AppendTime;
 use crate::log::check::{self, CheckEntry, ENTRY_BYTES};
 use crate::log::damage::SegmentError;
 use crate::log::index::{SparseIndex, TimeSummary};
+use crate::log::index_cache::CachedIndex;
 use crate::log::location::FileKind;
 use crate::log::truncation_history::{Truncation, TruncationHistory};
 use vltava_storage::StorageFile;
@@ -58,8 +59,8 @@ impl Segment {
         let mut max_timestamp = state.extent.and_then(|extent| extent.max_timestamp);
         for (ordinal, (batch, entry)) in (extent.batches..).zip(batches.iter().zip(&entries)) {
             max_timestamp = max_timestamp.map(|max| max.max(batch.header().max_timestamp));
-            if let (Some(index), Some(max_timestamp)) = (&mut state.index, max_timestamp) {
-                index.add(ordinal, entry, max_timestamp, self.location.index_interval_bytes);
+            if let (Some(cached), Some(max_timestamp)) = (&mut state.index, max_timestamp) {
+                cached.index.add(ordinal, entry, max_timestamp, self.location.index_interval_bytes);
             }
         }
         state.extent = Some(Extent {
@@ -70,6 +71,7 @@ impl Segment {
             created_ms: if extent.batches == 0 { now.ms } else { extent.created_ms },
             last_append_ms: now.confirmed_ms(),
         });
+        self.charge_index(state);
         Ok(files)
     }
 
@@ -138,11 +140,10 @@ impl Segment {
             ..extent
         };
         let is_empty = batches == 0;
-        *self.write_state() = SegmentState {
-            extent: Some(Extent { max_timestamp: is_empty.then_some(-1), ..kept }),
-            index: is_empty.then(SparseIndex::default),
-            is_on_disk: true,
-        };
+        let mut state = self.write_state();
+        state.extent = Some(Extent { max_timestamp: is_empty.then_some(-1), ..kept });
+        state.index = is_empty.then(|| CachedIndex::new(SparseIndex::default(), &self.location.index_cache));
+        state.is_on_disk = true;
         Ok(end)
     }
 
@@ -213,8 +214,15 @@ impl Segment {
         self.read_state().index.is_some()
     }
 
-    /// The size of the offset index as a file; 0 if it is not loaded.
+    /// The size of the offset index as a file; an upper bound if it is not in memory.
     pub(crate) fn index_bytes(&self) -> usize {
-        self.read_state().index.as_ref().map_or(0, SparseIndex::offset_file_bytes)
+        let state = self.read_state();
+        match (&state.index, state.extent) {
+            (Some(cached), _) => cached.index.offset_file_bytes(),
+            (None, Some(extent)) => {
+                SparseIndex::offset_file_bytes_max(extent.coverage(), self.location.index_interval_bytes)
+            }
+            (None, None) => 0,
+        }
     }
 }

@@ -43,14 +43,12 @@ fn nothing_outside_of_the_log_or_beyond_the_limit_is_returned() {
 }
 
 #[test]
-fn an_index_is_not_loaded_and_a_truncation_is_not_waited_for() {
+fn no_index_is_needed_and_a_truncation_is_not_waited_for() {
     let log = filled(&MemoryStorage::new());
     let reader = log.reader();
     let cached = || reader.read_cached(at(0), 1, at(30));
     log.release();
-    assert_eq!(cached(), None);
-    let read = reader.read(at(0), 1, at(30)).ok();
-    assert_eq!(cached(), read);
+    assert_eq!(cached().unwrap(), reader.read(at(0), 1, at(30)).unwrap());
     let _truncating = reader.shared.truncation_lock.write().unwrap();
     assert_eq!(cached(), None);
 }

@@ -5,6 +5,7 @@ mod basics;
 mod cached;
 mod damage;
 mod full_disk;
+mod large;
 mod model;
 mod planned;
 mod producers_at_start;

@@ -1,6 +1,6 @@
 //! Messages on a stream, and when they are sent.
 
-use vltava_commitlog::log::{Log, LogConfig, LogContext, RecoveryInput, TailBudget};
+use vltava_commitlog::log::{IndexCache, Log, LogConfig, LogContext, RecoveryInput, TailBudget};
 use vltava_model::batch::{Batch, BatchBuilder, Compression};
 use vltava_model::{LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicPartition};
 use vltava_storage::{FilePool, MemoryStorage};
@@ -23,6 +23,7 @@ fn led(tail_bytes: usize) -> (Log, Arc<PartitionShared>) {
         partition,
         topic_name: "t".to_owned(),
         tail_budget: TailBudget::new(tail_bytes),
+        index_cache: IndexCache::new(1 << 20),
     };
     let mut log = Log::open(context, LogConfig::default(), RecoveryInput::default()).unwrap();
     let mut builder = BatchBuilder::new(Compression::None);
@@ -61,7 +62,7 @@ fn subscription(log: &Log, shared: &Arc<PartitionShared>) -> Subscription {
         sent_watermark: Offset::ZERO,
         sent_log_start: Offset::ZERO,
         last_sent: Instant::now(),
-        is_copy: (None, false),
+        copy_kind: (None, None),
         joining_until: None,
     }
 }

@@ -1,0 +1,122 @@
+//! The journal's thread that frees full files. A checkpoint syncs every written partition once, however many
+//! files hold its batches, and then empties all those files.
+//!
+//! It has its own thread so that other background fsyncs can never starve it. Knows nothing of groups.
+
+use std::sync::Arc;
+
+use vltava_model::TopicPartition;
+use vltava_model::seeded::{SeededBug, seeded};
+use vltava_threads::{lock, try_for_each_concurrently};
+
+use super::error::JournalError;
+use super::format::FileHeader;
+use super::shared::{JournalShared, ReplayStatus, SpareDemand, Stage};
+use super::write_out::write_out;
+
+/// The number of threads is chosen again after each has synced about this many partitions.
+const PARTITIONS_PER_ROUND: usize = 32;
+
+/// Runs until the journal ends or fails.
+pub(super) fn run(shared: &Arc<JournalShared>) {
+    while let Some(covered) = wait_until_due(shared) {
+        if let Err(error) = checkpoint(shared, covered) {
+            shared.fail(&error);
+        }
+    }
+}
+
+/// Returns the number of full files when a checkpoint is due; `None` when the journal ends.
+fn wait_until_due(shared: &JournalShared) -> Option<usize> {
+    let mut state = shared.state();
+    while state.stage != Stage::Stopping && shared.check().is_ok() {
+        let full = state.sealed.len();
+        let is_urgent = state.stage == Stage::Emptying || state.spare == SpareDemand::OnlyFreed;
+        let is_due =
+            state.has_unsynced_replay || (is_urgent && full > 0) || state.sizing.is_checkpoint_due(full);
+        if is_due && state.replay == ReplayStatus::Done {
+            state.has_unsynced_replay = false;
+            return Some(full);
+        }
+        if state.stage == Stage::Emptying {
+            break;
+        }
+        state = shared.wait(state);
+    }
+    None
+}
+
+/// Syncs all written partitions and frees the oldest `covered` files. These were full before the list of
+/// partitions was taken, so the list includes all their groups.
+fn checkpoint(shared: &Arc<JournalShared>, covered: usize) -> Result<(), JournalError> {
+    let partitions = lock(&shared.dirty).begin_checkpoint();
+    shared.change(|state| state.sizing.checkpoint_partitions = partitions.len());
+    let mut left = partitions.as_slice();
+    while !left.is_empty() {
+        let threads = shared.state().checkpoint_pace(covered).threads;
+        let (round, rest) = left.split_at(left.len().min(threads * PARTITIONS_PER_ROUND));
+        let syncing = Arc::clone(shared);
+        try_for_each_concurrently("journal-flush", threads, round.to_vec(), move |partition| {
+            sync_partition(&syncing, partition, covered)
+        })?;
+        left = rest;
+    }
+    for _ in 0..covered {
+        // A journal that is being stopped has skipped partitions.
+        if shared.state().stage == Stage::Stopping {
+            return Ok(());
+        }
+        free_oldest_file(shared)?;
+    }
+    shared.metrics.checkpoint_finished();
+    Ok(())
+}
+
+fn sync_partition(
+    shared: &JournalShared,
+    partition: TopicPartition,
+    covered: usize,
+) -> Result<(), JournalError> {
+    shared.check()?;
+    if shared.state().stage == Stage::Stopping {
+        return Ok(());
+    }
+    let segments = lock(&shared.dirty).checkpoint_segments(partition);
+    for segment in segments.iter().filter(|_| !seeded(SeededBug::RecyclesBeforeSync)) {
+        write_out(shared, &**segment, covered);
+        shared.sync_unless_deleted(&**segment)?;
+    }
+    // Removed only after the fsync, because until then a sync of the whole partition has to find it. The lock
+    // is held during the report, so that a truncation comes before or after it.
+    let mut dirty = lock(&shared.dirty);
+    if let Some(end) = dirty.finish_partition(partition) {
+        shared.observer.synced(partition, end);
+    }
+    Ok(())
+}
+
+/// Empties the oldest full file so that it can be reused, or removes it if there are too many.
+fn free_oldest_file(shared: &JournalShared) -> Result<(), JournalError> {
+    let state = shared.state();
+    let sealed = state.sealed.front().expect("only the checkpoint removes full files").clone();
+    let is_surplus = state.files > state.sizing.files_allowed();
+    drop(state);
+    if is_surplus {
+        shared.remove_file(&sealed.file)?;
+        shared.change(|state| {
+            state.sealed.pop_front();
+            state.files -= 1;
+        });
+        return Ok(());
+    }
+    shared.next_generation(|generation| {
+        let header = FileHeader { salt: shared.salt, generation, floor: sealed.end_sequence };
+        let file = sealed.file.reuse(header)?;
+        shared.metrics.file_recycled();
+        shared.change(|state| {
+            state.sealed.pop_front();
+            state.spares.push_back(file);
+        });
+        Ok(())
+    })
+}
