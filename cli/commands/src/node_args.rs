@@ -73,7 +73,7 @@ kept for the next start.",
 Examples:
   vltava dev
   vltava dev --nodes 1 --data-dir /tmp/vltava
-  vltava dev --port-offset 100 --data-dir ./second      a second cluster on the same machine
+  vltava dev --port-offset 200 --data-dir ./second      a second cluster on the same machine
   vltava dev --first-port 20000 --data-dir ./third      a third, on the ports from 20000 to 20011
 
 Node I, counted from 0, uses these ports: Kafka 9092+I, gRPC 7092+I, controller 7193+I, HTTP 8092+I. With \

@@ -35,6 +35,9 @@ const CONTROLLER: usize = 2;
 
 const SCHEMA_REGISTRY_PORT: u16 = 8081;
 
+/// The suggested distance between two clusters. With 100, the gRPC ports of one are the controller ports of the other.
+const OFFSET_STEP: u16 = 200;
+
 impl DevCluster {
     /// `listener` is an index in [`LISTENERS`], and `i` the index of the node.
     fn port(self, listener: usize, i: u16) -> u16 {
@@ -52,6 +55,12 @@ impl DevCluster {
         };
         format!("--nodes {} {ports}", self.nodes)
     }
+}
+
+/// The remedy for an occupied port. It names a new data directory, because one keeps the ports of its first start.
+pub fn other_ports_advice(port_offset: u16) -> String {
+    let next = port_offset + OFFSET_STEP;
+    format!("start a cluster on other ports: vltava dev --port-offset {next} --data-dir vltava-data-{next}")
 }
 
 /// Stores the cluster in an empty data directory, and refuses a directory of another cluster.
@@ -151,6 +160,16 @@ mod tests {
             assert_eq!(config.cluster.default_replication_factor, 3);
             assert_eq!(config.warnings, Vec::<String>::new());
         }
+    }
+
+    #[test]
+    fn the_advised_ports_are_not_those_of_the_cluster_that_is_in_the_way() {
+        let ports = |port_offset| -> Vec<u16> {
+            let cluster = DevCluster { nodes: 9, port_offset, first_port: None };
+            (0..LISTENERS.len()).flat_map(|listener| (0..9).map(move |i| cluster.port(listener, i))).collect()
+        };
+        assert!(ports(OFFSET_STEP).iter().all(|port| !ports(0).contains(port)));
+        assert!(other_ports_advice(200).ends_with("--port-offset 400 --data-dir vltava-data-400"));
     }
 
     #[test]

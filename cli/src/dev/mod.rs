@@ -24,10 +24,6 @@ const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The port of commands without `--server`.
 const GRPC_PORT: u16 = 7092;
 
-/// A data directory keeps the ports of its first start.
-const OTHER_PORTS: &str =
-    "start a cluster on other ports: vltava dev --port-offset 100 --data-dir vltava-data-100";
-
 pub fn run(args: DevArgs) -> CliResult {
     // Short stalls are normal here: the build is usually unoptimized, and all nodes share one runtime.
     telemetry::init(args.log_format.into(), "warn,vltava_node::watchdog=error").map_err(CliError::usage)?;
@@ -66,7 +62,7 @@ async fn serve(args: &DevArgs, configs: Vec<Config>, descriptors: Descriptors) -
             Ok(node) => nodes.push(node),
             Err(error) => {
                 stop(nodes).await;
-                return Err(start_error(error));
+                return Err(start_error(error, args));
             }
         }
     }
@@ -85,11 +81,13 @@ async fn serve(args: &DevArgs, configs: Vec<Config>, descriptors: Descriptors) -
 }
 
 /// A node's own advice for an occupied port names its config file, which a dev cluster does not have.
-fn start_error(error: StartError) -> CliError {
+fn start_error(error: StartError, args: &DevArgs) -> CliError {
     match error {
         StartError::Bind(error) if error.source.kind() == ErrorKind::AddrInUse => CliError::failed(format!(
-            "cannot listen on {}://{}: the port is in use. Stop the program that uses it, or {OTHER_PORTS}",
-            error.name, error.address
+            "cannot listen on {}://{}: the port is in use. Stop the program that uses it, or {}",
+            error.name,
+            error.address,
+            dev_cluster::other_ports_advice(args.port_offset)
         )),
         error => CliError::failed(error),
     }
@@ -139,7 +137,8 @@ fn introduction(args: &DevArgs, nodes: &[NodeHandle]) -> String {
     let mut table: String = rows.render().lines().map(|line| format!("  {line}\n")).collect();
     if nodes.iter().any(|node| node.listeners().get(&ListenerName::KAFKA).is_none()) {
         table.push_str(&format!(
-            "\nAnother program has a Kafka port of this cluster. To use Kafka clients, {OTHER_PORTS}\n"
+            "\nAnother program has a Kafka port of this cluster. To use Kafka clients, {}\n",
+            dev_cluster::other_ports_advice(args.port_offset)
         ));
     }
     let grpc = nodes.first().and_then(|node| node.listeners().get(&ListenerName::Grpc));
