@@ -51,8 +51,23 @@ pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> To
 
 /// A config's value in the node's config file, command line or environment.
 fn file_value<'a>(image: &Image, options: &'a BrokerOptions, name: &str) -> Option<&'a str> {
-    let value = options.static_configs.get(name)?;
+    let value = options.static_configs.get(name).filter(|_| !is_ignored_variable(image, options, name))?;
     Some(value_while_deferred(image, options, name).unwrap_or(value))
+}
+
+/// Whether a limit comes from an environment variable that 0.4.0 ignored, and the upgrade is not finalized. A
+/// forgotten variable must not start to refuse clients or to expire producers during a rolling restart.
+fn is_ignored_variable(image: &Image, options: &BrokerOptions, name: &str) -> bool {
+    let keys = [
+        &configs::table::MAX_CONNECTIONS,
+        &configs::table::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS,
+        &configs::table::PRODUCER_ID_EXPIRATION_MS,
+    ];
+    let is_variable =
+        |entry: &EffectiveProperty| entry.property.name == name && entry.origin == Origin::Environment;
+    image.level() < Level::DYNAMIC_LIMITS
+        && keys.iter().any(|key| key.cluster_name == name)
+        && options.properties.iter().any(is_variable)
 }
 
 /// What replaces an environment variable that must not delete anything before the upgrade is finalized.
@@ -76,7 +91,7 @@ pub fn cluster(image: &Image, options: &BrokerOptions) -> ClusterConfig {
 
 /// This broker's resource limits, as far as the cluster's feature level allows them.
 pub fn limits(image: &Image, options: &BrokerOptions) -> BrokerLimits {
-    let file = |name: &str| options.static_configs.get(name).map(String::as_str);
+    let file = |name: &str| file_value(image, options, name);
     let mut limits = image.broker_limits(options.node_id, &file);
     if image.level() < Level::LARGE_JOURNAL {
         limits.journal_bytes = 0;
@@ -325,6 +340,25 @@ mod tests {
                 .apply(MetadataOffset::ZERO, &[record::cluster(ClusterId::new(5)), record::level(level)])
                 .unwrap();
             assert_eq!(limits(&image, &options).journal_bytes, bytes);
+        }
+    }
+
+    #[test]
+    fn limits_from_variables_that_were_ignored_wait_for_the_feature_level() {
+        for (origin, level, applies) in [
+            (Origin::Environment, Level::MIRRORS, false),
+            (Origin::Environment, Level::DYNAMIC_LIMITS, true),
+            (Origin::File, Level::MIRRORS, true),
+        ] {
+            let mut options = testing::options(&MemoryStorage::new());
+            let property = properties().iter().find(|property| property.name == "max.connections").unwrap();
+            options.properties.push(EffectiveProperty { property, value: Some("7".into()), origin });
+            options.static_configs.insert(property.name.into(), "7".into());
+            let mut image = Image::empty();
+            image
+                .apply(MetadataOffset::ZERO, &[record::cluster(ClusterId::new(5)), record::level(level)])
+                .unwrap();
+            assert_eq!(limits(&image, &options).connections == 7, applies, "{origin:?}");
         }
     }
 

@@ -157,6 +157,8 @@ impl BrokerState {
             options,
         };
         state.apply_limits(&Image::empty());
+        // Only the config file limits gRPC, because a mistaken dynamic value can only be undone through it.
+        state.connection_limits.set_address_max(state.limits().connections_per_address as usize);
         Ok(state)
     }
 
@@ -168,7 +170,7 @@ impl BrokerState {
     pub fn apply_limits(&self, image: &Image) {
         let limits = crate::configs::limits(image, &self.options);
         self.connection_limits.set_subset_max(limits.connections as usize);
-        self.connection_limits.set_address_max(limits.connections_per_address as usize);
+        self.connection_limits.set_subset_address_max(limits.connections_per_address as usize);
         self.limits.send_if_modified(|known| std::mem::replace(known, limits) != limits);
     }
 

@@ -28,6 +28,7 @@ pub struct ConnectionLimits {
 struct OperatorLimits {
     subset: AtomicUsize,
     per_address: AtomicUsize,
+    subset_per_address: AtomicUsize,
 }
 
 /// A maximum, and the permits that are left.
@@ -81,7 +82,11 @@ pub(crate) struct AddressPermit(Option<(Arc<AddressCounts>, IpAddr)>);
 impl ConnectionLimits {
     pub fn new(connections_max: usize) -> Self {
         let all = Limit::new(connections_max);
-        let operator = Arc::new(OperatorLimits { subset: usize::MAX.into(), per_address: usize::MAX.into() });
+        let operator = Arc::new(OperatorLimits {
+            subset: usize::MAX.into(),
+            per_address: usize::MAX.into(),
+            subset_per_address: usize::MAX.into(),
+        });
         Self {
             all,
             subset: None,
@@ -102,6 +107,12 @@ impl ConnectionLimits {
     /// Sets the maximum for each address, in all clones. Further connections from there are closed at once.
     pub fn set_address_max(&self, max: usize) {
         self.operator.per_address.store(max, Ordering::Relaxed);
+        self.set_subset_address_max(max);
+    }
+
+    /// Like [`Self::set_address_max`], but only for the listeners that were given a maximum by [`Self::at_most`].
+    pub fn set_subset_address_max(&self, max: usize) {
+        self.operator.subset_per_address.store(max, Ordering::Relaxed);
     }
 
     /// Lowers or restores the maximum of the listeners that were given one by [`Self::at_most`], in all clones.
@@ -146,7 +157,10 @@ impl ConnectionLimits {
     pub(crate) fn admit_address(&self, peer: Option<SocketAddr>) -> Option<AddressPermit> {
         let Some(peer) = peer else { return Some(AddressPermit(None)) };
         let address = peer.ip().to_canonical();
-        let max = self.operator.per_address.load(Ordering::Relaxed);
+        let max = match self.subset {
+            Some(_) => self.operator.subset_per_address.load(Ordering::Relaxed),
+            None => self.operator.per_address.load(Ordering::Relaxed),
+        };
         let mut all = self.addresses.open.lock().unwrap_or_else(PoisonError::into_inner);
         let open = all.get(&address).copied().unwrap_or_default();
         if open >= max {

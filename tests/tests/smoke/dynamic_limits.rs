@@ -47,8 +47,12 @@ fn limits_apply_without_a_restart_and_backlogs_are_visible() {
     let request = ApiVersionsRequest::default();
     let mut open = Connection::open(port).expect("it listens");
     open.call(0, &request).expect("it responds");
-    alter(&cluster, "max.connections=1");
-    assert!(Connection::open(port).expect("it listens").end(Duration::from_secs(60)), "it is closed");
-    open.call(0, &request).expect("an open connection stays");
+    for limit in ["max.connections", "max.connections.per.ip"] {
+        alter(&cluster, &format!("{limit}=1"));
+        assert!(Connection::open(port).expect("it listens").end(Duration::from_secs(60)), "{limit}");
+        open.call(0, &request).expect("an open connection stays");
+        // The command comes from the same address, and must not be locked out.
+        cluster.cli(&["configs", "alter", "--cluster", "--delete-config", limit]).ok();
+    }
     cluster.assert_healthy();
 }

@@ -353,7 +353,7 @@ keys! {
          open ones stay. The limit of open files also applies.");
     MAX_CONNECTIONS_PER_IP = broker("max.connections.per.ip", integer(1, INT), "2147483647", "1000",
         "The maximum number of open connections per IP address. Further connections are closed, and open \
-         ones stay.");
+         ones stay. The gRPC listener uses only the value in the config file.");
     MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS = broker("max.incremental.fetch.session.cache.slots",
         ConfigKind::Limit { min: 0 }, "-1", "20000",
         "The maximum number of fetch sessions on a broker. With -1, there is one for every ten connections \
