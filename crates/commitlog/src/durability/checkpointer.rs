@@ -85,6 +85,7 @@ fn sync_partition(
     for segment in segments.iter().filter(|_| !seeded(SeededBug::RecyclesBeforeSync)) {
         write_out(shared, &**segment, covered);
         shared.sync_unless_deleted(&**segment)?;
+        shared.metrics.checkpoint_advanced();
     }
     // Removed only after the fsync, because until then a sync of the whole partition has to find it. The lock
     // is held during the report, so that a truncation comes before or after it.

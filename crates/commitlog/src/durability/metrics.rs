@@ -12,6 +12,7 @@ pub struct JournalMetrics {
     sync_nanos: AtomicU64,
     last_group_nanos: AtomicU64,
     segment_syncs: AtomicU64,
+    checkpoint_syncs: AtomicU64,
     recycled_files: AtomicU64,
     stalls: AtomicU64,
     checkpoints: AtomicU64,
@@ -73,6 +74,10 @@ impl JournalMetrics {
         add(&self.segment_syncs, 1);
     }
 
+    pub(super) fn checkpoint_advanced(&self) {
+        add(&self.checkpoint_syncs, 1);
+    }
+
     pub(super) fn file_recycled(&self) {
         add(&self.recycled_files, 1);
     }
@@ -89,9 +94,10 @@ impl JournalMetrics {
         self.size_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// A value that changes whenever the disk has completed work that a waiting group may depend on.
+    /// A value that changes whenever the disk has completed work that a waiting group may depend on. Other
+    /// fsyncs do not count, because they free no file and would hide a checkpoint that hangs.
     pub(super) fn progress(&self) -> [u64; 3] {
-        [&self.segment_syncs, &self.recycled_files, &self.size_bytes].map(|it| it.load(Ordering::Relaxed))
+        [&self.checkpoint_syncs, &self.recycled_files, &self.size_bytes].map(|it| it.load(Ordering::Relaxed))
     }
 
     pub(super) fn stalled(&self) {

@@ -79,7 +79,7 @@ impl JournalState {
             growth: GrowthRequest::Enough,
             files,
             recovered_files: files,
-            sizing: JournalSizing::new(options),
+            sizing: JournalSizing::new(options, files),
             replay: ReplayStatus::Pending,
             has_unsynced_replay: false,
             stage: Stage::Running,
@@ -291,7 +291,7 @@ impl JournalShared {
     }
 
     /// Waits until `ready` returns something or the journal fails. A slow disk only delays the caller: it has
-    /// failed if it completes no fsync for [`JournalOptions::stall_max`].
+    /// failed if the checkpoint completes no fsync for [`JournalOptions::stall_max`].
     pub fn wait_for<R>(
         &self,
         mut ready: impl FnMut(&mut JournalState) -> Option<R>,

@@ -43,14 +43,18 @@ impl CheckpointPace {
 }
 
 impl JournalSizing {
-    pub fn new(options: &JournalOptions) -> Self {
+    /// The sizing of a journal that starts with this many `files`. It assumes the load that made them necessary,
+    /// so that a restart does not remove them only to create them again.
+    pub fn new(options: &JournalOptions, files: usize) -> Self {
+        let interval_bytes = files.div_ceil(3) as u64 * options.file_bytes;
+        let partitions = interval_bytes / options.checkpoint_bytes_per_partition.max(1);
         Self {
             files_max: options.base_files,
             base_files: options.base_files,
             file_bytes: options.file_bytes,
             bytes_per_partition: options.checkpoint_bytes_per_partition,
             written_partitions: 0,
-            checkpoint_partitions: 0,
+            checkpoint_partitions: if files > options.base_files { partitions as usize } else { 0 },
         }
     }
 
@@ -97,7 +101,7 @@ mod tests {
     use super::*;
 
     fn sizing(partitions: usize, limit: u64) -> JournalSizing {
-        let mut sizing = JournalSizing::new(&JournalOptions::default());
+        let mut sizing = JournalSizing::new(&JournalOptions::default(), 1);
         sizing.set_limit(limit);
         sizing.written_partitions = partitions;
         sizing.checkpoint_partitions = partitions;
@@ -119,6 +123,15 @@ mod tests {
             assert!(sizing.is_checkpoint_due(interval), "{partitions}");
             assert!(!sizing.is_checkpoint_due(interval - 1), "{partitions}");
             assert_eq!(sizing.files_allowed(), files, "{partitions}");
+        }
+    }
+
+    #[test]
+    fn a_restart_keeps_the_files_within_the_limit() {
+        for (files, limit, allowed) in [(4, 8 << 30, 4), (52, 8 << 30, 54), (90, 8 << 30, 90), (90, 0, 4)] {
+            let mut sizing = JournalSizing::new(&JournalOptions::default(), files);
+            sizing.set_limit(limit);
+            assert_eq!(sizing.files_allowed(), allowed, "{files} files");
         }
     }
 
