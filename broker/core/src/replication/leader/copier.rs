@@ -331,7 +331,9 @@ impl Copier {
 
 fn copy_kind(image: &Image, partition: TopicPartition, follower: NodeId) -> Option<CopyKind> {
     let partition = image.partition(partition).filter(|known| !known.isr.contains(&follower))?;
-    Some(if partition.adding.contains(&follower) { CopyKind::Move } else { CopyKind::Rebuild })
+    // The shards accept a new replica a moment before the image that names it is published.
+    let is_added = partition.adding.contains(&follower) || !partition.has_replica(follower);
+    Some(if is_added { CopyKind::Move } else { CopyKind::Rebuild })
 }
 
 #[cfg(test)]
