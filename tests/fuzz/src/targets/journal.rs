@@ -89,7 +89,7 @@ pub(super) fn run(input: &[u8]) {
     }
     let storage = disk(&files);
     let Ok(mut recovered) = Journal::recover(&storage, &PathBuf::from(DIR)) else { return };
-    let frames = recovered.take(partition()).unwrap();
+    let frames = recovered.take(partition()).expect("frames that recovery accepted can be read again");
     let input = RecoveryInput {
         recovery_point: Some(Offset::ZERO),
         frames,
