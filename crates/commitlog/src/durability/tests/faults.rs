@@ -265,6 +265,27 @@ fn a_disk_that_stalls_for_too_long_has_failed() {
 }
 
 #[test]
+fn the_fsyncs_of_other_logs_do_not_hide_a_checkpoint_that_hangs() {
+    let storage = MemoryStorage::new();
+    let file = segment(&storage, "segment");
+    let relaxed = segment(&storage, "relaxed");
+    let journal = start(&storage, JournalOptions { stall_max: Duration::from_millis(300), ..tiny() });
+    journal.replay_done();
+    let paused = storage.pause_syncs("segment");
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            (0..300).find_map(|i| commit(&journal, vec![append(1, i, vec![1; 1000], &file)]).err())
+        });
+        wait_until(|| {
+            let synced = journal.sync_files(vec![relaxed.clone()], SyncPriority::Urgent, Box::new(|_| ()));
+            matches!(synced, Err(SubmitError::Failed(_)))
+        });
+    });
+    assert_eq!(journal.failure().unwrap().source.kind(), ErrorKind::TimedOut);
+    drop(paused);
+}
+
+#[test]
 fn a_slow_disk_holds_groups_back_until_it_is_done() {
     let storage = MemoryStorage::new();
     let file = segment(&storage, "segment");
