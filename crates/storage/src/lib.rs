@@ -60,6 +60,15 @@ pub trait Storage: Send + Sync {
 
 pub trait StorageLock: Send + Sync {}
 
+/// Syncs a file after its descriptor was closed. It reports every write-back that has failed since that
+/// descriptor was opened, which a new one might not.
+pub struct DetachedFile {
+    /// A sync covers only this many bytes of the file.
+    pub len_max: u64,
+    /// As [`StorageFile::sync_data`]. It includes what was written through other descriptors.
+    pub sync_data: Box<dyn Fn() -> io::Result<()> + Send + Sync>,
+}
+
 pub trait StorageFile: Send + Sync {
     /// Reads into `buf` from `pos`; fewer bytes only at the end of the file.
     fn read_at(&self, pos: u64, buf: &mut [u8]) -> io::Result<usize>;
@@ -111,6 +120,11 @@ pub trait StorageFile: Send + Sync {
 
     /// Makes the content and the length durable. An error is never [`is_full`].
     fn sync_data(&self) -> io::Result<()>;
+
+    /// A handle that needs no file descriptor; `None` if there is none to be had.
+    fn detach(&self) -> Option<DetachedFile> {
+        None
+    }
 
     /// Extends the file to `len` bytes with zeroes that are written out, so that later writes there change no
     /// metadata. Existing bytes stay. Durable after the next [`Self::sync_data`].

@@ -4,6 +4,8 @@
 //! its caller to act on. Single calls are tracked, to detect a disk that hangs; listing or removing a whole
 //! directory is not, because that may take long on a healthy disk.
 
+#[cfg(target_os = "linux")]
+mod mapping;
 mod page_cache;
 mod removed;
 
@@ -197,6 +199,11 @@ impl StorageFile for RealFile {
     fn sync_data(&self) -> io::Result<()> {
         self.unwritten.store(NONE_UNWRITTEN, Ordering::Relaxed);
         tracked(|| self.file.sync_data()).map_err(failed_sync)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn detach(&self) -> Option<super::DetachedFile> {
+        mapping::detach(&self.file)
     }
 
     fn allocate_zeroed(&self, len: u64) -> io::Result<()> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use vltava_storage::hang_detection::tracked;
-use vltava_storage::{CrashMode, Fault, MemoryStorage, Rot, Storage, StorageFile, StorageLock};
+use vltava_storage::{CrashMode, DetachedFile, Fault, MemoryStorage, Rot, Storage, StorageFile, StorageLock};
 use vltava_threads::simulator;
 
 use crate::clock::Millis;
@@ -184,6 +184,13 @@ impl SimDisk {
         }
     }
 
+    fn sync_file(&self, path: &str, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.wait_for_sync();
+        let result = self.check_writable().and_then(|()| sync());
+        self.note("sync", path, 0, &result);
+        result
+    }
+
     /// Simulates the latency of a sync, which only threads can wait for.
     fn wait_for_sync(&self) {
         self.wait_while(HangingCalls::Syncs);
@@ -284,10 +291,15 @@ impl StorageFile for SimFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.disk.wait_for_sync();
-        let result = self.disk.check_writable().and_then(|()| self.file.sync_data());
-        self.disk.note("sync", &self.path, 0, &result);
-        result
+        self.disk.sync_file(&self.path, || self.file.sync_data())
+    }
+
+    fn detach(&self) -> Option<DetachedFile> {
+        let detached = self.file.detach()?;
+        let disk = self.disk.clone();
+        let path = self.path.clone();
+        let sync_data = Box::new(move || disk.sync_file(&path, &detached.sync_data));
+        Some(DetachedFile { len_max: detached.len_max, sync_data })
     }
 
     fn allocate_zeroed(&self, len: u64) -> io::Result<()> {

@@ -22,7 +22,7 @@ use disk::{Disk, FileChange, InodeId, Operation};
 pub use rot::Rot;
 
 use super::reserve::failed_sync;
-use super::{Storage, StorageFile, StorageLock};
+use super::{DetachedFile, Storage, StorageFile, StorageLock};
 
 /// A file system in memory. Clones share it.
 #[derive(Clone, Default)]
@@ -41,6 +41,7 @@ struct DiskState {
     faults: Vec<Fault>,
     capacity: Option<u64>,
     descriptors: Option<usize>,
+    refuses_detaching: bool,
     /// How many files are open.
     open: usize,
     locks: BTreeSet<PathBuf>,
@@ -209,6 +210,11 @@ impl MemoryStorage {
         self.state().descriptors = descriptors;
     }
 
+    /// Makes [`StorageFile::detach`] fail, as on a file system without memory mappings.
+    pub fn refuse_detaching(&self) {
+        self.state().refuses_detaching = true;
+    }
+
     pub fn open_files(&self) -> usize {
         self.state().open
     }
@@ -236,6 +242,18 @@ impl MemoryStorage {
 
     fn state(&self) -> MutexGuard<'_, DiskState> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn sync_file(&self, inode: InodeId, path: &Path) -> io::Result<()> {
+        let mut state = self.wait_while_paused(path);
+        if let Err(error) = state.check(FaultPoint::SyncData, path) {
+            if state.power == Power::On {
+                state.apply(Operation::LoseUnsynced { inode });
+            }
+            return Err(failed_sync(error));
+        }
+        state.apply(Operation::Sync { inode });
+        Ok(())
     }
 
     /// Waits while syncs of `path` are blocked.
@@ -508,15 +526,20 @@ impl StorageFile for MemoryFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut state = self.storage.wait_while_paused(&self.path);
-        if let Err(error) = state.check(FaultPoint::SyncData, &self.path) {
-            if state.power == Power::On {
-                state.apply(Operation::LoseUnsynced { inode: self.inode });
-            }
-            return Err(failed_sync(error));
+        self.storage.sync_file(self.inode, &self.path)
+    }
+
+    /// The handle covers little growth, so that tests also outgrow it.
+    fn detach(&self) -> Option<DetachedFile> {
+        let state = self.storage.state();
+        if state.refuses_detaching {
+            return None;
         }
-        state.apply(Operation::Sync { inode: self.inode });
-        Ok(())
+        let storage = self.storage.clone();
+        let inode = self.inode;
+        let path = self.path.clone();
+        let sync_data = Box::new(move || storage.sync_file(inode, &path));
+        Some(DetachedFile { len_max: state.disk.len(inode) + 1024, sync_data })
     }
 
     fn allocate_zeroed(&self, len: u64) -> io::Result<()> {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
 
 use super::{FilePool, OnExhaustion, SYNC_POLL_INTERVAL};
-use crate::StorageFile;
+use crate::{DetachedFile, StorageFile};
 
 /// A file that the pool may close while it is idle. Every call opens it again if need be, and waits for a
 /// file descriptor.
@@ -26,6 +26,8 @@ pub struct PooledFile {
 
 struct FileState {
     file: Option<Arc<dyn StorageFile>>,
+    /// Left by the oldest closed descriptor whose changes are not synced.
+    detached: Option<Arc<DetachedFile>>,
     changes_in_flight: u32,
     /// How many changes were made.
     changes: u64,
@@ -98,6 +100,7 @@ impl PooledFile {
     pub(super) fn new(pool: FilePool, path: &Path, file: Arc<dyn StorageFile>) -> Arc<Self> {
         let state = FileState {
             file: Some(file),
+            detached: None,
             changes_in_flight: 0,
             changes: 0,
             synced: 0,
@@ -134,6 +137,7 @@ impl PooledFile {
     pub fn abandon(&self) {
         let mut state = self.state();
         (state.synced, state.initial_content) = (state.changes, InitialContent::Synced);
+        state.detached = None;
         if state.file.take().is_some() {
             self.pool.0.record_close();
         }
@@ -168,7 +172,7 @@ impl PooledFile {
         Ok(state.file.insert(file).clone())
     }
 
-    /// Makes a change. From its beginning until the next sync the file is not closed.
+    /// Makes a change, and counts it as unsynced.
     fn change(&self, change: impl FnOnce(&dyn StorageFile) -> io::Result<()>) -> io::Result<()> {
         // While this handle is held the file is not closed, and not opened anew.
         let file = self.ensure_open(OnExhaustion::Wait)?;
@@ -214,40 +218,57 @@ impl PooledFile {
         CloseResult::Closed
     }
 
-    /// As [`Self::try_close`], but syncs unsynced changes first.
-    pub(super) fn try_sync_and_close(&self) -> CloseResult {
-        let (file, covered) = {
-            let mut state = match self.state.try_lock() {
-                Ok(state) => state,
-                Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-                Err(TryLockError::WouldBlock) => return CloseResult::InUse,
-            };
-            let (file, covered) = match (self.close(&mut state), &state.file) {
-                (CloseResult::Unsynced, Some(file)) => (file.clone(), state.changes),
-                (other, _) => return other,
-            };
-            state.sync_state = SyncState::InProgress;
-            (file, covered)
+    /// As [`Self::try_close`], but also with unsynced changes. It syncs them only if it cannot detach the file.
+    pub(super) fn try_close_unsynced(&self) -> CloseResult {
+        let mut state = match self.state.try_lock() {
+            Ok(state) => state,
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => return CloseResult::InUse,
         };
-        if let Err(error) = self.sync_exclusively(&*file, covered) {
+        let file = match (self.close(&mut state), &state.file) {
+            (CloseResult::Unsynced, _) if state.sync_state == SyncState::InProgress => {
+                return CloseResult::InUse;
+            }
+            (CloseResult::Unsynced, Some(file)) => file.clone(),
+            (other, _) => return other,
+        };
+        if state.detached.is_none() {
+            state.detached = file.detach().map(Arc::new);
+        }
+        let is_covered = |detached: &Arc<DetachedFile>| file.len().is_ok_and(|len| len <= detached.len_max);
+        if state.detached.as_ref().is_some_and(is_covered) {
+            state.file = None;
+            self.pool.0.record_close();
+            return CloseResult::Closed;
+        }
+        drop(file);
+        if let Err(error) = self.sync_exclusively(state) {
             tracing::error!(file = %self.path.display(), %error, "a file could not be synced before closing it");
             return CloseResult::Failed;
         }
-        let mut state = self.state();
-        drop(file);
+        self.pool.0.counters.synced.fetch_add(1, Ordering::Relaxed);
         // It may have been used meanwhile.
-        self.close(&mut state)
+        self.close(&mut self.state())
     }
 
-    /// Syncs the open file, which has `covered` changes so far. The caller has set `sync_state`.
-    fn sync_exclusively(&self, file: &dyn StorageFile, covered: u64) -> io::Result<()> {
-        let result = file.sync_data();
+    /// Syncs all changes so far. The file is open or detached, and no other thread is syncing it.
+    fn sync_exclusively(&self, mut state: MutexGuard<'_, FileState>) -> io::Result<()> {
+        state.sync_state = SyncState::InProgress;
+        let covered = state.changes;
+        let detached = state.detached.clone();
+        let file = state.file.clone();
+        drop(state);
+        // The detached file knows of earlier failures, and the open one covers what was appended since.
+        let result = detached.as_ref().map_or(Ok(()), |detached| (detached.sync_data)());
+        let result = result.and_then(|()| file.as_ref().map_or(Ok(()), |file| file.sync_data()));
         let mut state = self.state();
         state.sync_state = SyncState::Idle;
         match &result {
             Ok(()) => {
                 state.synced = state.synced.max(covered);
                 state.initial_content = InitialContent::Synced;
+                // No descriptor with unsynced changes is closed during a sync, so this one covered them all.
+                state.detached = None;
             }
             Err(error) => state.failure = Some(SyncFailure::new(error)),
         }
@@ -284,33 +305,29 @@ impl StorageFile for PooledFile {
     }
 
     fn write_out(&self, bytes: u64) -> u64 {
-        // A closed file is synced.
+        // A closed file is left to the kernel.
         let file = self.state().file.clone();
         file.map_or(0, |file| file.write_out(bytes))
     }
 
     fn sync_data(&self) -> io::Result<()> {
         let wanted = self.state().changes;
+        let mut _pinned = None;
         loop {
-            {
-                let state = self.state();
-                state.check()?;
-                if state.initial_content == InitialContent::Synced && state.synced >= wanted {
-                    // It may be closed by now, for that reason.
-                    return Ok(());
-                }
+            let state = self.state();
+            state.check()?;
+            if state.initial_content == InitialContent::Synced && state.synced >= wanted {
+                return Ok(());
             }
-            let file = self.ensure_open(OnExhaustion::Wait)?;
-            let mut state = self.state();
-            if state.sync_state == SyncState::Idle {
-                state.check()?;
-                state.sync_state = SyncState::InProgress;
-                let covered = state.changes;
+            if state.sync_state == SyncState::InProgress {
                 drop(state);
-                return self.sync_exclusively(&*file, covered);
+                (self.pool.0.pause)(SYNC_POLL_INTERVAL);
+            } else if state.file.is_some() || state.detached.is_some() {
+                return self.sync_exclusively(state);
+            } else {
+                drop(state);
+                _pinned = Some(self.pin()?);
             }
-            drop(state);
-            (self.pool.0.pause)(SYNC_POLL_INTERVAL);
         }
     }
 

@@ -1,9 +1,9 @@
 //! Keeps few files open for many logs: a process has a limited number of file descriptors.
 //!
-//! A [`PooledFile`] is opened when it is used. If too many are open, the least recently used ones are closed,
-//! but never with unsynced changes: Linux reports a failed write-back only to descriptors that were open when
-//! it failed. So such a file is synced first, through the descriptor that wrote. If that sync fails, the file
-//! stays open, and every later write or sync of it fails.
+//! A [`PooledFile`] is opened when it is used. If too many are open, the least recently used ones are closed.
+//! Linux reliably reports a failed write-back only to files that were open when it failed, so a file with
+//! unsynced changes leaves a [`crate::DetachedFile`] for its next sync. If there is none to be had, it is
+//! synced before it is closed. After a failed sync, every later write or sync of the file fails.
 //!
 //! If other parts of the process hold all descriptors, calls wait for one, except where the caller can refuse
 //! its own request instead ([`FilePool::create`], [`PooledFile::ready`]). A lack of descriptors never looks
@@ -236,11 +236,8 @@ impl Pool {
         while closed < wanted
             && let Some(file) = unsynced.next()
         {
-            match file.try_sync_and_close() {
-                CloseResult::Closed => {
-                    self.counters.synced.fetch_add(1, Ordering::Relaxed);
-                    closed += 1;
-                }
+            match file.try_close_unsynced() {
+                CloseResult::Closed => closed += 1,
                 CloseResult::InUse | CloseResult::Unsynced => {
                     self.open().queue.push_back(Arc::downgrade(&file))
                 }

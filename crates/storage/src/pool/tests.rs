@@ -71,8 +71,9 @@ fn many_files_are_served_by_few_that_are_open() {
 }
 
 #[test]
-fn what_was_written_is_synced_before_a_file_is_closed() {
+fn a_file_that_cannot_be_detached_is_synced_before_it_is_closed() {
     let storage = disk();
+    storage.refuse_detaching();
     let pool = pool(&storage, 1);
     let first = pool.create(&path(0)).unwrap();
     first.write_at(0, b"first").unwrap();
@@ -87,6 +88,63 @@ fn what_was_written_is_synced_before_a_file_is_closed() {
     first.write_at(0, b"F").unwrap();
     first.sync_data().unwrap();
     assert_eq!((bytes(&first), pool.metrics().opened), (b"First".to_vec(), 3));
+}
+
+fn after_power_loss(storage: &MemoryStorage, n: usize) -> Vec<u8> {
+    let after = storage.survivor(&mut StdRng::seed_from_u64(1), CrashMode::LoseUnsynced);
+    crate::read_file(&after, &path(n), 1 << 20).unwrap()
+}
+
+#[test]
+fn closing_a_written_file_needs_no_sync_until_it_outgrows_its_detached_handle() {
+    let storage = disk();
+    let pool = pool(&storage, 1);
+    let files = [0, 1].map(|n| pool.create(&path(n)).unwrap());
+    storage.sync_dir(Path::new(DIR)).unwrap();
+    for at in 0..3 {
+        files.iter().for_each(|file| file.write_at(at, b"x").unwrap());
+    }
+    assert_eq!((storage.open_files(), pool.metrics().synced), (1, 0));
+    assert_eq!(after_power_loss(&storage, 0), b"");
+    let opened = pool.metrics().opened;
+    files[0].sync_data().unwrap();
+    assert_eq!((after_power_loss(&storage, 0), pool.metrics().opened), (b"xxx".to_vec(), opened));
+
+    files[1].write_at(3, &[7; 2000]).unwrap();
+    files[0].ready().unwrap();
+    assert_eq!((after_power_loss(&storage, 1).len(), pool.metrics().synced), (2003, 1));
+}
+
+#[test]
+fn a_detached_file_reports_its_failure_although_it_was_opened_again() {
+    let storage = disk();
+    let pool = pool(&storage, 1);
+    let first = pool.create(&path(0)).unwrap();
+    first.write_at(0, b"lost").unwrap();
+    let _second = pool.create(&path(1)).unwrap();
+    first.write_at(4, b"more").unwrap();
+    // Only the second of two syncs fails, so both handles must have been asked.
+    let error = io::ErrorKind::Other;
+    storage.inject(Fault { at: FaultPoint::SyncData, path: "f0".into(), after: 1, times: 1, error });
+    assert!(first.sync_data().is_err() && first.sync_data().is_err());
+    assert!(first.write_at(8, b"x").is_err());
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_real_file_is_mapped_from_its_closing_until_its_sync() {
+    let dir = tempfile::tempdir().unwrap();
+    let pool = FilePool::new(RealStorage::shared(), 1, never_pause);
+    let name = dir.path().join("written");
+    let is_mapped = || std::fs::read_to_string("/proc/self/maps").unwrap().contains(name.to_str().unwrap());
+    let file = pool.create(&name).unwrap();
+    file.write_at(0, b"unsynced").unwrap();
+    let _other = pool.create(&dir.path().join("other")).unwrap();
+    // With a limit on the address space, the pool syncs instead.
+    let may_map = rustix::process::getrlimit(rustix::process::Resource::As).current.is_none();
+    assert_eq!((is_mapped(), pool.metrics().synced), (may_map, u64::from(!may_map)));
+    file.sync_data().unwrap();
+    assert!(!is_mapped());
 }
 
 #[test]
@@ -106,6 +164,7 @@ fn what_an_earlier_process_wrote_is_synced_when_asked_for() {
 #[test]
 fn a_failed_sync_before_closing_fails_later_syncs_and_writes() {
     let storage = disk();
+    storage.refuse_detaching();
     let pool = pool(&storage, 1);
     let first = pool.create(&path(0)).unwrap();
     first.write_at(0, b"lost").unwrap();

@@ -4,7 +4,7 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
-use vltava_storage::{MemoryStorage, Storage, StorageFile, StorageLock};
+use vltava_storage::{DetachedFile, MemoryStorage, Storage, StorageFile, StorageLock};
 
 use crate::threads;
 
@@ -97,6 +97,15 @@ impl StorageFile for PreemptingFile {
     fn sync_data(&self) -> io::Result<()> {
         preempt();
         self.0.sync_data()
+    }
+
+    fn detach(&self) -> Option<DetachedFile> {
+        let detached = self.0.detach()?;
+        let sync_data = Box::new(move || {
+            preempt();
+            (detached.sync_data)()
+        });
+        Some(DetachedFile { len_max: detached.len_max, sync_data })
     }
 
     fn allocate_zeroed(&self, len: u64) -> io::Result<()> {
