@@ -12,7 +12,6 @@ use super::config::millis;
 use super::damage::SegmentError;
 use super::error::{AppendError, LogError};
 use super::log::Log;
-use super::reader::LogView;
 use super::segment::Segment;
 use vltava_storage::{StorageFile, is_full, is_out_of_descriptors};
 
@@ -184,10 +183,7 @@ impl Log {
             // Frees preallocated space that was not used, perhaps by an earlier process.
             sealed.files()?.log.reserve(0)?;
         }
-        let view = self.shared.view.load_full();
-        let mut segments = view.segments.clone();
-        segments.push(Arc::new(Segment::fresh(self.location.clone(), end)));
-        self.shared.view.store(Arc::new(LogView { log_start: view.log_start, segments }));
+        self.publish_new_segment(Segment::fresh(self.location.clone(), end));
         // This snapshot is at a segment's base, so it makes no other one obsolete.
         self.write_snapshot(end)
     }

@@ -3,7 +3,6 @@
 //! Appending is in `append`, truncation in `truncate`, the deletion of old segments in `retention`.
 
 use std::collections::VecDeque;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,27 +10,22 @@ use std::time::Duration;
 use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{LeaderEpoch, Offset, TopicPartition};
 
-use super::aborted::AbortedWatermark;
 use super::compaction::CompactionProgress;
 use super::config::{LogConfig, millis};
 use super::error::{LogError, had_space};
 use super::index_cache::IndexCache;
 use super::kept_frames;
 use super::leader_epoch_file::{self, UnsavedEpochs};
-use super::location::{FileKind, LogLocation};
-use super::producer_snapshot;
+use super::location::LogLocation;
 use super::producers::{EndedTransaction, Producers};
 use super::reader::{LogReader, LogShared, LogView};
 use super::recovery::{RecoveryError, RecoveryInput, RecoveryReport, recover};
 use super::retention::PendingDeletion;
-use super::segment::{Extent, Segment, remove_if_exists};
+use super::segment::{Extent, Segment};
 use super::state_file::{self, LogState};
 use super::tail::{Tail, TailBudget};
 use super::truncation_history::TruncationHistory;
-use vltava_storage::{FilePool, StorageFile, is_full};
-
-/// With up to this many producers, a snapshot is cheap enough to be written whenever the recovery point moves.
-const SMALL_SNAPSHOT_PRODUCERS: usize = 1_000;
+use vltava_storage::{FilePool, StorageFile};
 
 /// The location of a log, and what it shares with other logs.
 #[derive(Clone)]
@@ -66,6 +60,8 @@ pub struct Log {
     pub(super) location: Arc<LogLocation>,
     pub(super) config: LogConfig,
     pub(super) shared: Arc<LogShared>,
+    /// The view before the last roll, as long as the current one only adds that segment to it.
+    view_before_roll: Option<Arc<LogView>>,
     pub(super) epochs: LeaderEpochs,
     /// The content of the epochs' file; `None` while another thread may be writing it.
     saved_epochs: Option<LeaderEpochs>,
@@ -112,6 +108,7 @@ impl Log {
             shared: LogShared::new(location.clone(), view, tail, (recovered.compaction, recovered.aborted)),
             location,
             config,
+            view_before_roll: None,
             epochs: recovered.epochs,
             saved_epochs: Some(recovered.saved_epochs),
             producers: recovered.producers,
@@ -255,6 +252,24 @@ impl Log {
         }
     }
 
+    /// Replaces the view of readers.
+    pub(super) fn publish(&mut self, view: LogView) {
+        self.view_before_roll = None;
+        self.shared.view.store(Arc::new(view));
+    }
+
+    /// Publishes a view with one more segment. It extends the list of the previous view if no reader still has
+    /// that, because copying the list would make each roll cost as much as the log has segments.
+    pub(super) fn publish_new_segment(&mut self, segment: Segment) {
+        let view = self.shared.view.load_full();
+        let unused = self.view_before_roll.take().and_then(Arc::into_inner);
+        let mut segments = unused.map(|unused| unused.segments).unwrap_or_default();
+        segments.extend_from_slice(&view.segments[segments.len()..]);
+        segments.push(Arc::new(segment));
+        self.publish(LogView { log_start: view.log_start, segments });
+        self.view_before_roll = Some(view);
+    }
+
     pub(super) fn active(&self) -> Arc<Segment> {
         self.shared.view.load().active().clone()
     }
@@ -355,18 +370,6 @@ impl Log {
         })
     }
 
-    /// A log that never had a record needs no snapshot: there may be very many such logs.
-    fn lacks_snapshot(&self, end: Offset) -> bool {
-        self.good_snapshot != Some(end) && end > Offset::ZERO
-    }
-
-    /// A large snapshot waits until it saves a recovery at least one record per producer, so that its cost
-    /// follows the records that are written.
-    fn is_snapshot_worthwhile(&self, end: Offset) -> bool {
-        let records = end.since(self.good_snapshot.unwrap_or_default().min(end));
-        self.producers.len() <= SMALL_SNAPSHOT_PRODUCERS || records >= self.producers.len() as u64
-    }
-
     /// Whether moving the recovery point to `to` has to wait for the disk, to save the leader epochs. This
     /// happens once for each new one.
     pub fn would_save_epochs(&self, to: Offset) -> bool {
@@ -405,64 +408,6 @@ impl Log {
             self.saved_epochs = Some(self.epochs.clone());
         }
         Ok(())
-    }
-
-    /// Writes a producer snapshot of the log's end. A full disk is no error: a snapshot only saves time.
-    pub(super) fn write_snapshot(&mut self, end: Offset) -> Result<(), LogError> {
-        let start = self.log_start();
-        if end == start && self.has_intact_snapshot(start)? {
-            // Writing it again would undo its sync.
-            self.good_snapshot = Some(start);
-            return Ok(());
-        }
-        let write = |aborted| producer_snapshot::write(&self.location, end, &self.producers, aborted);
-        match self.save_aborted().and_then(write) {
-            Err(error) if is_full(&error) => {
-                // A partial snapshot must not stay.
-                remove_if_exists(&self.location, end, FileKind::Snapshot)?;
-                self.snapshots.pop_if(|last| *last == end);
-                self.good_snapshot = self.good_snapshot.filter(|good| *good != end);
-                return Ok(());
-            }
-            written => written?,
-        }
-        self.good_snapshot = Some(end);
-        if self.snapshots.last() != Some(&end) {
-            self.snapshots.push(end);
-        }
-        Ok(())
-    }
-
-    /// As [`Self::write_snapshot`], and then removes the snapshots that recovery does not need.
-    pub(super) fn save_producers(&mut self, end: Offset) -> Result<(), LogError> {
-        self.write_snapshot(end)?;
-        if self.good_snapshot != Some(end) {
-            return Ok(());
-        }
-        let start = self.log_start();
-        let newest_usable = self.snapshots.iter().rfind(|offset| **offset <= self.recovery_point).copied();
-        let view = self.shared.view.load();
-        let is_base =
-            |offset: &Offset| view.segments.binary_search_by_key(offset, |segment| segment.base()).is_ok();
-        let keep = |offset: &Offset| Some(*offset) >= newest_usable || *offset == start || is_base(offset);
-        let (kept, dropped): (Vec<Offset>, Vec<Offset>) =
-            self.snapshots.iter().partition(|offset| keep(offset));
-        self.snapshots = kept;
-        for offset in dropped {
-            self.location.storage.remove(&self.location.path(offset, FileKind::Snapshot))?;
-        }
-        Ok(())
-    }
-
-    /// Writes the aborted transactions that are missing in their file, and returns up to where it is
-    /// complete.
-    pub(super) fn save_aborted(&self) -> io::Result<Option<AbortedWatermark>> {
-        let unsaved = self.shared.aborted().unsaved(&self.location);
-        if let Some(unsaved) = unsaved {
-            unsaved.write(&self.location)?;
-            self.shared.aborted().saved(&unsaved);
-        }
-        Ok(self.shared.aborted().written())
     }
 
     /// Whether a saved recovery point may be older than a truncation. If so, [`Self::recovery_point`] has to

@@ -15,7 +15,7 @@
 //! | `reader`, `planned_read`, `tail` | reading |
 //! | `recovery`, `replay`, `scan` | opening |
 //! | `segment`, `check`, `index`, `index_cache`, `location` | files |
-//! | `producers`, `producer_snapshot`, `producers_at_start` | idempotence and open transactions |
+//! | `producers`, `producer_snapshot`, `snapshots`, `producers_at_start` | idempotence and open transactions |
 //! | `aborted` | aborted transactions |
 //! | `leader_epoch_file`, `state_file`, `kept_frames` | checkpoints |
 //! | `truncation_history` | what recovery must know of truncations |
@@ -51,6 +51,7 @@ mod replay;
 mod retention;
 mod scan;
 mod segment;
+mod snapshots;
 mod state_file;
 mod summary;
 mod tail;

@@ -87,11 +87,12 @@ impl Log {
         self.truncate_compaction(end)?;
         self.truncation_count += 1;
         self.advances_since_truncation = 0;
-        let guard = vltava_threads::write(&self.shared.truncation_lock);
+        let shared = self.shared.clone();
+        let guard = vltava_threads::write(&shared.truncation_lock);
         let now = self.append_time(now_ms);
         let end = segment.truncate(batches, &mut self.truncations, epoch, now)?;
         let kept = view.segments[..=at].to_vec();
-        self.shared.view.store(Arc::new(LogView { log_start: view.log_start, segments: kept }));
+        self.publish(LogView { log_start: view.log_start, segments: kept });
         self.shared.tail().truncate_to(end);
         self.shared.aborted().truncate_to(end);
         drop(guard);
@@ -213,7 +214,7 @@ impl Log {
             self.epochs.advance_start(offset);
             self.shared.aborted().advance_start(offset);
         }
-        self.shared.view.store(Arc::new(LogView { log_start: self.state.log_start, segments }));
+        self.publish(LogView { log_start: self.state.log_start, segments });
         if lacks_snapshot { self.save_producers_at_start() } else { Ok(()) }
     }
 
@@ -237,7 +238,7 @@ impl Log {
         self.advances_since_truncation = 0;
         let old = self.shared.view.load_full();
         let segments = vec![Arc::new(Segment::fresh(self.location.clone(), offset))];
-        self.shared.view.store(Arc::new(LogView { log_start: offset, segments }));
+        self.publish(LogView { log_start: offset, segments });
         self.shared.tail().clear();
         self.wait_for_readers();
         for removed in old.segments.iter().rev().filter(|removed| removed.is_on_disk()) {

@@ -211,7 +211,7 @@ impl Log {
         let mut segments = view.segments[..at].to_vec();
         segments.push(Arc::new(segment));
         segments.extend_from_slice(&view.segments[after_sources..]);
-        self.shared.view.store(Arc::new(LogView { log_start: view.log_start, segments }));
+        self.publish(LogView { log_start: view.log_start, segments });
         // Removed records must not be read from memory, either.
         self.shared.tail().release_below(extent.end);
         // Readers keep them open.
