@@ -30,16 +30,15 @@ use vltava_broker_grpc::log::LogService;
 use vltava_broker_kafka as kafka;
 use vltava_broker_kafka::server::KafkaServer;
 use vltava_broker_services::groups::{GroupCoordinators, consumed};
-use vltava_broker_services::queues;
 use vltava_broker_services::schema_registry::SchemaRegistry;
 use vltava_broker_services::services::Services;
-use vltava_broker_services::tiering;
-use vltava_node::metrics::{MetricValue, Sample};
+use vltava_node::metrics::Sample;
 use vltava_proto::v1::DirectoryAssignment;
 use vltava_proto::v1::{AssignDirectoriesRequest, log_server};
-use vltava_storage::FilePoolMetrics;
 use vltava_threads::{JoinHandle, Notifier, queue};
 use vltava_transport::{ConnectionLimits, Listener};
+
+use crate::samples;
 
 /// How long in-flight requests get to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -298,12 +297,8 @@ async fn listen(services: Services, listener: Listener, stop: watch::Receiver<bo
             }
         }
     });
-    let fatal = state.options.fatal.clone();
-    let served = listener::serve(services, listener, health, stopped(stop)).await;
+    listener::serve(services, listener, health, stopped(stop)).await;
     reporting.abort();
-    if let Err(error) = served {
-        fatal(FatalReason::Listener, error.to_string());
-    }
 }
 
 /// Waits until the broker stops.
@@ -337,122 +332,7 @@ impl BrokerHandle {
 
     /// All metrics of the broker.
     pub fn samples(&self) -> Vec<Sample> {
-        let mut samples = self.state.metrics.samples();
-        let image = self.state.image();
-        samples.extend(self.state.topics.samples(|topic| image.topic_named(topic).is_some()));
-        let partitions = self.state.partitions();
-        let deleted = partitions.values().filter(|handle| handle.shared().is_deleted()).count();
-        let leading = leader_count(&self.state);
-        samples.push(gauge(
-            "vltava_broker_partitions",
-            "Replicas on this broker.",
-            (partitions.len() - deleted) as f64,
-        ));
-        samples.push(gauge(
-            "vltava_broker_deleted_partitions",
-            "Replicas of deleted topics that can still be restored.",
-            deleted as f64,
-        ));
-        samples.push(gauge("vltava_broker_leaders", "Partitions led by this broker.", leading as f64));
-        samples.push(gauge(
-            "vltava_broker_isolated",
-            "1 while this broker sends clients away because it is cut off from the cluster.",
-            f64::from(
-                self.state.admission.is_isolated() || partitions.values().any(|it| it.shared().is_isolated()),
-            ),
-        ));
-        samples.extend(self.state.links.samples(Instant::now()));
-        let offset = image.offset().get() as f64;
-        samples.push(gauge(
-            "vltava_broker_metadata_offset",
-            "Metadata records applied and visible here.",
-            offset,
-        ));
-        let depth: usize = self.shards.iter().map(ShardHandle::depth).sum();
-        samples.push(gauge("vltava_broker_shard_queue", "Commands waiting for a shard.", depth as f64));
-        let failed = self.state.failed_directories().len() as f64;
-        samples.push(gauge("vltava_broker_failed_directories", "Failed log directories.", failed));
-        samples.push(gauge(
-            "vltava_broker_damaged_replicas",
-            "Corrupted replicas that are offline and not yet being rebuilt.",
-            self.state.damages.count() as f64,
-        ));
-        samples.push(gauge(
-            "vltava_broker_retention_on_hold",
-            "1 while time-based retention is paused because the time is uncertain.",
-            f64::from(self.state.clock.certain_ms().is_err()),
-        ));
-        samples.push(gauge(
-            "vltava_broker_clock_error_seconds",
-            "Clock skew: this machine's time minus the cluster time.",
-            self.state.clock.error_ms() as f64 / 1000.0,
-        ));
-        samples.extend(self.services.groups.lags.load().samples(self.state.clock.now_ms()));
-        samples.extend(self.services.groups.open_dead_letters.load().samples(&self.state));
-        samples.extend(queues::metrics::samples(&self.services.queues));
-        samples.extend(vltava_broker_services::mirror_control::local_status::samples(
-            &self.services.mirror_control,
-        ));
-        samples.extend(vltava_broker_services::schedules::status::samples(&self.services.schedules));
-        samples.extend(vltava_broker_services::mirror::samples(&self.services.mirrors));
-        samples.extend(self.services.schema_registry.status.samples(&self.state));
-        samples.extend(tiering::status::samples(&self.state));
-        samples.extend(self.services.transactions.open.load().samples(self.state.clock.now_ms()));
-        samples.extend(file_samples(&self.state.directories.file_metrics()));
-        samples.extend(connections::samples(&self.state.connection_limits));
-        let journals = self.state.directories.journal_metrics();
-        let sum = |of: fn(&vltava_commitlog::durability::JournalMetricsSnapshot) -> u64| {
-            journals.iter().map(|(_, metrics)| of(metrics)).sum::<u64>()
-        };
-        samples.push(counter(
-            "vltava_journal_groups_total",
-            "Group commits, each with one fsync.",
-            sum(|m| m.groups),
-        ));
-        samples.push(counter(
-            "vltava_journal_frames_total",
-            "Changes written to journals.",
-            sum(|m| m.frames),
-        ));
-        samples.push(counter("vltava_journal_bytes_total", "Bytes written to journals.", sum(|m| m.bytes)));
-        let seconds = sum(|m| m.sync_nanos) as f64 / 1e9;
-        samples.push(Sample {
-            name: "vltava_journal_sync_seconds_total",
-            help: "Time spent in journal fsyncs, in seconds.",
-            value: MetricValue::Counter(seconds),
-        });
-        samples.push(counter(
-            "vltava_journal_stalls_total",
-            "Groups that waited for journal space because the disk is too slow.",
-            sum(|m| m.stalls),
-        ));
-        samples.push(counter(
-            "vltava_journal_checkpoints_total",
-            "Checkpoints, each of which fsyncs all written partitions and frees journal files.",
-            sum(|m| m.checkpoints),
-        ));
-        samples.push(counter(
-            "vltava_journal_segment_syncs_total",
-            "Segments fsynced by journals, each with two files.",
-            sum(|m| m.segment_syncs),
-        ));
-        samples.push(gauge(
-            "vltava_journal_size_bytes",
-            "Disk space of all journals.",
-            sum(|m| m.size_bytes) as f64,
-        ));
-        let indexes = self.state.directories.index_cache();
-        samples.push(gauge(
-            "vltava_index_cache_bytes",
-            "Memory of segment indexes.",
-            indexes.used_bytes() as f64,
-        ));
-        samples.push(gauge(
-            "vltava_index_cache_max_bytes",
-            "The memory budget of segment indexes.",
-            indexes.max_bytes() as f64,
-        ));
-        samples
+        samples::all(&self.services, &self.shards)
     }
 
     /// Measures the size of the replicas and the free space of the disks.
@@ -523,37 +403,9 @@ impl BrokerHandle {
                     return HandOver::NotDone;
                 }
                 () = tokio::time::sleep(PROGRESS_LOG_INTERVAL) => {
-                    tracing::info!(leads = leader_count(&self.state), "waiting for other brokers to take over the leaderships");
+                    tracing::info!(leads = samples::leader_count(&self.state), "waiting for other brokers to take over the leaderships");
                 }
             }
         }
     }
-}
-
-fn leader_count(state: &BrokerState) -> usize {
-    let partitions = state.partitions();
-    let live = partitions.values().filter(|handle| !handle.shared().is_deleted());
-    live.filter(|handle| handle.shared().leader_epoch().is_some()).count()
-}
-
-fn file_samples(files: &FilePoolMetrics) -> Vec<Sample> {
-    vec![
-        gauge("vltava_files_open", "Open log files.", files.open as f64),
-        gauge("vltava_files_max", "Limit of open log files.", files.max as f64),
-        counter("vltava_files_closed_total", "Log files closed to open others.", files.closed),
-        counter("vltava_files_synced_total", "Files fsynced in order to close them.", files.synced),
-        counter(
-            "vltava_files_exhausted_total",
-            "Times that no file descriptor was available.",
-            files.exhausted,
-        ),
-    ]
-}
-
-fn gauge(name: &'static str, help: &'static str, value: f64) -> Sample {
-    Sample { name, help, value: MetricValue::Gauge(value) }
-}
-
-fn counter(name: &'static str, help: &'static str, value: u64) -> Sample {
-    Sample { name, help, value: MetricValue::Counter(value as f64) }
 }

@@ -10,6 +10,7 @@
 
 mod broker;
 mod sampler;
+mod samples;
 
 pub use broker::{Broker, BrokerHandle, HandOver, StartError};
 pub use vltava_broker_core::options::{

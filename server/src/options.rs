@@ -177,7 +177,7 @@ pub fn broker(
                 FatalReason::Metadata => Fatal::MetadataReplay,
                 FatalReason::LogDirectories => Fatal::LogDirs,
                 FatalReason::ForeignData => Fatal::ForeignData,
-                FatalReason::Listener | FatalReason::FeatureLevel => Fatal::Broker,
+                FatalReason::FeatureLevel => Fatal::Broker,
             };
             fatal.die(reason, why);
         }),

@@ -45,10 +45,12 @@ const FAST_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::
 
 /// The flow-control windows of the gRPC listener, in bytes.
 pub struct RequestWindows {
-    /// How much a client may send on one stream that has not been read, and so in one round trip.
+    /// The most that a client may send on one stream that has not been read, and so in one round trip.
     pub stream: u32,
     /// A fixed multiple of the stream's window: see [`CONNECTION_WINDOW`].
     pub connection: u32,
+    /// The budget that the windows of all streams share.
+    pub total: u64,
 }
 
 impl RequestWindows {
@@ -56,7 +58,11 @@ impl RequestWindows {
     pub fn within(budget: usize) -> Self {
         let share = u32::try_from(budget / REQUEST_WINDOW_DIVISOR).unwrap_or(u32::MAX);
         let stream = share.clamp(REQUEST_WINDOW_MIN, REQUEST_WINDOW_MAX);
-        Self { stream, connection: stream * (CONNECTION_WINDOW / REQUEST_WINDOW_MIN) }
+        Self {
+            stream,
+            connection: stream * (CONNECTION_WINDOW / REQUEST_WINDOW_MIN),
+            total: budget as u64 / 2,
+        }
     }
 }
 

@@ -122,22 +122,22 @@ impl BrokerMetrics {
     pub fn samples(&self) -> Vec<Sample> {
         let backlog = self.compaction_backlogs.total();
         vec![
-            gauge(
+            Sample::gauge(
                 "vltava_compaction_backlog_bytes",
                 "Uncompacted bytes of the logs that are due for compaction.",
                 backlog.as_ref().map_or(0.0, |backlog| backlog.bytes as f64),
             ),
-            gauge(
+            Sample::gauge(
                 "vltava_compaction_delay_seconds",
                 "The longest time that a log has been due for compaction, in seconds.",
                 backlog.map_or(0.0, |backlog| backlog.delay().as_secs_f64()),
             ),
-            gauge(
+            Sample::gauge(
                 "vltava_scrubber_backlog_bytes",
                 "Bytes that the scrubber has yet to read in its current pass.",
                 self.scrubber_backlog.get() as f64,
             ),
-            gauge(
+            Sample::gauge(
                 "vltava_broker_producer_ids",
                 "Producer ids that this broker remembers, summed over its partitions.",
                 self.producer_ids.get() as f64,
@@ -229,9 +229,5 @@ impl BrokerMetrics {
 }
 
 fn counter(name: &'static str, help: &'static str, counter: &Counter) -> Sample {
-    Sample { name, help, value: MetricValue::Counter(counter.get() as f64) }
-}
-
-fn gauge(name: &'static str, help: &'static str, value: f64) -> Sample {
-    Sample { name, help, value: MetricValue::Gauge(value) }
+    Sample::counter(name, help, counter.get())
 }

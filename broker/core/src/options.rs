@@ -36,8 +36,6 @@ pub enum FatalReason {
     LogDirectories,
     /// Its directories belong to another cluster.
     ForeignData,
-    /// The listener failed.
-    Listener,
     /// This release cannot read the cluster's feature level: it is too new, or no longer supported.
     FeatureLevel,
 }
@@ -91,7 +89,7 @@ pub struct BrokerOptions {
     /// `socket.request.max.bytes`: the largest request of a client, in bytes.
     pub max_request_bytes: usize,
     /// `queued.max.request.bytes`: the memory for the requests of all Kafka clients, in bytes. Their
-    /// responses, and records received by gRPC, each get the same amount.
+    /// responses, and records received by gRPC, each get the same amount, and gRPC receive windows half of it.
     pub queued_max_bytes: usize,
     /// The largest record batch, in bytes, whatever `max.message.bytes` of its topic says.
     pub max_batch_bytes: usize,

@@ -1,11 +1,18 @@
 //! Memory for requests and their responses, which all clients of a broker share.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The memory per partition for a produce request's state and response, in bytes.
 const PARTITION_BYTES: usize = 1024;
+
+/// The longest pause within a request.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The lowest rate at which a request must arrive, in bytes per second.
+const TRANSFER_RATE_MIN: u64 = 16 * 1024;
 
 /// Counts memory in KiB. Clients of one protocol never wait for those of the other.
 pub struct RequestMemory {
@@ -58,6 +65,11 @@ impl RequestMemory {
     }
 }
 
+/// How long a request of this size may take to arrive, while its memory is reserved.
+pub fn transfer_timeout(bytes: usize) -> Duration {
+    STALL_TIMEOUT + Duration::from_secs(bytes as u64 / TRANSFER_RATE_MIN)
+}
+
 /// Shrinks a permit to `bytes`.
 pub fn shrink(permit: Option<MemoryPermit>, bytes: usize) -> Option<MemoryPermit> {
     permit.and_then(|mut permit| permit.split(permit.num_permits().min(kib(bytes))))
@@ -73,8 +85,6 @@ fn permits(kib: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

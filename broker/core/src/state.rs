@@ -23,9 +23,10 @@ use vltava_model::{
     BrokerEpoch, ClusterId, DirectoryId, ErrorCode, IncarnationId, MetadataOffset, NodeId, Refusal, TopicId,
     TopicPartition,
 };
-use vltava_transport::{ConnectionLimits, OpenConnections};
+use vltava_transport::{ConnectionLimits, OpenConnections, WindowBudget};
 
 use crate::admission::{Admission, AdmissionPhase};
+use crate::channel::RequestWindows;
 use crate::clock::Clock;
 use crate::controller_client::contact::ControllerContact;
 use crate::controller_client::{ControllerChannel, ProducerIds, ReadIndex};
@@ -67,6 +68,7 @@ vltava_model::send_and_sync! {
         pub open_connections: OpenConnections,
         pub admission: Admission,
         pub memory: RequestMemory,
+        pub grpc_windows: Arc<WindowBudget>,
         /// Connections for requests to other brokers.
         pub peers: Peers,
         pub links: Arc<Links>,
@@ -113,6 +115,7 @@ impl BrokerState {
         let controller = Arc::new(ControllerChannel::default());
         let window = options.replica_window_bytes;
         let connection_limits = ConnectionLimits::new(options.connections_max);
+        let windows = RequestWindows::within(options.queued_max_bytes);
         let remote =
             options.tiering.clone().map(|tiering| RemoteStore::new(tiering, &options, directories.clone()));
         let state = Self {
@@ -127,6 +130,7 @@ impl BrokerState {
             open_connections: OpenConnections::default(),
             admission: Admission::default(),
             memory: RequestMemory::new(options.queued_max_bytes),
+            grpc_windows: Arc::new(WindowBudget::new(windows.total, windows.stream)),
             followers: Followers::new(
                 links.clone(),
                 registration.clone(),

@@ -70,8 +70,7 @@ fn is_listed(list: &[&str], path: &str) -> bool {
     })
 }
 
-/// For tonic's `Server::builder().layer(…)`. It must wrap the layer that checks logins: no user is known
-/// before the metadata is loaded.
+/// It must wrap the layer that checks logins: no user is known before the metadata is loaded.
 #[derive(Clone)]
 pub struct AdmissionLayer(Arc<BrokerState>);
 

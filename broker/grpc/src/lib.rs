@@ -31,6 +31,7 @@ pub mod groups;
 pub mod listener;
 pub mod log;
 pub mod login;
+pub mod message_memory;
 pub mod metadata;
 pub mod mirrors;
 pub mod offsets;

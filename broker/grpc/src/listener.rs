@@ -1,12 +1,11 @@
 //! The gRPC listener: all services of a broker on one port, with reflection and the standard health service.
 
 use std::future::Future;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tonic::service::Routes;
-use tonic::transport::Server;
 use tonic_health::pb::health_server::{Health, HealthServer};
+use tower_layer::Layer;
 use vltava_access::grpc::AuthenticationLayer;
 use vltava_broker_core::channel::GRPC;
 use vltava_broker_core::channel::{FRAME_BYTES, KEEPALIVE, MAX_MESSAGE_BYTES, RequestWindows};
@@ -37,7 +36,7 @@ use vltava_proto::v1::store_admin_server::StoreAdminServer;
 use vltava_proto::v1::transaction_admin_server::TransactionAdminServer;
 use vltava_proto::v1::transaction_peer_server::TransactionPeerServer;
 use vltava_proto::v1::transactional_producer_server::TransactionalProducerServer;
-use vltava_transport::{LazyService, Listener, WithRequests, WithResponseGuards};
+use vltava_transport::{GrpcServer, LazyService, Listener, WithRequests, WithResponseGuards};
 
 use crate::access::AccessService;
 use crate::activity::ActivityService;
@@ -49,6 +48,7 @@ use crate::dead_letters::DeadLetterService;
 use crate::diagnostics::DiagnosticsService;
 use crate::groups::GroupService;
 use crate::log::{LogService, ReplicaService};
+use crate::message_memory::WithMessageMemory;
 use crate::mirrors::MirrorService;
 use crate::queue::QueueService;
 use crate::schedule::ScheduleService;
@@ -57,9 +57,6 @@ use crate::share::ShareGroupService;
 use crate::store_admin::StoreAdminService;
 use crate::subscribe::ConsumerGroupService;
 use crate::transactions::TransactionService;
-
-/// The most concurrent streams on one connection.
-const STREAMS_MAX: u32 = 10_000;
 
 /// The allowance for other fields beside the largest batch in a client's message, in bytes.
 const MESSAGE_SLACK: usize = 1024 * 1024;
@@ -73,7 +70,7 @@ pub async fn serve(
     listener: Listener,
     health: HealthServer<impl Health>,
     stop: impl Future<Output = ()> + Send + 'static,
-) -> Result<(), tonic::transport::Error> {
+) {
     let routes = admin_routes(services.clone(), health);
     serve_routes(services, listener, routes, Box::pin(stop)).await
 }
@@ -84,24 +81,19 @@ fn serve_routes(
     listener: Listener,
     admin_routes: Routes,
     stop: BoxFuture<'static, ()>,
-) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
+) -> BoxFuture<'static, ()> {
     let state = services.state.clone();
     let connection_limits = connections::listener_limits(&state.connection_limits, GRPC);
     let incoming = listener.incoming(connection_limits).listed_in(&state.open_connections, GRPC);
     let authentication = AuthenticationLayer::new(state.options.listener_access.clone());
-    let windows = RequestWindows::within(state.options.queued_max_bytes);
-    let server = Server::builder()
-        .http2_keepalive_interval(Some(KEEPALIVE))
-        .http2_keepalive_timeout(Some(KEEPALIVE))
-        .initial_stream_window_size(windows.stream)
-        .initial_connection_window_size(windows.connection)
-        .max_frame_size(FRAME_BYTES)
-        .max_concurrent_streams(STREAMS_MAX)
-        .tcp_keepalive(Some(Duration::from_secs(30)))
-        .layer(AdmissionLayer::new(state))
-        .layer(authentication)
-        .add_routes(with_data_services(admin_routes, services));
-    Box::pin(server.serve_with_incoming_shutdown(incoming, stop))
+    let server = GrpcServer {
+        windows: state.grpc_windows.clone(),
+        connection_window: RequestWindows::within(state.options.queued_max_bytes).connection,
+        frame_bytes: FRAME_BYTES,
+        keepalive: KEEPALIVE,
+    };
+    let routes = with_data_services(admin_routes, services).prepare();
+    Box::pin(server.serve(incoming, AdmissionLayer::new(state).layer(authentication.layer(routes)), stop))
 }
 
 /// Adds the services that carry records, offset commits or transactions.
@@ -112,6 +104,7 @@ fn with_data_services(routes: Routes, services: Services) -> Routes {
     let log = LogServer::new(LogService::new(&services))
         .max_decoding_message_size(client_limit)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let log = WithMessageMemory { service: log, state: state.clone(), message_bytes_max: client_limit };
     let replica = ReplicaServer::new(ReplicaService::new(state.clone()))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -137,7 +130,7 @@ fn with_data_services(routes: Routes, services: Services) -> Routes {
         .max_decoding_message_size(client_limit)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     routes
-        .add_service(WithResponseGuards(WithRequests(log)))
+        .add_service(WithResponseGuards(log))
         .add_service(WithRequests(replica))
         .add_service(groups)
         .add_service(WithResponseGuards(share_groups))

@@ -26,6 +26,7 @@ use vltava_proto::v1::{
 };
 use vltava_transport::ResponseGuards;
 
+use super::message_memory::MessageMemory;
 use super::{await_metadata, caller_of, consume, fetch, metadata, offsets, produce};
 
 pub type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -67,7 +68,8 @@ impl Log for LogService {
     ) -> Result<Response<Self::ProduceStream>, Status> {
         let caller = caller_of(&request);
         let (queue, in_flight) = mpsc::channel(produce::IN_FLIGHT_MAX);
-        tokio::spawn(produce::stream(self.transactions.clone(), caller, request.into_inner(), queue));
+        let memory = MessageMemory::of(&request);
+        tokio::spawn(produce::stream(self.transactions.clone(), caller, memory, request.into_inner(), queue));
         let state = self.state.clone();
         let responses = ReceiverStream::new(in_flight).then(
             move |in_flight: Result<produce::InFlightRequest, Status>| {
@@ -80,7 +82,8 @@ impl Log for LogService {
 
     async fn append(&self, request: Request<ProduceRequest>) -> Result<Response<ProduceResponse>, Status> {
         let caller = caller_of(&request);
-        let response = produce::append_once(&self.transactions, &caller, request.into_inner()).await;
+        let memory = MessageMemory::of(&request);
+        let response = produce::append_once(&self.transactions, &caller, &memory, request.into_inner()).await;
         match response.error {
             Some(error) => Err(status::from_detail(error)),
             None => Ok(Response::new(response)),

@@ -20,6 +20,7 @@ use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 use vltava_proto::v1::produce_request::Payload;
 use vltava_proto::v1::{self, ProduceRequest, ProduceResponse};
 
+use super::message_memory::MessageMemory;
 use super::transactions::errors;
 use super::{await_metadata, login, plain, quotas, topic_ref};
 
@@ -66,16 +67,20 @@ fn aborts(request: &ProduceRequest) -> &'static [ErrorCode] {
 pub async fn append_once(
     transactions: &TransactionCoordinators,
     caller: &Caller,
+    memory: &MessageMemory,
     mut request: ProduceRequest,
 ) -> ProduceResponse {
     let state = &transactions.state;
-    quotas::wait(caller, QuotaKey::ProducerByteRate).await;
+    // A message with a permit has waited before it was read.
+    if !memory.is_reserved() {
+        quotas::wait(caller, QuotaKey::ProducerByteRate).await;
+    }
     quotas::record_bytes(caller, QuotaKey::ProducerByteRate, length(request.payload.as_ref()));
     await_metadata(state, caller, &request.topic_id, &request.topic, Some(request.partition)).await;
     let correlation_id = request.correlation_id;
     let now = Instant::now();
     let payload = request.payload.take();
-    let _shared_permit = state.memory.acquire_for_grpc_records(length(payload.as_ref())).await;
+    let _shared_permit = memory.take_or_acquire(state, length(payload.as_ref())).await;
     let append = match prepare_append(transactions, caller, &request, payload.as_ref()).await {
         Ok(append) => {
             let encoded = |now_ms| encoded(payload, now_ms, append.transaction.is_some());
@@ -105,6 +110,7 @@ impl InFlightRequest {
 pub async fn stream(
     transactions: Arc<TransactionCoordinators>,
     caller: Caller,
+    memory: MessageMemory,
     mut inbound: Streaming<ProduceRequest>,
     queue: mpsc::Sender<Result<InFlightRequest, Status>>,
 ) {
@@ -117,6 +123,8 @@ pub async fn stream(
         let Ok(slot) = queue.reserve().await else { return };
         let message = tokio::select! {
             message = inbound.message() => message,
+            // A request that waits for memory does not notice by itself that its client is gone.
+            () = queue.closed() => return,
             status = &mut logged_out => {
                 slot.send(Err(status));
                 return;
@@ -127,6 +135,7 @@ pub async fn stream(
             Ok(None) => return,
             Err(status) => {
                 tracing::debug!(%status, "produce stream ended");
+                slot.send(Err(status));
                 return;
             }
         };
@@ -134,7 +143,7 @@ pub async fn stream(
         let length = length(payload.as_ref());
         let kib = u32::try_from(length / 1024 + 1).unwrap_or(u32::MAX).min(STREAM_KIB_MAX);
         let permit = bytes.clone().acquire_many_owned(kib).await.expect("the semaphore is never closed");
-        let shared_permit = state.memory.acquire_for_grpc_records(length).await;
+        let shared_permit = memory.take_or_acquire(state, length).await;
         await_metadata(state, &caller, &request.topic_id, &request.topic, Some(request.partition)).await;
         let correlation_id = request.correlation_id;
         let now = Instant::now();

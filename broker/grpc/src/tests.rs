@@ -3,7 +3,7 @@
 //! | module | what it tests |
 //! |---|---|
 //! | `authorisation` | the permissions of each call, and that a refused one changes nothing |
-//! | `budget` | the memory that responses take of the budget of all clients |
+//! | `budget` | the memory that requests and responses take of the budget of all clients |
 //! | `patterns` | subscriptions by regular expression |
 //! | `streams` | when streams end, and their quotas |
 
@@ -119,7 +119,8 @@ impl Broker {
         let own = services.clone();
         let channel = serve(&mut tasks, |listener| async move {
             let (_, health) = tonic_health::server::health_reporter();
-            listener::serve(own, listener, health, pending()).await
+            listener::serve(own, listener, health, pending()).await;
+            Ok(())
         });
         let channel = channel.await;
         let payer = populate(&services).await;

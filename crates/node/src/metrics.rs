@@ -65,6 +65,14 @@ impl MetricValue {
 }
 
 impl Sample {
+    pub fn gauge(name: &'static str, help: &'static str, value: f64) -> Self {
+        Self { name, help, value: MetricValue::Gauge(value) }
+    }
+
+    pub fn counter(name: &'static str, help: &'static str, value: u64) -> Self {
+        Self { name, help, value: MetricValue::Counter(value as f64) }
+    }
+
     fn write(&self, page: &mut String) {
         let Self { name, help, value } = self;
         page.push_str(&format!("# HELP {name} {help}\n# TYPE {name} {}\n", value.kind()));

@@ -63,6 +63,14 @@ impl<B> MessageSplitBody<B> {
         Self { body, rest: Bytes::new(), position: Position::START }
     }
 
+    /// How many bytes of the current message have not been passed on; 0 until its prefix has been.
+    pub fn message_bytes_left(&self) -> usize {
+        match self.position {
+            Position::Prefix { .. } => 0,
+            Position::Message { left } => left,
+        }
+    }
+
     fn piece(&mut self) -> Bytes {
         let (count, position) = std::mem::replace(&mut self.position, Position::START).advance(&self.rest);
         self.position = position;

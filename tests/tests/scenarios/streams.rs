@@ -56,7 +56,7 @@ fn small(count: u64, sent: Arc<AtomicU64>) -> impl Stream<Item = ProduceRequest>
 
 #[test]
 fn a_pipelining_producer_gets_backpressure_without_blocking_other_calls() {
-    // The windows, buffers and requests in flight hold about 64,000.
+    // The windows, buffers and requests in flight hold at most about 64,000.
     const RECORDS: u64 = 100_000;
     // The producer must make no progress during this many calls on the same connection, and for this long.
     const CALLS: u32 = 200;

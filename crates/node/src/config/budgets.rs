@@ -9,7 +9,7 @@ use super::Config;
 use super::build::ConfigBuilder;
 
 /// This fraction of the memory is for requests of Kafka clients. As much again is for their responses, and
-/// for records written through gRPC.
+/// for records written through gRPC. Half as much is for gRPC's receive windows.
 const REQUEST_DIVISOR: u64 = 8;
 
 /// The fraction of the memory for each of the smaller uses.

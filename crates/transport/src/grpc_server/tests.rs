@@ -1,0 +1,254 @@
+//! The server with a plain HTTP/2 client, on in-memory connections and with paused time.
+
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Context;
+
+use futures_util::future::BoxFuture;
+use h2::SendStream;
+use h2::client::{ResponseFuture, SendRequest};
+use http_body_util::BodyExt;
+use tokio::io::DuplexStream;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::*;
+use crate::{Accept, ByteStream, ConnectionLimits, Listener};
+
+const BUDGET: u64 = 8 << 20;
+const WINDOW_MAX: u32 = 2 << 20;
+const KEEPALIVE: Duration = Duration::from_secs(5);
+static CHUNK: [u8; 8 << 10] = [7; 8 << 10];
+
+struct Pipes(mpsc::UnboundedReceiver<DuplexStream>);
+
+impl Accept for Pipes {
+    fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Box<dyn ByteStream>>> {
+        match self.0.poll_recv(context) {
+            Poll::Ready(Some(pipe)) => Poll::Ready(Ok(Box::new(pipe))),
+            _ => Poll::Pending,
+        }
+    }
+}
+
+/// Reads each request to its end, except while it is told to hold requests back.
+#[derive(Clone)]
+struct Reader {
+    is_reading: watch::Sender<bool>,
+    read_bytes: Arc<AtomicUsize>,
+}
+
+impl Service<http::Request<Body>> for Reader {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let mut is_reading = self.is_reading.subscribe();
+        let read_bytes = self.read_bytes.clone();
+        Box::pin(async move {
+            let mut body = request.into_body();
+            loop {
+                drop(is_reading.wait_for(|is_reading| *is_reading).await);
+                let Some(Ok(frame)) = body.frame().await else { return Ok(http::Response::default()) };
+                read_bytes.fetch_add(frame.into_data().unwrap().len(), Ordering::Relaxed);
+            }
+        })
+    }
+}
+
+struct Server {
+    pipes: mpsc::UnboundedSender<DuplexStream>,
+    budget: Arc<WindowBudget>,
+    reader: Reader,
+    sent_bytes: Arc<AtomicUsize>,
+    stop: watch::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+impl Server {
+    fn start() -> Self {
+        let (pipes, accepted) = mpsc::unbounded_channel();
+        let budget = Arc::new(WindowBudget::new(BUDGET, WINDOW_MAX));
+        let reader = Reader { is_reading: watch::Sender::new(true), read_bytes: Arc::default() };
+        let server = GrpcServer {
+            windows: budget.clone(),
+            connection_window: 512 << 20,
+            frame_bytes: 64 << 10,
+            keepalive: KEEPALIVE,
+        };
+        let incoming = Listener::Other(Box::new(Pipes(accepted))).incoming(ConnectionLimits::new(1000));
+        let (stop, mut stopped) = watch::channel(());
+        let stopped = async move { drop(stopped.changed().await) };
+        let task = tokio::spawn(server.serve(incoming, reader.clone(), stopped));
+        Self { pipes, budget, reader, sent_bytes: Arc::default(), stop, task }
+    }
+
+    fn pipe(&self) -> DuplexStream {
+        let (client, server) = tokio::io::duplex(256 << 10);
+        self.pipes.send(server).unwrap();
+        client
+    }
+
+    async fn connect(&self) -> SendRequest<Bytes> {
+        let (client, connection) = h2::client::handshake(self.pipe()).await.unwrap();
+        tokio::spawn(connection);
+        settle().await;
+        client
+    }
+
+    /// Opens a stream that sends `bytes` as fast as its window allows, and then ends.
+    fn upload(&self, client: &mut SendRequest<Bytes>, bytes: usize) -> ResponseFuture {
+        let (response, mut stream) = client.send_request(request(), false).unwrap();
+        let sent_bytes = self.sent_bytes.clone();
+        tokio::spawn(async move {
+            send(&mut stream, bytes, &sent_bytes).await;
+            stream.send_data(Bytes::new(), true).unwrap();
+        });
+        response
+    }
+
+    fn unread_bytes(&self) -> u64 {
+        (self.sent_bytes.load(Ordering::Relaxed) - self.reader.read_bytes.load(Ordering::Relaxed)) as u64
+    }
+}
+
+fn request() -> http::Request<()> {
+    http::Request::post("http://server/call").body(()).unwrap()
+}
+
+async fn send(stream: &mut SendStream<Bytes>, mut bytes: usize, sent_bytes: &AtomicUsize) {
+    while bytes > 0 {
+        let wanted = bytes.min(CHUNK.len());
+        stream.reserve_capacity(wanted);
+        while stream.capacity() == 0 {
+            poll_fn(|context| stream.poll_capacity(context)).await.unwrap().unwrap();
+        }
+        let length = stream.capacity().min(wanted);
+        stream.send_data(Bytes::from_static(&CHUNK[..length]), false).unwrap();
+        sent_bytes.fetch_add(length, Ordering::Relaxed);
+        bytes -= length;
+    }
+}
+
+/// Paused time advances only when no task can run.
+async fn settle() {
+    sleep(Duration::from_millis(1)).await;
+}
+
+async fn finish(responses: Vec<ResponseFuture>) {
+    for response in responses {
+        timeout(Duration::from_secs(600), response).await.expect("the stream is stuck").unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn held_back_streams_stay_within_the_budget_and_resume() {
+    const STREAMS: usize = 60;
+    for connections in [1, 6, STREAMS] {
+        let server = Server::start();
+        let mut clients = Vec::new();
+        for _ in 0..connections {
+            let mut client = server.connect().await;
+            finish(vec![server.upload(&mut client, 1 << 20)]).await;
+            clients.push(client);
+        }
+        server.reader.is_reading.send_replace(false);
+        let mut responses = Vec::new();
+        for stream in 0..STREAMS {
+            responses.push(server.upload(&mut clients[stream % connections], 1 << 20));
+            settle().await;
+        }
+        sleep(Duration::from_secs(60)).await;
+        let unread = server.unread_bytes();
+        let minimum = STREAMS as u64 * u64::from(WINDOW_MIN);
+        assert!(
+            (minimum + BUDGET / 4..=BUDGET + minimum).contains(&unread),
+            "{unread} on {connections} connections"
+        );
+        // The client still has what it had queued when a window shrank.
+        let reserved = server.budget.reserved_bytes();
+        assert!(
+            ((unread - minimum) * 9 / 10..=BUDGET).contains(&reserved),
+            "{reserved} reserved, {unread} unread"
+        );
+        server.reader.is_reading.send_replace(true);
+        finish(responses).await;
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(server.unread_bytes(), 0);
+        assert!(server.budget.reserved_bytes() <= BUDGET / 2, "idle connections return their windows");
+        drop(clients);
+        settle().await;
+        assert_eq!(server.budget.reserved_bytes(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_continues_after_its_window_has_shrunk() {
+    let server = Server::start();
+    let mut client = server.connect().await;
+    let (response, mut stream) = client.send_request(request(), false).unwrap();
+    send(&mut stream, 4 << 20, &server.sent_bytes).await;
+    settle().await;
+    assert_eq!(server.budget.reserved_bytes(), u64::from(WINDOW_MAX - WINDOW_MIN));
+    // Each amount is too small for a window update, but larger than the window that follows.
+    for bytes in [100 << 10, 300 << 10, 500 << 10] {
+        send(&mut stream, bytes, &server.sent_bytes).await;
+        settle().await;
+        let mut others = Vec::new();
+        for _ in 0..100 {
+            others.push(client.send_request(request(), false).unwrap());
+            settle().await;
+        }
+        assert_eq!(server.budget.reserved_bytes(), 0);
+        let sending = send(&mut stream, 1 << 20, &server.sent_bytes);
+        timeout(Duration::from_secs(600), sending).await.expect("the stream is stuck");
+        drop(others);
+        settle().await;
+    }
+    stream.send_data(Bytes::new(), true).unwrap();
+    finish(vec![response]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_ends_at_its_deadline_and_when_it_is_cancelled() {
+    let server = Server::start();
+    let mut client = server.connect().await;
+    server.reader.is_reading.send_replace(false);
+    let mut with_deadline = request();
+    with_deadline.headers_mut().insert("grpc-timeout", "90S".parse().unwrap());
+    let began = Instant::now();
+    let response = client.send_request(with_deadline, true).unwrap().0.await.unwrap();
+    assert_eq!(tonic::Status::from_header_map(response.headers()).unwrap().code(), tonic::Code::Cancelled);
+    assert_eq!(began.elapsed().as_secs(), 90);
+
+    let cancelled = client.send_request(request(), false).unwrap();
+    settle().await;
+    assert_eq!(server.reader.is_reading.receiver_count(), 1);
+    drop(cancelled);
+    settle().await;
+    assert_eq!(server.reader.is_reading.receiver_count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_for_calls_but_not_for_an_unresponsive_client() {
+    let server = Server::start();
+    let began = Instant::now();
+    let _without_handshake = server.pipe();
+    let _never_polled = h2::client::handshake(server.pipe()).await.unwrap();
+    let mut client = server.connect().await;
+    server.reader.is_reading.send_replace(false);
+    let response = server.upload(&mut client, 1 << 20);
+    settle().await;
+    server.stop.send_replace(());
+    sleep(KEEPALIVE).await;
+    server.reader.is_reading.send_replace(true);
+    finish(vec![response]).await;
+    server.task.await.unwrap();
+    assert_eq!(began.elapsed().as_secs(), 2 * KEEPALIVE.as_secs());
+}
