@@ -225,6 +225,7 @@ impl Components {
             local: self.local.clone(),
             published: self.local.published.clone(),
             feed: self.feed.clone(),
+            snapshot: Default::default(),
             queue: self.queue.clone(),
             timing: self.timing.clone(),
         };

@@ -10,7 +10,11 @@ use prost::Message;
 use vltava_model::MetadataOffset;
 use vltava_proto::v1::{FeedRecords, MetadataEntry};
 
-/// One entry, kept encoded: decoded records take about ten times as much memory.
+/// The number of `base_offset` in [`FeedRecords`] and in [`MetadataEntry`], which have the same fields.
+const BASE_OFFSET_FIELD: u32 = 1;
+
+/// One entry, kept encoded: decoded records take about ten times as much memory, and would have to be encoded
+/// again for every broker.
 #[derive(Clone, Debug)]
 struct EncodedEntry {
     base: u64,
@@ -45,7 +49,8 @@ pub(crate) struct Feed {
 pub(crate) enum FeedResult {
     /// The follower is up to date.
     UpToDate,
-    Records(FeedRecords),
+    /// An encoded [`FeedRecords`], and the offset after its last record.
+    Records { encoded: Vec<u8>, end: MetadataOffset },
     /// The records that it needs are no longer buffered.
     Snapshot,
     /// It has records that this node never applied: it followed another cluster.
@@ -78,6 +83,12 @@ impl Feed {
         *self.lock() = FeedBuffer { batches: VecDeque::new(), bytes: 0, end: end.get() };
     }
 
+    /// The oldest offset from which a follower can continue.
+    pub(crate) fn start(&self) -> MetadataOffset {
+        let buffer = self.lock();
+        MetadataOffset::new(buffer.batches.front().map_or(buffer.end, |first| first.base))
+    }
+
     /// The records after `from`, up to about `max_bytes`.
     pub(crate) fn next(&self, from: MetadataOffset, max_bytes: usize) -> FeedResult {
         let from = from.get();
@@ -103,14 +114,21 @@ impl Feed {
                 selected.push(batch.clone());
             }
         }
-        let mut records = Vec::new();
+        let end = MetadataOffset::new(selected.last().map_or(from, |batch| batch.end));
+        // Concatenated messages decode as one, with all their records and the last base offset.
+        let mut encoded = Vec::new();
         for EncodedEntry { base, entry, .. } in selected {
-            let entry = MetadataEntry::decode(entry).expect("it was decoded when it was applied");
+            if base >= from {
+                encoded.extend_from_slice(&entry);
+                continue;
+            }
             // A follower's offset may lie within an entry, if it got a snapshot from another node.
-            let skip = usize::try_from(from.saturating_sub(base)).unwrap_or(usize::MAX);
-            records.extend(entry.records.into_iter().skip(skip));
+            let mut entry = MetadataEntry::decode(entry).expect("it was decoded when it was applied");
+            let records = entry.records.split_off((from - base) as usize);
+            encoded.extend(FeedRecords { base_offset: from, records }.encode_to_vec());
         }
-        FeedResult::Records(FeedRecords { base_offset: from, records })
+        prost::encoding::uint64::encode(BASE_OFFSET_FIELD, &from, &mut encoded);
+        FeedResult::Records { encoded, end }
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, FeedBuffer> {
@@ -140,6 +158,15 @@ mod tests {
         entry.len()
     }
 
+    fn next_records(feed: &Feed, from: u64, max_bytes: usize) -> FeedRecords {
+        let FeedResult::Records { encoded, end } = feed.next(at(from), max_bytes) else {
+            panic!("no records")
+        };
+        let records = FeedRecords::decode(encoded.as_slice()).unwrap();
+        assert_eq!(end, at(from + records.records.len() as u64));
+        records
+    }
+
     /// A feed with three entries, and the size of the first one.
     fn feed() -> (Feed, usize) {
         let feed = Feed::new(1000);
@@ -155,12 +182,12 @@ mod tests {
         assert_eq!(feed.next(at(6), 1000), FeedResult::UpToDate);
         assert_eq!(feed.next(at(7), 1000), FeedResult::Ahead);
         let all = FeedRecords { base_offset: 0, records: records(0, 6) };
-        assert_eq!(feed.next(at(0), 1000), FeedResult::Records(all));
+        assert_eq!(next_records(&feed, 0, 1000), all);
         let some = FeedRecords { base_offset: 0, records: records(0, 2) };
-        assert_eq!(feed.next(at(0), first + 1), FeedResult::Records(some.clone()));
-        assert_eq!(feed.next(at(0), 1), FeedResult::Records(some), "at least one entry");
+        assert_eq!(next_records(&feed, 0, first + 1), some.clone());
+        assert_eq!(next_records(&feed, 0, 1), some, "at least one entry");
         let within = FeedRecords { base_offset: 3, records: records(3, 3) };
-        assert_eq!(feed.next(at(3), 1000), FeedResult::Records(within));
+        assert_eq!(next_records(&feed, 3, 1000), within);
     }
 
     #[test]
@@ -168,7 +195,7 @@ mod tests {
         let (feed, _) = feed();
         push(&feed, 6, records(6, 150));
         assert_eq!(feed.next(at(1), 1000), FeedResult::Snapshot);
-        assert!(matches!(feed.next(at(6), 1), FeedResult::Records(_)), "the newest entry is always kept");
+        assert_eq!(next_records(&feed, 6, 1).records.len(), 150, "the newest entry is always kept");
         feed.reset(at(500));
         assert_eq!(feed.next(at(6), 1000), FeedResult::Snapshot);
         assert_eq!(feed.next(at(500), 1000), FeedResult::UpToDate);

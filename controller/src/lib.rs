@@ -6,7 +6,7 @@
 //! | [`placement`], [`reassignment`], [`elections`], [`liveness`] | pure parts of decisions |
 //! | [`queue`], `writer` | the single writer: proposes rounds of decisions, responds once they are applied |
 //! | `active_term` | state of the active controller, for one term |
-//! | `session`, `feed`, `clocks` | brokers: registration, heartbeats, committed metadata, wall clocks |
+//! | `session`, `feed`, `feed_snapshot`, `clocks` | brokers: registration, heartbeats, committed metadata, wall clocks |
 //! | `maintenance` | fencing, leader rebalancing, unfinished changes of voters |
 //! | `upgrade` | raising the feature level |
 //! | `state_machine`, `snapshots` | committed entries become the image, and the image a snapshot |
@@ -31,6 +31,7 @@ pub mod controller;
 pub mod decide;
 pub mod elections;
 mod feed;
+mod feed_snapshot;
 pub mod handle;
 pub mod identity;
 mod listener;

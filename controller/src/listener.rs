@@ -22,7 +22,7 @@ use vltava_proto::v1::admin_server::AdminServer;
 use vltava_proto::v1::controller_server::ControllerServer;
 use vltava_proto::v1::diagnostics_server::DiagnosticsServer;
 use vltava_proto::v1::raft_server::RaftServer;
-use vltava_transport::{Connection, ConnectionLimits, LazyService, Listener, PeerInfo};
+use vltava_transport::{Connection, ConnectionLimits, LazyService, Listener, PeerInfo, WithEncodedMessages};
 
 use crate::raft::network::{KEEPALIVE, MAX_MESSAGE_BYTES};
 use crate::services::access::AccessService;
@@ -158,7 +158,6 @@ pub(crate) async fn serve<H: Health>(
     let raft = RaftServer::new(services.raft)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    // A snapshot of the metadata is one message to a broker.
     let controller = ControllerServer::new(services.controller)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -189,7 +188,7 @@ pub(crate) async fn serve<H: Health>(
         .add_service(services.health)
         .add_service(reflection)
         .add_service(raft)
-        .add_service(controller)
+        .add_service(WithEncodedMessages(controller))
         .add_service(admin)
         .add_service(access)
         .add_service(DiagnosticsServer::new(services.diagnostics))

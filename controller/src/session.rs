@@ -7,11 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
-use tonic::{Status, Streaming};
+use tonic::Streaming;
 use vltava_metadata::BrokerState;
-use vltava_model::{BrokerEpoch, ErrorCode, IncarnationId, MetadataOffset, NodeId};
+use vltava_model::{BrokerEpoch, ErrorCode, IncarnationId, Level, MetadataOffset, NodeId};
 use vltava_proto::v1::{
     BrokerMessage, ControllerMessage, ErrorDetail, Heartbeat, HeartbeatReply, RegisterBroker, Registered,
     broker_message, controller_message,
@@ -24,6 +26,7 @@ use crate::decide::heartbeat::HeartbeatSender;
 use crate::decide::register_broker::Registration;
 use crate::decide::shut_down_broker::ShutdownStatus;
 use crate::feed::{Feed, FeedResult};
+use crate::feed_snapshot::SharedSnapshot;
 use crate::liveness::SessionId;
 use crate::queue::{Queue, QueueError};
 use crate::raft::local_node::LocalNode;
@@ -32,20 +35,30 @@ use crate::timing::{SessionTiming, Timing};
 
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many messages may wait for a slow broker.
-pub(crate) const OUTBOUND_CAPACITY: usize = 16;
+pub(crate) const OUTBOUND_CAPACITY: usize = 4;
 /// How many bytes of records one message of the feed holds, unless a single entry is larger.
 const FEED_MESSAGE_BYTES: usize = 1 << 20;
+
+/// The fields of [`ControllerMessage`] whose values are encoded once for all brokers.
+#[derive(Clone, Copy)]
+enum FeedField {
+    Records = 4,
+    Snapshot = 5,
+    SnapshotPart = 7,
+}
 
 /// The state that all sessions share.
 pub(crate) struct Sessions {
     pub local: Arc<LocalNode>,
     pub published: PublishedMetadata,
     pub feed: Arc<Feed>,
+    pub snapshot: SharedSnapshot,
     pub queue: Queue,
     pub timing: Timing,
 }
 
-pub(crate) type Outbound = mpsc::Sender<Result<ControllerMessage, Status>>;
+/// Carries encoded [`ControllerMessage`]s.
+pub(crate) type Outbound = mpsc::Sender<Vec<u8>>;
 
 fn millis(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
@@ -95,13 +108,13 @@ impl Sessions {
             } else {
                 tracing::info!(error = %detail.name, reason = %detail.message, "a broker's session is refused or ended");
             }
-            let message = self.message(term, controller_message::Message::Error(detail));
-            let _ = timeout(self.timing.session().session_timeout, out.send(Ok(message))).await;
+            let message = self.encode(term, Some(controller_message::Message::Error(detail)));
+            let _ = timeout(self.timing.session().session_timeout, out.send(message)).await;
         }
     }
 
-    fn message(&self, term: u64, message: controller_message::Message) -> ControllerMessage {
-        ControllerMessage { stamp: Some(self.local.stamp(term)), message: Some(message) }
+    fn encode(&self, term: u64, message: Option<controller_message::Message>) -> Vec<u8> {
+        ControllerMessage { stamp: Some(self.local.stamp(term)), message }.encode_to_vec()
     }
 
     async fn session(
@@ -119,6 +132,7 @@ impl Sessions {
         let mut active_terms = self.queue.active_term();
         let active_term = self.queue.active()?;
         let broker_offset = MetadataOffset::new(register.metadata_offset);
+        let reads_parts = levels(register.levels).contains(Level::SNAPSHOT_PARTS);
         let session = self.register(active_term.clone(), register, out).await?;
         let (heartbeat_sender, newest) = watch::channel(None);
         tokio::select! {
@@ -128,7 +142,7 @@ impl Sessions {
             }
             end = self.read_heartbeats(inbound, &session, heartbeat_sender) => end,
             end = self.send_replies(&session, newest) => end,
-            end = self.push_metadata(broker_offset, &session) => end,
+            end = self.push_metadata(broker_offset, reads_parts, &session) => end,
         }
     }
 
@@ -184,10 +198,21 @@ impl Sessions {
         Ok(session)
     }
 
-    /// Ends the session if the broker accepts no message for a whole session timeout.
     async fn send(&self, session: &Session, message: controller_message::Message) -> Result<(), SessionEnd> {
-        let message = self.message(session.active_term.term, message);
-        match timeout(self.timing.session().session_timeout, session.out.send(Ok(message))).await {
+        self.send_encoded(session, self.encode(session.active_term.term, Some(message))).await
+    }
+
+    async fn send_feed(&self, session: &Session, field: FeedField, value: &[u8]) -> Result<(), SessionEnd> {
+        let mut message = self.encode(session.active_term.term, None);
+        encode_key(field as u32, WireType::LengthDelimited, &mut message);
+        encode_varint(value.len() as u64, &mut message);
+        message.extend_from_slice(value);
+        self.send_encoded(session, message).await
+    }
+
+    /// Ends the session if the broker accepts no message for a whole session timeout.
+    async fn send_encoded(&self, session: &Session, message: Vec<u8>) -> Result<(), SessionEnd> {
+        match timeout(self.timing.session().session_timeout, session.out.send(message)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(SessionEnd::Disconnected),
         }
@@ -294,35 +319,46 @@ impl Sessions {
     }
 
     /// Pushes records to the broker as they are committed.
-    async fn push_metadata(&self, from: MetadataOffset, session: &Session) -> Result<(), SessionEnd> {
+    async fn push_metadata(
+        &self,
+        from: MetadataOffset,
+        reads_parts: bool,
+        session: &Session,
+    ) -> Result<(), SessionEnd> {
         let mut next = from;
         let mut offsets = self.published.offsets();
         loop {
             offsets.borrow_and_update();
-            let message = match self.feed.next(next, FEED_MESSAGE_BYTES) {
-                FeedResult::UpToDate => {
-                    if offsets.changed().await.is_err() {
-                        return Err(SessionEnd::Disconnected);
-                    }
-                    continue;
+            match self.feed.next(next, FEED_MESSAGE_BYTES) {
+                FeedResult::UpToDate => offsets.changed().await.map_err(|_| SessionEnd::Disconnected)?,
+                FeedResult::Records { encoded, end } => {
+                    self.send_feed(session, FeedField::Records, &encoded).await?;
+                    next = end;
                 }
-                FeedResult::Records(records) => {
-                    next = MetadataOffset::new(records.base_offset + records.records.len() as u64);
-                    controller_message::Message::Records(records)
-                }
-                FeedResult::Snapshot => {
-                    let image = self.published.image();
-                    next = image.offset();
-                    controller_message::Message::Snapshot(image.to_snapshot())
-                }
+                FeedResult::Snapshot => next = self.push_snapshot(reads_parts, session).await?,
                 FeedResult::Ahead => {
                     let text = format!(
                         "the broker has metadata up to {next}, more than this cluster: it followed another one"
                     );
                     return Err(SessionEnd::Error(status::detail(ErrorCode::InconsistentClusterId, text)));
                 }
-            };
-            self.send(session, message).await?;
+            }
         }
+    }
+
+    /// Returns the snapshot's offset.
+    async fn push_snapshot(
+        &self,
+        reads_parts: bool,
+        session: &Session,
+    ) -> Result<MetadataOffset, SessionEnd> {
+        let snapshot = self.snapshot.get(&self.published, &self.feed);
+        let parts = snapshot.parts().await;
+        let (separate, last) = parts.split_at(if reads_parts { parts.len() - 1 } else { 0 });
+        for part in separate {
+            self.send_feed(session, FeedField::SnapshotPart, part).await?;
+        }
+        self.send_feed(session, FeedField::Snapshot, &last.concat()).await?;
+        Ok(snapshot.offset())
     }
 }

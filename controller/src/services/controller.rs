@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, ErrorCode, NodeId};
 use vltava_proto::status::status;
@@ -19,6 +18,7 @@ use vltava_proto::v1::{
 };
 
 use vltava_raft_store::{Position, VoterId};
+use vltava_transport::EncodedMessages;
 
 use super::authorisation::{Operation, admit, log_changes};
 use super::{refused, status_of};
@@ -38,7 +38,8 @@ pub(crate) struct ControllerService {
 
 #[tonic::async_trait]
 impl Controller for ControllerService {
-    type SessionStream = ReceiverStream<Result<ControllerMessage, Status>>;
+    /// The messages are [`EncodedMessages`] instead.
+    type SessionStream = tokio_stream::Empty<Result<ControllerMessage, Status>>;
 
     async fn session(
         &self,
@@ -47,7 +48,9 @@ impl Controller for ControllerService {
         admit(&request, Operation::ClusterAction)?;
         let (out, outbound) = mpsc::channel(OUTBOUND_CAPACITY);
         tokio::spawn(self.sessions.clone().serve(request.into_inner(), out));
-        Ok(Response::new(ReceiverStream::new(outbound)))
+        let mut response = Response::new(tokio_stream::empty());
+        response.extensions_mut().insert(EncodedMessages::new(outbound));
+        Ok(response)
     }
 
     async fn alter_partitions(

@@ -233,6 +233,16 @@ async fn a_late_joiner_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_large_snapshot_is_sent_in_parts() {
+    let cluster = Cluster::start(1, ControllerSettings { feed_bytes: 1, ..settings() }).await;
+    let _broker = FakeBroker::start(10, 1, cluster.addresses());
+    cluster.create_topic("large", 4_500).await;
+    let late = FakeBroker::start(11, 2, cluster.addresses());
+    let view = late.active().await;
+    assert_eq!((view.snapshot_parts, view.image.partition_count()), (3, 4_500));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_due_after_many_records_in_few_entries() {
     let mut cluster =
         Cluster::start(1, ControllerSettings { records_between_snapshots: 500, ..settings() }).await;

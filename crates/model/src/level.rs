@@ -77,6 +77,9 @@ impl Level {
     pub const LARGE_JOURNAL: Self = Self(5);
     /// Dynamic values of the brokers' resource limits: earlier releases would ignore them.
     pub const DYNAMIC_LIMITS: Self = Self(5);
+    /// Metadata snapshots in several messages. They are not stored, so they are sent to any broker that can read this
+    /// level, whatever the cluster's.
+    pub const SNAPSHOT_PARTS: Self = Self(5);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

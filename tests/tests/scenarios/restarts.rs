@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use vltava_tests::cluster::http_get;
 use vltava_tests::fixtures::restarts::{PARTITIONS, SOME, TOPIC, wipe};
+use vltava_tests::fixtures::scheduled_delivery::single;
 use vltava_tests::fixtures::support::{
     RECOVERY, assert_replicas_agree, conclude, create, progress, three, wait_in_sync,
 };
@@ -28,6 +29,33 @@ fn a_cluster_keeps_everything_across_a_clean_shutdown() {
         .ok();
     assert!(read == lines, "{} bytes of {}\n{}", read.len(), lines.len(), cluster.logs());
     wait_in_sync(&cluster, TOPIC, 1, 3);
+    cluster.assert_healthy();
+}
+
+/// A controller that starts from a snapshot has no earlier records to send, and this one has several parts.
+#[test]
+fn a_restarted_broker_loads_a_large_metadata_snapshot() {
+    const MANY: u32 = 2_500;
+    let mut cluster = single("metadata.log.max.records.between.snapshots = 1000");
+    create(&cluster, TOPIC, MANY, 1, &[]);
+    let partitions = [0, MANY - 1].map(|partition| partition.to_string());
+    for partition in &partitions {
+        cluster.cli_with(&["produce", TOPIC, "--partition", partition], b"kept\n").ok();
+    }
+    let snapshots = cluster.data(1).join("metadata/snapshots");
+    let is_snapshot = |entry: std::fs::DirEntry| entry.path().extension().is_some_and(|it| it == "snapshot");
+    wait::until("a snapshot", RECOVERY, || {
+        let entries = std::fs::read_dir(&snapshots).map_err(|error| error.to_string())?;
+        entries.flatten().any(is_snapshot).then_some(()).ok_or_else(|| "there is none".to_owned())
+    })
+    .unwrap();
+    cluster.kill(1);
+    cluster.spawn(1);
+    cluster.wait_ready();
+    for partition in &partitions {
+        let consume = ["consume", TOPIC, "--partition", partition, "--from-beginning", "--max-messages", "1"];
+        assert_eq!(cluster.cli(&consume).ok(), "kept\n");
+    }
     cluster.assert_healthy();
 }
 

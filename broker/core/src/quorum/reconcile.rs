@@ -132,8 +132,13 @@ impl Reconciler {
                 if snapshot.offset <= self.image.offset().get() {
                     return Ok(());
                 }
-                let delta = self.image.load_snapshot(&snapshot).map_err(metadata_error)?;
-                self.follow(delta).await?;
+                // With many partitions this takes long enough to delay heartbeats.
+                let mut image = self.image.clone();
+                let loading = vltava_threads::offload(move || (image.load_snapshot(&snapshot), image)).await;
+                let (delta, image) =
+                    loading.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+                self.image = image;
+                self.follow(delta.map_err(metadata_error)?).await?;
             }
         }
         self.publish_if_caught_up().await

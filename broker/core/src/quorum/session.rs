@@ -17,8 +17,8 @@ use vltava_model::{Backoff, BrokerEpoch, ClusterId, ErrorCode, Level, LevelRange
 use vltava_proto::status;
 use vltava_proto::v1::controller_client::ControllerClient;
 use vltava_proto::v1::{
-    BrokerMessage, BrokerState as WireState, ControllerMessage, Heartbeat, RegisterBroker, Registered,
-    broker_message, controller_message,
+    BrokerMessage, BrokerState as WireState, ControllerMessage, Heartbeat, MetadataRecord, RegisterBroker,
+    Registered, broker_message, controller_message,
 };
 use vltava_storage::hang_detection::{DiskStatus, HangDetector};
 
@@ -202,6 +202,7 @@ async fn session(
     let began = Instant::now();
     let mut round_trips = RoundTrips::default();
     let mut last_message = Instant::now();
+    let mut snapshot_records = Vec::new();
     let mut published = state.metadata_published();
     let mut failures = state.directories.failures();
     loop {
@@ -221,7 +222,7 @@ async fn session(
                     }
                 }
                 state.controller_contact.record_message(timing.timeout);
-                handle_message(state, feed, control, message)?;
+                handle_message(state, feed, control, &mut snapshot_records, message)?;
             }
             _ = beat.tick() => {
                 if check_disk(state, hang_detector) == DiskStatus::Hung {
@@ -351,10 +352,12 @@ async fn accept(state: &BrokerState, registered: &Registered) -> Result<(), Stat
         .map_err(|error| status::status(ErrorCode::InconsistentClusterId, error))
 }
 
+/// `snapshot_records` collects the parts of a snapshot until its last one arrives.
 fn handle_message(
     state: &BrokerState,
     feed: &mpsc::Sender<FeedEvent>,
     control: &SessionControl,
+    snapshot_records: &mut Vec<MetadataRecord>,
     message: controller_message::Message,
 ) -> Result<(), Status> {
     match message {
@@ -365,7 +368,13 @@ fn handle_message(
             state.set_received_offset(end);
             Ok(())
         }
-        controller_message::Message::Snapshot(snapshot) => {
+        controller_message::Message::SnapshotPart(part) => {
+            snapshot_records.extend(part.records);
+            Ok(())
+        }
+        controller_message::Message::Snapshot(mut snapshot) => {
+            snapshot_records.append(&mut snapshot.records);
+            snapshot.records = std::mem::take(snapshot_records);
             let end = MetadataOffset::new(snapshot.offset);
             forward(feed, FeedEvent::Snapshot(snapshot))?;
             state.set_received_offset(end);

@@ -383,6 +383,8 @@ pub struct BrokerView {
     pub state: i32,
     pub sessions: u32,
     pub snapshots: u32,
+    /// How many messages the last snapshot had.
+    pub snapshot_parts: usize,
     pub may_shut_down: bool,
     /// The heartbeat interval and the session timeout, in milliseconds.
     pub timing: (u32, u32),
@@ -468,6 +470,7 @@ async fn session(
     let mut client = ControllerClient::new(channel(leader)).max_decoding_message_size(64 << 20);
     let mut inbound = client.session(Request::new(ReceiverStream::new(outbound))).await?.into_inner();
     let mut beat = tokio::time::interval(Duration::from_millis(50));
+    let mut snapshot_parts = Vec::new();
     view.send_modify(|view| view.sessions += 1);
     loop {
         tokio::select! {
@@ -484,7 +487,7 @@ async fn session(
             }
             message = inbound.message() => {
                 let Some(message) = message? else { return Err(Status::unavailable("closed")) };
-                handle_message(view, message.message.unwrap())?;
+                handle_message(view, &mut snapshot_parts, message.message.unwrap())?;
             }
         }
     }
@@ -496,6 +499,7 @@ fn grpc_endpoint(id: u32) -> vltava_proto::v1::Endpoint {
 
 fn handle_message(
     view: &watch::Sender<BrokerView>,
+    snapshot_parts: &mut Vec<vltava_proto::v1::MetadataSnapshot>,
     message: controller_message::Message,
 ) -> Result<(), Status> {
     use controller_message::Message;
@@ -510,7 +514,10 @@ fn handle_message(
         Message::Records(records) => view.send_modify(|view| {
             view.image.apply(MetadataOffset::new(records.base_offset), &records.records).unwrap();
         }),
-        Message::Snapshot(snapshot) => view.send_modify(|view| {
+        Message::SnapshotPart(part) => snapshot_parts.push(part),
+        Message::Snapshot(mut snapshot) => view.send_modify(|view| {
+            view.snapshot_parts = snapshot_parts.len() + 1;
+            snapshot.records.splice(..0, snapshot_parts.drain(..).flat_map(|part| part.records));
             view.image.load_snapshot(&snapshot).unwrap();
             view.snapshots += 1;
         }),
