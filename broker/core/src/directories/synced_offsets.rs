@@ -36,17 +36,15 @@ impl JournalObserver for DirectoryObserver {
 }
 
 impl Directories {
-    /// Removes and returns the synced ends that `pick` accepts; the others stay for a later call.
+    /// Removes and returns a partition's synced end if `accept` agrees; otherwise it stays for a later call.
     pub fn take_synced(
         &self,
-        mut pick: impl FnMut(TopicPartition, Offset) -> bool,
-    ) -> Vec<(TopicPartition, Offset)> {
-        let mut taken = Vec::new();
-        for directory in self.all.values() {
-            let mut ends = lock(&directory.synced.ends);
-            taken.extend(ends.extract_if(.., |partition, end| pick(*partition, *end)));
-        }
-        taken
+        directory: DirectoryId,
+        partition: TopicPartition,
+        accept: impl FnOnce(Offset) -> bool,
+    ) -> Option<Offset> {
+        let mut ends = lock(&self.get(directory).synced.ends);
+        if accept(*ends.get(&partition)?) { ends.remove(&partition) } else { None }
     }
 
     /// After a truncation, an earlier sync does not cover the new appends at the same offsets.

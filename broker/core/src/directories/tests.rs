@@ -412,15 +412,15 @@ fn startup_defers_the_sync_of_journaled_records() {
         let disk = survivor(&disk, 1, mode);
         assert_eq!(open_log(&open(&disk), 0).unwrap().log_end(), Offset::new(9), "{mode:?}");
     }
-    assert_eq!(again.take_synced(|_, _| true), []);
+    let synced = || again.take_synced(again.of(partition(0)).unwrap(), partition(0), |_| true);
+    assert_eq!(synced(), None);
     drop(paused);
     again.replay_done();
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
-        match again.take_synced(|_, _| true)[..] {
-            [] => assert!(Instant::now() < deadline, "the journal synced nothing"),
-            [(of, end)] => break assert_eq!((of, end), (partition(0), Offset::new(9))),
-            ref more => panic!("{more:?}"),
+        match synced() {
+            None => assert!(Instant::now() < deadline, "the journal synced nothing"),
+            Some(end) => break assert_eq!(end, Offset::new(9)),
         }
         std::thread::yield_now();
     }

@@ -186,11 +186,6 @@ impl Host {
         &self.assign
     }
 
-    /// Whether moving its recovery point to `to` waits for the disk.
-    pub fn waits_for_disk(&self, to: Offset) -> bool {
-        self.log.would_save_epochs(to)
-    }
-
     pub fn log(&mut self) -> &mut Log {
         &mut self.log
     }

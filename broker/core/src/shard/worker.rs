@@ -51,6 +51,9 @@ pub struct Worker {
     groups: JournalGroups,
     points: Vec<(DirectoryId, TopicPartition, Offset)>,
     next_tick: Instant,
+    file_pass: Option<maintenance::FilePass>,
+    /// Whether the next pass applies retention.
+    is_retention_due: bool,
     /// The last [`crate::clock::Clock::corrected_ms`] that was applied to the logs.
     restamped_ms: Option<i64>,
     /// The producer ids of this shard that the metrics include.
@@ -106,6 +109,8 @@ impl Worker {
             groups: JournalGroups::default(),
             points: Vec::new(),
             next_tick: origin + TICK,
+            file_pass: None,
+            is_retention_due: false,
             restamped_ms: None,
             counted_producers: 0,
         }
@@ -114,7 +119,8 @@ impl Worker {
     fn next_timer(&self) -> Instant {
         let alarm =
             self.resources.flush_timers.first().map(|(at, _)| self.resources.origin + at.since_start());
-        alarm.map_or(self.next_tick, |alarm| alarm.min(self.next_tick))
+        let slice = self.file_pass.as_ref().map(|pass| pass.next_slice);
+        alarm.into_iter().chain(slice).fold(self.next_tick, Instant::min)
     }
 
     fn pause(&self) -> Pause {
@@ -164,6 +170,12 @@ impl Worker {
     /// Submits the turn's changes, and runs the timers that are due.
     fn end_turn(&mut self) {
         self.groups.submit(&self.state.directories, &self.resources.done);
+        // Retention adds journal entries, so like a command it waits while a journal is full.
+        if self.file_pass.is_some() && self.groups.is_empty() {
+            self.continue_file_pass();
+            self.groups.submit(&self.state.directories, &self.resources.done);
+            self.resources.notify_peers(&self.state);
+        }
         self.fire_flush_timers();
         if Instant::now() >= self.next_tick {
             let pause = self.tick();

@@ -418,21 +418,18 @@ impl<'a> Driver<'a> {
         self.note("recovery points".to_owned());
         self.take_saved();
         self.process.save_points();
-        let logs = &self.process.logs;
         let mut unsaved = Vec::new();
-        let synced = self.process.directories.take_synced(|partition, end| {
-            let waits = logs.get(&partition).is_some_and(|log| log.would_save_epochs(end));
-            if waits {
-                unsaved.push(partition);
-            }
-            !waits
-        });
-        unsaved.into_iter().for_each(|partition| self.save_epochs(partition));
-        for (partition, end) in synced {
-            let Some(log) = self.process.logs.get_mut(&partition) else { continue };
+        for (partition, log) in &mut self.process.logs {
+            let synced = self.process.directories.take_synced(self.process.directory, *partition, |end| {
+                let waits = log.would_save_epochs(end);
+                unsaved.extend(waits.then_some(*partition));
+                !waits
+            });
+            let Some(end) = synced else { continue };
             log.advance_recovery_point(end).expect("the disk has no faults");
-            self.process.points.push((self.process.directory, partition, log.recovery_point()));
+            self.process.points.push((self.process.directory, *partition, log.recovery_point()));
         }
+        unsaved.into_iter().for_each(|partition| self.save_epochs(partition));
         self.process.save_points();
     }
 

@@ -51,7 +51,8 @@ impl Broker {
             let (done, finished) = queue::bounded(&Notifier::new(), 1);
             journal.submit(vec![entry], Box::new(move |result| drop(done.send(result)))).map_err(drop)?;
             finished.recv().unwrap().map_err(drop)?;
-            for (_, end) in self.directories.take_synced(|_, _| true) {
+            let directory = self.directories.of(partition(0)).unwrap();
+            if let Some(end) = self.directories.take_synced(directory, partition(0), |_| true) {
                 self.log.advance_recovery_point(end).map_err(drop)?;
                 self.save_point();
             }

@@ -40,6 +40,24 @@ impl Host {
         }
     }
 
+    /// Moves the recovery point to what the journal has synced. If the leader epochs must be saved first, that
+    /// is started in the background, because it takes two fsyncs, and a later call moves the point.
+    pub fn advance_recovery_point(&mut self, turn: &mut Turn<'_>) {
+        let mut needs_epochs = false;
+        let synced = turn.state.directories.take_synced(self.directory, self.partition, |end| {
+            needs_epochs = self.log.would_save_epochs(end);
+            !needs_epochs
+        });
+        if needs_epochs {
+            self.save_epochs(turn, None);
+        }
+        match synced.map(|end| self.log.advance_recovery_point(end)) {
+            None => {}
+            Some(Ok(())) => turn.points.push((self.directory, self.partition, self.log.recovery_point())),
+            Some(Err(error)) => turn.handle_error_later(self.partition, self.directory, &error),
+        }
+    }
+
     /// Removes the files of segments that were deleted a while ago, or at once if the disk is full.
     pub fn remove_deleted(&mut self, turn: &mut Turn<'_>) {
         let has_room = turn.state.directories.has_room(self.directory);

@@ -2,6 +2,7 @@
 //!
 //! The work on a single log is in `host/maintenance.rs`.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use vltava_commitlog::log::LogError;
@@ -15,6 +16,17 @@ const CLOSE_BUDGET: Duration = Duration::from_secs(2);
 
 /// How often a long shutdown says how far it is.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
+
+/// How long a shard works on the files of its logs at a time, and how long it serves only requests afterwards.
+const SLICE: Duration = Duration::from_millis(10);
+
+/// A pass over all logs for the maintenance that changes files. With thousands of logs it takes seconds, so it
+/// runs in slices.
+pub(super) struct FilePass {
+    pub remaining: VecDeque<TopicPartition>,
+    pub has_retention: bool,
+    pub next_slice: Instant,
+}
 
 impl Worker {
     pub(super) fn save_points(&mut self) {
@@ -50,44 +62,15 @@ impl Worker {
         }
     }
 
+    /// Does the maintenance that takes little time per log, and starts a [`FilePass`] unless one is running.
     pub(super) fn maintain(&mut self, retention: bool) {
-        let now_ms = self.state.clock.certain_ms().ok();
         let confirmed_ms = self.state.clock.confirmed_ms();
         let corrected_ms = self.state.clock.corrected_ms();
         // Restamp before retention can overestimate the age of a record.
         let restamp_ms = corrected_ms.filter(|_| corrected_ms != self.restamped_ms);
         self.restamped_ms = corrected_ms;
-        // Save the recovery points before any of them moves again.
-        self.save_points_later();
-        // Skip logs whose epochs must be saved first. After a start or many leader changes that is all of
-        // them, and clients would wait meanwhile.
-        let hosts = &self.hosts;
-        let mut unsaved = Vec::new();
-        let synced = self.state.directories.take_synced(|partition, end| {
-            let Some(host) = hosts.get(&partition) else { return false };
-            let waits = host.waits_for_disk(end);
-            if waits {
-                unsaved.push(partition);
-            }
-            !waits
-        });
-        for partition in unsaved {
-            self.with_host(partition, |host, turn| {
-                // If this fails, the next maintenance retries.
-                host.save_epochs(turn, None);
-            });
-        }
-        for (partition, end) in synced {
-            self.with_host(partition, |host, turn| {
-                let directory = host.directory();
-                match host.log().advance_recovery_point(end) {
-                    Ok(()) => turn.points.push((directory, partition, host.log().recovery_point())),
-                    Err(error) => turn.handle_error_later(partition, directory, &error),
-                }
-            });
-        }
-        let all: Vec<_> = self.hosts.keys().copied().collect();
-        for partition in all {
+        let all: VecDeque<_> = self.hosts.keys().copied().collect();
+        for partition in all.iter().copied() {
             if let Some(now_ms) = confirmed_ms {
                 self.with_host(partition, |host, turn| host.confirm_clock(turn, now_ms));
             }
@@ -98,18 +81,46 @@ impl Worker {
                 host.measure_load(turn);
                 host.flush_unsynced(turn);
                 host.release_idle_memory();
-                host.remove_deleted(turn);
-            });
-            // On a full disk, retention runs at once.
-            self.with_host(partition, |host, turn| {
-                if retention || !turn.state.directories.has_room(host.directory()) {
-                    host.retain(turn, now_ms);
-                }
             });
         }
         self.count_producers();
+        self.is_retention_due |= retention;
+        if self.file_pass.is_none() {
+            let has_retention = std::mem::take(&mut self.is_retention_due);
+            self.file_pass = Some(FilePass { remaining: all, has_retention, next_slice: Instant::now() });
+            self.continue_file_pass();
+        }
+    }
+
+    /// Runs a slice of the [`FilePass`], if one is due.
+    pub(super) fn continue_file_pass(&mut self) {
+        let Some(mut pass) = self.file_pass.take_if(|pass| pass.next_slice <= Instant::now()) else { return };
+        // Nothing is deleted by age between a correction of the clock and the restamping that follows it.
+        let now_ms = self.state.clock.certain_ms().ok();
+        let now_ms = now_ms.filter(|_| self.state.clock.corrected_ms() == self.restamped_ms);
+        // Save the recovery points before any of them moves again.
         self.save_points_later();
-        if retention {
+        let until = Instant::now() + SLICE;
+        while let Some(partition) = pass.remaining.pop_front() {
+            self.with_host(partition, Host::advance_recovery_point);
+            self.with_host(partition, Host::remove_deleted);
+            // On a full disk, retention runs at once.
+            self.with_host(partition, |host, turn| {
+                if pass.has_retention || !turn.state.directories.has_room(host.directory()) {
+                    host.retain(turn, now_ms);
+                }
+            });
+            if Instant::now() >= until {
+                break;
+            }
+        }
+        self.save_points_later();
+        if !pass.remaining.is_empty() {
+            self.file_pass = Some(FilePass { next_slice: Instant::now() + SLICE, ..pass });
+            return;
+        }
+        if pass.has_retention {
+            self.count_producers();
             self.save_last_appends();
         }
         // Retention may have freed enough space.

@@ -1,4 +1,4 @@
-//! Retention of a topic that waits for groups.
+//! When retention runs, and retention of a topic that waits for groups.
 
 use super::*;
 use crate::state::consumed_offsets::ConsumedOffset;
@@ -27,4 +27,31 @@ fn retention_needs_the_offsets_of_all_currently_configured_groups() {
     };
     assert_eq!(start_after(&["audit", "new"], &["audit"]), 0, "the new one was added since");
     assert_eq!(start_after(&["audit"], &["audit", "old"]), 3);
+}
+
+#[test]
+fn retention_that_is_requested_during_a_pass_runs_in_the_next_one() {
+    let mut alone = Follower::new(1);
+    alone.config.segment_bytes = 100;
+    alone.config.retention_bytes = Some(1);
+    alone.config.min_insync_replicas = 1;
+    alone.assign_led_by(ME, vec![ME], 1);
+    // So many that one slice cannot even skip them.
+    let remaining = std::iter::repeat_n(partition(), 2_000_000).collect();
+    alone.worker.file_pass =
+        Some(maintenance::FilePass { remaining, has_retention: false, next_slice: Instant::now() });
+    for end in 1..=2 {
+        alone.produce(&[None]);
+        alone.wait_until_durable(end);
+    }
+    assert!(alone.worker.file_pass.is_some(), "the records waited for the whole pass");
+    alone.take(Command::Maintain { retention: true });
+    while let Some(pass) = &mut alone.worker.file_pass {
+        pass.remaining.truncate(1);
+        let _entered = alone.runtime.enter();
+        alone.worker.turn();
+    }
+    assert_eq!(alone.shared.log_start(), Offset::ZERO);
+    alone.maintain();
+    assert_eq!(alone.shared.log_start(), Offset::new(1));
 }
