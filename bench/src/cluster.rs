@@ -44,14 +44,19 @@ pub struct Cluster {
 impl Cluster {
     /// Starts nodes 1 to `count`, each broker and controller, and waits until all are ready.
     pub fn start(site: &Site, count: u32) -> Fallible<Self> {
-        let mut cluster = Self::prepare(site, count)?;
+        Self::start_with(site, count, Role::Both, "")
+    }
+
+    /// Like [`Self::start`], with a role for all nodes and additional lines for their config files.
+    pub fn start_with(site: &Site, count: u32, role: Role, settings: &str) -> Fallible<Self> {
+        let mut cluster = Self::prepare(site, count, role, settings)?;
         (1..=count).try_for_each(|id| cluster.spawn(id))?;
         (1..=count).try_for_each(|id| cluster.wait_ready(id))?;
         Ok(cluster)
     }
 
     /// Writes the config files, and starts nothing.
-    pub fn prepare(site: &Site, count: u32) -> Fallible<Self> {
+    pub fn prepare(site: &Site, count: u32, role: Role, settings: &str) -> Fallible<Self> {
         let mut nodes = Vec::new();
         for id in 1..=count {
             nodes.push(Node { id, grpc: free_port(), controller: free_port(), http: free_port() });
@@ -60,19 +65,20 @@ impl Cluster {
         let processes = Processes::new(dir.path(), POLL_INTERVAL);
         for node in &nodes {
             let data = dir.path().join(format!("node{}", node.id));
-            let ports = [("HTTP", node.http), ("CONTROLLER", node.controller), ("GRPC", node.grpc)];
+            let mut ports = vec![("HTTP", node.http), ("CONTROLLER", node.controller)];
+            ports.extend((role != Role::Controller).then_some(("GRPC", node.grpc)));
             let config = NodeConfig {
                 id: node.id,
-                role: Role::Both,
+                role,
                 log_dirs: vec![data.join("log")],
                 metadata_dir: data.join("metadata"),
                 voters: nodes
                     .iter()
                     .map(|node| (node.id, format!("127.0.0.1:{}", node.controller)))
                     .collect(),
-                listeners: ports.map(|(name, port)| Listener::local(name, port, None)).into(),
+                listeners: ports.into_iter().map(|(name, port)| Listener::local(name, port, None)).collect(),
             };
-            fs::write(processes.config_file(node.id), config.to_string())?;
+            fs::write(processes.config_file(node.id), format!("{config}{settings}"))?;
         }
         Ok(Self { binary: site.binary.clone(), nodes, processes, _dir: dir })
     }
@@ -84,6 +90,23 @@ impl Cluster {
     /// All brokers' addresses, comma-separated.
     pub fn servers(&self) -> String {
         self.nodes.iter().map(|node| format!("127.0.0.1:{}", node.grpc)).collect::<Vec<_>>().join(",")
+    }
+
+    /// # Panics
+    /// If there is no such node.
+    pub fn grpc_address(&self, id: u32) -> String {
+        format!("127.0.0.1:{}", self.nodes[id as usize - 1].grpc)
+    }
+
+    pub fn controller_addresses(&self) -> Vec<String> {
+        self.nodes.iter().map(|node| format!("127.0.0.1:{}", node.controller)).collect()
+    }
+
+    /// The value of a metric without labels.
+    pub fn metric(&self, id: u32, name: &str) -> Fallible<f64> {
+        let page = http_get(self.nodes[id as usize - 1].http, "/metrics")?;
+        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        Ok(value.ok_or(format!("there is no metric {name}"))?.parse()?)
     }
 
     pub fn spawn(&mut self, id: u32) -> Fallible<()> {

@@ -5,6 +5,7 @@
 //! | `cluster` | `vltava server` processes with the default config |
 //! | `floors`, `stream` | baselines of disk, loopback, gRPC and memory |
 //! | `load`, `ack_probe` | load generators, and the timing of their acks |
+//! | `stand_ins` | brokers that only follow the metadata, for large clusters |
 //! | `topics` | creating topics and verifying their record counts |
 //! | `rows` | the benchmarks |
 //! | `report` | figures, targets, the table |
@@ -19,6 +20,7 @@ mod idle_disk;
 mod load;
 mod report;
 mod rows;
+mod stand_ins;
 mod stream;
 mod topics;
 mod usage;
@@ -48,8 +50,8 @@ so that a busy machine shows, and one whose host is busy.
 
 Examples:
   cargo build --release -p vltava-cli
-  cargo run --release -p vltava-bench                              everything, about 20 minutes
-  cargo run --release -p vltava-bench -- --quick                   shorter loads, about 8 minutes
+  cargo run --release -p vltava-bench                              everything, about 25 minutes
+  cargo run --release -p vltava-bench -- --quick                   shorter loads, about 13 minutes
   cargo run --release -p vltava-bench -- --rows one-in-flight,start
   cargo run --release -p vltava-bench -- --quick --json /tmp/figures.json
   VLTAVA_BIN=/usr/bin/vltava cargo run --release -p vltava-bench   another binary";

@@ -109,6 +109,14 @@ pub struct Row {
 }
 
 impl Row {
+    /// Adds a sample to the figure of this name, which it creates if necessary.
+    pub fn record(&mut self, what: &str, unit: &'static str, target: Target, sample: f64) {
+        match self.measures.iter_mut().find(|figure| figure.what == what) {
+            Some(figure) => figure.samples.push(sample),
+            None => self.measures.push(Figure { samples: vec![sample], ..Figure::new(what, unit, target) }),
+        }
+    }
+
     pub fn text(&self) -> String {
         let mut text = format!("{} [{}]\n  {}\n", self.title, self.id, self.setting);
         for measure in &self.measures {

@@ -13,6 +13,8 @@ pub struct Usage {
     pub cpu_seconds: f64,
     /// Resident memory now, in MB (10^6 bytes).
     pub rss_mb: f64,
+    /// The most that it has been.
+    pub peak_rss_mb: f64,
 }
 
 /// Fails if the process is not running.
@@ -24,9 +26,12 @@ pub fn of(pid: u32) -> Fallible<Usage> {
         Ok(fields.get(index).ok_or("a field of stat is missing")?.parse::<f64>()?)
     };
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).ok_or("no VmRSS")?;
-    let kib: f64 = resident.trim().trim_end_matches("kB").trim().parse()?;
-    Ok(Usage { cpu_seconds: (ticks(11)? + ticks(12)?) / TICKS_PER_SECOND, rss_mb: kib * 1024.0 / 1e6 })
+    let megabytes = |name: &str| -> Fallible<f64> {
+        let value = status.lines().find_map(|line| line.strip_prefix(name)).ok_or(format!("no {name}"))?;
+        Ok(value.trim().trim_end_matches("kB").trim().parse::<f64>()? * 1024.0 / 1e6)
+    };
+    let cpu_seconds = (ticks(11)? + ticks(12)?) / TICKS_PER_SECOND;
+    Ok(Usage { cpu_seconds, rss_mb: megabytes("VmRSS:")?, peak_rss_mb: megabytes("VmHWM:")? })
 }
 
 /// The machine's load averages.

@@ -4,7 +4,9 @@ mod broker;
 mod contention;
 mod faults;
 mod image;
+mod large_cluster;
 mod latency;
+mod memory;
 mod moves;
 mod produce;
 mod scale;
@@ -75,6 +77,11 @@ pub const ALL: &[RowSpec] = &[
         "10,000 partitions x 3 with data: all serve after kill -9 and restart of a node",
         scale::restart,
     ),
+    spec("large-cluster", "100 stand-in brokers and 500,000 partitions", large_cluster::large_cluster),
+    spec("reference-broker", "20,000 written partitions: memory and restart", memory::reference_broker),
+    spec("index-memory", "Memory as the indexes outgrow their cache", memory::indexes),
+    spec("producer-ids", "A million producer ids", memory::producer_ids),
+    spec("held-back-streams", "200 produce streams behind a paused follower", memory::held_back_streams),
     spec("start", "Start of one empty node to the first acknowledged write", scale::start),
 ];
 

@@ -164,7 +164,7 @@ pub fn start(bench: &Bench, row: &mut Row) -> Fallible<()> {
         Figure::new("start to ready", "s", Target::Unset),
     ];
     for _ in 0..bench.repetitions {
-        let mut cluster = Cluster::prepare(&bench.site, 1)?;
+        let mut cluster = Cluster::prepare(&bench.site, 1, vltava_cluster::Role::Both, "")?;
         let began = Instant::now();
         cluster.spawn(1)?;
         cluster.wait_ready(1)?;

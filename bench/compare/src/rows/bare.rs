@@ -1,5 +1,6 @@
 //! Pre-encoded batches sent over plain sockets, so that the brokers are the bottleneck and not a client.
 
+use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use vltava_model::batch::{BatchBuilder, Compression};
 use super::Load;
 use crate::Fallible;
 use crate::connection::{self, Connection};
-use crate::load::{Meter, RequestBudget};
+use crate::load::{Meter, RequestBudget, Span};
 use crate::systems::Cluster;
 use crate::topics::Topic;
 
@@ -163,6 +164,43 @@ fn batches_of(load: &Load<'_, '_>, records: usize) -> Fallible<Vec<f64>> {
     let cost = meter.stop()?;
     topic.delete(load.cluster)?;
     Ok(cost.of_bytes(bytes))
+}
+
+/// CPU per gigabyte and throughput with batches of 16 KiB that go to 5,000 partitions in turn, with as many requests in flight as
+/// [`batches`] has.
+pub fn wide_batches(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
+    let topic = Topic::create(load.cluster, "wide", load.span.scale(5_000), load.is_synced)?;
+    let mut requests = BTreeMap::<_, Vec<_>>::new();
+    for (partition, leader) in topic.leaders.iter().enumerate() {
+        let connection =
+            requests.entry((leader, partition % (PARTITIONS / load.cluster.count()))).or_default();
+        connection.push(request(&topic.name, partition, acks(load.cluster), RECORDS_PER_BATCH, false)?);
+    }
+    let send = |span| {
+        let budget = RequestBudget::new(span, BATCH);
+        std::thread::scope(|scope| {
+            let start = |((leader, _), requests): (&(&String, usize), &Vec<_>)| {
+                let leader = String::clone(leader);
+                let requests = requests.clone();
+                let budget = &budget;
+                scope.spawn(move || pump_in_turn(&leader, &requests, budget))
+            };
+            let pumps: Vec<_> = requests.iter().map(start).collect();
+            pumps
+                .into_iter()
+                .map(|pump| pump.join().expect("the thread does not panic"))
+                .sum::<Fallible<u64>>()
+        })
+    };
+    // The first batch of a partition creates its files. The measured load must be long enough to include checkpoints.
+    let first =
+        send(Span { time: Duration::from_secs(120), bytes: (2 * topic.leaders.len() * BATCH) as u64 })?;
+    let meter = Meter::start(load.cluster)?;
+    let measured = send(Span { time: 30 * load.span.time, bytes: 3 * load.span.bytes })?;
+    let cost = meter.stop()?;
+    expect(&topic, (first + measured) * RECORDS_PER_BATCH as u64)?;
+    topic.delete(load.cluster)?;
+    Ok(cost.of_bytes(measured * BATCH as u64))
 }
 
 /// A non-blocking socket that always has one request in flight.

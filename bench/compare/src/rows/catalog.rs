@@ -43,13 +43,15 @@ const SHARE_WORK_FIGURES: &[Figure] = &[
     figure("utilization with batches of 500", "", Target::AtLeast(0.9)),
 ];
 
-const BACKGROUND_FIGURES: &[Figure] = &[
-    figure("p99 relative to idle", "", Target::AtMost(2.0)),
-    figure("p99 when idle", "ms", Target::Unset),
-    figure("p99", "ms", Target::Unset),
-    figure("p90 relative to idle", "", Target::Unset),
-    figure("duration", "s", Target::Unset),
-];
+const fn background_figures(p99_ratio: f64) -> [Figure; 5] {
+    [
+        figure("p99 relative to idle", "", Target::Unset),
+        figure("p99 when idle", "ms", Target::Unset),
+        figure("p99", "ms", Target::RatioAtMost(p99_ratio)),
+        figure("p90 relative to idle", "", Target::Unset),
+        figure("duration", "s", Target::RatioAtMost(2.0)),
+    ]
+}
 
 const MIX_FIGURES: &[Figure] = &[
     figure("CPU", "CPU-s/GB", Target::RatioAtMost(0.5)),
@@ -336,11 +338,24 @@ pub const ALL: &[Row] = &[
         about: "produce latency at 1,000 records/s while 500 MB of another topic is compacted",
         nodes: 1,
         columns: AS_RELEASED,
-        figures: BACKGROUND_FIGURES,
+        figures: &background_figures(1.0),
         // By default both wait up to 15 s before they start compacting.
         settings: &["log.cleaner.backoff.ms=100"],
         warm_up: WarmUp::Load,
         take: compaction::beside,
+    },
+    Row {
+        id: "compaction-steady",
+        about: "the size of a compacted topic with 100 MiB segments while 2 GB are written at 40 MB/s",
+        nodes: 1,
+        columns: AS_RELEASED,
+        figures: &[
+            figure("peak size", "MB", Target::RatioAtMost(1.2)),
+            unpublished("throughput", "MB/s", Target::AtLeast(39.0)),
+        ],
+        settings: &[],
+        warm_up: WarmUp::Cluster,
+        take: compaction::peak_size,
     },
     Row {
         id: "replicated",
@@ -367,6 +382,19 @@ pub const ALL: &[Row] = &[
         settings: &[],
         warm_up: WarmUp::Load,
         take: bare::large_batches,
+    },
+    Row {
+        id: "replicated-wide",
+        about: "16 KiB batches with acks=all to 5,000 partitions in turn over 6 raw sockets",
+        nodes: 3,
+        columns: AS_RELEASED,
+        figures: &[
+            figure("CPU", "CPU-s/GB", Target::Unset),
+            figure("throughput", "MB/s", Target::RatioAtLeast(1.0)),
+        ],
+        settings: &[],
+        warm_up: WarmUp::Cluster,
+        take: bare::wide_batches,
     },
     Row {
         id: "one-in-flight",
@@ -440,7 +468,7 @@ pub const ALL: &[Row] = &[
         about: "produce latency at 1,000 records/s while 1 GB of another topic is reassigned",
         nodes: 3,
         columns: AS_RELEASED,
-        figures: BACKGROUND_FIGURES,
+        figures: &background_figures(0.5),
         settings: &[],
         warm_up: WarmUp::Load,
         take: moves::beside,

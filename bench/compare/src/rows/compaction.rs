@@ -1,7 +1,7 @@
 //! The effect of compaction on producers: latencies of a steady load on one topic, before and while another
-//! topic is compacted.
+//! topic is compacted. Also whether compaction keeps up with a producer.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use vltava_kafka::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 
@@ -47,4 +47,28 @@ pub fn beside(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let figures = background::beside(load, start, || Ok(size(&old)? < segment_bytes as i64))?;
     old.delete(load.cluster)?;
     Ok(figures)
+}
+
+/// The largest size of a compacted topic that is written at 40 MB/s, in MB.
+pub fn peak_size(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
+    const RATE: f64 = 40e6;
+    const REQUEST_BYTES: u64 = (KEYS * bare::RECORD) as u64;
+    let topic = Topic::create(load.cluster, "steady", 1, load.is_synced)?;
+    configure(load.cluster, &topic.name, "segment.bytes", &(100 << 20).to_string())?;
+    configure(load.cluster, &topic.name, "cleanup.policy", "compact")?;
+    let request = bare::request(&topic.name, 0, 1, KEYS, true)?;
+    let mut connection = Connection::open(&topic.leaders[0])?;
+    let began = Instant::now();
+    let mut peak = 0;
+    for sent in 0..load.span.bytes / REQUEST_BYTES {
+        let due = Duration::from_secs_f64((sent * REQUEST_BYTES) as f64 / RATE);
+        std::thread::sleep(due.saturating_sub(began.elapsed()));
+        bare::send(&mut connection, &request)?;
+        if sent % 10 == 0 {
+            peak = peak.max(size(&topic)?);
+        }
+    }
+    let rate = load.span.bytes as f64 / 1e6 / began.elapsed().as_secs_f64();
+    topic.delete(load.cluster)?;
+    Ok(vec![peak as f64 / 1e6, rate])
 }
