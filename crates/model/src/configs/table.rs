@@ -322,7 +322,7 @@ keys! {
     /// The resource limits of brokers. They are dynamic, for all brokers or one, and a node's config file can
     /// give each a default.
     LIMIT_KEYS:
-    LOG_JOURNAL_MAX_BYTES = broker("log.journal.max.bytes", integer(0, i64::MAX), "8589934592", "4GiB",
+    LOG_JOURNAL_MAX_BYTES = broker("log.journal.max.bytes", integer(0, i64::MAX), "17179869184", "4GiB",
         "The size to which the journal of a log directory can grow when many partitions are written. It also \
          stays within a quarter of the free disk space, but can always have four files. A start after a crash \
          reads all of it.");

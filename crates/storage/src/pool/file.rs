@@ -206,7 +206,7 @@ impl PooledFile {
         if state.failure.is_some() {
             return CloseResult::Failed;
         }
-        // Handles are given out only under this lock, and a thread that syncs has one.
+        // Handles are given out only under this lock.
         if state.file.as_ref().is_none_or(|file| Arc::strong_count(file) > 1) {
             return CloseResult::InUse;
         }
@@ -235,8 +235,7 @@ impl PooledFile {
         if state.detached.is_none() {
             state.detached = file.detach().map(Arc::new);
         }
-        let is_covered = |detached: &Arc<DetachedFile>| file.len().is_ok_and(|len| len <= detached.len_max);
-        if state.detached.as_ref().is_some_and(is_covered) {
+        if state.detached.as_ref().is_some_and(|detached| covers(detached, &*file)) {
             state.file = None;
             self.pool.0.record_close();
             return CloseResult::Closed;
@@ -258,9 +257,10 @@ impl PooledFile {
         let detached = state.detached.clone();
         let file = state.file.clone();
         drop(state);
-        // The detached file knows of earlier failures, and the open one covers what was appended since.
+        // Only the detached file knows of earlier failures.
         let result = detached.as_ref().map_or(Ok(()), |detached| (detached.sync_data)());
-        let result = result.and_then(|()| file.as_ref().map_or(Ok(()), |file| file.sync_data()));
+        let outgrown = file.as_deref().filter(|file| !detached.as_ref().is_some_and(|it| covers(it, *file)));
+        let result = result.and_then(|()| outgrown.map_or(Ok(()), StorageFile::sync_data));
         let mut state = self.state();
         state.sync_state = SyncState::Idle;
         match &result {
@@ -274,6 +274,10 @@ impl PooledFile {
         }
         result
     }
+}
+
+fn covers(detached: &DetachedFile, file: &dyn StorageFile) -> bool {
+    file.len().is_ok_and(|len| len <= detached.len_max)
 }
 
 impl StorageFile for PooledFile {

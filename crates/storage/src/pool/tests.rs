@@ -116,13 +116,13 @@ fn closing_a_written_file_needs_no_sync_until_it_outgrows_its_detached_handle() 
 }
 
 #[test]
-fn a_detached_file_reports_its_failure_although_it_was_opened_again() {
+fn a_file_that_has_outgrown_its_detached_handle_is_synced_through_both() {
     let storage = disk();
     let pool = pool(&storage, 1);
     let first = pool.create(&path(0)).unwrap();
     first.write_at(0, b"lost").unwrap();
     let _second = pool.create(&path(1)).unwrap();
-    first.write_at(4, b"more").unwrap();
+    first.write_at(4, &[7; 2000]).unwrap();
     // Only the second of two syncs fails, so both handles must have been asked.
     let error = io::ErrorKind::Other;
     storage.inject(Fault { at: FaultPoint::SyncData, path: "f0".into(), after: 1, times: 1, error });

@@ -7,7 +7,7 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::process::{Resource, getrlimit};
@@ -20,13 +20,7 @@ use crate::reserve::failed_sync;
 const GROWTH_BYTES: u64 = 4 << 20;
 
 static MAPPINGS: AtomicUsize = AtomicUsize::new(0);
-
-/// Half of the system's limit, because allocations and new threads fail without mappings or address space.
-static MAPPINGS_MAX: LazyLock<usize> = LazyLock::new(|| {
-    let has_address_space = usize::BITS >= 64 && getrlimit(Resource::As).current.is_none();
-    let limit = std::fs::read_to_string("/proc/sys/vm/max_map_count").ok().filter(|_| has_address_space);
-    limit.and_then(|text| text.trim().parse::<usize>().ok()).unwrap_or(0) / 2
-});
+static MAPPED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 struct Mapping {
     address: usize,
@@ -35,15 +29,31 @@ struct Mapping {
 
 /// `None` at the limit of mappings, and if the file system does not support them.
 pub(super) fn detach(file: &File) -> Option<DetachedFile> {
-    if MAPPINGS.load(Ordering::Relaxed) >= *MAPPINGS_MAX {
-        return None;
-    }
     let len_max = file.metadata().ok()?.len() + GROWTH_BYTES;
-    let mapping = Mapping::new(file, usize::try_from(len_max).ok()?)?;
+    let len = usize::try_from(len_max).ok()?;
+    // Allocations and new threads fail if mappings or address space run out.
+    let has_room = MAPPINGS.load(Ordering::Relaxed) < system_mappings_max()? / 2
+        && MAPPED_BYTES.load(Ordering::Relaxed).saturating_add(len) <= address_space()? / 4;
+    let mapping = has_room.then(|| Mapping::new(file, len))??;
     Some(DetachedFile {
         len_max,
         sync_data: Box::new(move || tracked(|| mapping.sync()).map_err(failed_sync)),
     })
+}
+
+/// A failure is not remembered, because its cause may be the lack of a file descriptor.
+fn system_mappings_max() -> Option<usize> {
+    static MAX: OnceLock<usize> = OnceLock::new();
+    MAX.get().copied().or_else(|| {
+        let max = std::fs::read_to_string("/proc/sys/vm/max_map_count").ok()?.trim().parse().ok()?;
+        Some(*MAX.get_or_init(|| max))
+    })
+}
+
+/// The size of the address space, near whose end Linux places stacks; `None` if the process may not use all of it.
+fn address_space() -> Option<usize> {
+    let limit = getrlimit(Resource::As).current;
+    limit.is_none().then_some((&raw const limit).addr())
 }
 
 impl Mapping {
@@ -55,6 +65,7 @@ impl Mapping {
             unsafe { libc::mmap(anywhere, len, libc::PROT_NONE, libc::MAP_SHARED, file.as_raw_fd(), 0) };
         (address != libc::MAP_FAILED).then(|| {
             MAPPINGS.fetch_add(1, Ordering::Relaxed);
+            MAPPED_BYTES.fetch_add(len, Ordering::Relaxed);
             Self { address: address.addr(), len }
         })
     }
@@ -77,6 +88,7 @@ impl Drop for Mapping {
         // SAFETY: the range is this mapping, to which nothing refers.
         if unsafe { libc::munmap(self.start(), self.len) } == 0 {
             MAPPINGS.fetch_sub(1, Ordering::Relaxed);
+            MAPPED_BYTES.fetch_sub(self.len, Ordering::Relaxed);
         }
     }
 }
