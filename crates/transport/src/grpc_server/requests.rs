@@ -22,7 +22,7 @@ struct RequestState {
 
 /// What a connection needs windows for.
 pub(super) struct Demand {
-    /// At least 1, because an idle connection can open a stream at any time.
+    /// The open streams and the next one, which gets the current window as soon as the client opens it.
     pub streams: u64,
     /// The bytes that were read, halved by each [`OpenRequests::decay`].
     pub recent_bytes: u64,
@@ -52,7 +52,7 @@ impl OpenRequests {
 
     pub fn demand(&self) -> Demand {
         let state = self.state();
-        Demand { streams: state.streams.len().max(1) as u64, recent_bytes: state.recent_bytes }
+        Demand { streams: state.streams.len() as u64 + 1, recent_bytes: state.recent_bytes }
     }
 
     pub fn decay(&self) {

@@ -96,7 +96,9 @@ impl Server {
     }
 
     async fn connect(&self) -> SendRequest<Bytes> {
-        let (client, connection) = h2::client::handshake(self.pipe()).await.unwrap();
+        // What the client has queued counts as sent, so its buffer is small.
+        let handshake = h2::client::Builder::new().max_send_buffer_size(CHUNK.len()).handshake(self.pipe());
+        let (client, connection) = handshake.await.unwrap();
         tokio::spawn(connection);
         settle().await;
         client
@@ -195,7 +197,11 @@ async fn a_stream_continues_after_its_window_has_shrunk() {
     let (response, mut stream) = client.send_request(request(), false).unwrap();
     send(&mut stream, 4 << 20, &server.sent_bytes).await;
     settle().await;
-    assert_eq!(server.budget.reserved_bytes(), u64::from(WINDOW_MAX - WINDOW_MIN));
+    assert_eq!(
+        server.budget.reserved_bytes(),
+        2 * u64::from(WINDOW_MAX - WINDOW_MIN),
+        "with the next stream"
+    );
     // Each amount is too small for a window update, but larger than the window that follows.
     for bytes in [100 << 10, 300 << 10, 500 << 10] {
         send(&mut stream, bytes, &server.sent_bytes).await;
