@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use prost::encoding::{WireType, decode_key, decode_varint};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
@@ -44,13 +45,21 @@ struct RawMessage {
     snapshot_part: Option<Bytes>,
 }
 
-/// `FeedRecords` or `MetadataSnapshot` with empty records, which are only counted.
-#[derive(Message)]
-struct CountedRecords {
-    #[prost(uint64, tag = "1")]
-    offset: u64,
-    #[prost(bytes = "bytes", repeated, tag = "2")]
-    records: Vec<Bytes>,
+/// The offset in an encoded `FeedRecords` or `MetadataSnapshot`, and the number of its records.
+fn offset_and_count(mut message: &[u8]) -> Fallible<(u64, u64)> {
+    let mut offset = 0;
+    let mut count = 0;
+    while !message.is_empty() {
+        let (_, wire_type) = decode_key(&mut message)?;
+        let number = decode_varint(&mut message)?;
+        if wire_type == WireType::Varint {
+            offset = number;
+        } else {
+            message = message.get(usize::try_from(number)?..).ok_or("a record is truncated")?;
+            count += 1;
+        }
+    }
+    Ok((offset, count))
 }
 
 /// What a stand-in has received.
@@ -192,17 +201,17 @@ impl Progress {
             self.is_active = reply.state() == BrokerState::Active;
         }
         if let Some(records) = message.records {
-            let counted = CountedRecords::decode(records.clone())?;
-            self.offset = counted.offset + counted.records.len() as u64;
+            let (base, count) = offset_and_count(&records)?;
+            self.offset = base + count;
             if let Some(image) = &mut self.image {
-                image.apply(MetadataOffset::new(counted.offset), &FeedRecords::decode(records)?.records)?;
+                image.apply(MetadataOffset::new(base), &FeedRecords::decode(records)?.records)?;
             }
         }
         if let Some(part) = message.snapshot_part.filter(|_| self.image.is_some()) {
             snapshot_parts.extend_from_slice(&part);
         }
         if let Some(last_part) = message.snapshot {
-            self.offset = CountedRecords::decode(last_part.clone())?.offset;
+            self.offset = offset_and_count(&last_part)?.0;
             if let Some(image) = &mut self.image {
                 let whole = [&std::mem::take(snapshot_parts)[..], &last_part].concat();
                 image.load_snapshot(&MetadataSnapshot::decode(whole.as_slice())?)?;

@@ -4,6 +4,10 @@
 use crate::raft::Raft;
 use crate::state_machine::PublishedMetadata;
 
+/// A snapshot has a record for every partition. With at least a quarter as many new records between two, the
+/// cost per change does not grow with the cluster.
+const PARTITIONS_PER_RECORD: u64 = 4;
+
 /// Runs until Raft stops.
 pub(crate) async fn run(raft: Raft, published: PublishedMetadata, records_between: u64) {
     let mut offsets = published.offsets();
@@ -11,7 +15,8 @@ pub(crate) async fn run(raft: Raft, published: PublishedMetadata, records_betwee
     let mut index_before = None;
     while offsets.changed().await.is_ok() {
         let now = offsets.borrow_and_update().get();
-        if now.saturating_sub(last) < records_between {
+        let partitions = published.image().partition_count() as u64;
+        if now.saturating_sub(last) < records_between.max(partitions / PARTITIONS_PER_RECORD) {
             continue;
         }
         last = now;

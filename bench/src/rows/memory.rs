@@ -228,7 +228,10 @@ pub fn held_back_streams(bench: &Bench, row: &mut Row) -> Fallible<()> {
         "3 nodes, queued.max.request.bytes 16 MiB; {STREAMS} produce streams while a follower is paused; the leader's memory above \
          idle, relative to that budget"
     );
-    let settings = format!("queued.max.request.bytes = {BUDGET}\nbroker.session.timeout.ms = 60000\n");
+    // The paused follower has to stay in the ISR.
+    let patience = ["broker.session.timeout.ms", "replica.lag.time.max.ms", "replica.stall.time.max.ms"];
+    let patience = patience.map(|name| format!("{name} = 60000\n")).concat();
+    let settings = format!("queued.max.request.bytes = {BUDGET}\n{patience}");
     let cases = [
         ("16 kB, 1 connection", 16_000, 1),
         ("500 kB, 1 connection", 500_000, 1),

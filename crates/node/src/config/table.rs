@@ -223,7 +223,7 @@ const PROPERTIES: &[Property] = &[
     property("controller.quorum.request.timeout.ms", Controllers, millis(100, 600_000), Value("5000"), "5000",
         "The maximum time to wait for a metadata change to commit, after which its outcome is reported as unknown. In Kafka this is the timeout of requests between controllers (default 2,000); here `controller.quorum.election.timeout.ms` determines that."),
     property("metadata.log.max.records.between.snapshots", Controllers, integer(100, 100_000_000), Value("10000"), "10000",
-        "The number of metadata records after which a controller takes a snapshot and deletes the log before it."),
+        "The number of metadata records after which a controller takes a snapshot and deletes the log before it. A cluster with more than four times as many partitions can wait for one record per four partitions, because its snapshots are expensive."),
 
     property("controlled.shutdown.timeout.ms", Brokers, millis(0, HOUR_MS), Value("20000"), "\"20s\"",
         "The maximum time that a graceful shutdown waits for leadership to move to other brokers."),
