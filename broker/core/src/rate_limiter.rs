@@ -27,6 +27,11 @@ impl RateLimiter {
         *busy_until = (*busy_until).max(Instant::now()) + time;
         *busy_until
     }
+
+    /// Forgets the pause that an earlier rate has caused.
+    pub fn reset(&self) {
+        *lock(&self.busy_until) = Instant::now();
+    }
 }
 
 #[cfg(test)]
@@ -42,5 +47,7 @@ mod tests {
         assert_eq!([500, 0, 250].map(|bytes| pause_ms(limiter.reserve(bytes, rate))), [500, 500, 750]);
         tokio::time::advance(Duration::from_secs(5)).await;
         assert_eq!(pause_ms(limiter.reserve(100, rate)), 5_100, "unused time does not accumulate");
+        limiter.reset();
+        assert_eq!(pause_ms(limiter.reserve(0, rate)), 5_000);
     }
 }

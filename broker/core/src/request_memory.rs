@@ -1,24 +1,19 @@
 //! Memory for requests and their responses, which all clients of a broker share.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The memory per partition for a produce request's state and response, in bytes.
 const PARTITION_BYTES: usize = 1024;
 
-/// The longest pause within a request.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The lowest rate at which a request must arrive, in bytes per second.
-const TRANSFER_RATE_MIN: u64 = 16 * 1024;
-
 /// Counts memory in KiB. Clients of one protocol never wait for those of the other.
 pub struct RequestMemory {
     requests: Arc<Semaphore>,
     /// Records received by gRPC.
     grpc_records: Arc<Semaphore>,
+    /// The part of `grpc_records` that messages may hold before they have arrived.
+    grpc_arriving: Arc<Semaphore>,
     responses: Arc<Semaphore>,
     max: usize,
 }
@@ -30,7 +25,8 @@ impl RequestMemory {
     pub fn new(bytes: usize) -> Self {
         let max = kib(bytes).min(Semaphore::MAX_PERMITS);
         let all = || Arc::new(Semaphore::new(max));
-        Self { requests: all(), grpc_records: all(), responses: all(), max }
+        let grpc_arriving = Arc::new(Semaphore::new(max / 2));
+        Self { requests: all(), grpc_records: all(), grpc_arriving, responses: all(), max }
     }
 
     /// Waits for memory for a Kafka request. A request larger than the pool waits for the whole pool.
@@ -41,6 +37,13 @@ impl RequestMemory {
     /// The same for records received by gRPC.
     pub async fn acquire_for_grpc_records(&self, bytes: usize) -> MemoryPermit {
         self.acquire_of(&self.grpc_records, bytes).await
+    }
+
+    /// Waits until a gRPC message may take its memory before it has arrived. Such messages get only half of
+    /// it, so that slow senders never delay complete messages.
+    pub async fn acquire_for_arriving_message(&self, bytes: usize) -> MemoryPermit {
+        let permits = permits(kib(bytes).min(self.max / 2));
+        self.grpc_arriving.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed")
     }
 
     async fn acquire_of(&self, memory: &Arc<Semaphore>, bytes: usize) -> MemoryPermit {
@@ -65,11 +68,6 @@ impl RequestMemory {
     }
 }
 
-/// How long a request of this size may take to arrive, while its memory is reserved.
-pub fn transfer_timeout(bytes: usize) -> Duration {
-    STALL_TIMEOUT + Duration::from_secs(bytes as u64 / TRANSFER_RATE_MIN)
-}
-
 /// Shrinks a permit to `bytes`.
 pub fn shrink(permit: Option<MemoryPermit>, bytes: usize) -> Option<MemoryPermit> {
     permit.and_then(|mut permit| permit.split(permit.num_permits().min(kib(bytes))))
@@ -85,6 +83,8 @@ fn permits(kib: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

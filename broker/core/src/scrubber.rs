@@ -105,14 +105,25 @@ async fn scrub(state: &BrokerState, shared: &PartitionShared, round: &mut Round)
                 state.metrics.scrubbed_bytes.add(read_bytes);
                 let remaining = round.remaining_bytes.saturating_sub(read_bytes);
                 state.metrics.scrubber_backlog.replace_part(&mut round.remaining_bytes, remaining);
-                let rate = wait_until_enabled(state).await.unwrap_or(round.automatic_rate);
-                tokio::time::sleep(Duration::from_secs_f64(read_bytes as f64 / rate as f64)).await;
+                pause(state, read_bytes, round.automatic_rate).await;
             }
             // Retention deleted the offset.
             Err(ReadError::OutOfRange { start, .. }) if start > next => next = start,
             // The log was truncated.
             Err(ReadError::OutOfRange { .. }) => return,
             Err(error) => return handle_read_error(state, shared, &reader, &error),
+        }
+    }
+}
+
+/// Waits as long as `bytes` take at the current rate. A mistaken rate can demand days, so new limits apply at once.
+async fn pause(state: &BrokerState, bytes: u64, automatic_rate: u64) {
+    loop {
+        let mut changes = state.limits.subscribe();
+        let rate = wait_until_enabled(state).await.unwrap_or(automatic_rate);
+        let time = Duration::from_secs_f64(bytes as f64 / rate as f64);
+        if tokio::time::timeout(time, changes.changed()).await.is_err() {
+            return;
         }
     }
 }

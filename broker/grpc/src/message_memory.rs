@@ -1,20 +1,24 @@
 //! Reserves the memory for a large produce request before it is read. A stream that waits for memory then
 //! holds its receive window and one frame, but not a whole request as well.
+//!
+//! A request that arrives slowly gives the memory back, and waits for it again when it is complete. Otherwise
+//! one slow connection could hold all memory with the beginnings of its requests.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body::{Body, Frame};
-use tokio::time::{Instant, Sleep};
+use tokio::time::Sleep;
 use tonic::codegen::http;
 use tonic::server::NamedService;
 use tonic::{Request, Status};
 use tower_service::Service;
-use vltava_broker_core::request_memory::{MemoryPermit, STALL_TIMEOUT, transfer_timeout};
+use vltava_broker_core::request_memory::MemoryPermit;
 use vltava_broker_core::requests::Caller;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
@@ -29,28 +33,63 @@ const APPEND: &str = "/vltava.v1.Log/Append";
 /// A message of up to this size is read first, and its handler waits for the memory.
 const SMALL_MESSAGE_BYTES: usize = 32 << 10;
 
-/// Passes the permit for the newest message from a request's body to its handler.
+/// How long a message that has not arrived completely keeps its memory.
+const ARRIVAL_TIME_MAX: Duration = Duration::from_millis(250);
+
+/// Passes what was done for the newest message from a request's body to its handler.
 #[derive(Clone, Default)]
-pub struct MessageMemory(Arc<Mutex<Option<MemoryPermit>>>);
+pub struct MessageMemory(Arc<Mutex<Reservation>>);
+
+#[derive(Default)]
+struct Reservation {
+    permit: Option<MemoryPermit>,
+    is_quota_applied: bool,
+}
 
 impl MessageMemory {
     pub fn of<T>(request: &Request<T>) -> Self {
         request.extensions().get().cloned().unwrap_or_default()
     }
 
-    /// The permit for the message that was just read, whose records have this size. A small message has none
+    /// The permit for the message that was just read, whose records have this size. A small or slow message has none
     /// yet, and waits for it here.
     pub async fn take_or_acquire(&self, state: &BrokerState, bytes: usize) -> MemoryPermit {
-        let permit = lock(&self.0).take();
+        let permit = lock(&self.0).permit.take();
         match permit {
             Some(permit) => permit,
             None => state.memory.acquire_for_grpc_records(bytes).await,
         }
     }
 
-    /// Whether a message has a permit that its handler has not taken yet.
-    pub fn is_reserved(&self) -> bool {
-        lock(&self.0).is_some()
+    /// Applies the quota to an Append, once. A large one does that before it takes memory, so that it holds
+    /// none while it is throttled.
+    pub async fn apply_quota(&self, caller: &Caller, bytes: usize) {
+        let is_applied = std::mem::replace(&mut lock(&self.0).is_quota_applied, true);
+        if !is_applied {
+            quotas::wait(caller, QuotaKey::ProducerByteRate).await;
+            quotas::record_bytes(caller, QuotaKey::ProducerByteRate, bytes);
+        }
+    }
+
+    /// Reserves memory for a message that has yet to arrive. The returned permit is held until it has.
+    async fn reserve(self, state: Arc<BrokerState>, appender: Option<Caller>, bytes: usize) -> MemoryPermit {
+        // A unary call with a second message must not wait for the memory of its first.
+        self.release();
+        if let Some(caller) = appender {
+            self.apply_quota(&caller, bytes).await;
+        }
+        let arriving = state.memory.acquire_for_arriving_message(bytes).await;
+        let permit = state.memory.acquire_for_grpc_records(bytes).await;
+        lock(&self.0).permit = Some(permit);
+        arriving
+    }
+
+    fn release(&self) {
+        lock(&self.0).permit = None;
+    }
+
+    fn is_reserved(&self) -> bool {
+        lock(&self.0).permit.is_some()
     }
 }
 
@@ -103,23 +142,22 @@ pub struct ReservingBody {
     state: Arc<BrokerState>,
     /// `None` for calls that carry no records.
     memory: Option<MessageMemory>,
-    /// The caller of an Append. It waits for its quota first, so that it holds no memory meanwhile.
+    /// The caller of an Append. A stream is throttled between its messages instead.
     appender: Option<Caller>,
     message_bytes_max: usize,
     stage: Stage,
 }
 
 enum Stage {
-    /// Between messages, or within a small one.
+    /// Between messages, or within a small or slow one.
     Unreserved,
     Waiting {
         prefix: Bytes,
-        permit: BoxFuture<'static, MemoryPermit>,
+        arriving: BoxFuture<'static, MemoryPermit>,
     },
-    /// Lasts until the handler has the permit. A stalled client must not withhold the memory from others.
+    /// Lasts until the handler has the permit, which for an Append needs the end of the request.
     Reserved {
-        deadline: Instant,
-        /// Expires at the deadline, or earlier if no bytes arrive.
+        arriving: Option<MemoryPermit>,
         timer: Pin<Box<Sleep>>,
     },
 }
@@ -137,44 +175,38 @@ impl Body for ReservingBody {
         loop {
             match &mut this.stage {
                 Stage::Unreserved => {
+                    let is_in_prefix = this.body.message_bytes_left() == 0;
                     let frame = ready!(Pin::new(&mut this.body).poll_frame(context));
                     let bytes = this.body.message_bytes_left();
-                    if bytes <= SMALL_MESSAGE_BYTES || bytes > this.message_bytes_max {
+                    if !is_in_prefix || bytes <= SMALL_MESSAGE_BYTES || bytes > this.message_bytes_max {
                         return Poll::Ready(frame);
                     }
                     let Some(Ok(frame)) = frame else { return Poll::Ready(frame) };
-                    let permit = Box::pin(acquire(this.state.clone(), this.appender.take(), bytes));
-                    this.stage = Stage::Waiting { prefix: frame.into_data().unwrap_or_default(), permit };
+                    let arriving =
+                        Box::pin(memory.clone().reserve(this.state.clone(), this.appender.take(), bytes));
+                    this.stage = Stage::Waiting { prefix: frame.into_data().unwrap_or_default(), arriving };
                 }
-                Stage::Waiting { prefix, permit } => {
-                    let permit = ready!(permit.as_mut().poll(context));
-                    *lock(&memory.0) = Some(permit);
+                Stage::Waiting { prefix, arriving } => {
+                    let arriving = Some(ready!(arriving.as_mut().poll(context)));
                     let prefix = Frame::data(std::mem::take(prefix));
-                    let deadline = Instant::now() + transfer_timeout(this.body.message_bytes_left());
                     this.stage =
-                        Stage::Reserved { deadline, timer: Box::pin(tokio::time::sleep(STALL_TIMEOUT)) };
+                        Stage::Reserved { arriving, timer: Box::pin(tokio::time::sleep(ARRIVAL_TIME_MAX)) };
                     return Poll::Ready(Some(Ok(prefix)));
                 }
                 Stage::Reserved { .. } if !memory.is_reserved() => this.stage = Stage::Unreserved,
-                Stage::Reserved { deadline, timer } => {
+                Stage::Reserved { arriving, timer } => {
                     if let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) {
-                        timer.as_mut().reset((Instant::now() + STALL_TIMEOUT).min(*deadline));
+                        if this.body.message_bytes_left() == 0 {
+                            *arriving = None;
+                        }
                         return Poll::Ready(frame);
                     }
                     ready!(timer.as_mut().poll(context));
-                    let message = "the rest of the request did not arrive in time";
-                    return Poll::Ready(Some(Err(Status::deadline_exceeded(message))));
+                    memory.release();
                 }
             }
         }
     }
-}
-
-async fn acquire(state: Arc<BrokerState>, appender: Option<Caller>, bytes: usize) -> MemoryPermit {
-    if let Some(caller) = appender {
-        quotas::wait(&caller, QuotaKey::ProducerByteRate).await;
-    }
-    state.memory.acquire_for_grpc_records(bytes).await
 }
 
 #[cfg(test)]
@@ -202,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stalled_request_fails_whether_or_not_its_message_is_complete() {
+    async fn a_stalled_request_returns_its_memory_whether_or_not_its_message_is_complete() {
         const LENGTH: u32 = 1 << 20;
         let storage = MemoryStorage::new();
         let state = Arc::new(
@@ -219,15 +251,20 @@ mod tests {
                 message_bytes_max: usize::MAX,
                 stage: Stage::Unreserved,
             };
-            let began = Instant::now();
-            let status = loop {
-                if let Err(status) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.unwrap()
-                {
-                    break status;
-                }
-                assert!(memory.is_reserved());
+            let began = tokio::time::Instant::now();
+            poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.unwrap().unwrap();
+            assert!(memory.is_reserved());
+            let reading =
+                async { while poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.is_some() {} };
+            let all_memory = async {
+                let _arriving = state.memory.acquire_for_arriving_message(usize::MAX).await;
+                state.memory.acquire_for_grpc_records(usize::MAX).await
             };
-            assert_eq!((status.code(), began.elapsed().as_secs()), (tonic::Code::DeadlineExceeded, 60));
+            tokio::select! {
+                () = reading => panic!("the request has no end"),
+                all = tokio::time::timeout(Duration::from_secs(60), all_memory) => drop(all.expect("the memory is not returned")),
+            }
+            assert!(began.elapsed() >= ARRIVAL_TIME_MAX);
         }
     }
 }

@@ -71,11 +71,7 @@ pub async fn append_once(
     mut request: ProduceRequest,
 ) -> ProduceResponse {
     let state = &transactions.state;
-    // A message with a permit has waited before it was read.
-    if !memory.is_reserved() {
-        quotas::wait(caller, QuotaKey::ProducerByteRate).await;
-    }
-    quotas::record_bytes(caller, QuotaKey::ProducerByteRate, length(request.payload.as_ref()));
+    memory.apply_quota(caller, length(request.payload.as_ref())).await;
     await_metadata(state, caller, &request.topic_id, &request.topic, Some(request.partition)).await;
     let correlation_id = request.correlation_id;
     let now = Instant::now();

@@ -2,10 +2,10 @@
 //! bytes received, not with the announced length.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
-use vltava_broker_core::request_memory::{STALL_TIMEOUT, transfer_timeout};
 
 use super::lazy_timeout::lazy_timeout;
 
@@ -17,6 +17,10 @@ const REQUEST_MIN: usize = 8;
 
 /// The length and the API key of a request.
 const PREFIX_BYTES: usize = 6;
+
+/// The longest pause within a request, and the lowest transfer rate beyond that.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+const BYTES_PER_SECOND_MIN: u64 = 16 * 1024;
 
 /// Why a frame could not be read; the connection is then closed.
 #[derive(Debug, thiserror::Error)]
@@ -111,7 +115,8 @@ async fn read_in_time(
     length: usize,
     extra: usize,
 ) -> Result<BytesMut, FrameError> {
-    let arrived = lazy_timeout(transfer_timeout(length), read_body(stream, key, length, extra)).await;
+    let timeout = STALL_TIMEOUT + Duration::from_secs(length as u64 / BYTES_PER_SECOND_MIN);
+    let arrived = lazy_timeout(timeout, read_body(stream, key, length, extra)).await;
     arrived.map_err(|_| FrameError::Stalled(length))?
 }
 

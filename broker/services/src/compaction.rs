@@ -145,14 +145,18 @@ impl Cleaner {
     /// Waits as long as the rate limit demands after a step. A round can take hours, so this also keeps the
     /// backlog and with it the rate current.
     async fn pause(&mut self, bytes: usize) {
+        let mut changes = self.state.limits.subscribe();
         let limits = self.state.limits();
         if self.surveyed_at.elapsed() >= limits.cleaner_backoff.max(SURVEY_INTERVAL_MIN) {
             self.survey().await;
         }
         let backlog_bytes = self.state.metrics.compaction_backlogs.total().map_or(0, |backlog| backlog.bytes);
         let until = self.limiter.reserve(bytes, limits.cleaner_rate.unwrap_or(automatic_rate(backlog_bytes)));
-        if until >= Instant::now() + PAUSE_MIN {
-            tokio::time::sleep_until(until).await;
+        // A mistaken rate can demand a pause of days, so new limits end it.
+        if until >= Instant::now() + PAUSE_MIN
+            && tokio::time::timeout_at(until, changes.changed()).await.is_ok()
+        {
+            self.limiter.reset();
         }
     }
 

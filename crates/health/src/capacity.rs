@@ -43,7 +43,7 @@ fn many_producer_ids(broker: &BrokerCondition) -> Option<Problem> {
             broker.broker_id, broker.producer_ids, broker.producer_id_warning_threshold
         );
         let remedy = "find the application that creates a producer for each record, or forget idle producers \
-                      sooner: vltava configs alter --cluster --add-config producer.id.expiration.ms=3600000";
+                      sooner, which fails the next transaction of one that was idle for longer: vltava configs alter --cluster --add-config producer.id.expiration.ms=3600000";
         Problem::new("producer-ids", what, remedy)
     })
 }

@@ -208,10 +208,10 @@ impl<'a> Partitions<'a> {
             let cause = Cause::of(&behind, unavailable);
             let what =
                 format!("partitions have replicas that are not in sync{}: {}", cause.since(), cause.names);
-            let remedy =
-                cause.remedy(out_of_sync_remedy.unwrap_or(
-                    "they catch up by themselves: if that takes long, see the logs of their brokers",
-                ));
+            let remedy = cause.remedy(out_of_sync_remedy.unwrap_or(
+                "they catch up by themselves: if that takes long, see the logs of their brokers, and check \
+                     follower.rebuild.throttled.rate",
+            ));
             problems.push(Problem::new("under-replicated", what, remedy));
         }
         let damaged = select(&|it| it.is_damaged);

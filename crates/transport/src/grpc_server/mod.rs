@@ -41,6 +41,9 @@ const STREAMS_MAX: u32 = 10_000;
 /// The largest size of a request's headers, in bytes. The library's default is 16 MiB.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 
+/// A connection that has not begun HTTP/2 by then is closed, so that it does not keep its slot.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A response produces no further message while this many of its bytes are unsent.
 const SEND_BUFFER_BYTES: usize = 400 << 10;
 
@@ -63,6 +66,8 @@ enum ConnectionError {
     Http2(#[from] h2::Error),
     #[error("the client did not respond to a keepalive ping")]
     KeepaliveTimeout,
+    #[error("the client did not complete the HTTP/2 handshake in time")]
+    HandshakeTimeout,
 }
 
 impl GrpcServer {
@@ -110,7 +115,7 @@ impl GrpcServer {
         let mut connection = tokio::select! {
             biased;
             _ = &mut stop => return Ok(()),
-            connection = handshake => connection?,
+            connection = timeout(HANDSHAKE_TIMEOUT, handshake) => connection.map_err(|_| ConnectionError::HandshakeTimeout)??,
         };
         let requests = Arc::new(OpenRequests::new());
         let pings = connection.ping_pong().expect("a new connection has its handle for pings");
@@ -147,6 +152,8 @@ impl GrpcServer {
             .initial_connection_window_size(self.connection_window)
             .max_frame_size(self.frame_bytes)
             .max_concurrent_streams(STREAMS_MAX)
+            // Calls whose deadlines expire during a pause of this process arrive together with their resets.
+            .max_pending_accept_reset_streams(STREAMS_MAX as usize)
             .max_header_list_size(HEADER_BYTES_MAX)
             // Uploads that are refused early would count as errors, and end the connection of a correct client.
             .max_local_error_reset_streams(None)

@@ -242,6 +242,25 @@ async fn a_call_ends_at_its_deadline_and_when_it_is_cancelled() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_burst_of_cancelled_calls_leaves_the_connection_open() {
+    use tokio::io::AsyncWriteExt;
+    let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
+        [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+    };
+    // HEADERS for `POST http /`, as indexes of the static table.
+    let open = |stream| frame(1, 4, stream, &[0x83, 0x86, 0x84]);
+    let cancel = |stream| frame(3, 0, stream, &8_u32.to_be_bytes());
+    let mut bytes = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[])].concat();
+    bytes.extend((1..200).step_by(2).flat_map(|stream| [open(stream), cancel(stream)].concat()));
+    bytes.extend([open(201), frame(0, 0, 201, b"data")].concat());
+    let server = Server::start();
+    let mut pipe = server.pipe();
+    pipe.write_all(&bytes).await.unwrap();
+    settle().await;
+    assert_eq!(server.reader.read_bytes.load(Ordering::Relaxed), 4);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_shutdown_waits_for_calls_but_not_for_an_unresponsive_client() {
     let server = Server::start();
     let began = Instant::now();
