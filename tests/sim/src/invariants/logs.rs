@@ -164,14 +164,21 @@ impl Replica {
             || self.stored.iter().any(|batch| batch.delete_horizon_ms().is_some())
     }
 
-    /// Compaction turns the batches of a committed transaction into plain ones, also where it removes no record.
-    fn differs_in_transactions(&self, other: &Self) -> bool {
+    /// Compaction turns the batches of a committed transaction into plain ones, and drops the producer of a batch
+    /// that it writes again, also where it removes no record.
+    fn differs_in_producers(&self, other: &Self) -> bool {
         let kind = |batch: &Batch| {
             let header = batch.header();
-            ((header.base_offset, header.leader_epoch), header.is_transactional)
+            (
+                (header.base_offset, header.leader_epoch),
+                (header.is_transactional, header.producer().is_some()),
+            )
         };
         let theirs: BTreeMap<_, _> = other.stored.iter().map(kind).collect();
-        self.stored.iter().map(kind).any(|(place, ours)| theirs.get(&place) == Some(&!ours))
+        self.stored
+            .iter()
+            .map(kind)
+            .any(|(place, ours)| theirs.get(&place).is_some_and(|theirs| *theirs != ours))
     }
 
     /// The committed batches from an offset on; the first is cut there.
@@ -207,7 +214,7 @@ impl Replica {
             Agreement::Whole => self.log_end,
             Agreement::Committed => self.high_watermark.min(other.high_watermark).max(last_common()),
         };
-        if self.is_compacted() || other.is_compacted() || self.differs_in_transactions(other) {
+        if self.is_compacted() || other.is_compacted() || self.differs_in_producers(other) {
             // A replica that copies a compacted log lacks records whose successors neither of the two has yet.
             let beyond = newest.committed_from(self.log_end.max(other.log_end))?;
             return compare_records(
@@ -315,6 +322,31 @@ mod tests {
         assert_eq!(check(of(&[None, Some("b"), Some("a")], 3)), Ok(()));
         assert!(check(of(&[None, Some("b"), Some("a")], 2)).is_err(), "the later one is not committed");
         assert!(check(of(&[Some("a"), Some("b"), Some("c")], 3)).is_err(), "nothing replaces it");
+    }
+
+    #[test]
+    fn a_batch_that_lost_its_producer_must_still_have_the_same_records() {
+        use vltava_model::batch::ProducerStamp;
+        use vltava_model::{ProducerEpoch, ProducerId, Sequence};
+        let of = |value: &[u8], producer: Option<u64>| {
+            let mut builder = BatchBuilder::new(Compression::None);
+            if let Some(id) = producer.map(ProducerId::new) {
+                builder = builder.producer(ProducerStamp {
+                    id,
+                    epoch: ProducerEpoch::new(0),
+                    base_sequence: Sequence::ZERO,
+                });
+            }
+            builder.append(1, Some(b"key"), Some(value), &[]).unwrap();
+            let batch = builder.build_batch().with_position(Offset::ZERO, LeaderEpoch::new(1));
+            let ids = [(0, 1, 1, batch.header().crc)];
+            Replica { stored: vec![batch], ..replica(1, &ids, 1) }
+        };
+        let original = of(b"v", Some(7));
+        let check = |other| original.check_agrees(&other, &original, Agreement::Whole);
+        assert_eq!(check(of(b"v", None)), Ok(()));
+        assert!(check(of(b"other", None)).is_err());
+        assert!(check(of(b"v", Some(8))).is_err());
     }
 
     #[test]
