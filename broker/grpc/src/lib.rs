@@ -21,6 +21,7 @@ pub mod clients;
 pub mod committed;
 pub mod condition;
 pub mod configs;
+pub mod connection_shares;
 pub mod consume;
 pub mod dead_letters;
 pub mod describe;

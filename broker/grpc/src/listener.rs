@@ -1,6 +1,7 @@
 //! The gRPC listener: all services of a broker on one port, with reflection and the standard health service.
 
 use std::future::Future;
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use tonic::service::Routes;
@@ -44,6 +45,7 @@ use crate::admin::AdminService;
 use crate::admission::AdmissionLayer;
 use crate::backup::BackupService;
 use crate::condition::ConditionService;
+use crate::connection_shares::ConnectionShares;
 use crate::dead_letters::DeadLetterService;
 use crate::diagnostics::DiagnosticsService;
 use crate::groups::GroupService;
@@ -104,7 +106,9 @@ fn with_data_services(routes: Routes, services: Services) -> Routes {
     let log = LogServer::new(LogService::new(&services))
         .max_decoding_message_size(client_limit)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let log = WithMessageMemory { service: log, state: state.clone(), message_bytes_max: client_limit };
+    let shares = Arc::new(ConnectionShares::new(state.options.queued_max_bytes));
+    let log =
+        WithMessageMemory { service: log, state: state.clone(), shares, message_bytes_max: client_limit };
     let replica = ReplicaServer::new(ReplicaService::new(state.clone()))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);

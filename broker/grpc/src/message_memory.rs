@@ -5,6 +5,7 @@
 //! one slow connection could hold all memory with the beginnings of its requests.
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
@@ -23,8 +24,9 @@ use vltava_broker_core::requests::Caller;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
 use vltava_threads::lock;
-use vltava_transport::MessageSplitBody;
+use vltava_transport::{MessageSplitBody, PeerInfo};
 
+use super::connection_shares::ConnectionShares;
 use super::quotas;
 
 const PRODUCE: &str = "/vltava.v1.Log/Produce";
@@ -71,19 +73,6 @@ impl MessageMemory {
         }
     }
 
-    /// Reserves memory for a message that has yet to arrive. The returned permit is held until it has.
-    async fn reserve(self, state: Arc<BrokerState>, appender: Option<Caller>, bytes: usize) -> MemoryPermit {
-        // A unary call with a second message must not wait for the memory of its first.
-        self.release();
-        if let Some(caller) = appender {
-            self.apply_quota(&caller, bytes).await;
-        }
-        let arriving = state.memory.acquire_for_arriving_message(bytes).await;
-        let permit = state.memory.acquire_for_grpc_records(bytes).await;
-        lock(&self.0).permit = Some(permit);
-        arriving
-    }
-
     fn release(&self) {
         lock(&self.0).permit = None;
     }
@@ -98,6 +87,7 @@ impl MessageMemory {
 pub struct WithMessageMemory<S> {
     pub service: S,
     pub state: Arc<BrokerState>,
+    pub shares: Arc<ConnectionShares>,
     /// The service refuses larger messages without reading them.
     pub message_bytes_max: usize,
 }
@@ -122,12 +112,15 @@ where
         let path = request.uri().path();
         let memory = [PRODUCE, APPEND].contains(&path).then(MessageMemory::default);
         let appender = request.extensions().get().filter(|_| path == APPEND).cloned();
+        let client = request.extensions().get().and_then(PeerInfo::address);
         if let Some(memory) = &memory {
             request.extensions_mut().insert(memory.clone());
         }
         self.service.call(request.map(|body| ReservingBody {
             body: MessageSplitBody::new(body),
             state: self.state.clone(),
+            shares: self.shares.clone(),
+            client,
             memory,
             appender,
             message_bytes_max: self.message_bytes_max,
@@ -140,6 +133,8 @@ where
 pub struct ReservingBody {
     body: MessageSplitBody<tonic::body::Body>,
     state: Arc<BrokerState>,
+    shares: Arc<ConnectionShares>,
+    client: Option<SocketAddr>,
     /// `None` for calls that carry no records.
     memory: Option<MessageMemory>,
     /// The caller of an Append. A stream is throttled between its messages instead.
@@ -148,16 +143,46 @@ pub struct ReservingBody {
     stage: Stage,
 }
 
+/// Held until a message has arrived.
+struct ArrivalPermits {
+    _of_connection: MemoryPermit,
+    _of_broker: MemoryPermit,
+}
+
+impl ReservingBody {
+    /// Reserves memory for a message that has yet to arrive.
+    fn reserve(&self, memory: MessageMemory, bytes: usize) -> BoxFuture<'static, ArrivalPermits> {
+        let state = self.state.clone();
+        let shares = self.shares.clone();
+        let client = self.client;
+        let appender = self.appender.clone();
+        Box::pin(async move {
+            // A unary call with a second message must not wait for the memory of its first.
+            memory.release();
+            if let Some(caller) = appender {
+                memory.apply_quota(&caller, bytes).await;
+            }
+            let permits = ArrivalPermits {
+                _of_connection: shares.acquire(client, bytes).await,
+                _of_broker: state.memory.acquire_for_arriving_message(bytes).await,
+            };
+            let permit = state.memory.acquire_for_grpc_records(bytes).await;
+            lock(&memory.0).permit = Some(permit);
+            permits
+        })
+    }
+}
+
 enum Stage {
     /// Between messages, or within a small or slow one.
     Unreserved,
     Waiting {
         prefix: Bytes,
-        arriving: BoxFuture<'static, MemoryPermit>,
+        arriving: BoxFuture<'static, ArrivalPermits>,
     },
     /// Lasts until the handler has the permit, which for an Append needs the end of the request.
     Reserved {
-        arriving: Option<MemoryPermit>,
+        arriving: Option<ArrivalPermits>,
         timer: Pin<Box<Sleep>>,
     },
 }
@@ -182,8 +207,7 @@ impl Body for ReservingBody {
                         return Poll::Ready(frame);
                     }
                     let Some(Ok(frame)) = frame else { return Poll::Ready(frame) };
-                    let arriving =
-                        Box::pin(memory.clone().reserve(this.state.clone(), this.appender.take(), bytes));
+                    let arriving = this.reserve(memory.clone(), bytes);
                     this.stage = Stage::Waiting { prefix: frame.into_data().unwrap_or_default(), arriving };
                 }
                 Stage::Waiting { prefix, arriving } => {
@@ -247,6 +271,8 @@ mod tests {
                 body: MessageSplitBody::new(tonic::body::Body::new(Stalling(Some(bytes.into())))),
                 state: state.clone(),
                 memory: Some(memory.clone()),
+                shares: Arc::new(ConnectionShares::new(1 << 20)),
+                client: None,
                 appender: None,
                 message_bytes_max: usize::MAX,
                 stage: Stage::Unreserved,
