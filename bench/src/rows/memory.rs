@@ -112,7 +112,8 @@ pub fn reference_broker(bench: &Bench, row: &mut Row) -> Fallible<()> {
     row.record("created and serving", "s", Target::Unset, began.elapsed().as_secs_f64());
     let add_segments = |row: &mut Row| {
         let began = Instant::now();
-        for name in names.iter().cloned() {
+        for name in &names {
+            let name = name.clone();
             let requests =
                 (0..PARTITIONS).map(move |partition| request(&name, partition, crate::load::value(), None));
             produce_to(bench, &cluster, requests)?;
