@@ -87,8 +87,8 @@ pub use bytes::Bytes;
 pub use cluster::{Client, ClientOptions};
 pub use consumer::share::{AcknowledgeType, ShareConsumer, ShareOptions, ShareRecord};
 pub use consumer::{
-    CommitOffset, ConsumedRecord, Consumer, ConsumerOptions, Isolation, OffsetReset, Rebalance, StartAt,
-    Subscription, TopicPartition,
+    CommitOffset, ConsumedRecord, Consumer, ConsumerOptions, Isolation, OffsetReset, PositionReset,
+    Rebalance, StartAt, Subscription, TopicPartition,
 };
 pub use error::{Certainty, ClientError};
 pub use producer::{Delivery, Partitioner, Producer, ProducerOptions, Record, RecordMetadata, Written};

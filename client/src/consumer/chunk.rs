@@ -30,14 +30,24 @@ pub(super) struct RecordChunk {
 }
 
 impl RecordChunk {
+    pub(super) fn empty(source: RecordSource, from: Offset) -> Self {
+        Self {
+            source,
+            from,
+            ready: VecDeque::new(),
+            open: None,
+            undecoded: VecDeque::new(),
+            decode_error: None,
+        }
+    }
+
     /// The records of `batches` from the offset `from` on. The checksums must have been verified.
     ///
     /// # Errors
     /// When a record that is decoded in advance is malformed.
     pub(super) fn new(source: RecordSource, batches: Vec<Batch>, from: Offset) -> Result<Self, BatchError> {
         let undecoded = batches.into_iter().filter(|batch| !batch.header().is_control).collect();
-        let mut chunk =
-            Self { source, from, ready: VecDeque::new(), open: None, undecoded, decode_error: None };
+        let mut chunk = Self { undecoded, ..Self::empty(source, from) };
         while let Some(batch) = chunk.undecoded.front() {
             let records = match batch.records_within(EAGER_EXPANSION_MAX * batch.bytes().len()) {
                 Err(BatchError::DecompressedTooLarge { .. }) => break,

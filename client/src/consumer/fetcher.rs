@@ -20,6 +20,7 @@ use super::chunk::{RecordChunk, RecordSource};
 use super::deadline;
 use super::offsets;
 use super::options::{ConsumerOptions, Isolation, OffsetReset, StartAt};
+use super::position_reset::PositionReset;
 use super::replica_choice::{AFTER_DECLINE, ReplicaChoice};
 use crate::backoff::Backoff;
 use crate::cluster::{Client, Leader};
@@ -60,7 +61,9 @@ pub(super) struct FetchResult {
     pub(super) records: RecordChunk,
     pub(super) next: Offset,
     pub(super) high_watermark: Offset,
-    _credit: CreditGuard,
+    /// Set in a result without records, which keeps the reset in order with the records before it.
+    pub(super) reset: Option<PositionReset>,
+    _credit: Option<CreditGuard>,
 }
 
 /// A fetcher's message to its consumer.
@@ -178,16 +181,23 @@ impl Fetcher {
             }
             let what = || self.client.wait_for(format!("reading {}-{}", self.topic, self.partition));
             self.retry_wait.get_or_insert_with(what).because(&error);
-            let error = match self.recover(error) {
-                Ok(()) if progressed_at.elapsed() < self.options.give_up_after => None,
-                Ok(()) => Some(ClientError::new(
+            let failed_at = self.position;
+            let error = match self.reset_position(&error) {
+                Some(reset) if reset.next != failed_at => {
+                    if !emit(Ok(FetcherEvent::Records(Box::new(reset)))).await {
+                        return;
+                    }
+                    None
+                }
+                None if error.class() == ErrorClass::GiveUp => Some(error),
+                _ if progressed_at.elapsed() < self.options.give_up_after => None,
+                _ => Some(ClientError::new(
                     ErrorCode::LeaderNotAvailable,
                     format!(
                         "{}-{} could not be read from offset {}",
                         self.topic, self.partition, self.position
                     ),
                 )),
-                Err(error) => Some(error),
             };
             if let Some(error) = error {
                 emit(Err(error)).await;
@@ -232,25 +242,26 @@ impl Fetcher {
         ClientError::new(gone.code(), message)
     }
 
-    /// Applies `auto.offset.reset`. Returns the error if it is permanent.
-    fn recover(&mut self, error: ClientError) -> Result<(), ClientError> {
-        if error.code() == ErrorCode::OffsetOutOfRange {
-            let detail = error.detail();
-            let target = match self.options.offset_reset {
-                OffsetReset::None => None,
-                OffsetReset::Earliest => detail.and_then(|detail| detail.log_start_offset),
-                OffsetReset::Latest => detail.and_then(|detail| detail.high_watermark),
-            };
-            return match target {
-                Some(offset) => {
-                    tracing::warn!(topic = %self.topic, partition = %self.partition, from = %self.position, to = offset, "offset out of range, reset");
-                    self.position = Offset::new(offset);
-                    Ok(())
-                }
-                None => Err(error),
-            };
-        }
-        if error.class() == ErrorClass::GiveUp { Err(error) } else { Ok(()) }
+    /// Applies `auto.offset.reset` if the error calls for it, and returns the result that tells the consumer.
+    fn reset_position(&mut self, error: &ClientError) -> Option<FetchResult> {
+        let detail = error.detail().filter(|_| error.code() == ErrorCode::OffsetOutOfRange)?;
+        let to = Offset::new(match self.options.offset_reset {
+            OffsetReset::None => return None,
+            OffsetReset::Earliest => detail.log_start_offset?,
+            OffsetReset::Latest => detail.high_watermark?,
+        });
+        let from = std::mem::replace(&mut self.position, to);
+        tracing::warn!(topic = %self.topic, partition = %self.partition, %from, %to, "offset out of range, reset");
+        Some(FetchResult {
+            records: RecordChunk::empty(
+                RecordSource { topic: self.topic.clone(), partition: self.partition },
+                to,
+            ),
+            next: to,
+            high_watermark: detail.high_watermark.map_or(to, Offset::new),
+            reset: Some(PositionReset { topic: self.topic.clone(), partition: self.partition, from, to }),
+            _credit: None,
+        })
     }
 
     async fn stream<F>(
@@ -377,7 +388,8 @@ impl Fetcher {
             records,
             next: Offset::new(response.next_offset),
             high_watermark: Offset::new(response.high_watermark),
-            _credit: credit,
+            reset: None,
+            _credit: Some(credit),
         })
     }
 }

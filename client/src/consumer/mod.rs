@@ -16,6 +16,7 @@ mod fetcher;
 mod group;
 mod offsets;
 mod options;
+mod position_reset;
 mod replica_choice;
 pub mod share;
 
@@ -39,6 +40,7 @@ use fetcher::{FetchResult, FetcherEvent};
 use group::Membership;
 pub use group::{CommitOffset, Rebalance, Subscription, TopicPartition};
 pub use options::{ConsumerOptions, Isolation, OffsetReset, StartAt};
+pub use position_reset::PositionReset;
 
 /// A record that was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,6 +128,7 @@ pub struct Consumer {
     generation: u64,
     sender: mpsc::Sender<FetcherMessage>,
     receiver: mpsc::Receiver<FetcherMessage>,
+    reset_listener: Box<dyn FnMut(PositionReset) + Send + Sync>,
 }
 
 /// After the first leader's response, how long `assign_topic` waits for the other start offsets.
@@ -155,6 +158,7 @@ impl Consumer {
             generation: 0,
             sender,
             receiver,
+            reset_listener: Box::new(drop),
         }
     }
 
@@ -163,6 +167,13 @@ impl Consumer {
     #[must_use]
     pub fn with_isolation(self, isolation: Isolation) -> Self {
         Self { isolation, ..self }
+    }
+
+    /// Calls `listener` from [`poll`](Self::poll) whenever [`ConsumerOptions::offset_reset`] moves a position, for
+    /// example past records that retention has deleted.
+    #[must_use]
+    pub fn on_position_reset(self, listener: impl FnMut(PositionReset) + Send + Sync + 'static) -> Self {
+        Self { reset_listener: Box::new(listener), ..self }
     }
 
     /// Assigns all partitions of a topic and returns their number.
@@ -602,6 +613,9 @@ impl Consumer {
                     }
                 }
                 assigned.position = Some(fetched.next);
+                if let Some(reset) = fetched.reset.take() {
+                    (self.reset_listener)(reset);
+                }
                 assigned.ready.pop_front();
             }
         }

@@ -52,7 +52,9 @@ pub async fn run(
         offset_reset: OffsetReset::Earliest,
         ..ConsumerOptions::default()
     };
-    let mut consumer = Consumer::new(client.clone(), consumer_options).with_isolation(options.isolation);
+    let mut consumer = Consumer::new(client.clone(), consumer_options)
+        .with_isolation(options.isolation)
+        .on_position_reset(|reset| eprintln!("warning: {reset}"));
     let subscription = Subscription::new(&options.group, &options.topics)
         .start_at(options.start)
         .auto_commit_every(COMMIT_INTERVAL)

@@ -90,7 +90,9 @@ impl RecordReader {
             if plan.start == StartAt::Earliest { OffsetReset::Earliest } else { OffsetReset::None };
         let consumer_options = ConsumerOptions { offset_reset, ..ConsumerOptions::default() };
         Self {
-            consumer: Consumer::new(client.clone(), consumer_options).with_isolation(plan.isolation),
+            consumer: Consumer::new(client.clone(), consumer_options)
+                .with_isolation(plan.isolation)
+                .on_position_reset(|reset| eprintln!("warning: {reset}")),
             lookups: OffsetLookups::new(client.clone(), plan.isolation),
             deleted: DeletedTopics::new(client.clone()),
             options: plan,
