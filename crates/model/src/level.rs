@@ -80,6 +80,10 @@ impl Level {
     /// Metadata snapshots in several messages. They are not stored, so they are sent to any broker that can read this
     /// level, whatever the cluster's.
     pub const SNAPSHOT_PARTS: Self = Self(5);
+    /// The checkpoint of high watermarks, which earlier releases do not maintain.
+    pub const STORED_WATERMARKS: Self = Self(5);
+    /// The fields of `__transaction_state` that identify retried requests, which earlier releases do not know.
+    pub const TRANSACTION_RETRIES: Self = Self(5);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

@@ -105,19 +105,12 @@ fn a_kafka_consumer_that_is_disconnected_for_corruption_gets_intact_records_on_i
 fn a_leader_that_is_damaged_while_it_runs() {
     let mut cluster = separate_roles();
     let lines = fill(&cluster, 3, CONFIGS);
-    for (times, place) in (1..).zip([DamageSite::Active, DamageSite::Sealed, DamageSite::Check]) {
+    for (times, place) in (1..).zip([DamageSite::Active, DamageSite::Sealed, DamageSite::LeaderEpoch]) {
         let leader = preferred(&cluster);
         elect_preferred(&cluster, leader);
         flip(&replica_dir(&cluster, leader), place);
-        if place == DamageSite::Check {
-            // The checksum file is cached while the process runs.
-            cluster.restart(leader);
-            cluster.wait_ready();
-            wait_in_sync(&cluster, TOPIC, 1, 3);
-            elect_preferred(&cluster, leader);
-        }
         assert_intact(&cluster, &lines, &format!("{place:?}"));
-        wait_repaired(&cluster, leader, if place == DamageSite::Check { 1 } else { times }, 3);
+        wait_repaired(&cluster, leader, times, 3);
         let log = cluster.log(leader);
         assert!(log.contains("the replica is corrupted"), "{log}");
     }
@@ -171,7 +164,7 @@ fn all_replicas_are_damaged_one_after_the_other() {
 
     cluster.kill(second);
     assert_eq!(cluster.leader(TOPIC, 0), third);
-    flip(&replica_dir(&cluster, third), DamageSite::Check);
+    flip(&replica_dir(&cluster, third), DamageSite::LeaderEpoch);
     let seen = cluster.cli(&["consume", TOPIC, "--from-beginning", "--timeout-ms", "3000"]).out;
     assert!(lines.starts_with(&seen) && seen.len() < lines.len(), "{} bytes were shown", seen.len());
     cluster.wait_partition(TOPIC, 0, "no leader", |partition| partition["leader"].is_null().then_some(()));
@@ -264,4 +257,28 @@ fn the_only_replica_stays_offline_until_it_is_restored() {
     let seen = cluster.cli(&["consume", TOPIC, "--from-beginning", "--timeout-ms", "5000"]).out;
     assert!(seen == lines + "one has this\n", "{} bytes\n{}", seen.len(), cluster.logs());
     cluster.assert_healthy();
+}
+
+#[test]
+fn the_only_replica_resumes_without_its_first_segment_once_the_loss_is_accepted() {
+    let mut cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
+    let lines = fill(&cluster, 1, &["segment.bytes=12000000"]);
+    let consume = ["consume", TOPIC, "--group", "g", "--from-beginning", "--max-messages", "1"];
+    cluster.cli(&consume).ok();
+    let dir = replica_dir(&cluster, 1);
+    assert_eq!(cluster.terminate(1), Some(0), "{}", cluster.logs());
+    fs::remove_file(&files(&dir, "log")[0]).unwrap();
+    cluster.spawn(1);
+    cluster.wait_partition(TOPIC, 0, "the corruption", |partition| {
+        partition["damaged"].is_array().then_some(())
+    });
+
+    assert_eq!(cluster.terminate(1), Some(0), "{}", cluster.logs());
+    fs::rename(dir.join("damaged"), dir.join("accept-lost-start")).unwrap();
+    cluster.spawn(1);
+    let start =
+        cluster.wait_partition(TOPIC, 0, "the log start", |partition| partition["log_start_offset"].as_u64());
+    let resumed = cluster.cli(&consume);
+    assert_eq!(resumed.out.lines().next(), lines.lines().nth(start as usize), "{}", resumed.err);
+    assert!(resumed.err.contains(&format!("skipped offsets 1 to {},", start - 1)), "{}", resumed.err);
 }

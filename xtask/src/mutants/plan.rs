@@ -348,6 +348,10 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         SeededBug::CompactsLastValues
         | SeededBug::DropsTombstonesAtOnce
         | SeededBug::ForgetsGroups
+        | SeededBug::ReportsGapAfterRefusal
+        | SeededBug::AcceptsStaleMarkers
+        | SeededBug::ReportsStaleWatermark
+        | SeededBug::IgnoresLostFirstSegment
         | SeededBug::AnswersCommitsEarly => &[Harness::Cluster],
     }
 }

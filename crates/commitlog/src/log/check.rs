@@ -81,6 +81,19 @@ pub(crate) fn decode_header(bytes: &[u8], partition: TopicPartition, base: Offse
     (bytes.get(..HEADER_BYTES)? == encode_header(partition, base, created_ms)).then_some(created_ms)
 }
 
+/// Like [`decode_header`], but corrects one flipped bit. That is unambiguous, because valid headers differ in at least
+/// four bits.
+pub(crate) fn decode_corrected_header(bytes: &[u8], partition: TopicPartition, base: Offset) -> Option<i64> {
+    let header = *bytes.first_chunk::<HEADER_BYTES>()?;
+    decode_header(&header, partition, base).or_else(|| {
+        (0..HEADER_BYTES * 8).find_map(|bit| {
+            let mut corrected = header;
+            corrected[bit / 8] ^= 1 << (bit % 8);
+            decode_header(&corrected, partition, base)
+        })
+    })
+}
+
 /// The version in an intact header that a later release wrote.
 pub(crate) fn newer_version(bytes: &[u8]) -> Option<u32> {
     let (header, sum) = bytes.get(..HEADER_BYTES)?.split_last_chunk::<4>()?;

@@ -338,6 +338,10 @@ impl Producers {
         }
     }
 
+    pub fn get(&self, id: ProducerId) -> Option<&ProducerState> {
+        self.by_id.get(&id).map(|state| &**state)
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerState)> {
         self.by_id.iter().map(|(id, state)| (*id, &**state))
     }

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use vltava_model::batch::{Batch, BatchError, BatchHeader};
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{LeaderEpoch, Offset, TopicPartition};
 
 use super::aborted::{AbortedIndex, AbortedTransaction};
@@ -36,6 +37,13 @@ impl LogView {
     /// The index of the segment whose range holds `offset`.
     pub(crate) fn position_of(&self, offset: Offset) -> Option<usize> {
         self.segments.partition_point(|segment| segment.base() <= offset).checked_sub(1)
+    }
+
+    /// Like [`Self::position_of`], for an offset inside the log, where a missing segment is corruption.
+    pub(crate) fn required_position_of(&self, offset: Offset) -> Result<usize, Damage> {
+        self.position_of(offset).ok_or_else(|| {
+            self.segments[0].damage(FileKind::Log, 0, offset, "the previous segment is missing")
+        })
     }
 }
 
@@ -292,14 +300,14 @@ impl LogReader {
     ) -> Result<Option<(Arc<Segment>, Span)>, ReadError> {
         let view = self.shared.view.load();
         let end = view.active().extent()?.end;
-        let out_of_range = ReadError::OutOfRange { start: view.log_start, end };
-        if from < view.log_start || from > end {
-            return Err(out_of_range);
+        let is_ignored = seeded(SeededBug::IgnoresLostFirstSegment) && view.position_of(from).is_none();
+        if from < view.log_start || from > end || is_ignored {
+            return Err(ReadError::OutOfRange { start: view.log_start, end });
         }
         if from >= end_exclusive.min(end) {
             return Ok(None);
         }
-        let segment = &view.segments[view.position_of(from).ok_or(out_of_range)?];
+        let segment = &view.segments[view.required_position_of(from)?];
         match segment.locate(from, bytes_max, end_exclusive)? {
             Some(span) => Ok(Some((segment.clone(), span))),
             None if segment.extent()?.end > from => Ok(None),

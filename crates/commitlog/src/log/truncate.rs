@@ -63,7 +63,7 @@ impl Log {
     ) -> Result<Offset, LogError> {
         let view = self.shared.view.load_full();
         // The last segment whose base is not above `offset`: one that begins there is kept, empty.
-        let at = segment_position(&view, offset)?;
+        let at = view.required_position_of(offset)?;
         let segment = view.segments[at].clone();
         let batches = segment.ordinal_of(offset)?;
         let end = segment.end_after(batches)?;
@@ -160,7 +160,7 @@ impl Log {
         let view = self.shared.view.load_full();
         let mut next = from;
         while next < end {
-            let at = segment_position(&view, next)?;
+            let at = view.required_position_of(next)?;
             let segment = &view.segments[at];
             let Some(span) = segment.locate(next, 1, end)? else { break };
             let mut scanner = Scanner::new(segment.files()?.log.clone(), 0)?;
@@ -276,11 +276,4 @@ impl Log {
     pub(super) fn wait_for_readers(&self) {
         drop(vltava_threads::write(&self.shared.truncation_lock));
     }
-}
-
-/// Recovery does not read below the recovery point, so it does not notice if the first segment was lost.
-fn segment_position(view: &LogView, offset: Offset) -> Result<usize, LogError> {
-    let missing =
-        || view.segments[0].damage(FileKind::Log, 0, offset, "the previous segment is missing").into();
-    view.position_of(offset).ok_or_else(missing)
 }

@@ -151,4 +151,8 @@ bugs! {
     TrustsFreeManifestNumber "tiered storage" LosesData "a manifest counts as the highest because its number was free"
     DeletesBeforeManifest "tiered storage" LosesData "segments are deleted before a manifest without them exists"
     DeletesSuccessorsObjects "tiered storage" LosesData "a former leader takes its successor's segments for orphans"
+    ReportsGapAfterRefusal "idempotence" LosesData "the batch after a retriable refusal gets a sequence error"
+    AcceptsStaleMarkers "transactions" LosesData "a delayed marker ends the producer's next transaction"
+    ReportsStaleWatermark "reads" LosesData "a new leader reports a high watermark below committed records as the end"
+    IgnoresLostFirstSegment "damage" LosesData "a replica without its first segment counts as intact"
 }

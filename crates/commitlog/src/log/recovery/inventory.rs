@@ -12,6 +12,9 @@ use crate::log::location::{FileKind, LogLocation, parse_staged};
 use crate::log::segment::{Segment, remove_files};
 use crate::log::truncation_history::TruncationHistory;
 
+/// An operator creates this file to give up the records of lost segments at the start of a log.
+pub(super) const ACCEPT_LOST_START: &str = "accept-lost-start";
+
 /// The content of a log's directory.
 pub(crate) struct Inventory {
     /// The bases of all segments, ascending.
@@ -22,6 +25,7 @@ pub(crate) struct Inventory {
     others: BTreeSet<(Offset, &'static str)>,
     /// Whether the log was ever compacted.
     pub is_compacted: bool,
+    pub is_lost_start_accepted: bool,
     /// Temporary files of a compaction.
     staged: Vec<String>,
 }
@@ -32,6 +36,7 @@ impl Inventory {
         let mut snapshots = Vec::new();
         let mut others = BTreeSet::new();
         let mut is_compacted = false;
+        let mut is_lost_start_accepted = false;
         let mut staged = Vec::new();
         for name in location.storage.list(&location.dir)? {
             match FileKind::parse(&name) {
@@ -41,12 +46,13 @@ impl Inventory {
                     others.insert((base, kind.suffix()));
                 }
                 None if parse_staged(&name).is_some() => staged.push(name),
+                None if name == ACCEPT_LOST_START => is_lost_start_accepted = true,
                 None => is_compacted |= name == compaction::NAME,
             }
         }
         bases.sort_unstable();
         snapshots.sort_unstable();
-        Ok(Self { bases, snapshots, others, is_compacted, staged })
+        Ok(Self { bases, snapshots, others, is_compacted, is_lost_start_accepted, staged })
     }
 
     /// Finishes the replacement of segments that `progress` names, if a crash has interrupted it, and removes

@@ -164,9 +164,23 @@ fn read_stored(
         // If the process was killed before it fsynced the directory, the file's name is only in the page cache.
         location.storage.sync_dir(&location.dir)?;
     }
-    let state = state.unwrap_or_default();
+    let mut state = state.unwrap_or_default();
+    if inventory.is_lost_start_accepted {
+        accept_lost_start(location, inventory, &mut state)?;
+    }
     let truncations = inventory.last_truncations(location)?.merge(&state.truncations);
     Ok(StoredLog { bases: inventory.bases.clone(), state, compaction, truncations })
+}
+
+/// Moves the log start to the first remaining segment. The operator's file applies only once.
+fn accept_lost_start(location: &LogLocation, inventory: &Inventory, state: &mut LogState) -> io::Result<()> {
+    if let Some(first) = inventory.bases.first().filter(|first| **first > state.log_start) {
+        tracing::warn!(log = %location.dir.display(), from = %state.log_start, to = %first, "moving the log start past lost segments, as requested");
+        state.log_start = *first;
+        state_file::write(location, state)?;
+    }
+    location.storage.remove(&location.dir.join(inventory::ACCEPT_LOST_START))?;
+    location.storage.sync_dir(&location.dir)
 }
 
 fn frame_damage(location: &LogLocation) -> Damage {

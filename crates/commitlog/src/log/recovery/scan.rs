@@ -10,6 +10,7 @@ use std::sync::Arc;
 use vltava_model::Offset;
 use vltava_model::batch::Batch;
 use vltava_model::epochs::LeaderEpochs;
+use vltava_model::seeded::{SeededBug, seeded};
 
 use super::{RecoveryError, RecoveryReport, log_file, remove_segment};
 use crate::log::aborted::AbortedIndex;
@@ -22,6 +23,8 @@ use crate::log::scan::{ScanItem, Scanner};
 use crate::log::segment::{Extent, Segment, SegmentFiles};
 use crate::log::state_file::{self, LogState};
 use vltava_storage::StorageFile;
+
+const MISSING_SEGMENT: &str = "the segment is missing";
 
 /// The segment at the cursor.
 struct OpenSegment {
@@ -159,6 +162,15 @@ impl RecoveryScan {
 
     /// Moves the cursor to the batch that holds `from`.
     pub(super) fn begin(&mut self, bases: &[Offset], from: Offset) -> Result<(), RecoveryError> {
+        let log_start = self.input.state.log_start;
+        // A gap between two segments is found when the first of them is read. No segment precedes this gap.
+        if from > log_start
+            && bases.first().is_none_or(|first| *first > log_start)
+            && !seeded(SeededBug::IgnoresLostFirstSegment)
+        {
+            self.next = log_start;
+            return Err(self.damage_at_cursor(MISSING_SEGMENT).into());
+        }
         let at = bases.partition_point(|base| *base <= from);
         for pair in bases[..at].windows(2) {
             self.segments.push(Arc::new(Segment::sealed(self.location.clone(), pair[0], pair[1])));
@@ -218,7 +230,7 @@ impl RecoveryScan {
         if let Some(version) = check::newer_version(&head) {
             return Err(too_new(&self.location.path(base, FileKind::Check), version).into());
         }
-        let created_ms = check::decode_header(&head, self.location.partition, base);
+        let created_ms = check::decode_corrected_header(&head, self.location.partition, base);
         let scanner = Scanner::new(files.log.clone(), 0)?;
         let seed = CheckSeed::new(self.location.partition, base);
         let entries = Vec::new();
@@ -363,7 +375,7 @@ impl RecoveryScan {
         let next = self.next;
         let trusted = self.input.trusted;
         let Some(open) = &mut self.current else {
-            return Ok(NextBatch::Missing(self.damage_at_cursor("the segment is missing")));
+            return Ok(NextBatch::Missing(self.damage_at_cursor(MISSING_SEGMENT)));
         };
         let reason = match open.scanner.peek()? {
             ScanItem::End => "the log ends here",
@@ -373,7 +385,7 @@ impl RecoveryScan {
                 let follows = header.base_offset == next && header.end_offset() <= limit;
                 if !follows || header.leader_epoch.is_none() || header.leader_epoch < latest {
                     "the batch does not follow the one before"
-                } else if let Some(reason) = open.check_entry_mismatch(&batch, next < trusted) {
+                } else if let Some(reason) = open.check_entry_mismatch(&self.location, &batch, trusted)? {
                     reason
                 } else {
                     return Ok(NextBatch::Batch(batch));
@@ -545,21 +557,31 @@ impl OpenSegment {
         Ok(())
     }
 
-    /// Why the `.check` file contradicts the batch at the cursor, if it does. A synced batch must have an
-    /// entry.
-    fn check_entry_mismatch(&self, batch: &Batch, is_synced: bool) -> Option<&'static str> {
-        let position = u32::try_from(self.scanner.position()).ok()?;
-        let expected = CheckEntry::of(self.seed, self.base, position, batch.header());
+    /// Why the `.check` file contradicts the batch at the cursor, if it does. A batch below `trusted` must have an
+    /// entry that is intact or can be rebuilt.
+    fn check_entry_mismatch(
+        &self,
+        location: &Arc<LogLocation>,
+        batch: &Batch,
+        trusted: Offset,
+    ) -> io::Result<Option<&'static str>> {
+        let Ok(position) = u32::try_from(self.scanner.position()) else { return Ok(None) };
+        let ordinal = self.before + self.entries.len() as u32;
         let at = self.entries.len() * ENTRY_BYTES;
         let bytes = self.on_disk.get(at..at + ENTRY_BYTES);
-        match bytes
-            .and_then(|bytes| CheckEntry::decode(self.seed, self.before + self.entries.len() as u32, bytes))
-        {
-            Some(entry) if entry == expected => None,
-            Some(_) => Some("the batch is not the one that was written here"),
-            None if is_synced => Some("the batch has no entry in the side file"),
-            None => None,
-        }
+        let entry = match bytes.and_then(|bytes| CheckEntry::decode(self.seed, ordinal, bytes)) {
+            Some(entry) => entry,
+            None if batch.header().base_offset >= trusted => return Ok(None),
+            None => match Segment::sealed(location.clone(), self.base, trusted)
+                .read_entry(&self.files, ordinal)
+            {
+                Ok(rebuilt) => rebuilt,
+                Err(SegmentError::Damaged(_)) => return Ok(Some("the batch has no entry in the side file")),
+                Err(SegmentError::Io(error)) => return Err(error),
+            },
+        };
+        let expected = CheckEntry::of(self.seed, self.base, position, batch.header());
+        Ok((entry != expected).then_some("the batch is not the one that was written here"))
     }
 
     /// Whether the note of recent truncations may be in the page cache alone.

@@ -5,10 +5,12 @@
 //! when first needed; their pool closes them again. Positional reads, never a memory map. Knows nothing of
 //! other segments, epochs or producers.
 //!
+//! - `check_repair`: rebuilding corrupted entries of the `.check` file.
 //! - `files`: the files and their sync.
 //! - `lookup`: finding and reading batches.
 //! - `write`: changes, for the log's only writer.
 
+mod check_repair;
 mod files;
 mod lookup;
 mod write;
@@ -314,7 +316,7 @@ impl Segment {
         if let Some(version) = check::newer_version(&header[..read]) {
             return Err(too_new(&self.location.path(self.base, FileKind::Check), version).into());
         }
-        let created_ms = check::decode_header(&header[..read], self.location.partition, self.base)
+        let created_ms = check::decode_corrected_header(&header[..read], self.location.partition, self.base)
             .ok_or_else(|| self.damage(FileKind::Check, 0, self.base, "the header is not this segment's"))?;
         let batches = check_len.saturating_sub(check::ENTRIES_AT) / ENTRY_BYTES as u64;
         let whole =
@@ -399,6 +401,10 @@ impl Segment {
             let mut chunks = bytes.chunks_exact(ENTRY_BYTES);
             for ordinal in next..next + count {
                 let entry = chunks.next().and_then(|chunk| CheckEntry::decode(self.seed, ordinal, chunk));
+                let entry = match entry {
+                    None if mode == ReadMode::Blocking => self.repair_entry(files, ordinal)?,
+                    entry => entry,
+                };
                 let Some(entry) = entry else {
                     return Err(self.entry_damage(ordinal, "the entry's checksum does not match").into());
                 };

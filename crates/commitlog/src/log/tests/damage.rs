@@ -13,14 +13,14 @@ use crate::log::*;
 use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoint};
 use vltava_storage::{CrashMode, MemoryStorage, Storage};
 
-const DIR: &str = "/logs/topic-0";
+pub(super) const DIR: &str = "/logs/topic-0";
 
 fn config() -> LogConfig {
     LogConfig { segment_bytes: 400, index_interval_bytes: 100, retention_ms: None, ..LogConfig::default() }
 }
 
 /// A log that was closed cleanly, what it held, and its recovery point.
-fn closed() -> (MemoryStorage, Vec<Batch>, Offset) {
+pub(super) fn closed() -> (MemoryStorage, Vec<Batch>, Offset) {
     let storage = MemoryStorage::new();
     let mut log =
         Log::open(log_context(Arc::new(storage.clone())), config(), RecoveryInput::default()).unwrap();
@@ -33,14 +33,14 @@ fn closed() -> (MemoryStorage, Vec<Batch>, Offset) {
     (storage, batches, point)
 }
 
-fn open(storage: &MemoryStorage, point: Offset, clean: bool) -> Result<Log, RecoveryError> {
+pub(super) fn open(storage: &MemoryStorage, point: Offset, clean: bool) -> Result<Log, RecoveryError> {
     let input = RecoveryInput { recovery_point: Some(point), clean, now_ms: 5, ..RecoveryInput::default() };
     Log::open(log_context(Arc::new(storage.clone())), config(), input)
 }
 
 /// Reads everything in small and large pieces, and checks what is returned. Returns whether any read reported
 /// damage.
-fn read_all(log: &Log, expected: &[Batch]) -> bool {
+pub(super) fn read_all(log: &Log, expected: &[Batch]) -> bool {
     let reader = log.reader();
     let mut was_refused = false;
     for bytes_max in [1, 250] {
@@ -74,7 +74,7 @@ fn read_all(log: &Log, expected: &[Batch]) -> bool {
     was_refused
 }
 
-fn names(storage: &MemoryStorage) -> Vec<PathBuf> {
+pub(super) fn names(storage: &MemoryStorage) -> Vec<PathBuf> {
     storage.list(Path::new(DIR)).unwrap().into_iter().map(|name| Path::new(DIR).join(name)).collect()
 }
 
@@ -151,7 +151,9 @@ fn a_shortened_or_lost_file_below_the_recovery_point_is_noticed() {
             Ok(log) => {
                 assert_eq!(log.log_end(), Offset::new(30), "without {}", path.display());
                 let reader = log.reader();
-                let refused = (2..30).any(|from| reader.read(Offset::new(from), 1, log.log_end()).is_err());
+                let refused = (2..30).any(|from| {
+                    matches!(reader.read(Offset::new(from), 1, log.log_end()), Err(ReadError::Corrupt(_)))
+                });
                 assert!(refused, "without {}", path.display());
             }
             Err(error) => assert!(matches!(error, RecoveryError::Corrupt(_)), "{error}"),
@@ -412,5 +414,25 @@ fn truncating_a_log_with_a_lost_file_succeeds_or_reports_corruption() {
             }
         }
     }
-    assert!(reasons.contains(&"the previous segment is missing"), "{reasons:?}");
+    assert!(reasons.contains(&"the file is missing"), "{reasons:?}");
+}
+
+#[test]
+fn lost_first_segments_are_corruption_unless_an_operator_accepts_the_loss() {
+    let (storage, batches, point) = closed();
+    let mut segments = names(&storage);
+    segments.retain(|path| path.extension().is_some_and(|suffix| suffix == "log"));
+    let last = segments.pop().unwrap();
+    let is_corrupt = |clean| matches!(open(&storage, point, clean), Err(RecoveryError::Corrupt(_)));
+    let mut log_start = Offset::new(2);
+    for path in segments {
+        storage.remove(&path).unwrap();
+        assert!(is_corrupt(true) && is_corrupt(false), "without {}", path.display());
+        storage.create(&Path::new(DIR).join("accept-lost-start")).unwrap();
+        let log = open(&storage, point, true).unwrap();
+        assert!(log.log_start() > log_start && log.log_end() == point && !read_all(&log, &batches));
+        log_start = log.log_start();
+    }
+    storage.remove(&last).unwrap();
+    assert!(is_corrupt(true), "without any segment");
 }

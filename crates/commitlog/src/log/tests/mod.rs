@@ -3,6 +3,7 @@
 
 mod basics;
 mod cached;
+mod check_repair;
 mod damage;
 mod full_disk;
 mod large;
