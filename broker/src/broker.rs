@@ -116,6 +116,7 @@ impl Broker {
         let services = Services::new(state.clone());
         spawn(Box::pin(maintain(services.groups.clone(), shards.clone())));
         spawn(Box::pin(watch_directories(state.clone(), shards.clone())));
+        spawn(Box::pin(save_watermarks(state.clone())));
         spawn(Box::pin(disks::watch(state.clone())));
         spawn(Box::pin(scrubber::run(state.clone())));
         for task in services.background_tasks() {
@@ -245,6 +246,16 @@ async fn maintain(groups: Arc<GroupCoordinators>, shards: Shards) {
         if let Err(error) = reserving.await {
             std::panic::resume_unwind(error.into_panic());
         }
+    }
+}
+
+/// Writes the high watermarks that the shards record during maintenance. It is a task of its own, so that a slow disk
+/// does not delay maintenance.
+async fn save_watermarks(state: Arc<BrokerState>) {
+    loop {
+        tokio::time::sleep(MAINTENANCE_INTERVAL).await;
+        let directories = state.directories.clone();
+        vltava_threads::joined(vltava_threads::offload_waiting(move || directories.save_watermarks())).await;
     }
 }
 

@@ -11,16 +11,19 @@ use std::time::Instant;
 use tokio::sync::watch;
 use vltava_commitlog::directory::LogDirectory;
 use vltava_commitlog::durability::{Journal, JournalMetricsSnapshot, StoredFrames};
-use vltava_commitlog::log::{IndexCache, TailBudget};
+use vltava_commitlog::log::{IndexCache, LastAppend, TailBudget};
 use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, TopicPartition};
+use vltava_partition::StoredWatermark;
 use vltava_storage::{FilePool, FilePoolMetrics, Storage};
 use vltava_threads::lock;
 
 mod damage;
 mod deletion;
 mod durability;
+mod high_watermarks;
 mod last_appends;
 mod open_log;
+mod partition_checkpoint;
 mod placement;
 mod recovery_points;
 mod replay;
@@ -30,8 +33,8 @@ mod synced_offsets;
 
 pub use damage::RecreateError;
 pub use durability::Journaling;
-use last_appends::LastAppends;
 pub use open_log::OpenLogError;
+use partition_checkpoint::{CheckpointEntry, PartitionCheckpoint};
 use placement::Placement;
 use recovery_points::SharedRecoveryPoints;
 use replay::ReplayProgress;
@@ -46,7 +49,8 @@ struct Directory {
     journal: Mutex<Option<Arc<Journal>>>,
     synced: Arc<SyncedOffsets>,
     points: Arc<SharedRecoveryPoints>,
-    appends: Mutex<LastAppends>,
+    appends: PartitionCheckpoint<LastAppend>,
+    watermarks: PartitionCheckpoint<StoredWatermark>,
     /// The broker epoch of the previous process, if it shut down cleanly.
     clean_epoch: Option<BrokerEpoch>,
     /// Whether that process closed all logs.
@@ -163,6 +167,14 @@ impl Directories {
         self.all.get(&id).expect("partitions are placed in directories that exist")
     }
 
+    /// Writes one kind of checkpoint in each working directory where it has changed.
+    fn save_checkpoints<E: CheckpointEntry>(&self, select: fn(&Directory) -> &PartitionCheckpoint<E>) {
+        for (id, directory) in self.all.iter().filter(|(id, _)| !self.has_failed(**id)) {
+            select(directory)
+                .save(&*directory.storage, &directory.path, |partition| self.of(partition) == Some(*id));
+        }
+    }
+
     /// The journal of a directory; `None` when the directory failed or is closed.
     pub fn journal(&self, id: DirectoryId) -> Option<Arc<Journal>> {
         if self.has_failed(id) {
@@ -200,6 +212,7 @@ impl Directories {
 
     /// Closes the journals and writes the clean-shutdown markers. All opened logs must be closed by now.
     pub fn close(&self, epoch: Option<BrokerEpoch>) {
+        self.save_watermarks();
         for (id, directory) in &self.all {
             let Some(journal) = lock(&directory.journal).take() else { continue };
             let Some(journal) = Arc::into_inner(journal) else {

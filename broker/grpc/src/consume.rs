@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
-use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may, read};
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may, offsets, read};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
 use vltava_model::{ErrorCode, Offset};
@@ -126,6 +126,7 @@ async fn run(
     let mut metadata = state.metadata_published();
     loop {
         let changed = shared.changed();
+        let has_stale_watermark = offsets::has_stale_watermark(&shared);
         // Read grants even while there is more to send: unread messages could exhaust the connection's
         // window.
         while !is_input_closed && let Some(received) = try_receive(&mut inbound).await {
@@ -179,6 +180,10 @@ async fn run(
         }
         // A client that has closed its side gets what is available now.
         if is_input_closed && (pause.is_none() || !grant.is_open()) {
+            if grant.is_open() && has_stale_watermark {
+                let message = "the new leader does not know the end of the committed records yet: retry";
+                return Err(status::status(ErrorCode::OffsetNotAvailable, message));
+            }
             return Ok(None);
         }
         tokio::select! {

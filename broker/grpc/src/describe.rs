@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use vltava_broker_core::admission::AdmissionPhase;
+use vltava_broker_core::requests::offsets::has_stale_watermark;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::tiering;
@@ -117,7 +118,9 @@ async fn offsets<'a>(
             let Some(leader) = partition.leader else { continue };
             if leader != state.node_id {
                 by_leader.entry(leader).or_default().push(index);
-            } else if let Some(handle) = state.partition(topic.topic_partition(index)) {
+            } else if let Some(handle) = state.partition(topic.topic_partition(index))
+                && !has_stale_watermark(handle.shared())
+            {
                 let shared = handle.shared();
                 let offsets = Bounds {
                     log_start: shared.known_log_start().map(Offset::get),

@@ -168,7 +168,7 @@ pub async fn respond(
 ) -> Result<(FetchResponse, Option<Box<Unpacker>>), Refusal> {
     let shared = params.position.handle.shared();
     let response = FetchResponse {
-        high_watermark: shared.readable_end(params.position.isolation).get(),
+        high_watermark: params.position.reported_end(params.position.isolation).get(),
         log_start_offset: shared.log_start().get(),
         ..FetchResponse::default()
     };

@@ -329,9 +329,9 @@ fn partition_response(partition_index: i32, result: Result<PartitionResult, Refu
     let readable = |position: &Position| {
         let shared = position.handle.shared();
         // Read before the high watermark, so that it is never above it.
-        let last_stable_offset = offset(shared.last_stable());
+        let last_stable_offset = offset(position.reported_end(Isolation::ReadCommitted));
         PartitionData {
-            high_watermark: offset(shared.high_watermark()),
+            high_watermark: offset(position.reported_end(Isolation::ReadUncommitted)),
             last_stable_offset,
             log_start_offset: offset(shared.log_start()),
             ..blank.clone()

@@ -72,8 +72,8 @@ pub struct LocalLog {
     pub log_end: Offset,
     /// Everything below is on stable storage. After a recovery usually the log end.
     pub durable_end: Offset,
-    /// From a checkpoint of [`crate::Partition::watermark_to_checkpoint`]. Pass the log start if the
-    /// checkpoint was lost; a value above the log end is clamped.
+    /// What this process knows to be committed, which is the log start after a restart. A value above the log
+    /// end is clamped.
     pub high_watermark: Offset,
     /// As stored with the log.
     pub epochs: LeaderEpochs,

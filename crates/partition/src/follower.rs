@@ -328,7 +328,7 @@ impl Follower {
     /// promised them to survive.
     fn may_truncate(&mut self, ctx: &mut Context, to: Offset) -> bool {
         let offsets = ctx.log.offsets();
-        let high_watermark = offsets.high_watermark;
+        let high_watermark = ctx.log.confirmed_watermark();
         // An empty log has no record to lose.
         if to >= high_watermark || offsets.log_start == offsets.log_end {
             return true;

@@ -51,6 +51,7 @@ impl Leader {
             ctx.log.begin_epoch(epoch);
             ctx.emit(Effect::AssignEpoch { epoch, start });
         }
+        ctx.log.apply_restored_watermark();
         let mut leader = Self {
             epoch,
             epoch_start: start,
@@ -375,7 +376,7 @@ impl Leader {
 
     /// Whether nothing may be committed now: the ISR has too few members or racks by this broker's config,
     /// or the controller, whose config may be newer, has eligible leader replicas outside the ISR.
-    fn is_commit_blocked(&self, ctx: &Context) -> bool {
+    pub(crate) fn is_commit_blocked(&self, ctx: &Context) -> bool {
         self.isr.has_eligible_outside_isr() || !ctx.is_enough(self.isr.committed().iter().copied())
     }
 

@@ -61,7 +61,7 @@ pub use event::{
     Produce, ProposalId, ReplicaIdentity, RequestToken, StreamNumber, UncleanElection,
 };
 pub use machine::Partition;
-pub use offsets::{LogPosition, Offsets};
+pub use offsets::{LogPosition, Offsets, StoredWatermark};
 pub use tombstones::{CompactedReplica, TombstoneSurvey};
 pub use view::FollowerView;
 pub use vltava_model::Time;

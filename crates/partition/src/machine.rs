@@ -12,7 +12,7 @@ use crate::event::{
 };
 use crate::follower::{Follower, NOT_LEADER};
 use crate::leader::Leader;
-use crate::offsets::{LogState, Offsets};
+use crate::offsets::{LogState, Offsets, StoredWatermark};
 
 /// One replica of one partition. See the crate's documentation for the duties of the caller.
 #[derive(Debug)]
@@ -77,6 +77,20 @@ impl Partition {
             let Offsets { high_watermark, log_start, .. } = after;
             effects.push(Effect::WatermarkMoved { high_watermark, log_start });
         }
+    }
+
+    /// Whether this is a leader that refuses `acks=all` because its ISR is too small.
+    pub fn is_commit_blocked(&mut self, now: Time) -> bool {
+        let mut is_blocked = false;
+        self.with_role(now, &mut Vec::new(), |ctx, role| {
+            is_blocked = matches!(role, Role::Leader(leader) if leader.is_commit_blocked(ctx));
+        });
+        is_blocked
+    }
+
+    /// Restores a high watermark of an earlier process. Call it before the first step.
+    pub fn restore_watermark(&mut self, stored: StoredWatermark) {
+        self.log.restore_watermark(stored);
     }
 
     fn dispatch(&mut self, event: Event, now: Time, effects: &mut Vec<Effect>) {

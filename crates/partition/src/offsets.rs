@@ -79,12 +79,26 @@ impl LogPosition {
     }
 }
 
+/// A high watermark for a checkpoint. Its epoch identifies the committed records, so the checkpoint need not be
+/// updated when the log is truncated or loses writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StoredWatermark {
+    pub offset: Offset,
+    /// The leader epoch of the last committed record.
+    pub epoch: LeaderEpoch,
+}
+
 /// One replica's log without its bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct LogState {
     offsets: Offsets,
     epochs: LeaderEpochs,
     generation: u64,
+    /// The high watermark of an earlier process. An unclean election may have discarded those records since, so
+    /// it counts only once this replica leads.
+    restored_watermark: Offset,
+    /// The part of the high watermark that does not depend on `restored_watermark`.
+    confirmed_watermark: Offset,
 }
 
 impl LogState {
@@ -96,13 +110,49 @@ impl LogState {
             log_end,
             durable_end: log.durable_end.min(log_end),
         };
-        Self { offsets, epochs: log.epochs, generation: 0 }
+        Self {
+            offsets,
+            epochs: log.epochs,
+            generation: 0,
+            restored_watermark: Offset::ZERO,
+            confirmed_watermark: offsets.high_watermark,
+        }
     }
 
     /// Replaces the offsets and epochs after a failed write was undone; keeps the high watermark.
     pub(crate) fn reopen(&mut self, log: LocalLog) {
         let log = LocalLog { high_watermark: self.offsets.high_watermark, ..log };
-        *self = Self { generation: self.generation + 1, ..Self::open(log) };
+        *self = Self {
+            generation: self.generation + 1,
+            restored_watermark: self.restored_watermark.min(log.log_end),
+            confirmed_watermark: self.confirmed_watermark.min(log.log_end),
+            ..Self::open(log)
+        };
+    }
+
+    /// Two logs with records of the same epoch are equal as far as both have that epoch.
+    pub(crate) fn restore_watermark(&mut self, stored: StoredWatermark) {
+        if let Some(found) = self.epochs.end_of(stored.epoch, self.offsets.log_end)
+            && found.epoch == stored.epoch
+        {
+            self.restored_watermark = stored.offset.min(found.end);
+        }
+    }
+
+    pub(crate) fn watermark_to_checkpoint(&self) -> Option<StoredWatermark> {
+        let offset = self.offsets.high_watermark.max(self.restored_watermark);
+        let last = Offset::new(offset.get().checked_sub(1)?);
+        Some(StoredWatermark { offset, epoch: self.epochs.epoch_of(last)? })
+    }
+
+    /// Lets a new leader serve what was committed before its restart, without waiting for its followers.
+    pub(crate) fn apply_restored_watermark(&mut self) {
+        self.offsets.high_watermark = self.offsets.high_watermark.max(self.restored_watermark);
+    }
+
+    /// The offset below which a follower refuses to truncate.
+    pub(crate) fn confirmed_watermark(&self) -> Offset {
+        self.confirmed_watermark.max(self.offsets.log_start)
     }
 
     pub(crate) fn offsets(&self) -> &Offsets {
@@ -151,6 +201,8 @@ impl LogState {
         offsets.log_end = to;
         offsets.high_watermark = offsets.high_watermark.min(to);
         offsets.durable_end = offsets.durable_end.min(to);
+        self.restored_watermark = self.restored_watermark.min(to);
+        self.confirmed_watermark = self.confirmed_watermark.min(to);
         self.epochs.truncate_to(to);
         self.generation += 1;
     }
@@ -160,6 +212,8 @@ impl LogState {
     pub(crate) fn start_at(&mut self, offset: Offset) {
         let durable_end = self.offsets.durable_end.min(offset);
         self.offsets = Offsets { log_start: offset, high_watermark: offset, log_end: offset, durable_end };
+        self.restored_watermark = Offset::ZERO;
+        self.confirmed_watermark = offset;
         self.epochs = LeaderEpochs::new();
         self.generation += 1;
     }
@@ -180,6 +234,7 @@ impl LogState {
     pub(crate) fn raise_watermark(&mut self, to: Offset) {
         let to = to.min(self.offsets.log_end);
         self.offsets.high_watermark = self.offsets.high_watermark.max(to);
+        self.confirmed_watermark = self.confirmed_watermark.max(to);
     }
 
     /// Moves the log start, never back.

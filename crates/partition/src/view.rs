@@ -7,7 +7,7 @@ use crate::Time;
 use crate::effect::ReplicaRole;
 use crate::event::{Assignment, ReplicaIdentity};
 use crate::machine::{Partition, Role};
-use crate::offsets::{LogPosition, Offsets};
+use crate::offsets::{LogPosition, Offsets, StoredWatermark};
 use crate::remote::RemoteReplica;
 
 /// A follower's progress, for operators and metrics.
@@ -57,11 +57,9 @@ impl Partition {
         *self.log.offsets()
     }
 
-    /// The high watermark that is safe to checkpoint: a power loss may undo a truncation that is not synced
-    /// yet, and the records that come back must not count as committed.
-    pub fn watermark_to_checkpoint(&self) -> Offset {
-        let offsets = self.log.offsets();
-        offsets.high_watermark.min(offsets.durable_end)
+    /// What to pass to [`Self::restore_watermark`] after a restart; `None` if no record in the log is committed.
+    pub fn watermark_to_checkpoint(&self) -> Option<StoredWatermark> {
+        self.log.watermark_to_checkpoint()
     }
 
     /// The log end after all effects so far. Take it when they are submitted to the disk, and pass it back in

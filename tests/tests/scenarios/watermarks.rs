@@ -1,9 +1,12 @@
 //! A new leader that does not know its high watermark yet.
 
+use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use vltava_kafka::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use vltava_model::ErrorCode;
+use vltava_proto::v1;
+use vltava_tests::fixtures::api::Api;
 use vltava_tests::fixtures::support::{RECOVERY, create, wait_in_sync};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
@@ -63,4 +66,52 @@ fn a_new_leader_lists_no_offset_before_it_knows_its_high_watermark() {
         });
     assert_eq!(found, Ok(0), "{}", cluster.logs());
     assert_eq!(offset(&mut connection, LATEST), (0, 1));
+}
+
+/// Asserts how many records broker 2 serves, and which end it reports in both protocols.
+fn assert_serves(cluster: &Cluster, records: usize, end: i64) {
+    let request = v1::FetchRequest { topic: TOPIC.to_owned(), ..Default::default() };
+    let api = Api::new(cluster.node(2).grpc_listens);
+    let response =
+        cluster.eventually("a fetch", || api.fetch(request.clone()).map_err(|error| error.to_string()));
+    assert_eq!((response.records.len(), response.high_watermark), (records, end as u64));
+    let topic = FetchTopic {
+        topic: TOPIC.to_owned(),
+        partitions: vec![FetchPartition::default()],
+        ..Default::default()
+    };
+    let mut connection = Connection::open(cluster.node(2).kafka[0]).expect("it listens");
+    let response =
+        connection.call(12, &FetchRequest { topics: vec![topic], ..Default::default() }).expect("it answers");
+    let partition = &response.responses[0].partitions[0];
+    assert_eq!((partition.error_code, partition.high_watermark, partition.last_stable_offset), (0, end, end));
+}
+
+#[test]
+fn a_leader_that_restarts_without_followers_serves_committed_records_and_reports_no_lower_end() {
+    let nodes = vec![Role::Controller, Role::Broker, Role::Broker];
+    let mut cluster = Cluster::with(ClusterOptions { nodes, ..ClusterOptions::default() });
+    cluster
+        .cli(&["topics", "create", TOPIC, "--replica-assignment", "2:3", "--config", "min.insync.replicas=2"])
+        .ok();
+    cluster.cli_with(&["produce", TOPIC], b"a\nb\n").ok();
+    cluster.kill(3);
+    cluster.wait_isr(TOPIC, 0, 1);
+    let checkpoint = cluster.log_dirs(2)[0].join("high-watermark-checkpoint");
+    cluster.eventually("the checkpoint", || checkpoint.metadata().map_err(|error| error.to_string()));
+    let restart = |cluster: &mut Cluster| {
+        cluster.kill(2);
+        cluster.spawn(2);
+        cluster.wait_ready_node(2);
+    };
+    restart(&mut cluster);
+    assert_serves(&cluster, 2, 2);
+
+    cluster.cli_with(&["produce", TOPIC, "--acks", "1"], b"uncommitted\n").ok();
+    restart(&mut cluster);
+    assert_serves(&cluster, 2, 3);
+
+    std::fs::remove_file(checkpoint).unwrap();
+    restart(&mut cluster);
+    assert_serves(&cluster, 0, 3);
 }

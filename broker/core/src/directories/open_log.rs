@@ -110,7 +110,7 @@ impl Directories {
         let mut log = opened?;
         // `create_partition` has synced it.
         log.mark_directory_durable();
-        if let Some(last) = lock(&directory.appends).of(partition) {
+        if let Some(last) = directory.appends.get(partition) {
             log.restore_last_append(last);
         }
         // This comes first: once the journal no longer shows the deletion, a stale recovery point would look

@@ -14,7 +14,7 @@ use vltava_storage::{FilePool, Storage};
 use vltava_threads::lock;
 
 use super::damage::discard_journal;
-use super::last_appends::LastAppends;
+use super::partition_checkpoint::PartitionCheckpoint;
 use super::recovery_points::{RecoveryPoints, SharedRecoveryPoints};
 use super::synced_offsets::{DirectoryObserver, SyncedOffsets};
 use super::{Directories, Directory};
@@ -140,7 +140,8 @@ impl Directories {
                     RecoveryPoints::read(&**storage, &path)
                 }
             }),
-            appends: Mutex::new(LastAppends::read(&**storage, &path)),
+            appends: PartitionCheckpoint::read(&**storage, &path),
+            watermarks: PartitionCheckpoint::read(&**storage, &path),
             path,
             storage: storage.clone(),
             clean_epoch: handle.clean_shutdown_epoch(),

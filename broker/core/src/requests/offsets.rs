@@ -2,14 +2,14 @@
 
 use tokio::sync::oneshot;
 use vltava_commitlog::log::{LogReader, ReadError};
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 
-use super::read::Isolation;
 use super::target::explain;
 use super::{Caller, Operation, Resource, TopicRef, remote, target};
 use crate::shard::command::{Command, DeletionOrigin};
 use crate::shard::handle::PartitionHandle;
-use crate::shard::shared::PartitionShared;
+use crate::shard::shared::{Isolation, PartitionShared, ReplicaRole};
 use crate::state::BrokerState;
 
 /// Which offset to look up.
@@ -120,6 +120,25 @@ pub async fn find(
 /// clients saw from the previous leader, and does not mark the end of the acknowledged records.
 fn is_behind(shared: &PartitionShared, epoch_start: Offset) -> bool {
     shared.high_watermark() < epoch_start
+}
+
+/// The end of a partition that its leader reports to readers, which is never below a committed offset.
+///
+/// A new leader cannot tell how much of its log its predecessor had committed. Until it can, it reports the start
+/// of its epoch, so that no reader takes an older high watermark for the end.
+pub fn reported_end(shared: &PartitionShared, isolation: Isolation) -> Offset {
+    match *shared.role() {
+        _ if seeded(SeededBug::ReportsStaleWatermark) => shared.readable_end(isolation),
+        ReplicaRole::Leading { epoch_start, .. } if is_behind(shared, epoch_start) => epoch_start,
+        ReplicaRole::Leading { .. } => shared.readable_end(isolation),
+        // Leadership has moved during the request.
+        ReplicaRole::Following { .. } | ReplicaRole::Offline => shared.log_end(),
+    }
+}
+
+/// Whether this broker leads, but its high watermark may be below committed records.
+pub fn has_stale_watermark(shared: &PartitionShared) -> bool {
+    matches!(*shared.role(), ReplicaRole::Leading { epoch_start, .. } if is_behind(shared, epoch_start))
 }
 
 fn unreadable(handle: &PartitionHandle, reader: &LogReader, error: &ReadError) -> Refusal {

@@ -16,8 +16,8 @@ use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal};
 
 pub use self::deferred::{DeferredRead, DeferredReads};
-use super::remote;
 use super::target::explain;
+use super::{offsets, remote};
 use crate::shard::handle::PartitionHandle;
 pub use crate::shard::shared::{Isolation, ReadRole};
 use crate::state::BrokerState;
@@ -54,6 +54,14 @@ impl Position {
             ReadRole::Follower(_) => shared.local_log_start(),
         };
         (start..=shared.log_end()).contains(&self.offset)
+    }
+
+    /// The high watermark or last stable offset for a response.
+    pub fn reported_end(&self, isolation: Isolation) -> Offset {
+        match self.role {
+            ReadRole::Leader => offsets::reported_end(self.handle.shared(), isolation),
+            ReadRole::Follower(_) => self.handle.shared().readable_end(isolation),
+        }
     }
 
     fn has_records(&self) -> bool {
@@ -397,12 +405,12 @@ async fn read_as_leader(
     let start = shared.log_start();
     let end = shared.log_end();
     if position.offset < start {
-        return Err(out_of_range(position.offset, start, committed));
+        return Err(out_of_range(position, start));
     }
     if position.offset > end {
         confirm_leadership(state, position).await?;
         if position.offset > shared.log_end() {
-            return Err(out_of_range(position.offset, start, committed));
+            return Err(out_of_range(position, start));
         }
         return Ok(Slice::empty(position.offset));
     }
@@ -419,9 +427,7 @@ async fn read_as_leader(
         Err(ReadError::OutOfRange { start, .. }) if shared.tier().is_enabled() && position.offset < start => {
             Box::pin(read_remote(state, position, committed)).await
         }
-        Err(ReadError::OutOfRange { .. }) => {
-            Err(out_of_range(position.offset, shared.log_start(), committed))
-        }
+        Err(ReadError::OutOfRange { .. }) => Err(out_of_range(position, shared.log_start())),
         Err(error) => {
             shared.report_read_error(reader, &error);
             Err(explain(state, position.handle.partition(), ErrorCode::KafkaStorageError))
@@ -437,9 +443,7 @@ async fn read_remote(state: &BrokerState, position: &Position, committed: Offset
                 if position.isolation == Isolation::ReadCommitted { read.aborted } else { Vec::new() };
             Ok(Slice { bytes: read.bytes, next: read.end, aborted })
         }
-        Err(_) if position.offset < shared.log_start() => {
-            Err(out_of_range(position.offset, shared.log_start(), committed))
-        }
+        Err(_) if position.offset < shared.log_start() => Err(out_of_range(position, shared.log_start())),
         Err(refusal) => Err(refusal),
     }
 }
@@ -497,8 +501,10 @@ async fn read_some(
     }
 }
 
-/// `committed` is the end of what this reader may read: consumers use it to reset to the latest offset.
-fn out_of_range(requested: Offset, start: Offset, committed: Offset) -> Refusal {
+/// Consumers use the offsets in the error to apply `auto.offset.reset`.
+fn out_of_range(position: &Position, start: Offset) -> Refusal {
+    let requested = position.offset;
+    let committed = position.reported_end(position.isolation);
     let message = format!(
         "offset {requested} is not in [{start}, {committed}]: begin at the earliest or the latest offset"
     );

@@ -181,7 +181,7 @@ pub async fn fetch_here(
     Ok(FetchSchemasResponse {
         batches: slice.bytes,
         next_offset: slice.next.get(),
-        high_watermark: handle.shared().high_watermark().get(),
+        high_watermark: offsets::reported_end(handle.shared(), isolation).get(),
         has_diverged: false,
     })
 }

@@ -132,7 +132,10 @@ impl Host {
     pub fn new(turn: &mut Turn<'_>, log: Log, directory: DirectoryId, assign: Assign) -> Self {
         let local =
             ReplicaIdentity { node: turn.state.node_id, broker_epoch: turn.state.broker_epoch(), directory };
-        let machine = Partition::new(local, local_log(&log, log.log_start()), settings(&assign));
+        let mut machine = Partition::new(local, local_log(&log, log.log_start()), settings(&assign));
+        if let Some(stored) = turn.state.directories.stored_watermark(directory, assign.partition) {
+            machine.restore_watermark(stored);
+        }
         Self {
             partition: assign.partition,
             shared: assign.shared.clone(),

@@ -9,6 +9,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
+use vltava_broker_core::requests::offsets::reported_end;
 use vltava_broker_core::requests::read::Isolation;
 use vltava_broker_core::requests::target;
 use vltava_broker_core::shard::handle::PartitionHandle;
@@ -183,7 +184,7 @@ impl Queue {
 
     /// `None` unless it is serving.
     pub fn summary(&self) -> Option<Summary> {
-        let end = self.handle.shared().readable_end(self.isolation());
+        let end = reported_end(self.handle.shared(), self.isolation());
         self.with(|machine, _| machine.summary(end)).ok().flatten()
     }
 

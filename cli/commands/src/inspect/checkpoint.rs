@@ -67,6 +67,7 @@ fn explain(kind: [u8; 4], payload: &[u8]) -> Vec<String> {
         b"CMPT" => compaction(payload),
         b"rcvp" => recovery_points(payload),
         b"lapp" => last_appends(payload),
+        b"hwmk" => high_watermarks(payload),
         b"rwal" => {
             FieldReader(payload).take().map(u64::from_le_bytes).map(|id| vec![format!("log id: {id:016x}")])
         }
@@ -137,6 +138,17 @@ fn recovery_points(payload: &[u8]) -> Option<Vec<String>> {
         let mut fields = FieldReader(entry);
         let topic = TopicId::from_slice(&fields.take::<16>()?)?;
         Some(format!("{topic}-{} is synced below offset {}", fields.u32()?, fields.u64()?))
+    });
+    entries.collect()
+}
+
+fn high_watermarks(payload: &[u8]) -> Option<Vec<String>> {
+    let entries = payload.chunks(32).map(|entry| {
+        let mut fields = FieldReader(entry);
+        let topic = TopicId::from_slice(&fields.take::<16>()?)?;
+        let partition = fields.u32()?;
+        let offset = fields.u64()?;
+        Some(format!("{topic}-{partition} has high watermark {offset}, in leader epoch {}", fields.u32()?))
     });
     entries.collect()
 }
@@ -243,6 +255,8 @@ mod tests {
             explain(*b"lapp", &append.concat())[0]
                 .ends_with("0-1 ends at offset 9 since 7, in leader epoch 2")
         );
+        let lines = explain(*b"hwmk", &append[..4].concat());
+        assert!(lines[0].ends_with("0-1 has high watermark 9, in leader epoch 2"));
         assert_eq!(explain(*b"????", &[1, 255]), ["01ff"]);
         assert_eq!(explain(*b"meta", &[1]), ["01"]);
     }

@@ -188,7 +188,6 @@ fn a_sync_from_before_a_truncation_is_ignored() {
     harness.step(data(4, 8, &[(9, 4)]));
     assert_eq!(harness.step(Event::Durable(before)), []);
     assert_eq!(harness.machine.offsets().durable_end, at(0));
-    assert_eq!(harness.machine.watermark_to_checkpoint(), at(0));
     harness.sync();
     assert_eq!(harness.machine.offsets().durable_end, at(8));
 }

@@ -6,6 +6,7 @@ mod leading;
 mod racks;
 mod stalls;
 mod standbys;
+mod stored_watermark;
 mod tombstones;
 
 use std::time::Duration;

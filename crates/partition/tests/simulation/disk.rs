@@ -115,7 +115,7 @@ pub struct Disk {
     pub stable: LogImage,
     unsynced: VecDeque<Op>,
     /// The last high watermark that was put into a checkpoint.
-    pub checkpoint: Offset,
+    pub checkpoint: Option<vltava_partition::StoredWatermark>,
 }
 
 impl Disk {
@@ -125,7 +125,7 @@ impl Disk {
             written: LogImage::default(),
             stable: LogImage::default(),
             unsynced: VecDeque::new(),
-            checkpoint: Offset::ZERO,
+            checkpoint: None,
         }
     }
 
@@ -160,7 +160,7 @@ impl Disk {
         }
         self.written = self.stable.clone();
         if rng.random_bool(0.3) {
-            self.checkpoint = Offset::ZERO;
+            self.checkpoint = None;
         }
     }
 }

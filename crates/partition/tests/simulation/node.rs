@@ -114,11 +114,14 @@ impl World {
             log_start: node.disk.written.start(),
             log_end: node.disk.written.end(),
             durable_end: node.disk.stable.end(),
-            high_watermark: node.disk.checkpoint,
+            high_watermark: node.disk.written.start(),
             epochs: node.disk.written.epochs().clone(),
         };
         let identity = ReplicaIdentity { node: id, broker_epoch, directory };
-        node.machine = Some(Partition::new(identity, log, settings));
+        let machine = node.machine.insert(Partition::new(identity, log, settings));
+        if let Some(stored) = node.disk.checkpoint {
+            machine.restore_watermark(stored);
+        }
         (node.broker_epoch, node.caught_up_at) = (broker_epoch, caught_up_at);
         let process = node.process().expect("the node is running");
         self.later(50 * MS, SimEvent::Unfence(process));
@@ -298,8 +301,7 @@ impl World {
                 }
                 if self.rng.random_bool(0.2) {
                     let node = self.node(id);
-                    node.disk.checkpoint =
-                        node.machine.as_ref().map_or(Offset::ZERO, Partition::watermark_to_checkpoint);
+                    node.disk.checkpoint = node.machine.as_ref().and_then(Partition::watermark_to_checkpoint);
                 }
             }
             Effect::RoleChanged(ReplicaRole::Leading { epoch, .. }) => return self.oracle.leads(id, epoch),

@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use vltava_commitlog::durability::EntryBody;
 use vltava_commitlog::log::{CompactionResult, DeletedSegment, DeletionReason, LogError, RetentionScope};
-use vltava_model::Offset;
 use vltava_model::seeded::{SeededBug, seeded};
+use vltava_model::{Level, Offset};
 use vltava_partition::Event;
 
 use super::{Host, Payload};
@@ -25,6 +25,15 @@ impl Host {
     /// Measures the partition's client traffic.
     pub fn measure_load(&self, turn: &Turn<'_>) {
         self.shared.traffic().measure(self.is_leader(), turn.now);
+    }
+
+    /// Passes the high watermark to the log directory, for its next checkpoint.
+    pub fn record_watermark(&mut self, turn: &mut Turn<'_>) {
+        if turn.state.image.load().level() >= Level::STORED_WATERMARKS
+            && let Some(watermark) = self.machine.watermark_to_checkpoint()
+        {
+            turn.state.directories.record_watermark(self.directory, self.partition, watermark);
+        }
     }
 
     pub fn confirm_clock(&mut self, turn: &mut Turn<'_>, now_ms: i64) {

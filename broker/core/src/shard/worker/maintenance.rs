@@ -79,6 +79,7 @@ impl Worker {
             }
             self.with_host(partition, |host, turn| {
                 host.measure_load(turn);
+                host.record_watermark(turn);
                 host.flush_unsynced(turn);
                 host.release_idle_memory();
             });
@@ -162,6 +163,7 @@ impl Worker {
                 report_at = Instant::now() + PROGRESS_INTERVAL;
             }
             self.with_host(partition, |host, turn| host.settle(turn));
+            self.with_host(partition, Host::record_watermark);
             let Some(host) = self.hosts.remove(&partition) else { continue };
             let directory = host.directory();
             if is_journaled && Instant::now() >= until {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::requests::offsets::reported_end;
 use vltava_broker_core::requests::read::{self, Isolation, Position, ReadRole, Slice};
 use vltava_broker_core::requests::{Caller, Operation, TopicRef, target};
 use vltava_broker_core::state::BrokerState;
@@ -93,7 +94,7 @@ async fn read_batches(
         let topic = TopicRef::with_id(partition.topic);
         let handle = target::partition(state, &Caller::node(), Operation::Read, topic, partition.partition)?;
         let log_start = handle.shared().log_start();
-        let readable_end = handle.shared().readable_end(isolation);
+        let readable_end = reported_end(handle.shared(), isolation);
         let position = Position {
             handle,
             offset,

@@ -1,0 +1,41 @@
+//! The checkpoint of high watermarks, from which a restarted leader serves committed records while its followers
+//! are down.
+
+use bytes::{Buf, BufMut};
+use vltava_model::{DirectoryId, LeaderEpoch, Offset, TopicPartition};
+use vltava_partition::StoredWatermark;
+use vltava_storage::checkpoint::CheckpointKind;
+
+use super::Directories;
+use super::partition_checkpoint::CheckpointEntry;
+
+impl CheckpointEntry for StoredWatermark {
+    const FILE: &'static str = "high-watermark-checkpoint";
+    const KIND: CheckpointKind = CheckpointKind(*b"hwmk");
+    const BYTES: usize = 12;
+    const CONSEQUENCE: &'static str = "after a restart, consumers wait until enough replicas are in sync";
+
+    fn encode(&self, payload: &mut Vec<u8>) {
+        payload.put_u64(self.offset.get());
+        payload.put_u32(self.epoch.get());
+    }
+
+    fn decode(mut bytes: &[u8]) -> Self {
+        Self { offset: Offset::new(bytes.get_u64()), epoch: LeaderEpoch::new(bytes.get_u32()) }
+    }
+}
+
+impl Directories {
+    pub fn stored_watermark(&self, id: DirectoryId, partition: TopicPartition) -> Option<StoredWatermark> {
+        self.get(id).watermarks.get(partition)
+    }
+
+    /// Records a watermark for the next [`Self::save_watermarks`], without waiting for a disk.
+    pub fn record_watermark(&self, id: DirectoryId, partition: TopicPartition, watermark: StoredWatermark) {
+        self.get(id).watermarks.set(partition, watermark);
+    }
+
+    pub fn save_watermarks(&self) {
+        self.save_checkpoints(|directory| &directory.watermarks);
+    }
+}

@@ -1,0 +1,125 @@
+//! A checkpoint with one entry for each partition of a log directory. Its entries are hints: the file may be
+//! outdated or missing.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Mutex;
+
+use bytes::{Buf, BufMut};
+use vltava_model::{PartitionIndex, TopicId, TopicPartition};
+use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoint_without_reserve};
+use vltava_storage::{Storage, is_full};
+use vltava_threads::lock;
+
+const VERSION: u16 = 1;
+const KEY_BYTES: usize = 20;
+
+pub(super) trait CheckpointEntry: Copy + PartialEq + Send {
+    const FILE: &'static str;
+    const KIND: CheckpointKind;
+    const BYTES: usize;
+    /// What happens without the file, for warnings.
+    const CONSEQUENCE: &'static str;
+
+    fn encode(&self, payload: &mut Vec<u8>);
+    /// Gets exactly [`Self::BYTES`] bytes.
+    fn decode(bytes: &[u8]) -> Self;
+}
+
+pub(super) struct PartitionCheckpoint<E> {
+    /// Never locked during I/O, because shards update it.
+    entries: Mutex<BTreeMap<TopicPartition, E>>,
+    /// The payload of the file. Its lock orders the writes.
+    saved: Mutex<Vec<u8>>,
+}
+
+impl<E: CheckpointEntry> PartitionCheckpoint<E> {
+    /// Reads the checkpoint of a log directory. It is empty if the file is unreadable.
+    pub(super) fn read(storage: &dyn Storage, directory: &Path) -> Self {
+        let payload = match read_checkpoint(storage, &directory.join(E::FILE), E::KIND) {
+            Ok(Some(checkpoint)) if checkpoint.version == VERSION => checkpoint.payload,
+            Ok(_) => Vec::new(),
+            Err(error) => {
+                tracing::warn!(%error, "cannot read {}: {}", E::FILE, E::CONSEQUENCE);
+                Vec::new()
+            }
+        };
+        let entries = payload.chunks_exact(KEY_BYTES + E::BYTES).map(|mut bytes| {
+            let topic = TopicId::new(bytes.get_u128());
+            (TopicPartition::new(topic, PartitionIndex::new(bytes.get_u32())), E::decode(bytes))
+        });
+        Self { entries: Mutex::new(entries.collect()), saved: Mutex::new(payload) }
+    }
+
+    pub(super) fn get(&self, partition: TopicPartition) -> Option<E> {
+        lock(&self.entries).get(&partition).copied()
+    }
+
+    pub(super) fn set(&self, partition: TopicPartition, entry: E) {
+        lock(&self.entries).insert(partition, entry);
+    }
+
+    /// Drops the partitions that have left the directory, and writes the file if it has changed.
+    pub(super) fn save(
+        &self,
+        storage: &dyn Storage,
+        directory: &Path,
+        is_here: impl Fn(TopicPartition) -> bool,
+    ) {
+        let mut saved = lock(&self.saved);
+        let mut entries = lock(&self.entries);
+        entries.retain(|partition, _| is_here(*partition));
+        let mut payload = Vec::with_capacity(entries.len() * (KEY_BYTES + E::BYTES));
+        for (partition, entry) in entries.iter() {
+            payload.put_slice(&partition.topic.to_bytes());
+            payload.put_u32(partition.partition.get());
+            entry.encode(&mut payload);
+        }
+        drop(entries);
+        if payload == *saved {
+            return;
+        }
+        match write_checkpoint_without_reserve(storage, &directory.join(E::FILE), E::KIND, VERSION, &payload)
+        {
+            Ok(()) => *saved = payload,
+            // A full disk has its own warning, and the next call retries.
+            Err(error) if is_full(&error) => {}
+            Err(error) => {
+                tracing::warn!(directory = %directory.display(), %error, "cannot write {}: {}", E::FILE, E::CONSEQUENCE);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_commitlog::log::LastAppend;
+    use vltava_model::{LeaderEpoch, Offset};
+    use vltava_partition::StoredWatermark;
+    use vltava_storage::MemoryStorage;
+
+    use super::*;
+
+    fn assert_round_trip<E: CheckpointEntry + std::fmt::Debug>(entry: E) {
+        let storage = MemoryStorage::new();
+        let directory = Path::new("/logs");
+        storage.create_dir_all(directory).unwrap();
+        let partitions =
+            [1, 2, 3].map(|index| TopicPartition::new(TopicId::new(7), PartitionIndex::new(index)));
+        let checkpoint = PartitionCheckpoint::read(&storage, directory);
+        for partition in partitions {
+            checkpoint.set(partition, entry);
+        }
+        checkpoint.save(&storage, directory, |partition| partition != partitions[1]);
+        let read = PartitionCheckpoint::read(&storage, directory);
+        assert_eq!(partitions.map(|partition| read.get(partition)), [Some(entry), None, Some(entry)]);
+    }
+
+    #[test]
+    fn the_entries_of_remaining_partitions_round_trip() {
+        let offset = Offset::new(1 << 40);
+        let epoch = LeaderEpoch::new(3);
+        assert_round_trip(LastAppend { end: offset, epoch, at_ms: -1 });
+        assert_round_trip(StoredWatermark { offset, epoch });
+    }
+}
