@@ -4,6 +4,7 @@
 //! Only the reconciler writes the image and the partitions; everything else reads snapshots.
 
 pub mod consumed_offsets;
+pub mod refused_batches;
 pub mod schema_cache;
 pub mod verified_partitions;
 
@@ -12,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use consumed_offsets::ConsumedOffsets;
+use refused_batches::RefusedBatches;
 use schema_cache::SchemaCache;
 use tokio::sync::watch;
 use verified_partitions::VerifiedPartitions;
@@ -74,6 +76,7 @@ vltava_model::send_and_sync! {
         pub links: Arc<Links>,
         /// Partitions led here that are known to be part of a transaction.
         pub verified_partitions: VerifiedPartitions,
+        pub refused_batches: RefusedBatches,
         /// Offsets that retention waits for, as of its last run.
         pub consumed: ArcSwap<ConsumedOffsets>,
         pub schemas: SchemaCache,
@@ -142,6 +145,7 @@ impl BrokerState {
             peers: Peers::new(options.dialer.clone(), image.clone()),
             links,
             verified_partitions: VerifiedPartitions::default(),
+            refused_batches: RefusedBatches::default(),
             consumed: ArcSwap::default(),
             schemas: SchemaCache::default(),
             metrics: BrokerMetrics::default(),

@@ -12,6 +12,7 @@ use vltava_broker_core::requests::membership::{self, Membership};
 use vltava_broker_core::requests::{Caller, Operation, target};
 use vltava_broker_core::shard::command::Acks;
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_core::state::refused_batches::BatchSequence;
 use vltava_broker_services::transactions::{TransactionCoordinators, admission};
 use vltava_coordinator::transactions::Producer;
 use vltava_model::access::QuotaKey;
@@ -63,6 +64,18 @@ fn aborts(request: &ProduceRequest) -> &'static [ErrorCode] {
     if request.transactional_id.is_empty() { &[] } else { errors::ABORT_TRANSACTION }
 }
 
+/// Returns `None` without a valid producer. The append reports an invalid one.
+fn batch_sequence(request: &ProduceRequest) -> Option<BatchSequence> {
+    let partition = (&request.topic_id, &request.topic, request.partition);
+    match request.payload.as_ref()? {
+        Payload::Batch(batch) => BatchSequence::of_batch(partition, batch),
+        Payload::Records(records) => {
+            let stamp = plain::producer(records).ok()??;
+            Some(BatchSequence::new(partition, stamp, records.len().try_into().ok()?))
+        }
+    }
+}
+
 /// Handles a unary Append.
 pub async fn append_once(
     transactions: &TransactionCoordinators,
@@ -75,6 +88,7 @@ pub async fn append_once(
     await_metadata(state, caller, &request.topic_id, &request.topic, Some(request.partition)).await;
     let correlation_id = request.correlation_id;
     let now = Instant::now();
+    let sequence = batch_sequence(&request);
     let payload = request.payload.take();
     let _shared_permit = memory.take_or_acquire(state, length(payload.as_ref())).await;
     let append = match prepare_append(transactions, caller, &request, payload.as_ref()).await {
@@ -84,7 +98,9 @@ pub async fn append_once(
         }
         Err(refusal) => append::refused(refusal),
     };
-    PendingAppend { correlation_id, aborts: aborts(&request), append }.response(state).await
+    PendingAppend { correlation_id, aborts: aborts(&request), append: append.with_sequence(sequence) }
+        .response(state)
+        .await
 }
 
 /// A stream's request in flight, with its memory permits. Responses must be awaited in request order.
@@ -135,6 +151,7 @@ pub async fn stream(
                 return;
             }
         };
+        let sequence = batch_sequence(&request);
         let payload = request.payload.take();
         let length = length(payload.as_ref());
         let kib = u32::try_from(length / 1024 + 1).unwrap_or(u32::MAX).min(STREAM_KIB_MAX);
@@ -150,7 +167,11 @@ pub async fn stream(
             }
             Err(refusal) => append::refused(refusal),
         };
-        let pending = PendingAppend { correlation_id, aborts: aborts(&request), append };
+        let pending = PendingAppend {
+            correlation_id,
+            aborts: aborts(&request),
+            append: append.with_sequence(sequence),
+        };
         slot.send(Ok(InFlightRequest { pending, _stream_permit: permit, _shared_permit: shared_permit }));
         let wait = quotas::record_bytes(&caller, QuotaKey::ProducerByteRate, length);
         if !wait.is_zero() {

@@ -7,6 +7,7 @@ use vltava_broker_core::requests::append::{self, Append, AppendFailure, AppendRe
 use vltava_broker_core::requests::membership::Membership;
 use vltava_broker_core::requests::{Operation, TopicRef, target};
 use vltava_broker_core::shard::command::Acks;
+use vltava_broker_core::state::refused_batches::BatchSequence;
 use vltava_broker_services::transactions::admission;
 use vltava_coordinator::TransactionalId;
 use vltava_coordinator::transactions::Producer;
@@ -135,6 +136,8 @@ async fn submit_all(
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let transaction = memberships.next();
+            let partition = (requested.id, requested.name, data.index);
+            let sequence = data.records.as_ref().and_then(|batch| BatchSequence::of_batch(partition, batch));
             let pending = match &acks {
                 Ok(acks) => {
                     let how = (*acks, timeout, transaction);
@@ -143,7 +146,7 @@ async fn submit_all(
                 }
                 Err(refusal) => append::refused(refusal.clone()),
             };
-            partitions.push((data.index, pending));
+            partitions.push((data.index, pending.with_sequence(sequence)));
         }
         topics.push(TopicAppends { partitions, id: topic.topic_id, name: topic.name });
     }

@@ -39,6 +39,7 @@ mod quick_start;
 mod quorum;
 mod rack_aware_clients;
 mod record_formats;
+mod refused_batches;
 mod registry_cluster;
 mod released_data;
 mod replicas;

@@ -17,6 +17,7 @@ use crate::cluster_time::HoldReason;
 use crate::shard::command::{Acks, AppendOrigin, Command, Produce, ProduceAck, ProduceFailure};
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
+use crate::state::refused_batches::BatchSequence;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_TIMEOUT: Duration = Duration::from_secs(300);
@@ -75,7 +76,10 @@ impl From<InvalidBatch> for AppendFailure {
 }
 
 /// An append in flight. Results must be awaited in request order.
-pub struct PendingAppend(Result<QueuedAppend, Box<InvalidBatch>>);
+pub struct PendingAppend {
+    queued: Result<QueuedAppend, Box<InvalidBatch>>,
+    sequence: Option<BatchSequence>,
+}
 
 /// A request that is queued at its shard.
 struct QueuedAppend {
@@ -88,6 +92,16 @@ struct QueuedAppend {
 }
 
 impl PendingAppend {
+    fn new(queued: Result<QueuedAppend, InvalidBatch>) -> Self {
+        Self { queued: queued.map_err(Box::new), sequence: None }
+    }
+
+    /// Links a client's batch to its producer's other batches in flight: see [`crate::state::refused_batches`].
+    #[must_use]
+    pub fn with_sequence(self, sequence: Option<BatchSequence>) -> Self {
+        Self { sequence, ..self }
+    }
+
     /// Waits for the result. After an error the batch may or may not be in the log.
     pub async fn wait(self, state: &BrokerState) -> Result<AppendResult, Refusal> {
         self.outcome(state).await.map_err(|unappended| unappended.refusal)
@@ -96,8 +110,20 @@ impl PendingAppend {
     /// Like [`Self::wait`], but the error says whether the log may have the batch, and which records are
     /// invalid.
     pub async fn outcome(self, state: &BrokerState) -> Result<AppendResult, AppendFailure> {
-        let QueuedAppend { handle, reply, append_time_ms, is_fire_and_forget, arrived_at } =
-            self.0.map_err(|invalid| AppendFailure::from(*invalid))?;
+        let mut result = match self.queued {
+            Ok(queued) => queued.wait(state).await,
+            Err(invalid) => Err(AppendFailure::from(*invalid)),
+        };
+        if let (Err(failure), Some(sequence)) = (&mut result, self.sequence) {
+            state.refused_batches.resolve(sequence, &mut failure.refusal);
+        }
+        result
+    }
+}
+
+impl QueuedAppend {
+    async fn wait(self, state: &BrokerState) -> Result<AppendResult, AppendFailure> {
+        let Self { handle, reply, append_time_ms, is_fire_and_forget, arrived_at } = self;
         // A shard that drops the sender has closed the partition.
         let closed = ProduceFailure::InDoubt(ErrorCode::NotLeaderOrFollower);
         let produced = reply.await.unwrap_or(Err(closed)).map_err(|unacknowledged| {
@@ -138,7 +164,7 @@ pub async fn begin(
             Ok(queued)
         },
     );
-    PendingAppend(queued.map_err(Box::new))
+    PendingAppend::new(queued)
 }
 
 /// Like [`begin`], but waits while the shard's queue is full, which applies backpressure to a stream.
@@ -180,16 +206,16 @@ async fn queue(prepared: Result<(QueuedAppend, Command), InvalidBatch>) -> Pendi
     match prepared {
         Ok((queued, command)) => {
             queued.handle.send_waiting(command).await;
-            PendingAppend(Ok(queued))
+            PendingAppend::new(Ok(queued))
         }
-        Err(invalid) => PendingAppend(Err(Box::new(invalid))),
+        Err(invalid) => PendingAppend::new(Err(invalid)),
     }
 }
 
 /// A request that was rejected before its partition was resolved, so that it keeps its place among the
 /// others.
 pub fn refused(refusal: Refusal) -> PendingAppend {
-    PendingAppend(Err(Box::new(refusal.into())))
+    PendingAppend::new(Err(refusal.into()))
 }
 
 /// Validates a request, and builds the command for its shard.

@@ -9,8 +9,9 @@ use std::ops::ControlFlow;
 use tokio::sync::oneshot;
 use vltava_commitlog::log::ProducerCheck;
 use vltava_model::batch::{Batch, BatchHeader};
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, Offset};
-use vltava_partition::{AwaitCommitted, Effect, Event};
+use vltava_partition::{Acks, AwaitCommitted, Effect, Event};
 
 use super::{Host, Payload, PendingRequest, respond};
 use crate::shard::command::{AppendOrigin, Produce, ProduceAck, ProduceFailure};
@@ -97,6 +98,14 @@ impl Host {
                 let end_offset = last_offset.next();
                 let again = AwaitCommitted { token, base_offset, end_offset, acks, deadline };
                 (Some(base_offset), Event::AwaitCommitted(again))
+            }
+            // The gap may be due to a batch that was refused for the same reason, even by another leader.
+            ProducerCheck::OutOfOrder { .. } | ProducerCheck::Unknown
+                if acks == Acks::All
+                    && self.machine.is_commit_blocked(turn.now)
+                    && !seeded(SeededBug::ReportsGapAfterRefusal) =>
+            {
+                return refuse(reply, ErrorCode::NotEnoughReplicas);
             }
             ProducerCheck::OutOfOrder { .. } => return refuse(reply, ErrorCode::OutOfOrderSequenceNumber),
             ProducerCheck::Unknown => return refuse(reply, ErrorCode::UnknownProducerId),

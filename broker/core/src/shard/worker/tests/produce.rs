@@ -45,18 +45,20 @@ impl Follower {
         &mut self,
         batches: impl IntoIterator<Item = (Batch, AppendOrigin)>,
     ) -> Vec<ResponseReceiver> {
+        self.send_with(Acks::Leader, None, batches)
+    }
+
+    pub(super) fn send_with(
+        &mut self,
+        acks: Acks,
+        expected_epoch: Option<LeaderEpoch>,
+        batches: impl IntoIterator<Item = (Batch, AppendOrigin)>,
+    ) -> Vec<ResponseReceiver> {
         let send = |(batch, origin)| {
             let (reply, response) = tokio::sync::oneshot::channel();
             let deadline = Instant::now() + Duration::from_secs(20);
-            let request = Produce {
-                partition: partition(),
-                batch,
-                acks: Acks::Leader,
-                deadline,
-                expected_epoch: None,
-                origin,
-                reply,
-            };
+            let request =
+                Produce { partition: partition(), batch, acks, deadline, expected_epoch, origin, reply };
             assert!(self.worker.shard.send(Command::Produce(Box::new(request))).is_ok());
             response
         };
@@ -96,6 +98,22 @@ fn within_a_turn_the_order_of_a_producer_holds() {
     let unknown = Err(ErrorCode::UnknownProducerId);
     let gap = Err(ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(outcomes, [unknown, Ok(0), Ok(1), Ok(1), Ok(0), gap, Ok(2)]);
+}
+
+#[test]
+fn below_the_minimum_isr_no_batch_gets_a_sequence_error() {
+    let mut alone = Follower::new(1);
+    alone.config.min_insync_replicas = 2;
+    alone.assign_led_by(ME, vec![ME], 1);
+    // The producer is unknown in the first round, and known in the second.
+    for next in [0, 1] {
+        let batches = [next, next + 1]
+            .map(|sequence| (numbered(Some(sequence)), AppendOrigin::Client { joined_at: None }));
+        for mut response in alone.send_with(Acks::All, None, batches) {
+            assert_eq!(base_offset(&mut response), Err(ErrorCode::NotEnoughReplicas));
+        }
+        alone.produce(&[Some(next)]);
+    }
 }
 
 #[test]
