@@ -67,6 +67,10 @@ impl Links {
         self.suspected.notify_one();
     }
 
+    pub fn is_suspect(&self, node: NodeId) -> bool {
+        lock(&self.suspects).contains_key(&node)
+    }
+
     pub fn clear_suspicion(&self, node: NodeId) {
         lock(&self.suspects).remove(&node);
     }

@@ -13,15 +13,16 @@ mod producer;
 
 use std::sync::Arc;
 
+use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
-use vltava_broker_services::transactions::markers::{self, MarkerSpec};
 use vltava_broker_services::transactions::requests::{self, TransactionJoin};
-use vltava_broker_services::transactions::{TransactionCoordinators, admission};
+use vltava_broker_services::transactions::{TransactionCoordinators, admission, marker_messages, markers};
 use vltava_coordinator::OffsetKey;
 use vltava_coordinator::transactions::Producer;
-use vltava_model::{ErrorCode, PartitionIndex, ProducerId};
+use vltava_model::{ErrorCode, NodeId, PartitionIndex, ProducerId};
 use vltava_proto::status;
+use vltava_proto::v1::transaction_peer_client::TransactionPeerClient;
 use vltava_proto::v1::transaction_peer_server::TransactionPeer;
 use vltava_proto::v1::{
     AnnouncePartitionsRequest, AnnouncePartitionsResponse, EndTransactionRequest, EndTransactionResponse,
@@ -40,10 +41,23 @@ impl TransactionService {
     pub fn new(transactions: Arc<TransactionCoordinators>) -> Self {
         Self { transactions }
     }
+
+    /// Passes a request on to a broker that its sender cannot reach.
+    async fn relay<T, F>(
+        &self,
+        node: u32,
+        call: impl FnOnce(TransactionPeerClient<Channel>) -> F,
+    ) -> Result<Response<T>, Status>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let response = producer::forward(&self.transactions.state, NodeId::new(node), call).await;
+        response.map(Response::new).map_err(status::from_refusal)
+    }
 }
 
 fn parse_producer(id: u64, epoch: u32) -> Result<Producer, Status> {
-    let epoch = markers::epoch(epoch)
+    let epoch = marker_messages::epoch(epoch)
         .ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a producer epoch must be below 32,768"))?;
     Ok(Producer { id: ProducerId::new(id), epoch })
 }
@@ -66,10 +80,14 @@ impl TransactionPeer for TransactionService {
     ) -> Result<Response<EndTransactionResponse>, Status> {
         authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
             .map_err(status::from_refusal)?;
-        let (end, partitions) = MarkerSpec::from_proto(request.get_ref())
+        let mut request = request.into_inner();
+        if let Some(node) = request.relay_to.take() {
+            return self.relay(node, async |mut peer| peer.end_transaction(request).await).await;
+        }
+        let (end, partitions) = marker_messages::decode(&request)
             .ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a topic id or an epoch is invalid"))?;
         let results = markers::end_local(&self.transactions, end, partitions).await;
-        let error_codes = results.into_iter().map(markers::to_code).collect();
+        let error_codes = results.into_iter().map(marker_messages::to_code).collect();
         Ok(Response::new(EndTransactionResponse { error_codes }))
     }
 
@@ -79,7 +97,10 @@ impl TransactionPeer for TransactionService {
     ) -> Result<Response<JoinTransactionResponse>, Status> {
         authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
             .map_err(status::from_refusal)?;
-        let request = request.into_inner();
+        let mut request = request.into_inner();
+        if let Some(node) = request.relay_to.take() {
+            return self.relay(node, async |mut peer| peer.join_transaction(request).await).await;
+        }
         let join = TransactionJoin {
             producer: parse_producer(request.producer_id, request.producer_epoch)?,
             partitions: request.partitions.into_iter().map(offset_key).collect(),

@@ -11,6 +11,9 @@ use vltava_proto::v1::{self, Acks, FetchRequest, ProduceRequest};
 use vltava_tests::fixtures::api::{Api, append};
 use vltava_tests::fixtures::health::wait_health;
 use vltava_tests::fixtures::support::{conclude, progress};
+use vltava_tests::fixtures::transactional_producer::{
+    Producer, Protocol, TRANSACTION, committed, coordinator,
+};
 use vltava_tests::kafka::Connection;
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, ClusterOptions, Network, Role, machine};
@@ -270,4 +273,27 @@ fn a_distant_broker_keeps_its_leadership_when_its_connections_are_reset() {
     cluster.eventually("a new session", || (sessions() > before).then_some(()).ok_or_else(String::new));
     wait_writable(&cluster, 2);
     assert_same_leader();
+}
+
+#[test]
+fn transactions_continue_while_the_link_between_their_coordinator_and_a_leader_is_broken() {
+    let unreplicated = "transaction.state.log.replication.factor = 1\ntransaction.state.log.min.isr = 1";
+    let cluster = start(3, Network::Wires, unreplicated);
+    let mut producer = Producer::begin(&cluster, Protocol::V1, "relayed", "payments");
+    let coordinator = coordinator(&cluster, TRANSACTION, "relayed").unwrap();
+    let leader = if coordinator == 3 { 4 } else { 3 };
+    cluster.cli(&["topics", "create", "payments", "--replica-assignment", &leader.to_string()]).ok();
+    producer.write(&cluster, 1, "aborted");
+    cluster.wires().separate(&[coordinator], &[leader]);
+    producer.end(&cluster, false);
+    producer.write(&cluster, 1, "committed");
+    producer.end(&cluster, true);
+    let read =
+        ["consume", "payments", "--from-beginning", "--isolation", "read_committed", "--max-messages", "1"];
+    assert_eq!(cluster.cli(&read).ok().trim(), "committed");
+    // This delivers the requests that the link has held back.
+    producer.write(&cluster, 1, "last");
+    cluster.wires().heal();
+    producer.end(&cluster, true);
+    assert_eq!(committed(&cluster, "payments"), ["committed", "last"]);
 }

@@ -4,13 +4,26 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
-use vltava_commitlog::log::EpochRule;
-use vltava_model::batch::EndMarker;
 use vltava_model::{ErrorCode, LeaderEpoch, ProducerId, Refusal, TopicPartition};
 
 use super::{Caller, Operation, TopicRef, target};
+pub use crate::shard::command::MarkerSpec;
 use crate::shard::command::{Acks, AppendOrigin, Command, Produce, ProduceAck, ProduceFailure};
 use crate::state::BrokerState;
+
+/// A partition that gets a marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MarkerTarget {
+    pub partition: TopicPartition,
+    /// If set, the marker is refused in any other leader epoch.
+    pub leader_epoch: Option<LeaderEpoch>,
+}
+
+impl From<TopicPartition> for MarkerTarget {
+    fn from(partition: TopicPartition) -> Self {
+        Self { partition, leader_epoch: None }
+    }
+}
 
 /// A marker append in flight.
 pub struct PendingMarker {
@@ -41,7 +54,7 @@ impl PendingMarker {
 pub async fn begin(
     state: &Arc<BrokerState>,
     partition: TopicPartition,
-    (marker, rule): (EndMarker, EpochRule),
+    end: MarkerSpec,
     expected_epoch: Option<LeaderEpoch>,
     timeout: Duration,
 ) -> Result<PendingMarker, Refusal> {
@@ -56,13 +69,13 @@ pub async fn begin(
     let (reply, receiver) = oneshot::channel();
     let produce = Produce {
         partition,
-        batch: marker.to_batch(state.clock.now_ms()),
+        batch: end.marker.to_batch(state.clock.now_ms()),
         acks: Acks::All,
         deadline: Instant::now() + timeout,
         expected_epoch,
-        origin: AppendOrigin::Coordinator { marker, rule },
+        origin: AppendOrigin::Coordinator(end),
         reply,
     };
     handle.send_waiting(Command::Produce(Box::new(produce))).await;
-    Ok(PendingMarker { partition, producer: marker.producer, receiver })
+    Ok(PendingMarker { partition, producer: end.marker.producer, receiver })
 }

@@ -38,15 +38,21 @@ pub enum AppendOrigin {
         joined_at: Offset,
     },
     /// A transaction coordinator: the batch is a marker.
-    Coordinator {
-        marker: EndMarker,
-        /// Whether the marker bumps the producer's epoch.
-        rule: EpochRule,
-    },
+    Coordinator(MarkerSpec),
     /// A restore: the batch has to get the offset that it has.
     Restore,
     /// A mirror: as for a restore, but only while the topic follows its source.
     Mirror,
+}
+
+/// How a transaction ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MarkerSpec {
+    pub marker: EndMarker,
+    /// Whether the marker bumps the producer's epoch.
+    pub rule: EpochRule,
+    /// Increases with each request of a coordinator. Administrators and earlier releases send none.
+    pub attempt: Option<u64>,
 }
 
 /// Who moves a log start.

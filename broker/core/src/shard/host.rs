@@ -5,6 +5,7 @@ mod effects;
 mod flush;
 mod follower_reads;
 mod maintenance;
+mod marker_fence;
 mod mirror_guard;
 mod produce;
 mod tiering;
@@ -18,7 +19,7 @@ use tokio::sync::oneshot;
 use vltava_commitlog::durability::EntryBody;
 use vltava_commitlog::log::{Log, LogReader};
 use vltava_model::batch::Batch;
-use vltava_model::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
+use vltava_model::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId, TopicPartition};
 use vltava_partition::{
     AppendStatus, Effect, Event, FollowerProgress, FollowerSubscribe, LeaderData, Partition, ReplicaIdentity,
     ReplicaRole, RequestToken, Time,
@@ -27,6 +28,7 @@ use vltava_partition::{
 use self::ack_timer::AckTimer;
 use self::flush::{EpochSaveState, FlushState};
 use self::follower_reads::FollowerReads;
+use self::marker_fence::MarkerAttempt;
 use super::command::{
     Assign, DeletionOrigin, LeaderResponse, LeaderStart, ProduceAck, ProduceFailure, Subscribe,
 };
@@ -125,6 +127,8 @@ pub struct Host {
     deletions: Vec<Deletion>,
     /// The log starts that followers last reported.
     follower_starts: BTreeMap<NodeId, Offset>,
+    /// The latest marker request for each producer in this leader epoch.
+    marker_attempts: BTreeMap<ProducerId, MarkerAttempt>,
 }
 
 impl Host {
@@ -158,6 +162,7 @@ impl Host {
             suspended_since: None,
             deletions: Vec::new(),
             follower_starts: BTreeMap::new(),
+            marker_attempts: BTreeMap::new(),
         }
     }
 

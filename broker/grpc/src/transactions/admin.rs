@@ -6,7 +6,7 @@ use tonic::{Request, Response, Status};
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, may, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::transactions::{
-    TOPIC, TransactionCoordinators, hanging, listing, markers, partitions, requests,
+    TOPIC, TransactionCoordinators, hanging, listing, marker_messages, partitions, requests,
 };
 use vltava_coordinator::transactions::Producer;
 use vltava_coordinator::{OffsetKey, TransactionalId};
@@ -113,7 +113,7 @@ async fn abort(
 ) -> Result<AbortTransactionResponse, Refusal> {
     let state = &transactions.state;
     let id = TransactionalId::from(request.transactional_id);
-    let epoch = markers::epoch(request.producer_epoch)
+    let epoch = marker_messages::epoch(request.producer_epoch)
         .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a producer epoch must be below 32,768"))?;
     let producer = Producer { id: ProducerId::new(request.producer_id), epoch };
     let aborted = requests::abort(transactions, caller, &id, producer).await;

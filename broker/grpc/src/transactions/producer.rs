@@ -11,7 +11,7 @@ use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, author
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::groups::requests as groups;
 use vltava_broker_services::transactions::group_offsets::{self, Transaction};
-use vltava_broker_services::transactions::{TransactionCoordinators, markers, requests};
+use vltava_broker_services::transactions::{TransactionCoordinators, marker_messages, requests};
 use vltava_coordinator::transactions::{self as coordinator, End, Init, Producer, Version};
 use vltava_coordinator::{Commit, CommitOffset, GroupId, OffsetKey, TransactionalId};
 use vltava_model::{ErrorCode, NodeId, Offset, PartitionIndex, ProducerId, Refusal};
@@ -75,7 +75,7 @@ async fn remote_coordinator(
     Ok(Some(coordinator).filter(|node| *node != state.node_id))
 }
 
-async fn forward<T, F>(
+pub(super) async fn forward<T, F>(
     state: &BrokerState,
     coordinator: NodeId,
     request: impl FnOnce(TransactionPeerClient<Channel>) -> F,
@@ -236,7 +236,7 @@ async fn resolve_offsets(
 fn producer(identity: Option<&ProducerIdentity>) -> Result<(TransactionalId, Producer), Refusal> {
     let identity = identity
         .ok_or_else(|| invalid("the request names no producer: send what InitTransactions has returned"))?;
-    let epoch = markers::epoch(identity.producer_epoch)
+    let epoch = marker_messages::epoch(identity.producer_epoch)
         .ok_or_else(|| invalid("a producer epoch must be below 32,768"))?;
     Ok(((*identity.transactional_id).into(), Producer { id: ProducerId::new(identity.producer_id), epoch }))
 }

@@ -152,6 +152,7 @@ impl Broker {
         let record = TransactionRecord {
             producer: PRODUCER,
             previous_id: None,
+            retries: Default::default(),
             next_id: None,
             version: Version::V1,
             timeout: Duration::from_secs(600),

@@ -170,6 +170,7 @@ fn end(marker: &WritableTxnMarker) -> Result<MarkerSpec, Refusal> {
             true => EpochRule::Raised,
             false => EpochRule::Kept,
         },
+        attempt: None,
     })
 }
 
@@ -184,7 +185,7 @@ async fn write_local_markers(context: &Context, end: MarkerSpec, topic: &str, in
         Ok(target::partition(state, &node, Operation::Describe, topic, index)?.partition())
     };
     let found: Vec<_> = indexes.iter().map(find).collect();
-    let known: Vec<_> = found.iter().flatten().copied().collect();
+    let known: Vec<_> = found.iter().flatten().copied().map(Into::into).collect();
     let mut ended = markers::end_local(context.transactions(), end, known).await.into_iter();
     let code = |found: &Result<TopicPartition, Refusal>| match found {
         Ok(_) => match ended.next() {

@@ -353,9 +353,14 @@ impl GroupHost {
         let epoch = Some(self.log.epoch);
         let timeout = self.state.options.groups.commit_timeout;
         let mut writing = Vec::with_capacity(markers.len());
-        for MarkerRequest { marker, rule, reply } in markers {
-            let ending = markers::begin(&self.state, partition, (marker, rule), epoch, timeout);
-            writing.push((marker, reply, ending.await));
+        for MarkerRequest { end, leader_epoch, reply } in markers {
+            if leader_epoch.is_some_and(|expected| expected != self.log.epoch) {
+                // The transaction coordinator may have stopped waiting.
+                let _ = reply.send(Err(ErrorCode::FencedLeaderEpoch));
+                continue;
+            }
+            let ending = markers::begin(&self.state, partition, end, epoch, timeout);
+            writing.push((end.marker, reply, ending.await));
         }
         for (marker, reply, ending) in writing {
             let ended = match ending {

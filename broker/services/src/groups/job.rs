@@ -1,9 +1,9 @@
 //! The types of requests to the groups of a partition.
 
-use vltava_commitlog::log::EpochRule;
+use vltava_broker_core::requests::markers::MarkerSpec;
 use vltava_coordinator::{Context, Coordinator, Output, Reply};
+use vltava_model::LeaderEpoch;
 use vltava_model::Time;
-use vltava_model::batch::EndMarker;
 
 use crate::coordinators::job::{self, ReplyTo, StateMachine};
 
@@ -18,9 +18,9 @@ impl StateMachine for Coordinator {
 
 /// A transaction coordinator's request to write an end marker.
 pub struct MarkerRequest {
-    pub marker: EndMarker,
-    /// Whether the marker bumps the producer's epoch.
-    pub rule: EpochRule,
+    pub end: MarkerSpec,
+    /// If set, the marker is refused in any other leader epoch.
+    pub leader_epoch: Option<LeaderEpoch>,
     /// Completed once the marker is written and applied.
     pub reply: ReplyTo<()>,
 }

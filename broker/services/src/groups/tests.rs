@@ -88,9 +88,8 @@ impl SingleBroker {
         let timeout = Duration::from_secs(20);
         let ended = markers::end(
             &TransactionCoordinators::new(self.groups.clone()),
-            partition,
-            marker,
-            EpochRule::Raised,
+            partition.into(),
+            markers::MarkerSpec { marker, rule: EpochRule::Raised, attempt: None },
             timeout,
         )
         .await;

@@ -10,12 +10,11 @@
 
 use std::time::Duration;
 
+use vltava_broker_core::requests::markers::{MarkerSpec, MarkerTarget};
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, membership, target};
-use vltava_commitlog::log::EpochRule;
 use vltava_coordinator::transactions::{Producer, Version};
 use vltava_coordinator::{Commit, GroupId, OffsetKey, TransactionalId, VerificationGuard};
-use vltava_model::batch::EndMarker;
-use vltava_model::{ErrorClass, ErrorCode, Refusal, TopicPartition};
+use vltava_model::{ErrorClass, ErrorCode, Refusal};
 
 use super::TransactionCoordinators;
 use super::requests::{self, TransactionJoin};
@@ -148,8 +147,8 @@ async fn join(
 /// [`markers::end`](super::markers::end).
 pub async fn end(
     coordinators: &TransactionCoordinators,
-    partition: TopicPartition,
-    (marker, rule): (EndMarker, EpochRule),
+    MarkerTarget { partition, leader_epoch }: MarkerTarget,
+    end: MarkerSpec,
     timeout: Duration,
 ) -> Result<(), Refusal> {
     let state = &coordinators.state;
@@ -157,7 +156,7 @@ pub async fn end(
     let queue = coordinators.groups.hosts.of(partition.partition);
     let queue = queue.ok_or_else(|| explain(ErrorCode::NotLeaderOrFollower))?;
     let (job, response) =
-        Job::deferred(move |turn, reply| turn.markers.push(MarkerRequest { marker, rule, reply }));
+        Job::deferred(move |turn, reply| turn.markers.push(MarkerRequest { end, leader_epoch, reply }));
     let ended = async move {
         let is_queued = queue.send(job).await.is_ok();
         // A coordinator stops when its queue is closed, so don't keep it open while waiting.

@@ -15,7 +15,7 @@ use vltava_proto::v1::{
 };
 
 use super::markers::{self, MarkerSpec};
-use super::{TransactionCoordinators, check_topic, partitions};
+use super::{TransactionCoordinators, check_topic, marker_messages, partitions};
 
 /// Aborts a producer's open transaction in a partition, and returns it.
 ///
@@ -44,7 +44,7 @@ pub async fn abort(
     let (leader, target) = partitions::leader(state, caller, &partition)?;
     let image = state.image();
     image.topic(target.topic).map_or(Ok(()), |topic| check_topic(topic))?;
-    let epoch = markers::epoch(open.producer_epoch)
+    let epoch = marker_messages::epoch(open.producer_epoch)
         .ok_or_else(|| Refusal::new(ErrorCode::UnknownServerError, "the leader has returned no epoch"))?;
     let marker = EndMarker {
         producer: ProducerId::new(open.producer_id),
@@ -54,11 +54,8 @@ pub async fn abort(
         coordinator_epoch: LeaderEpoch::new(open.coordinator_epoch.unwrap_or(0)),
     };
     // A producer that has moved on has a later epoch there, and the partition rejects this marker.
-    let end = MarkerSpec { marker, rule: EpochRule::Kept };
-    let written = match leader == state.node_id {
-        true => markers::end_local(coordinators, end, vec![target]).await,
-        false => markers::end_remote(state, leader, end, &[target]).await,
-    };
+    let end = MarkerSpec { marker, rule: EpochRule::Kept, attempt: None };
+    let written = markers::end_at(coordinators, leader, end, vec![target.into()]).await;
     match written.into_iter().next().unwrap_or(Err(ErrorCode::RequestTimedOut)) {
         Ok(()) => {
             tracing::info!(

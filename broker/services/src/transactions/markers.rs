@@ -4,12 +4,14 @@
 //! are in flight. Further ones count as failed, and the coordinator retries them after a backoff.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
-use vltava_broker_core::requests::markers;
+pub use vltava_broker_core::requests::markers::MarkerSpec;
+use vltava_broker_core::requests::markers::{self, MarkerTarget};
 use vltava_broker_core::requests::membership::check_level;
 use vltava_broker_core::state::BrokerState;
 use vltava_commitlog::log::EpochRule;
@@ -17,12 +19,12 @@ use vltava_coordinator::transactions::{Marker, Outcome, Version};
 use vltava_coordinator::{OffsetKey, TransactionalId};
 use vltava_metadata::Image;
 use vltava_model::batch::{EndMarker, TransactionResult};
-use vltava_model::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, Refusal, TopicId, TopicPartition};
+use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Refusal, TopicPartition};
 use vltava_proto::v1::transaction_peer_client::TransactionPeerClient;
-use vltava_proto::v1::{EndTransactionRequest, EndTransactionResponse, TransactionPartition};
+use vltava_proto::v1::{EndTransactionRequest, EndTransactionResponse};
 
 use super::deleted_topics::{Recipient, TransactionTimes, former_recipients};
-use super::{TransactionCoordinators, group_offsets};
+use super::{TransactionCoordinators, group_offsets, marker_messages, relay};
 use crate::groups::topic::OFFSETS;
 
 const MAX_IN_FLIGHT: usize = 256;
@@ -38,14 +40,6 @@ pub struct MarkerOutcomes {
     pub id: TransactionalId,
     pub number: u64,
     pub outcomes: Vec<(OffsetKey, Outcome)>,
-}
-
-/// How a transaction ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MarkerSpec {
-    pub marker: EndMarker,
-    /// Whether the marker bumps the producer's epoch.
-    pub rule: EpochRule,
 }
 
 /// Limits the requests in flight to each broker.
@@ -84,6 +78,10 @@ fn destination(image: &Image, is_current: bool, key: &OffsetKey) -> Destination 
     }
 }
 
+fn current_target(image: &Image, partition: TopicPartition) -> MarkerTarget {
+    MarkerTarget { partition, leader_epoch: image.partition(partition).map(|state| state.leader_epoch) }
+}
+
 /// Starts writing a marker for the coordinator that leads its partition in `epoch`. Outcomes go to `written`;
 /// those known at once are returned.
 pub fn write(
@@ -104,12 +102,13 @@ pub fn write(
             Version::V1 => EpochRule::Kept,
             Version::V2 => EpochRule::Raised,
         },
+        attempt: Some(coordinators.marker_attempts.fetch_add(1, Ordering::Relaxed)),
     };
     let state = &coordinators.state;
     let image = state.image();
     let is_current = state.check_current(&image).is_ok();
     let mut known = Vec::new();
-    let mut by_leader: BTreeMap<NodeId, (Vec<OffsetKey>, Vec<TopicPartition>)> = BTreeMap::new();
+    let mut by_leader: BTreeMap<NodeId, (Vec<OffsetKey>, Vec<MarkerTarget>)> = BTreeMap::new();
     let mut ambiguous = Vec::new();
     let now_ms = state.clock.now_ms();
     for key in partitions {
@@ -123,7 +122,7 @@ pub fn write(
             Destination::Leader(leader, partition) => {
                 let (keys, partitions) = by_leader.entry(leader).or_default();
                 keys.push(key);
-                partitions.push(partition);
+                partitions.push(current_target(&image, partition));
             }
             Destination::Unknown => known.push((key, Outcome::Failed)),
             Destination::Deleted => known.push((key, Outcome::Written)),
@@ -148,7 +147,7 @@ pub fn write(
     if !ambiguous.is_empty() {
         let (coordinators, written, id) = (coordinators.clone(), written.clone(), id.clone());
         tokio::spawn(async move {
-            let outcomes = end_in_all(&coordinators, end, ambiguous).await;
+            let outcomes = end_in_all(&coordinators, &image, end, ambiguous).await;
             // The coordinator may have stopped.
             let _ = written.send(MarkerOutcomes { id, number, outcomes }).await;
         });
@@ -160,13 +159,14 @@ pub fn write(
 /// required recipients have it.
 async fn end_in_all(
     coordinators: &Arc<TransactionCoordinators>,
+    image: &Image,
     end: MarkerSpec,
     names: Vec<(OffsetKey, Vec<Recipient>)>,
 ) -> Vec<(OffsetKey, Outcome)> {
-    let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
+    let mut by_leader: BTreeMap<NodeId, Vec<MarkerTarget>> = BTreeMap::new();
     for recipient in names.iter().flat_map(|(_, recipients)| recipients) {
         if let Some(leader) = recipient.leader {
-            by_leader.entry(leader).or_default().push(recipient.partition);
+            by_leader.entry(leader).or_default().push(current_target(image, recipient.partition));
         }
     }
     let mut requests = JoinSet::new();
@@ -176,7 +176,7 @@ async fn end_in_all(
         requests.spawn(async move {
             let results = end_at(&coordinators, leader, end, partitions.clone()).await;
             drop(permit);
-            partitions.into_iter().zip(results.into_iter().map(outcome))
+            partitions.into_iter().map(|target| target.partition).zip(results.into_iter().map(outcome))
         });
     }
     let outcomes: BTreeMap<_, _> = requests.join_all().await.into_iter().flatten().collect();
@@ -189,11 +189,12 @@ async fn end_in_all(
     names.into_iter().map(of_name).collect()
 }
 
-async fn end_at(
+/// Ends a transaction in partitions that one broker leads: one result for each, in order.
+pub async fn end_at(
     coordinators: &Arc<TransactionCoordinators>,
     leader: NodeId,
     end: MarkerSpec,
-    partitions: Vec<TopicPartition>,
+    partitions: Vec<MarkerTarget>,
 ) -> Vec<Result<(), ErrorCode>> {
     match leader == coordinators.state.node_id {
         true => end_local(coordinators, end, partitions).await,
@@ -215,37 +216,36 @@ fn outcome(result: Result<(), ErrorCode>) -> Outcome {
 ///
 /// # Errors
 /// `INVALID_PRODUCER_EPOCH` when the producer has moved on, which it does only after the transaction has
-/// ended here; `TRANSACTION_COORDINATOR_FENCED` when a newer coordinator has written a marker. After any
+/// ended here; `TRANSACTION_COORDINATOR_FENCED` when a later request has superseded this one. After any
 /// other error the marker may or may not be in the log.
 pub async fn end(
     coordinators: &TransactionCoordinators,
-    partition: TopicPartition,
-    marker: EndMarker,
-    rule: EpochRule,
+    target: MarkerTarget,
+    end: MarkerSpec,
     timeout: Duration,
 ) -> Result<(), Refusal> {
     let state = &coordinators.state;
     check_level(state)?;
-    if OFFSETS.find(&state.image()).is_some_and(|topic| topic.id == partition.topic) {
-        return group_offsets::end(coordinators, partition, (marker, rule), timeout).await;
+    if OFFSETS.find(&state.image()).is_some_and(|topic| topic.id == target.partition.topic) {
+        return group_offsets::end(coordinators, target, end, timeout).await;
     }
-    markers::begin(state, partition, (marker, rule), None, timeout).await?.wait(state).await
+    markers::begin(state, target.partition, end, target.leader_epoch, timeout).await?.wait(state).await
 }
 
 /// Ends a transaction in partitions that are led here: one result for each, in order.
 pub async fn end_local(
     coordinators: &Arc<TransactionCoordinators>,
     end: MarkerSpec,
-    partitions: Vec<TopicPartition>,
+    partitions: Vec<MarkerTarget>,
 ) -> Vec<Result<(), ErrorCode>> {
     let mut results = vec![Err(ErrorCode::RequestTimedOut); partitions.len()];
     let mut ending = JoinSet::new();
-    for (index, partition) in partitions.into_iter().enumerate() {
+    for (index, target) in partitions.into_iter().enumerate() {
         let coordinators = coordinators.clone();
         ending.spawn(async move {
-            let ended = self::end(&coordinators, partition, end.marker, end.rule, REPLICATION_TIMEOUT).await;
+            let ended = self::end(&coordinators, target, end, REPLICATION_TIMEOUT).await;
             if let Err(refusal) = &ended {
-                tracing::debug!(%partition, %refusal, "a transaction can't be ended in a partition now");
+                tracing::debug!(partition = %target.partition, %refusal, "a transaction can't be ended in a partition now");
             }
             (index, ended.map_err(|refusal| refusal.code))
         });
@@ -257,17 +257,21 @@ pub async fn end_local(
 }
 
 /// Ends a transaction in partitions that another broker leads.
-pub async fn end_remote(
+async fn end_remote(
     state: &BrokerState,
     leader: NodeId,
     end: MarkerSpec,
-    partitions: &[TopicPartition],
+    partitions: &[MarkerTarget],
 ) -> Vec<Result<(), ErrorCode>> {
-    let request = end.to_proto(partitions);
-    let call = async |channel| TransactionPeerClient::new(channel).end_transaction(request).await;
-    match state.peers.request(leader, RESPONSE_TIMEOUT, call).await {
+    let request = marker_messages::encode(end, partitions);
+    let call = async |channel, relay_to| {
+        TransactionPeerClient::new(channel)
+            .end_transaction(EndTransactionRequest { relay_to, ..request })
+            .await
+    };
+    match relay::request(state, leader, RESPONSE_TIMEOUT, call).await {
         Ok(EndTransactionResponse { error_codes }) if error_codes.len() == partitions.len() => {
-            error_codes.into_iter().map(read_code).collect()
+            error_codes.into_iter().map(marker_messages::read_code).collect()
         }
         Ok(_) => vec![Err(ErrorCode::InvalidRequest); partitions.len()],
         Err(refusal) => {
@@ -277,95 +281,11 @@ pub async fn end_remote(
     }
 }
 
-/// The number of a partition's error; 0 for none.
-pub fn to_code(result: Result<(), ErrorCode>) -> i32 {
-    result.map_or_else(|code| code.number().into(), |()| 0)
-}
-
-fn read_code(number: i32) -> Result<(), ErrorCode> {
-    if number == 0 {
-        return Ok(());
-    }
-    let code = i16::try_from(number).ok().and_then(ErrorCode::from_number);
-    Err(code.unwrap_or(ErrorCode::UnknownServerError))
-}
-
-impl MarkerSpec {
-    fn to_proto(self, partitions: &[TopicPartition]) -> EndTransactionRequest {
-        let EndMarker { producer, epoch, result, coordinator_epoch } = self.marker;
-        EndTransactionRequest {
-            producer_id: producer.get(),
-            producer_epoch: epoch.get().into(),
-            commits: result == TransactionResult::Commit,
-            epoch_has_risen: self.rule == EpochRule::Raised,
-            coordinator_epoch: coordinator_epoch.get(),
-            partitions: partitions.iter().map(partition_to_proto).collect(),
-        }
-    }
-
-    /// Decodes another broker's request; `None` if it is malformed.
-    pub fn from_proto(request: &EndTransactionRequest) -> Option<(Self, Vec<TopicPartition>)> {
-        let marker = EndMarker {
-            producer: vltava_model::ProducerId::new(request.producer_id),
-            epoch: epoch(request.producer_epoch)?,
-            result: if request.commits { TransactionResult::Commit } else { TransactionResult::Abort },
-            coordinator_epoch: LeaderEpoch::new(request.coordinator_epoch),
-        };
-        let rule = if request.epoch_has_risen { EpochRule::Raised } else { EpochRule::Kept };
-        Some((
-            Self { marker, rule },
-            request.partitions.iter().map(partition_from_proto).collect::<Option<_>>()?,
-        ))
-    }
-}
-
-fn partition_from_proto(partition: &TransactionPartition) -> Option<TopicPartition> {
-    let topic = TopicId::from_slice(&partition.topic_id)?;
-    Some(TopicPartition::new(topic, PartitionIndex::new(partition.partition)))
-}
-
-fn partition_to_proto(partition: &TopicPartition) -> TransactionPartition {
-    TransactionPartition {
-        topic_id: partition.topic.to_bytes().to_vec().into(),
-        partition: partition.partition.get(),
-    }
-}
-
-/// A producer's epoch, which Kafka's formats keep below 2^15.
-pub fn epoch(number: u32) -> Option<vltava_model::ProducerEpoch> {
-    let epoch = u16::try_from(number).ok().filter(|epoch| *epoch <= i16::MAX as u16)?;
-    Some(vltava_model::ProducerEpoch::new(epoch))
-}
-
 #[cfg(test)]
 mod tests {
-    use vltava_model::{ProducerEpoch, ProducerId};
+    use vltava_model::PartitionIndex;
 
     use super::*;
-
-    #[test]
-    fn peer_requests_and_error_codes_round_trip() {
-        let marker = EndMarker {
-            producer: ProducerId::new(1 << 40),
-            epoch: ProducerEpoch::new(3),
-            result: TransactionResult::Commit,
-            coordinator_epoch: LeaderEpoch::new(9),
-        };
-        let partitions = vec![TopicPartition::new(TopicId::new(5), PartitionIndex::new(2))];
-        for rule in [EpochRule::Kept, EpochRule::Raised] {
-            let end = MarkerSpec { marker, rule };
-            assert_eq!(MarkerSpec::from_proto(&end.to_proto(&partitions)), Some((end, partitions.clone())));
-        }
-        let request = MarkerSpec { marker, rule: EpochRule::Kept }.to_proto(&partitions);
-        assert_eq!(
-            MarkerSpec::from_proto(&EndTransactionRequest { producer_epoch: 40_000, ..request }),
-            None
-        );
-        for result in [Ok(()), Err(ErrorCode::InvalidProducerEpoch), Err(ErrorCode::NotEnoughReplicas)] {
-            assert_eq!(read_code(to_code(result)), result);
-        }
-        assert_eq!(read_code(i32::MAX), Err(ErrorCode::UnknownServerError));
-    }
 
     #[test]
     fn a_producer_with_a_later_epoch_needs_no_marker() {

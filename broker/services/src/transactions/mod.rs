@@ -4,6 +4,8 @@
 //! |---|---|
 //! | [`host`] | one partition's transactional ids: loads them, runs requests on them, stores what changes |
 //! | [`markers`] | ends transactions in their partitions, on all brokers |
+//! | [`marker_messages`] | the marker requests between brokers |
+//! | `relay` | routes requests around a broken link |
 //! | [`job`] | a request to transactional ids |
 //! | [`listing`] | all transactional ids of the cluster, for administrators |
 //! | [`partitions`] | the open transactions of partitions, and their owners |
@@ -23,13 +25,16 @@ pub mod hanging;
 pub mod host;
 pub mod job;
 pub mod listing;
+pub mod marker_messages;
 pub mod markers;
 pub mod open;
 pub mod partitions;
 pub mod records;
+mod relay;
 pub mod requests;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use arc_swap::ArcSwap;
 use tokio::sync::Semaphore;
@@ -86,6 +91,8 @@ vltava_model::send_and_sync! {
         pub hosts: Hosts<Transactions>,
         /// Marker requests to other brokers and to this one.
         in_flight: InFlightRequests,
+        /// Numbers the marker requests. It is not in the state machine, which can be reloaded within an epoch.
+        marker_attempts: AtomicU64,
         announcement_permits: Arc<Semaphore>,
         /// As of the last scan.
         pub open: ArcSwap<OpenTransactionStats>,
@@ -100,6 +107,7 @@ impl TransactionCoordinators {
             groups,
             hosts: Hosts::default(),
             in_flight: InFlightRequests::default(),
+            marker_attempts: AtomicU64::new(0),
             announcement_permits: Arc::new(Semaphore::new(announcements::IN_FLIGHT_MAX)),
             open: ArcSwap::default(),
         }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use imbl::OrdSet;
-use vltava_coordinator::transactions::{Producer, TransactionRecord, TransactionState, Version};
+use vltava_coordinator::transactions::{Producer, RetryState, TransactionRecord, TransactionState, Version};
 use vltava_coordinator::{OffsetKey, TransactionalId};
 use vltava_kafka::messages::transaction_log_key::TransactionLogKey;
-use vltava_kafka::messages::transaction_log_value::{PartitionsSchema, TransactionLogValue};
+use vltava_kafka::messages::transaction_log_value::{PartitionsSchema, RetryProducer, TransactionLogValue};
 use vltava_kafka::{DecodeError, RecordKey, TransactionRecordKey, Versioned};
 use vltava_model::{PartitionIndex, ProducerEpoch, ProducerId};
 
@@ -61,7 +61,18 @@ fn value(record: &TransactionRecord) -> TransactionLogValue {
             Version::V1 => V1,
             Version::V2 => V2,
         },
+        retry_producers: match record.retries {
+            retries if retries == record.implied_retries() => Vec::new(),
+            RetryState { previous, aborted } => [previous, aborted].map(encode_producer).into(),
+        },
         ..TransactionLogValue::default()
+    }
+}
+
+fn encode_producer(producer: Option<Producer>) -> RetryProducer {
+    RetryProducer {
+        producer_id: encode_id(producer.map(|producer| producer.id)),
+        producer_epoch: producer.map_or(-1, |producer| producer.epoch.get() as i16),
     }
 }
 
@@ -94,7 +105,7 @@ fn read(value: Bytes) -> Result<TransactionRecord, RecordError> {
             partitions.insert(OffsetKey { topic: topic.clone(), partition: PartitionIndex::new(partition) });
         }
     }
-    Ok(TransactionRecord {
+    let mut record = TransactionRecord {
         producer: Producer {
             id: decode_id(value.producer_id).ok_or(RecordError::Negative(value.producer_id))?,
             epoch: ProducerEpoch::new(epoch),
@@ -108,7 +119,20 @@ fn read(value: Bytes) -> Result<TransactionRecord, RecordError> {
         partitions,
         updated_ms: value.transaction_last_update_timestamp_ms,
         started_ms: Some(value.transaction_start_timestamp_ms).filter(|at| *at >= 0),
-    })
+        retries: RetryState::default(),
+    };
+    record.retries = match &value.retry_producers[..] {
+        [previous, aborted, ..] => {
+            RetryState { previous: decode_producer(previous), aborted: decode_producer(aborted) }
+        }
+        _ => record.implied_retries(),
+    };
+    Ok(record)
+}
+
+fn decode_producer(producer: &RetryProducer) -> Option<Producer> {
+    let epoch = ProducerEpoch::new(producer.producer_epoch.try_into().ok()?);
+    Some(Producer { id: decode_id(producer.producer_id)?, epoch })
 }
 
 fn decode_id(id: i64) -> Option<ProducerId> {
@@ -146,6 +170,10 @@ mod tests {
                 partitions: partitions.into_iter().collect(),
                 updated_ms: times.1,
                 started_ms: times.2,
+                retries: RetryState {
+                    previous: next_id.map(|id| Producer { id, ..producer }),
+                    aborted: previous_id.map(|id| Producer { id, ..producer }),
+                },
             },
         )
     }
@@ -174,6 +202,7 @@ mod tests {
             partitions: [key("orders", 0), key("orders", 3), key("bills", 1)].into_iter().collect(),
             updated_ms: 1_700_000_000_000,
             started_ms: Some(1_600_000_000_000),
+            retries: RetryState::default(),
         }
     }
 

@@ -24,7 +24,7 @@ use vltava_proto::v1::{JoinTransactionRequest, NamedPartition};
 use vltava_transport::client_log;
 
 use super::job::{Announcement, Job};
-use super::{TOPIC, TransactionCoordinators, check_topic};
+use super::{TOPIC, TransactionCoordinators, check_topic, relay};
 use crate::groups::topic::OFFSETS;
 
 /// Timeout for a request to a coordinator on another broker.
@@ -272,9 +272,14 @@ pub async fn join(
         producer_epoch: producer.epoch.get().into(),
         verify_only: !adds,
         partitions: partitions.into_iter().map(named_partition).collect(),
+        relay_to: None,
     };
-    let call = async |channel| TransactionPeerClient::new(channel).join_transaction(request).await;
-    state.peers.request(coordinator, RESPONSE_TIMEOUT, call).await.map(drop)
+    let call = async |channel, relay_to| {
+        TransactionPeerClient::new(channel)
+            .join_transaction(JoinTransactionRequest { relay_to, ..request })
+            .await
+    };
+    relay::request(state, coordinator, RESPONSE_TIMEOUT, call).await.map(drop)
 }
 
 pub(super) fn named_partition(key: OffsetKey) -> NamedPartition {

@@ -24,14 +24,14 @@ pub struct Transactions {
     ids: OrdMap<TransactionalId, Arc<Transaction>>,
     /// Each id's next deadline, earliest first.
     timers: OrdSet<(Time, TransactionalId)>,
-    /// The sequence number of the last transaction whose markers were requested.
-    markers: u64,
+    /// Increases with each step, and numbers its marker request.
+    steps: u64,
 }
 
 impl Transactions {
     /// Starts without transactional ids: replay the log's records next.
     pub fn new(settings: Arc<Settings>) -> Self {
-        Self { settings, ids: OrdMap::new(), timers: OrdSet::new(), markers: 0 }
+        Self { settings, ids: OrdMap::new(), timers: OrdSet::new(), steps: 0 }
     }
 
     /// Replays a record of the log; `None` deletes a transactional id.
@@ -47,9 +47,8 @@ impl Transactions {
     pub fn begin(&mut self, now: Time, wall_ms: i64) {
         let ids: Vec<_> = self.ids.keys().cloned().collect();
         for id in ids {
-            self.markers += 1;
             if let Some(transaction) = self.ids.get_mut(&id) {
-                Arc::make_mut(transaction).begin(now, wall_ms, self.markers);
+                Arc::make_mut(transaction).begin(now, wall_ms);
             }
             self.schedule(&id);
         }
@@ -66,12 +65,12 @@ impl Transactions {
         let Some(transaction) = self.ids.get_mut(id) else { return };
         let transaction = Arc::make_mut(transaction);
         let settings = &*self.settings;
-        let markers = &mut self.markers;
-        let mut step = TransactionStep { settings, context, output, markers, is_changed: false };
+        let mut step = TransactionStep { settings, context, output, is_changed: false };
         action(transaction, &mut step);
         let is_changed = step.is_changed;
         let now = step.context.now;
-        output.markers.extend(transaction.marker(id, now));
+        self.steps += 1;
+        output.markers.extend(transaction.marker(id, self.steps, now));
         if is_changed {
             output.records.insert(id.clone(), Some(transaction.stored.clone()));
         }

@@ -14,19 +14,28 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 
 #[derive(Clone, Debug)]
 pub(super) struct PendingMarkers {
-    pub number: u64,
-    /// The partitions that may lack the marker, each with the time of its next attempt.
-    missing: OrdMap<OffsetKey, Time>,
+    /// The partitions that may lack the marker.
+    missing: OrdMap<OffsetKey, MissingMarker>,
     /// No later than the next attempt.
     due: Time,
     attempts: u32,
 }
 
+#[derive(Clone, Debug)]
+struct MissingMarker {
+    next_attempt_at: Time,
+    /// The number of the latest request.
+    request: Option<u64>,
+}
+
 impl PendingMarkers {
     /// All partitions are due at once.
-    pub fn new(number: u64, partitions: &OrdSet<OffsetKey>, now: Time) -> Self {
-        let missing = partitions.iter().map(|partition| (partition.clone(), now)).collect();
-        Self { number, missing, due: now, attempts: 0 }
+    pub fn new(partitions: &OrdSet<OffsetKey>, now: Time) -> Self {
+        let missing = partitions
+            .iter()
+            .map(|partition| (partition.clone(), MissingMarker { next_attempt_at: now, request: None }))
+            .collect();
+        Self { missing, due: now, attempts: 0 }
     }
 
     pub fn due(&self) -> Time {
@@ -42,36 +51,42 @@ impl PendingMarkers {
         self.missing.is_empty()
     }
 
-    pub fn record_outcomes(&mut self, outcomes: Vec<(OffsetKey, Outcome)>, now: Time) {
+    /// Only the outcome of a partition's latest request counts. A leader refuses the requests that precede one that
+    /// it has accepted, but a later one could still arrive during the next transaction.
+    pub fn record_outcomes(&mut self, request: u64, outcomes: Vec<(OffsetKey, Outcome)>, now: Time) {
         let backoff = BACKOFF.delay(self.attempts.saturating_sub(1));
         for (partition, outcome) in outcomes {
+            let Some(missing) = self.missing.get_mut(&partition).filter(|it| it.request == Some(request))
+            else {
+                continue;
+            };
             match outcome {
                 Outcome::Written => _ = self.missing.remove(&partition),
                 Outcome::Failed => {
-                    if let Some(retry_at) = self.missing.get_mut(&partition) {
-                        *retry_at = now.after(backoff).min(*retry_at);
-                        self.due = self.due.min(*retry_at);
-                    }
+                    missing.next_attempt_at = now.after(backoff).min(missing.next_attempt_at);
+                    self.due = self.due.min(missing.next_attempt_at);
                 }
             }
         }
     }
 
-    /// The partitions whose attempt is due now.
-    pub fn take_due(&mut self, now: Time) -> Vec<OffsetKey> {
+    /// The partitions whose attempt is due now, for the request with this number.
+    pub fn take_due(&mut self, request: u64, now: Time) -> Vec<OffsetKey> {
         if self.due > now {
             return Vec::new();
         }
         let due: Vec<_> = self
             .missing
             .iter()
-            .filter(|(_, at)| **at <= now)
+            .filter(|(_, missing)| missing.next_attempt_at <= now)
             .map(|(partition, _)| partition.clone())
             .collect();
         for partition in &due {
-            self.missing.insert(partition.clone(), now.after(OUTCOME_TIMEOUT));
+            let missing =
+                MissingMarker { next_attempt_at: now.after(OUTCOME_TIMEOUT), request: Some(request) };
+            self.missing.insert(partition.clone(), missing);
         }
-        self.due = self.missing.values().min().copied().unwrap_or(now);
+        self.due = self.missing.values().map(|missing| missing.next_attempt_at).min().unwrap_or(now);
         self.attempts = self.attempts.saturating_add(1);
         due
     }

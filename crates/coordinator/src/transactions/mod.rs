@@ -48,7 +48,7 @@ mod request;
 mod transaction;
 
 pub use coordinator::Transactions;
-pub use record::{TransactionRecord, TransactionState};
+pub use record::{RetryState, TransactionRecord, TransactionState};
 pub use request::{
     Add, Context, End, Init, Marker, Outcome, Output, Producer, Reply, Request, Settings, Version,
 };

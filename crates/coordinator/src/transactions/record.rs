@@ -1,13 +1,17 @@
-//! The stored state of a transactional id: the fields of Kafka's `TransactionLogValue`.
+//! The stored state of a transactional id: the fields of Kafka's `TransactionLogValue`, and what identifies
+//! retries.
 
 use std::fmt;
 use std::time::Duration;
 
 use imbl::OrdSet;
-use vltava_model::ProducerId;
+use vltava_model::{ProducerEpoch, ProducerId};
 
 use super::request::{Producer, Version};
 use crate::offsets::OffsetKey;
+
+/// The last epoch that a producer gets. The next one is reserved for the markers of its last transaction.
+pub(super) const LAST_EPOCH: ProducerEpoch = ProducerEpoch::new(i16::MAX as u16 - 1);
 
 /// The whole state of a transactional id.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,6 +33,33 @@ pub struct TransactionRecord {
     pub updated_ms: i64,
     /// When the current or last transaction began, in milliseconds since 1970.
     pub started_ms: Option<i64>,
+    pub retries: RetryState,
+}
+
+/// Identifies retried requests, so that they get the same response from any coordinator.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RetryState {
+    /// The producer's previous id and epoch, while no other producer can have the current ones.
+    pub previous: Option<Producer>,
+    /// The producer whose transaction was aborted last, for an administrator's abort.
+    pub aborted: Option<Producer>,
+}
+
+impl TransactionRecord {
+    /// The retry state that follows from Kafka's fields, for a record that is stored without one.
+    pub fn implied_retries(&self) -> RetryState {
+        let Producer { id, epoch } = self.producer;
+        let is_epoch_bumped =
+            self.version == Version::V2 && (self.state.is_ending() || self.state.is_ended());
+        let previous = match epoch.get().checked_sub(1) {
+            _ if !is_epoch_bumped => None,
+            Some(epoch) => Some(Producer { id, epoch: ProducerEpoch::new(epoch) }),
+            None => self.previous_id.map(|id| Producer { id, epoch: LAST_EPOCH }),
+        };
+        let is_aborted =
+            matches!(self.state, TransactionState::PrepareAbort | TransactionState::CompleteAbort);
+        RetryState { previous, aborted: is_aborted.then(|| previous.unwrap_or(self.producer)) }
+    }
 }
 
 /// The numbers are those stored in the log.

@@ -96,7 +96,7 @@ pub struct Output {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Marker {
     pub id: TransactionalId,
-    /// Distinguishes this transaction from others of the same producer and epoch when outcomes are reported.
+    /// Distinguishes this request from all others of the state machine when outcomes are reported.
     pub number: u64,
     /// The producer, with the marker's epoch.
     pub producer: Producer,

@@ -7,16 +7,13 @@ use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, ProducerEpoch, Time};
 
 use super::markers::PendingMarkers;
-use super::record::{TransactionRecord, TransactionState};
+use super::record::{LAST_EPOCH, RetryState, TransactionRecord, TransactionState};
 use super::request::{
     Add, Context, End, Init, Marker, Outcome, Output, Producer, Reply, Request, Settings, Version,
 };
 use crate::ids::TransactionalId;
 use crate::offsets::OffsetKey;
 use crate::output::Token;
-
-/// The last epoch that a producer gets. The next one is reserved for the markers of its last transaction.
-const LAST_EPOCH: ProducerEpoch = ProducerEpoch::new(i16::MAX as u16 - 1);
 
 /// How many requests may wait for one transaction to end. A transactional id never has more than a few
 /// producers at a time.
@@ -25,12 +22,6 @@ const WAITING_MAX: usize = 8;
 #[derive(Clone, Debug)]
 pub(super) struct Transaction {
     pub stored: TransactionRecord,
-    /// The producer's previous id and epoch. Set while no other producer can have the current ones, so that a
-    /// retried request gets the same response.
-    previous: Option<Producer>,
-    /// The producer whose transaction was aborted last, so that an administrator's retried abort gets the
-    /// same response.
-    aborted: Option<Producer>,
     /// When an ongoing transaction is aborted.
     expires: Time,
     /// Set while the transaction is ending.
@@ -64,45 +55,28 @@ impl Transaction {
             partitions: OrdSet::new(),
             updated_ms: context.wall_ms,
             started_ms: None,
+            retries: RetryState { previous: init.current, aborted: None },
         };
-        Ok(Self { previous: init.current, ..Self::from_record(stored) })
+        Ok(Self::from_record(stored))
     }
 
     /// Restores it from the log; see [`Self::begin`].
     pub fn from_record(mut stored: TransactionRecord) -> Self {
-        let Producer { id, epoch } = stored.producer;
         if !stored.state.is_ending() && stored.state != TransactionState::Ongoing {
             // The last transaction's partitions would count as part of the next one.
             stored.partitions.clear();
         }
-        let is_epoch_bumped =
-            stored.version == Version::V2 && (stored.state.is_ending() || stored.state.is_ended());
-        let previous = match epoch.get().checked_sub(1) {
-            _ if !is_epoch_bumped => None,
-            Some(epoch) => Some(Producer { id, epoch: ProducerEpoch::new(epoch) }),
-            None => stored.previous_id.map(|id| Producer { id, epoch: LAST_EPOCH }),
-        };
-        let is_aborted =
-            matches!(stored.state, TransactionState::PrepareAbort | TransactionState::CompleteAbort);
-        Self {
-            aborted: is_aborted.then(|| previous.unwrap_or(stored.producer)),
-            stored,
-            previous,
-            expires: Time::default(),
-            markers: None,
-            waiting: Vec::new(),
-            due: None,
-        }
+        Self { stored, expires: Time::default(), markers: None, waiting: Vec::new(), due: None }
     }
 
-    /// Starts serving the replayed state. `number` identifies its markers.
-    pub fn begin(&mut self, now: Time, wall_ms: i64, number: u64) {
+    /// Starts serving the replayed state.
+    pub fn begin(&mut self, now: Time, wall_ms: i64) {
         // Whatever the clock skew, the time left is at most its timeout.
         let since = wall_ms.saturating_sub(self.stored.started_ms.unwrap_or(wall_ms));
         let passed = Duration::from_millis(u64::try_from(since).unwrap_or(0));
         self.expires = now.after(self.stored.timeout.saturating_sub(passed));
         let has_markers = self.stored.state.is_ending() && !seeded(SeededBug::ForgetsMarkers);
-        self.markers = has_markers.then(|| PendingMarkers::new(number, &self.stored.partitions, now));
+        self.markers = has_markers.then(|| PendingMarkers::new(&self.stored.partitions, now));
     }
 
     /// When the next tick is due.
@@ -154,7 +128,7 @@ impl Transaction {
 
     fn init(&mut self, step: &mut TransactionStep, init: &Init) -> Reply {
         let active = self.stored.producer;
-        let is_repeated = init.current.is_some() && init.current == self.previous;
+        let is_repeated = init.current.is_some() && init.current == self.stored.retries.previous;
         if init.current.is_some_and(|current| current != active) && !is_repeated {
             return Err(ErrorCode::ProducerFenced);
         }
@@ -165,13 +139,13 @@ impl Transaction {
             }
             if init.current.is_none() {
                 // The next epoch belongs to the new producer, so the old one can't even retry the abort.
-                self.previous = None;
+                self.stored.retries.previous = None;
             }
             return Err(ErrorCode::ConcurrentTransactions);
         }
         if !is_repeated {
             self.bump_epoch(step.context)?;
-            self.previous = init.current;
+            self.stored.retries.previous = init.current;
         }
         self.stored.timeout = init.timeout;
         self.stored.version = Version::V1;
@@ -198,7 +172,7 @@ impl Transaction {
             self.stored.started_ms = Some(step.context.wall_ms);
             self.expires = step.context.now.after(self.stored.timeout);
             // A producer that writes knows the current epoch.
-            self.previous = None;
+            self.stored.retries.previous = None;
         }
         Ok(active)
     }
@@ -225,7 +199,7 @@ impl Transaction {
                     _ => Err(ErrorCode::InvalidTxnState),
                 }
             }
-            Version::V2 if state.is_ended() && self.previous == Some(end.producer) => {
+            Version::V2 if state.is_ended() && self.stored.retries.previous == Some(end.producer) => {
                 if state == requested_state {
                     Ok(self.stored.producer)
                 } else {
@@ -241,7 +215,7 @@ impl Transaction {
                     // anyway: a write may still be in flight.
                     _ => {
                         self.bump_epoch(step.context)?;
-                        (self.previous, self.aborted) = (Some(active), Some(active));
+                        self.stored.retries = RetryState { previous: Some(active), aborted: Some(active) };
                         self.stored.version = Version::V2;
                         self.stored.started_ms = Some(step.context.wall_ms);
                         self.transition(step, TransactionState::CompleteAbort);
@@ -257,7 +231,7 @@ impl Transaction {
     }
 
     fn abort(&mut self, step: &mut TransactionStep, producer: Producer) -> Reply {
-        let is_aborted = self.aborted == Some(producer);
+        let is_aborted = self.stored.retries.aborted == Some(producer);
         let (is_open, is_complete) = match self.stored.state {
             TransactionState::Ongoing => (self.stored.producer == producer, false),
             state => (false, is_aborted && state == TransactionState::CompleteAbort),
@@ -307,13 +281,12 @@ impl Transaction {
                 self.stored.producer = Producer { id: active.id, epoch: LAST_EPOCH.next() };
             }
         }
-        self.previous = (version == Version::V2).then_some(active);
-        self.aborted = (!is_commit).then_some(active);
+        self.stored.retries.previous = (version == Version::V2).then_some(active);
+        self.stored.retries.aborted = (!is_commit).then_some(active);
         self.stored.version = version;
         let state = if is_commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
         self.transition(step, state);
-        self.markers =
-            Some(PendingMarkers::new(step.next_marker_number(), &self.stored.partitions, step.context.now));
+        self.markers = Some(PendingMarkers::new(&self.stored.partitions, step.context.now));
         Ok(if seeded(SeededBug::AnswersOldProducerId) { Producer { id: active.id, ..after } } else { after })
     }
 
@@ -333,12 +306,12 @@ impl Transaction {
     }
 
     /// The marker to write now, if any is due.
-    pub fn marker(&mut self, id: &TransactionalId, now: Time) -> Option<Marker> {
+    pub fn marker(&mut self, id: &TransactionalId, number: u64, now: Time) -> Option<Marker> {
         let markers = self.markers.as_mut()?;
-        let partitions = markers.take_due(now);
+        let partitions = markers.take_due(number, now);
         (!partitions.is_empty()).then(|| Marker {
             id: id.clone(),
-            number: markers.number,
+            number,
             producer: self.stored.producer,
             is_commit: self.stored.state == TransactionState::PrepareCommit,
             version: self.stored.version,
@@ -348,8 +321,8 @@ impl Transaction {
 
     /// Handles the outcomes of a marker.
     pub fn written(&mut self, step: &mut TransactionStep, number: u64, outcomes: Vec<(OffsetKey, Outcome)>) {
-        if let Some(markers) = self.markers.as_mut().filter(|markers| markers.number == number) {
-            markers.record_outcomes(outcomes, step.context.now);
+        if let Some(markers) = &mut self.markers {
+            markers.record_outcomes(number, outcomes, step.context.now);
             self.complete(step);
         }
     }
@@ -389,15 +362,6 @@ pub(super) struct TransactionStep<'a, 'b> {
     pub settings: &'a Settings,
     pub context: &'a mut Context<'b>,
     pub output: &'a mut Output,
-    /// The sequence number of the last transaction whose markers were requested.
-    pub markers: &'a mut u64,
     /// Set when there is something to store.
     pub is_changed: bool,
-}
-
-impl TransactionStep<'_, '_> {
-    fn next_marker_number(&mut self) -> u64 {
-        *self.markers += 1;
-        *self.markers
-    }
 }

@@ -80,6 +80,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
             partitions: [key(0), key(1)].into_iter().filter(|_| has_partitions).collect(),
             updated_ms: 1,
             started_ms: Some(1),
+            retries: Default::default(),
         };
         push(&mut seed, records::encode(&format!("id{at}").into(), Some(&record)));
     }

@@ -361,6 +361,7 @@ impl Host {
             MachineRole::Failed => ReplicaRole::Offline,
         };
         self.configure_log();
+        self.marker_attempts.clear();
         // Offsets first: a reader that sees the new role must not read the old role's watermarks.
         let offsets = self.machine.offsets();
         self.shared.set_durable_end(offsets.durable_end);

@@ -80,6 +80,7 @@ impl Host {
     pub fn retain(&mut self, turn: &mut Turn<'_>, now_ms: Option<i64>) {
         if let Some(now_ms) = now_ms {
             self.log.expire_producers(now_ms, turn.state.limits().producer_expiration);
+            self.marker_attempts.retain(|producer, _| self.log.producers().get(*producer).is_some());
         }
         let due = match now_ms {
             _ if !self.is_leader() => RetentionScope::BelowStart,

@@ -26,7 +26,7 @@ impl Host {
             _ if !config.is_read_only_mirror() || !self.is_leader() || is_duplicate => {
                 ControlFlow::Continue(check)
             }
-            AppendOrigin::Coordinator { marker, .. } => self.guard_marker(check, marker.producer),
+            AppendOrigin::Coordinator(end) => self.guard_marker(check, end.marker.producer),
             // Producers retry this code, and know that nothing was written.
             _ if config.mirror == Some(MirrorState::Stopped) => refuse(ErrorCode::NotEnoughReplicas),
             _ => refuse(ErrorCode::PolicyViolation),
@@ -36,7 +36,7 @@ impl Host {
     /// A marker that ends no transaction would take an offset of the source's. Its coordinator would retry a refusal
     /// forever, so it is acknowledged.
     fn guard_marker(&self, check: ProducerCheck, producer: ProducerId) -> Verdict {
-        let known = self.log.producers().iter().find(|(id, _)| *id == producer).map(|(_, state)| state);
+        let known = self.log.producers().get(producer);
         if check != ProducerCheck::Append || known.is_some_and(|state| state.open_from.is_some()) {
             return ControlFlow::Continue(check);
         }

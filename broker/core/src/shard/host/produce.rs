@@ -38,6 +38,10 @@ impl Host {
             && let Some(check) = self.check(&payload, next)
             && let Some(request) = requests.pop_front()
         {
+            if let Err(code) = self.fence_marker(&request) {
+                refuse(request.reply, code);
+                continue;
+            }
             match self.guard_append(check, &request) {
                 ControlFlow::Continue(check) => {
                     self.assign_offset(turn, check, request, &mut effects, &mut payload)
@@ -64,7 +68,7 @@ impl Host {
             AppendOrigin::Groups { joined_at } => {
                 producers.check_offsets(pending, request.batch.header(), *joined_at)
             }
-            AppendOrigin::Coordinator { marker, rule } => producers.check_marker(pending, marker, *rule),
+            AppendOrigin::Coordinator(end) => producers.check_marker(pending, &end.marker, end.rule),
             AppendOrigin::Restore | AppendOrigin::Mirror => {
                 Some(check_restored(self.log.log_end(), pending, request.batch.header()))
             }

@@ -245,6 +245,35 @@ fn outcomes_of_an_earlier_transaction_do_not_count() {
     assert_eq!(fixture.state(), TransactionState::PrepareAbort);
 }
 
+/// The later request may be delayed, and nothing would fence it.
+#[test]
+fn only_the_outcome_of_the_latest_marker_request_counts() {
+    let mut fixture = Fixture::new();
+    let first = fixture.ok(init(None));
+    fixture.ok(add(first, &[0]));
+    fixture.ok(end_v1(first, true));
+    let early = fixture.markers.clone();
+    fixture.tick();
+    let latest = std::mem::replace(&mut fixture.markers, early);
+    fixture.report(Outcome::Written);
+    assert_eq!(fixture.state(), TransactionState::PrepareCommit);
+    fixture.markers = latest;
+    fixture.report(Outcome::Written);
+    assert_eq!(fixture.state(), TransactionState::CompleteCommit);
+}
+
+#[test]
+fn an_epoch_bump_can_be_retried_on_the_next_coordinator_until_another_producer_starts() {
+    let mut fixture = Fixture::new();
+    let first = fixture.ok(init(None));
+    let second = fixture.ok(init(Some(first)));
+    fixture.restart();
+    assert_eq!(fixture.ok(init(Some(first))), second);
+    fixture.ok(init(None));
+    fixture.restart();
+    assert_eq!(fixture.send_request(init(Some(second))), Some(Err(ErrorCode::ProducerFenced)));
+}
+
 #[test]
 fn a_newer_producer_raises_the_epoch_once_for_the_abort_and_once_for_itself() {
     let mut fixture = Fixture::new();

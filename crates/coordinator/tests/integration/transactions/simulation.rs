@@ -155,6 +155,7 @@ impl Simulation {
                 let record = TransactionRecord {
                     producer: Producer { id: ProducerId::new(n), epoch },
                     previous_id: None,
+                    retries: Default::default(),
                     next_id: None,
                     version,
                     timeout: TIMEOUT,

@@ -7,6 +7,7 @@ use vltava_model::{ProducerEpoch, ProducerId, Sequence};
 
 use super::produce::{alone, base_offset};
 use super::*;
+use crate::shard::command::{Acks, MarkerSpec};
 use crate::shard::shared::Isolation;
 
 const ID: ProducerId = ProducerId::new(3);
@@ -29,7 +30,10 @@ pub(super) fn end(epoch: u16, coordinator_epoch: u32) -> (Batch, AppendOrigin) {
         result: TransactionResult::Abort,
         coordinator_epoch: LeaderEpoch::new(coordinator_epoch),
     };
-    (marker.to_batch(1_000), AppendOrigin::Coordinator { marker, rule: EpochRule::Raised })
+    (
+        marker.to_batch(1_000),
+        AppendOrigin::Coordinator(MarkerSpec { marker, rule: EpochRule::Raised, attempt: None }),
+    )
 }
 
 /// A non-transactional record.
@@ -99,4 +103,33 @@ fn a_new_leader_shows_the_last_transaction() {
     follower.assign_led_by(ME, vec![ME], 2);
     let readable = |isolation| follower.shared.readable_end(isolation).get();
     assert_eq!((readable(Isolation::ReadCommitted), readable(Isolation::ReadUncommitted)), (2, 2));
+}
+
+/// Sends a version 1 marker, which keeps the producer's epoch.
+fn send_marker(
+    leader: &mut Follower,
+    leader_epoch: u32,
+    coordinator_epoch: u32,
+    attempt: u64,
+) -> Result<u64, ErrorCode> {
+    let (batch, AppendOrigin::Coordinator(end)) = end(0, coordinator_epoch) else { panic!("it is a marker") };
+    let origin =
+        AppendOrigin::Coordinator(MarkerSpec { rule: EpochRule::Kept, attempt: Some(attempt), ..end });
+    base_offset(&mut leader.send_with(Acks::None, Some(LeaderEpoch::new(leader_epoch)), [(batch, origin)])[0])
+}
+
+#[test]
+fn a_delayed_marker_does_not_end_the_next_transaction() {
+    let mut alone = alone();
+    alone.send_together([part(0, 0, Some(0))]);
+    assert_eq!(send_marker(&mut alone, 1, 7, 11), Ok(1));
+    alone.send_together([part(0, 1, Some(2))]);
+    for attempt in [10, 11] {
+        assert_eq!(send_marker(&mut alone, 1, 7, attempt), Err(ErrorCode::TransactionCoordinatorFenced));
+    }
+    // A restart also starts a new leader epoch.
+    alone.assign_led_by(ME, vec![ME], 2);
+    assert_eq!(send_marker(&mut alone, 1, 7, 10), Err(ErrorCode::FencedLeaderEpoch));
+    assert_eq!(send_marker(&mut alone, 2, 7, 12), Ok(3));
+    assert_eq!(send_marker(&mut alone, 2, 8, 0), Ok(4), "the next coordinator has its own numbers");
 }
