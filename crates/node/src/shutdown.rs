@@ -61,6 +61,9 @@ impl Shutdown {
     pub fn on_signals(&self) -> std::io::Result<()> {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
+        // A write beyond `ulimit -f` must fail with an error instead of ending the process silently. Tokio keeps the
+        // handler when the stream is dropped.
+        drop(signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?);
         let shutdown = self.clone();
         tokio::spawn(async move {
             loop {

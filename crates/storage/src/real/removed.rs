@@ -168,14 +168,27 @@ fn truncate_piece(removed: &mut RemovedFile, piece_bytes: u64) -> bool {
 /// be leased (fcntl(2)).
 #[cfg(target_os = "linux")]
 fn is_used_elsewhere(file: &File) -> io::Result<bool> {
+    match set_lease(file, libc::F_WRLCK) {
+        // It is released at once, because it blocks whoever opens the file.
+        Ok(()) => set_lease(file, libc::F_UNLCK).map(|()| false),
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(true),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn set_lease(file: &File, lease: libc::c_int) -> io::Result<()> {
     use std::os::fd::AsRawFd;
+    // Linux sends SIGIO to the holder when anyone, such as a virus scanner, opens the file. By default that signal ends
+    // the process.
+    // SAFETY: ignoring a signal installs no handler.
+    if unsafe { libc::signal(libc::SIGIO, libc::SIG_IGN) } == libc::SIG_ERR {
+        return Err(io::Error::last_os_error());
+    }
     // SAFETY: the descriptor is open as long as `file` is borrowed, and the call touches no memory of ours.
-    match unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETLEASE, libc::F_WRLCK) } {
-        0 => Ok(false),
-        _ => match io::Error::last_os_error() {
-            error if error.kind() == io::ErrorKind::WouldBlock => Ok(true),
-            error => Err(error),
-        },
+    match unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETLEASE, lease) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
     }
 }
 
@@ -186,7 +199,7 @@ fn is_used_elsewhere(_file: &File) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::FileExt;
+    use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
     use super::*;
 
@@ -254,5 +267,15 @@ mod tests {
             assert!(began.elapsed() < Duration::from_secs(30), "the file is still open");
             thread::yield_now();
         }
+    }
+
+    #[test]
+    fn a_scanner_neither_waits_for_a_lease_nor_ends_the_process() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let scan = || OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(file.path());
+        assert!(!is_used_elsewhere(file.as_file()).unwrap());
+        scan().unwrap();
+        set_lease(file.as_file(), libc::F_WRLCK).unwrap();
+        assert_eq!(scan().unwrap_err().kind(), io::ErrorKind::WouldBlock);
     }
 }
