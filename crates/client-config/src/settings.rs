@@ -78,6 +78,7 @@ pub fn read_security(text: &str, base: &Path) -> Result<SecuritySettings, Invali
     let mut properties = BTreeMap::new();
     for property in java_properties::parse(text).map_err(|error| InvalidProperty(error.to_string()))? {
         check_name(&property)?;
+        check_line_break(&property)?;
         properties.insert(property.name.clone(), property);
     }
     Settings { base, properties }.security()
@@ -107,9 +108,21 @@ fn check_name(property: &Property) -> Result<(), InvalidProperty> {
         None if is_about_security => "Kafka's Java clients don't have it either".to_owned(),
         None => return Ok(()),
     };
-    let name: String = name.chars().take(100).collect();
-    let message = format!("line {}: there is no property `{name}`; {advice}", property.line);
+    // The name is not quoted: if its `=` is missing, it includes the value, which may be a password.
+    let message = format!("line {}: there is no property of this name; {advice}", property.line);
     Err(InvalidProperty(message))
+}
+
+/// Rejects a path or a user name that has run into the next line's secret, because later errors quote such values.
+fn check_line_break(Property { line, name, value }: &Property) -> Result<(), InvalidProperty> {
+    let is_quoted = name.ends_with(".location") || [USER, TOKEN].contains(&name.as_str());
+    let mut secrets = STORE_PASSWORDS.iter().chain(&[PASSWORD, JAAS, KEY]);
+    let is_assigned =
+        |secret: &str| value.split(secret).skip(1).any(|rest| rest.starts_with(['=', ':', ' ']));
+    match secrets.find(|secret| is_quoted && is_assigned(secret)) {
+        Some(secret) => Err(InvalidProperty(format!("line {line}: `{secret}` needs a line of its own"))),
+        None => Ok(()),
+    }
 }
 
 impl Settings<'_> {
@@ -263,6 +276,27 @@ impl Settings<'_> {
                 let why = "this client does not fetch tokens: write one to a file and set its URL here, as in file:///run/token";
                 Err(self.invalid(TOKEN, why))
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_malformed_property_does_not_reveal_its_password() {
+        for line in [
+            "sasl.passwordhunter2",
+            "sasl.password\\=hunter2",
+            "ssl.keystore.password-hunter2==",
+            "ssl.keystore.location=a.p12\\\nssl.keystore.password=hunter2",
+            "sasl.username=alice sasl.password=hunter2",
+            "sasl.jaas.config=PlainLoginModule required password\"hunter2\";",
+        ] {
+            let text = format!("security.protocol=SASL_SSL\n{line}");
+            let error = read_security(&text, Path::new("")).map(drop).unwrap_err().to_string();
+            assert!(error.starts_with("line 2: ") && !error.contains("hunter2"), "{line}: {error}");
         }
     }
 }

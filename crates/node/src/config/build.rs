@@ -76,8 +76,12 @@ pub(super) struct ConfigBuilder {
 impl ConfigBuilder {
     fn accept(&mut self, RawProperty { key, value, line }: RawProperty) {
         let Some(property) = table::find(&key) else {
+            // The name on a malformed line may be part of a secret.
+            if line.is_some() && self.errors.iter().any(|error| error.key.is_none() && error.line == line) {
+                return;
+            }
             let value_error = ValueError::new("no property has this name", kafka::advice(&key, &value));
-            return self.report(Some(&key), line, value_error);
+            return self.report(Some(&without_secret(&key)), line, value_error);
         };
         if self.values.contains_key(property.name) {
             let value_error = ValueError::new("is set twice", "keep one of the two");
@@ -390,6 +394,18 @@ impl ConfigBuilder {
             );
         }
         (set, cluster, topics)
+    }
+}
+
+/// Shortens an unknown name that may have run into its secret value, because the `=` is missing.
+fn without_secret(name: &str) -> String {
+    let end = ["password", "user.info", "jaas.config"]
+        .iter()
+        .filter_map(|word| Some(name.find(word)? + word.len()))
+        .min();
+    match end {
+        Some(end) if end < name.len() && !name.starts_with("password.") => format!("{}…", &name[..end]),
+        _ => name.to_owned(),
     }
 }
 

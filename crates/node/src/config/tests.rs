@@ -363,3 +363,18 @@ listener.security.protocol.map = ["SCHEMA_REGISTRY:PLAINTEXT"]"#;
     let config = parse(&format!("{MINIMAL}\n{earlier}\nschema.registry.enable = true")).unwrap();
     assert!(config.advertised.get(&ListenerName::SchemaRegistry).is_some());
 }
+
+#[test]
+fn a_malformed_line_does_not_reveal_its_password() {
+    for line in [
+        "ssl.key.passwordhunter2",
+        "ssl.key.password hunter2",
+        "ssl.key.passwordhunter2=1",
+        "ssl.key.password = hunter2",
+        "ssl.key.password =\nhunter2",
+        "ssl.key.password: \"hunter2\"",
+    ] {
+        let error = Config::parse("f", Path::new("/"), line).unwrap_err().to_string();
+        assert!(error.contains("f:1") && !error.contains("hunter2"), "{line}: {error}");
+    }
+}
