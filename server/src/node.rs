@@ -165,6 +165,9 @@ async fn start(
         }
         opened => opened?,
     };
+    if let Some(bytes) = vltava_node::memory::limit() {
+        vltava_schemas::limit_decoders(bytes);
+    }
     let control = open(&mut config, &ListenerName::Controller).await?;
     let health = Health::new();
     // Register all components before HTTP serves the health, so that the node is not ready before a slow one

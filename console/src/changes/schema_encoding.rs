@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::Deserialize;
+use tokio::sync::Semaphore;
 use vltava_health::permissions::Resource;
 use vltava_model::access::AclOperation;
 use vltava_schemas::client::Version;
 use vltava_schemas::{EncoderError, Part, RecordEncoder, SchemaChoice, SchemaEngine};
 
-use crate::records::READERS;
 use crate::response::ApiError;
 use crate::sessions::BrowserSession;
 
@@ -51,8 +51,9 @@ pub async fn encode(
         version: selection.version.map_or(Version::Latest, Version::Number),
         message: selection.message,
     };
-    // Bounds the number of child processes. The semaphore is never closed.
-    let _permit = READERS.acquire().await;
+    // The decoders' memory budget allows for one such process. The semaphore is never closed.
+    static ENCODERS: Semaphore = Semaphore::const_new(1);
+    let _permit = ENCODERS.acquire().await;
     let engine = Arc::new(SchemaEngine::new());
     let encoder = RecordEncoder::of_subject(&engine, outside.unwrap_or(&session.registry), choice).await?;
     let schema = encoder.registration().map(|it| format!("{} (id {})", it.key, it.id)).unwrap_or_default();

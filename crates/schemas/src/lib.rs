@@ -42,7 +42,7 @@ pub use decoding::{Decoded, Decoding, Failure, FailureKind};
 pub use engine::{EngineError, SCHEMA_TEXT_BYTES_MAX, SchemaEngine};
 pub use format::{Format, FormatError, Formats};
 pub use local_schema::LocalSchema;
-pub use process::{Priority, run_if_decoder_process};
+pub use process::{Priority, limit_decoders, run_if_decoder_process};
 pub use record_encoder::{EncoderError, RecordEncoder, Registration, SchemaChoice};
 pub use registry::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
 pub use wire::{Part, SchemaId, schema_id};

@@ -7,11 +7,14 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use super::Priority;
 
 pub const MEMORY_BYTES_MAX: u64 = 512 << 20;
+/// The environment variable in which the parent passes the memory limit.
+pub const MEMORY_VARIABLE: &str = "VLTAVA_DECODER_MEMORY_BYTES";
 /// The limit of one request. It counts CPU time, so a busy machine does not make valid records fail.
 pub const CPU_SECONDS_MAX: u8 = 5;
 
 pub fn apply(priority: Priority) -> io::Result<()> {
-    lower(Resource::Data, MEMORY_BYTES_MAX)?;
+    let memory_bytes = std::env::var(MEMORY_VARIABLE).ok().and_then(|text| text.parse().ok());
+    lower(Resource::Data, memory_bytes.unwrap_or(MEMORY_BYTES_MAX))?;
     lower(Resource::Core, 0)?;
     rustix::thread::set_name(c"vltava-decoder")?;
     // Offers this process to the OOM killer before the node. A chroot may lack /proc, and the memory limit holds anyway.

@@ -3,6 +3,7 @@
 //! A child answers one request at a time on a socket that is its standard input, and exits when the socket closes. Other work
 //! on untrusted schemas gets the same limits by adding a variant to [`protocol::Request`].
 
+mod budget;
 mod limits;
 mod pool;
 pub mod protocol;
@@ -12,6 +13,7 @@ mod worker;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+pub use self::budget::limit_decoders;
 pub use self::pool::{Job, Pool};
 pub use self::server::run_if_decoder_process;
 use crate::codec::{SchemaKind, SchemaTexts};

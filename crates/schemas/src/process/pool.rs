@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
+use super::budget::DecoderBudget;
 use super::protocol::{BATCH_OUTPUT_BYTES, Item, Outcome, Request};
 use super::worker::{Worker, WorkerError};
 use super::{BACKGROUND_FLAG, COMMAND, Priority, SchemaSource};
@@ -14,12 +15,11 @@ use crate::codec::Payload;
 
 /// A search has four requests in flight.
 const COMMAND_WORKERS: usize = 4;
-/// With two, one slow record does not hold up every user of the console.
-const NODE_WORKERS: usize = 2;
 const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 
 pub struct Pool {
     arguments: &'static [&'static str],
+    memory_bytes: u64,
     permits: Semaphore,
     /// A busy worker is owned by its caller, so cancelling a call kills the process.
     idle: Arc<Mutex<Vec<Worker>>>,
@@ -39,17 +39,25 @@ impl Pool {
     pub fn new(priority: Priority) -> Self {
         match priority {
             Priority::Normal => Self::with_arguments(&[COMMAND], COMMAND_WORKERS),
-            Priority::Background => Self::with_arguments(&[COMMAND, BACKGROUND_FLAG], NODE_WORKERS),
+            Priority::Background => {
+                Self::with_arguments(&[COMMAND, BACKGROUND_FLAG], DecoderBudget::current().workers)
+            }
         }
     }
 
     /// Producers wait for registrations, so these processes must get CPU time on a saturated node.
     pub fn for_engine() -> Self {
-        Self::with_arguments(&[COMMAND], NODE_WORKERS)
+        Self::with_arguments(&[COMMAND], DecoderBudget::current().workers)
     }
 
     pub fn with_arguments(arguments: &'static [&'static str], workers: usize) -> Self {
-        Self { arguments, permits: Semaphore::new(workers), idle: Arc::default(), reaper: Once::new() }
+        Self {
+            arguments,
+            memory_bytes: DecoderBudget::current().memory_bytes,
+            permits: Semaphore::new(workers),
+            idle: Arc::default(),
+            reaper: Once::new(),
+        }
     }
 
     /// Sets the schema's rejection if it cannot be compiled.
@@ -132,7 +140,7 @@ impl Pool {
             }
         }
         self.reaper.call_once(|| drop(tokio::spawn(stop_idle_workers(Arc::downgrade(&self.idle)))));
-        Worker::start(self.arguments).await.map_err(StartError)
+        Worker::start(self.arguments, self.memory_bytes).await.map_err(StartError)
     }
 }
 

@@ -16,21 +16,21 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout};
 
 use super::SchemaSource;
-use super::limits::{CPU_SECONDS_MAX, MEMORY_BYTES_MAX};
+use super::limits::{CPU_SECONDS_MAX, MEMORY_VARIABLE};
 use super::protocol::{Item, Outcome, RESPONSE_BYTES_MAX, Request, put_with_length};
 
 /// Catches a process that gets no CPU time, and therefore never reaches its own limit.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A process keeps the schemas that it has compiled, so it is replaced when it reaches either limit.
 const SCHEMAS_MAX: usize = 500;
-const SCHEMA_BYTES_MAX: usize = 16 << 20;
+const MEMORY_PER_SCHEMA_BYTE: u64 = 32;
 
 #[derive(Debug, thiserror::Error)]
 pub enum WorkerError {
     #[error("the decoder exceeded its limit of {CPU_SECONDS_MAX} s of CPU time")]
     CpuLimit,
-    #[error("the decoder crashed or exceeded its limit of {} MiB of memory ({})", MEMORY_BYTES_MAX >> 20, .0)]
-    Crash(ExitStatus),
+    #[error("the decoder crashed or exceeded its limit of {} MiB of memory ({status})", .memory_bytes >> 20)]
+    Crash { status: ExitStatus, memory_bytes: u64 },
     #[error("the decoder did not respond within {} s", RESPONSE_TIMEOUT.as_secs())]
     Timeout,
     #[error("the decoder failed: {0}")]
@@ -42,7 +42,7 @@ impl WorkerError {
     pub fn is_caused_by_input(&self) -> bool {
         match self {
             Self::CpuLimit => true,
-            Self::Crash(status) => {
+            Self::Crash { status, .. } => {
                 matches!(status.signal(), None | Some(libc::SIGABRT | libc::SIGSEGV | libc::SIGBUS))
             }
             Self::Timeout | Self::Io(_) => false,
@@ -55,17 +55,25 @@ pub struct Worker {
     socket: UnixStream,
     compiled: BTreeSet<u64>,
     schema_bytes: usize,
+    memory_bytes: u64,
     pub last_used: Instant,
 }
 
 impl Worker {
-    pub async fn start(arguments: &'static [&'static str]) -> io::Result<Self> {
+    pub async fn start(arguments: &'static [&'static str], memory_bytes: u64) -> io::Result<Self> {
         let (socket, childs_socket) = std::os::unix::net::UnixStream::pair()?;
         socket.set_nonblocking(true)?;
-        let child = tokio::task::spawn_blocking(move || spawn(arguments, childs_socket.into())).await??;
+        let child = tokio::task::spawn_blocking(move || spawn(arguments, memory_bytes, childs_socket.into()))
+            .await??;
         let socket = UnixStream::from_std(socket)?;
-        let mut worker =
-            Self { child, socket, compiled: BTreeSet::new(), schema_bytes: 0, last_used: Instant::now() };
+        let mut worker = Self {
+            child,
+            socket,
+            compiled: BTreeSet::new(),
+            schema_bytes: 0,
+            memory_bytes,
+            last_used: Instant::now(),
+        };
         let greeting = worker.exchange(&[]).await.map_err(io::Error::other)?;
         if greeting.is_empty() {
             Ok(worker)
@@ -76,7 +84,7 @@ impl Worker {
 
     pub fn is_usable(&mut self) -> bool {
         self.compiled.len() < SCHEMAS_MAX
-            && self.schema_bytes < SCHEMA_BYTES_MAX
+            && self.schema_bytes as u64 * MEMORY_PER_SCHEMA_BYTE < self.memory_bytes
             && matches!(self.child.try_wait(), Ok(None))
     }
 
@@ -117,7 +125,7 @@ impl Worker {
                 Err(error) if error.kind() == ErrorKind::InvalidData => Err(WorkerError::Io(error)),
                 Err(_) => match self.child.wait().await? {
                     status if status.signal() == Some(libc::SIGPROF) => Err(WorkerError::CpuLimit),
-                    status => Err(WorkerError::Crash(status)),
+                    status => Err(WorkerError::Crash { status, memory_bytes: self.memory_bytes }),
                 },
             }
         };
@@ -140,7 +148,7 @@ async fn transfer(socket: &mut UnixStream, frame: &[u8]) -> io::Result<Bytes> {
     Ok(response.into())
 }
 
-fn spawn(arguments: &[&str], socket: OwnedFd) -> io::Result<Child> {
+fn spawn(arguments: &[&str], memory_bytes: u64, socket: OwnedFd) -> io::Result<Child> {
     Command::new(own_executable())
         .arg0("vltava")
         .args(arguments)
@@ -149,6 +157,7 @@ fn spawn(arguments: &[&str], socket: OwnedFd) -> io::Result<Child> {
         .envs(std::env::vars_os().filter(|(name, _)| name == "PATH" || name == "LD_LIBRARY_PATH"))
         // By default the allocator maps 1 GiB at startup, which the memory limit would not cover.
         .env("MIMALLOC_ARENA_RESERVE", "32MiB")
+        .env(MEMORY_VARIABLE, memory_bytes.to_string())
         .stdin(socket)
         .stdout(Stdio::null())
         .stderr(Stdio::null())
@@ -162,4 +171,20 @@ fn own_executable() -> OsString {
     // This link leads to the running binary even after an upgrade has replaced the file.
     let link = Path::new("/proc/self/exe");
     if link.exists() { link.into() } else { std::env::args_os().next().unwrap_or_default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::CHILD_ARGUMENTS;
+
+    #[tokio::test]
+    async fn a_process_has_the_memory_limit_that_its_parent_chose() {
+        let worker = Worker::start(CHILD_ARGUMENTS, 100_000_000).await.unwrap();
+        let limits = std::fs::read_to_string(format!("/proc/{}/limits", worker.child.id().unwrap())).unwrap();
+        assert!(
+            limits.lines().any(|line| line.contains("data size") && line.contains(" 100000000 ")),
+            "{limits}"
+        );
+    }
 }
