@@ -6,7 +6,6 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
@@ -22,7 +21,9 @@ use vltava_proto::v1::admin_server::AdminServer;
 use vltava_proto::v1::controller_server::ControllerServer;
 use vltava_proto::v1::diagnostics_server::DiagnosticsServer;
 use vltava_proto::v1::raft_server::RaftServer;
-use vltava_transport::{Connection, ConnectionLimits, LazyService, Listener, PeerInfo, WithEncodedMessages};
+use vltava_transport::{
+    Connection, ConnectionLimits, LazyService, Listener, PeerInfo, PrefaceDeadline, WithEncodedMessages,
+};
 
 use crate::raft::network::{KEEPALIVE, MAX_MESSAGE_BYTES};
 use crate::services::access::AccessService;
@@ -43,6 +44,7 @@ const LIMIT_ADVICE: &str = "each broker and controller needs a few: see which ad
 /// A connection that can be aborted, so that a stream that a peer keeps open does not delay shutdown.
 struct AbortableConnection {
     connection: Connection,
+    preface: PrefaceDeadline,
     disconnect: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
@@ -52,7 +54,7 @@ impl AbortableConnection {
             // A dropped sender means that the listener is gone, too.
             let _ = disconnect.wait_for(|disconnect| *disconnect).await;
         };
-        Self { connection, disconnect: Box::pin(disconnect) }
+        Self { connection, preface: PrefaceDeadline::start(), disconnect: Box::pin(disconnect) }
     }
 
     fn poll_disconnect(&mut self, context: &mut Context<'_>) -> io::Result<()> {
@@ -73,7 +75,8 @@ impl AsyncRead for AbortableConnection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.poll_disconnect(context)?;
-        Pin::new(&mut self.connection).poll_read(context, buffer)
+        let Self { connection, preface, .. } = &mut *self;
+        preface.poll_read(connection, context, buffer)
     }
 }
 
@@ -183,7 +186,6 @@ pub(crate) async fn serve<H: Health>(
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)
         .max_concurrent_streams(STREAMS_MAX)
-        .tcp_keepalive(Some(Duration::from_secs(30)))
         .layer(AuthenticationLayer::new(listener_access))
         .add_service(services.health)
         .add_service(reflection)

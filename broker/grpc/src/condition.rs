@@ -174,6 +174,10 @@ fn describe_local(services: &Services) -> BrokerCondition {
         }),
         producer_ids: state.metrics.producer_ids.get(),
         producer_id_warning_threshold: state.limits().producer_warning_threshold,
+        reached_connection_limit: state
+            .connection_limits
+            .is_subset_max_reached()
+            .then(|| state.limits().connections),
     }
 }
 

@@ -5,11 +5,17 @@ use vltava_proto::v1::BrokerCondition;
 use crate::warnings::duration_text;
 use crate::{Problem, brokers};
 
+pub(crate) const CONNECTION_LIMIT: &str = "connection-limit";
+
 /// Warn when a log has been due for compaction for this long.
 const COMPACTION_DELAY_MAX_SECONDS: u64 = 15 * 60;
 
 pub(crate) fn warnings(conditions: &[BrokerCondition]) -> impl Iterator<Item = Problem> {
-    conditions.iter().flat_map(|broker| [compaction_backlog(broker), many_producer_ids(broker)]).flatten()
+    conditions
+        .iter()
+        .flat_map(|broker| [compaction_backlog(broker), many_producer_ids(broker), connection_limit(broker)])
+        .flatten()
+        .filter(|problem| !problem.refuses_requests)
 }
 
 fn compaction_backlog(broker: &BrokerCondition) -> Option<Problem> {
@@ -34,6 +40,20 @@ fn compaction_backlog(broker: &BrokerCondition) -> Option<Problem> {
             .to_owned()
     };
     Some(Problem::new("compaction-backlog", what, remedy))
+}
+
+/// Brokers that accept no Kafka client at all.
+pub(crate) fn refusals(conditions: &[BrokerCondition]) -> impl Iterator<Item = Problem> {
+    conditions.iter().filter_map(connection_limit).filter(|problem| problem.refuses_requests)
+}
+
+fn connection_limit(broker: &BrokerCondition) -> Option<Problem> {
+    let limit = broker.reached_connection_limit?;
+    let id = broker.broker_id;
+    let what = format!("broker {id} refuses new Kafka connections, because max.connections is {limit}");
+    let remedy =
+        format!("raise the limit: vltava configs alter --broker {id} --add-config max.connections=NUMBER");
+    Some(Problem { refuses_requests: limit == 0, ..Problem::new(CONNECTION_LIMIT, what, remedy) })
 }
 
 fn many_producer_ids(broker: &BrokerCondition) -> Option<Problem> {
@@ -89,5 +109,13 @@ mod tests {
         assert!(with(10).is_empty());
         assert!(with(11)[0].contains("producer.id.expiration.ms"));
         assert!(problems(BrokerCondition::default()).is_empty(), "an earlier release reports neither");
+    }
+
+    #[test]
+    fn a_reached_connection_limit_is_a_warning_and_a_limit_of_zero_is_a_problem() {
+        for (reached_connection_limit, expected) in [(None, (0, 0)), (Some(5), (1, 0)), (Some(0), (0, 1))] {
+            let brokers = [BrokerCondition { reached_connection_limit, ..Default::default() }];
+            assert_eq!((warnings(&brokers).count(), refusals(&brokers).count()), expected);
+        }
     }
 }

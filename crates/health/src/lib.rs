@@ -198,6 +198,7 @@ impl Health {
         let mirrors =
             mirrors::MirrorFindings::of(snapshot.conditions.iter().flat_map(|it| &it.mirror_problems));
         others.extend(mirrors.problems);
+        others.extend(capacity::refusals(&snapshot.conditions));
         let read_only = snapshot.conditions.iter().map(|it| it.read_only_partitions).max().unwrap_or(0);
         // Without an active controller other requests fail as well: its absence is reported already.
         problems.extend(others.into_iter().filter(|it| active_controller.is_some() || it.kind != UNKNOWN));
@@ -279,6 +280,9 @@ fn clients(partitions: Option<&partitions::Partitions<'_>>, read_only: u32, prob
     }
     if is_refused(brokers::FULL_DISK) {
         refused.push("a full disk rejects writes".to_owned());
+    }
+    if is_refused(capacity::CONNECTION_LIMIT) {
+        refused.push("a broker accepts no Kafka connections".to_owned());
     }
     if is_refused(restores::UNFINISHED_RESTORE) {
         refused.push("topics that are being restored are closed to clients".to_owned());

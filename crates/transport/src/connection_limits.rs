@@ -47,6 +47,7 @@ impl Limit {
 
 #[derive(Debug, Default)]
 struct ListenerCounts {
+    is_in_subset: bool,
     max: usize,
     open: AtomicUsize,
     refused: AtomicU64,
@@ -121,6 +122,14 @@ impl ConnectionLimits {
         self.operator.subset.store(max, Ordering::Relaxed);
     }
 
+    /// Whether any listener that shares these limits refuses connections because of [`Self::set_subset_max`].
+    pub fn is_subset_max_reached(&self) -> bool {
+        let all = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = all.values().filter(|it| it.is_in_subset).map(|it| it.open.load(Ordering::Relaxed));
+        open.reduce(usize::saturating_add)
+            .is_some_and(|open| open >= self.operator.subset.load(Ordering::Relaxed))
+    }
+
     /// Whether the limit of [`Self::set_subset_max`] is reached.
     fn is_at_subset_max(&self) -> bool {
         let open = |subset: &Limit| subset.max - subset.free.available_permits();
@@ -135,9 +144,9 @@ impl ConnectionLimits {
     pub fn for_listener(&self, name: &str, remedy: &'static str) -> Self {
         let max = self.subset.as_ref().map_or(self.all.max, |subset| subset.max.min(self.all.max));
         let mut all = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let counts = all
-            .entry(name.to_owned())
-            .or_insert_with(|| Arc::new(ListenerCounts { max, ..ListenerCounts::default() }));
+        let counts = all.entry(name.to_owned()).or_insert_with(|| {
+            Arc::new(ListenerCounts { max, is_in_subset: self.subset.is_some(), ..ListenerCounts::default() })
+        });
         Self { listener: Some((counts.clone(), remedy)), ..self.clone() }
     }
 

@@ -15,6 +15,7 @@ mod lazy_service;
 mod listen;
 mod messages;
 mod open_connections;
+mod preface_deadline;
 mod response_guards;
 mod tls;
 mod web;
@@ -29,6 +30,7 @@ pub use lazy_service::LazyService;
 pub use listen::{Accept, Incoming, Listener};
 pub use messages::{MessageSplitBody, WithRequests, WithResponses};
 pub use open_connections::{ClientIdentity, OpenConnection, OpenConnections, RecordBytes};
+pub use preface_deadline::PrefaceDeadline;
 pub use response_guards::{GuardedBody, ResponseGuards, WithResponseGuards};
 pub use tls::{
     ClientAuth, ClientTls, ClientTlsOptions, HandshakeMismatch, Pem, ServerTls, ServerTlsOptions,

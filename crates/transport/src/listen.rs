@@ -404,4 +404,15 @@ mod tests {
         let dialing = async { assert_echo(TcpStream::connect(address).await.unwrap()).await };
         tokio::join!(echo(listener.into()), dialing);
     }
+
+    #[test]
+    fn only_the_connections_of_the_subset_count_towards_its_maximum() {
+        let all = ConnectionLimits::new(10);
+        let kafka = all.at_most(5).for_listener("KAFKA", "");
+        all.set_subset_max(1);
+        let _grpc = all.for_listener("GRPC", "").try_acquire().unwrap();
+        assert!(!all.is_subset_max_reached());
+        let _open = kafka.try_acquire().unwrap();
+        assert!(all.is_subset_max_reached());
+    }
 }

@@ -29,6 +29,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::transport::server::Connected;
 
+use crate::preface_deadline::PREFACE_TIMEOUT;
 use crate::{Connection, Incoming};
 use requests::OpenRequests;
 use window_size::WINDOW_MIN;
@@ -40,9 +41,6 @@ const STREAMS_MAX: u32 = 10_000;
 
 /// The largest size of a request's headers, in bytes. The library's default is 16 MiB.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
-
-/// A connection that has not begun HTTP/2 by then is closed, so that it does not keep its slot.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A response produces no further message while this many of its bytes are unsent.
 const SEND_BUFFER_BYTES: usize = 400 << 10;
@@ -115,7 +113,7 @@ impl GrpcServer {
         let mut connection = tokio::select! {
             biased;
             _ = &mut stop => return Ok(()),
-            connection = timeout(HANDSHAKE_TIMEOUT, handshake) => connection.map_err(|_| ConnectionError::HandshakeTimeout)??,
+            connection = timeout(PREFACE_TIMEOUT, handshake) => connection.map_err(|_| ConnectionError::HandshakeTimeout)??,
         };
         let requests = Arc::new(OpenRequests::new());
         let pings = connection.ping_pong().expect("a new connection has its handle for pings");

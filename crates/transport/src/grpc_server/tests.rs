@@ -277,3 +277,13 @@ async fn a_shutdown_waits_for_calls_but_not_for_an_unresponsive_client() {
     server.task.await.unwrap();
     assert_eq!(began.elapsed().as_secs(), 2 * KEEPALIVE.as_secs());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_connection_is_closed() {
+    let server = Server::start();
+    let mut silent = server.pipe();
+    timeout(2 * PREFACE_TIMEOUT, tokio::io::copy(&mut silent, &mut tokio::io::sink()))
+        .await
+        .unwrap()
+        .unwrap();
+}
