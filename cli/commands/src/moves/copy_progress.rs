@@ -13,7 +13,7 @@ pub type PartitionName = (String, u32);
 const RATE_WINDOW: Duration = Duration::from_secs(30);
 
 /// There is no rate before this time.
-const MIN_WINDOW: Duration = Duration::from_secs(2);
+pub const MIN_WINDOW: Duration = Duration::from_secs(2);
 
 /// The copies of a plan: for each partition its new replicas, as the broker and the size in bytes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

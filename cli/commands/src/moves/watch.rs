@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use vltava_client::{Admin, ClientError};
 use vltava_proto::v1::{BrokerLogDirs, DescribeLogDirsRequest, Reassignment};
 
-use super::copy_progress::{CopiedAmount, CopyJob, CopyRate, PartitionName, time_for};
+use super::copy_progress::{CopiedAmount, CopyJob, CopyRate, MIN_WINDOW, PartitionName, time_for};
 use super::plan::partitions;
 use super::planner_input::partition_name;
 use super::reassignments::count_obstacles;
@@ -51,6 +51,29 @@ impl CopiedBytes {
             self.learn(&admin.describe_log_dirs(request).await?, job);
         }
         Ok(())
+    }
+
+    /// Updates the sizes again after a short time, and returns how long the rest of the job takes at that rate;
+    /// `None` if nothing is left, or nothing was copied.
+    pub async fn measure_time_left(
+        &mut self,
+        admin: &Admin,
+        job: &CopyJob,
+    ) -> Result<Option<Duration>, ClientError> {
+        let all = job.0.keys().cloned().collect();
+        let bytes =
+            |sizes: &Self| job.copied(&all, |place, broker| sizes.of(place, broker).unwrap_or(0)).bytes;
+        let total = job.total().bytes;
+        if bytes(self) == total {
+            return Ok(None);
+        }
+        let begun_at = Instant::now();
+        let mut rate = CopyRate::default();
+        rate.record(Duration::ZERO, bytes(self));
+        tokio::time::sleep(MIN_WINDOW).await;
+        self.update(admin, job, &all).await?;
+        rate.record(begun_at.elapsed(), bytes(self));
+        Ok(rate.per_second().and_then(|per_second| time_for(total - bytes(self), per_second)))
     }
 
     fn learn(&mut self, found: &[BrokerLogDirs], job: &CopyJob) {

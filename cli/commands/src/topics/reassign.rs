@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
+use indicatif::HumanDuration;
 use serde::Serialize;
 use vltava_model::{NodeId, PartitionIndex, TopicPartition};
 use vltava_planner::Goal;
@@ -136,6 +138,8 @@ struct ReassignmentList {
     description: String,
     #[serde(skip)]
     throttle: Option<String>,
+    #[serde(skip)]
+    time_left: Option<Duration>,
     /// The lowest throttle of a broker that sends replicas.
     max_bytes_per_second: Option<u64>,
     partitions: Vec<ReassignmentView>,
@@ -168,6 +172,13 @@ async fn list(args: &ReassignArgs, context: &Context) -> CliResult {
     }
     let mut copied = CopiedBytes::default();
     copied.update(&mover.admin, &job, &job.0.keys().cloned().collect()).await?;
+    let selected = input.reassignments.iter().filter(|it| job.0.contains_key(&partition_name(it)));
+    let is_blocked = selected.clone().any(|it| reassignments::obstacles(it).next().is_some());
+    // Scripts poll the JSON output, so it does not wait for a measurement.
+    let time_left = match context.format {
+        output::Format::Table if !is_blocked => copied.measure_time_left(&mover.admin, &job).await?,
+        _ => None,
+    };
     let senders: BTreeSet<u32> =
         input.reassignments.iter().flat_map(|it| it.replicas.iter().copied()).collect();
     let throttles = Throttles::ask(&mover.admin, &senders.into_iter().collect::<Vec<_>>()).await?;
@@ -187,10 +198,10 @@ async fn list(args: &ReassignArgs, context: &Context) -> CliResult {
             partition: name.1,
         }
     };
-    let selected = input.reassignments.iter().filter(|it| job.0.contains_key(&partition_name(it)));
     let view = ReassignmentList {
         description: reassignments::describe(&input),
         throttle: throttles.text(),
+        time_left,
         max_bytes_per_second: throttles.lowest().map(|(rate, _)| rate),
         partitions: selected.map(view).collect(),
     };
@@ -219,7 +230,8 @@ fn table(view: &ReassignmentList) -> String {
         None => String::new(),
         Some(more) => format!("and {} more; --output json shows all\n", grouped(more as u64 + 1)),
     };
-    format!("In progress: {}{throttle}\n{}{more}", view.description, rows.render())
+    let left = view.time_left.map(|time| format!(", about {} left", HumanDuration(time))).unwrap_or_default();
+    format!("In progress: {}{throttle}{left}\n{}{more}", view.description, rows.render())
 }
 
 #[cfg(test)]
@@ -275,10 +287,13 @@ mod tests {
         let view = |count: u32| ReassignmentList {
             description: "a move".into(),
             throttle: Some("at most 1MB/s".into()),
+            time_left: None,
             max_bytes_per_second: Some(1_000_000),
             partitions: (0..count).map(row).collect(),
         };
         assert_eq!(table(&view(0)), "No reassignment is in progress.\n");
+        let estimated = ReassignmentList { time_left: Some(Duration::from_secs(240)), ..view(1) };
+        assert!(table(&estimated).contains(", about 4 minutes left\n"));
         let text = table(&view(3000));
         assert!(
             text.starts_with("In progress: a move, at most 1MB/s (leader.replication.throttled.rate)\n"),
