@@ -61,14 +61,14 @@ fn kind(kind: PropertyKind) -> i8 {
         PropertyKind::Shared(key) => match key.kind {
             ConfigKind::Boolean => BOOLEAN,
             ConfigKind::List(_) | ConfigKind::Groups | ConfigKind::Racks | ConfigKind::Replicas => LIST,
-            ConfigKind::Ratio => DOUBLE,
+            ConfigKind::Ratio | ConfigKind::Automatic { is_double: true, .. } => DOUBLE,
             ConfigKind::Word(_)
             | ConfigKind::RecordFormat
             | ConfigKind::OffsetReset
             | ConfigKind::TopicName
             | ConfigKind::Text => STRING,
             ConfigKind::Integer { max, .. } if max <= i32::MAX.into() => INT,
-            ConfigKind::Integer { .. } | ConfigKind::Limit { .. } => LONG,
+            ConfigKind::Integer { .. } | ConfigKind::Limit { .. } | ConfigKind::Automatic { .. } => LONG,
         },
         PropertyKind::Boolean => BOOLEAN,
         PropertyKind::Integer { max, .. } | PropertyKind::Bytes { max, .. } if max <= i32::MAX.into() => INT,

@@ -180,7 +180,11 @@ pub(super) fn check_value(view: &View, scope: ConfigScope, name: &str, value: &s
             && !(gated.is_readable)(gated.key, value)
     };
     let is_limit = table::LIMIT_KEYS.iter().any(|limit| is_name_of(limit, name));
-    if GATED_CONFIGS.iter().any(is_unreadable) || (is_limit && view.image.level() < Level::DYNAMIC_LIMITS) {
+    // Release 0.4.0 reads only plain fractions.
+    let has_exponent = key.kind == configs::ConfigKind::Ratio && value.contains(['e', 'E']);
+    if GATED_CONFIGS.iter().any(is_unreadable)
+        || ((is_limit || has_exponent) && view.image.level() < Level::DYNAMIC_LIMITS)
+    {
         let what = format!(
             "{name} can't be set to {value} until the upgrade is finalized: run `vltava upgrade \
                  finalize`"

@@ -2,13 +2,20 @@
 
 use std::sync::Arc;
 
-use vltava_model::configs::{BrokerConfig, BrokerLimits, ClusterConfig, ConfigError, Layer, TopicConfig};
+use vltava_model::configs::{
+    self, BrokerConfig, BrokerLimits, ClusterConfig, ConfigError, ConfigScope, Layer, TopicConfig,
+};
 use vltava_model::{BrokerEpoch, ClusterId, Level, NodeId, ProducerId, TopicId, TopicPartition};
 
 use crate::image::{
     AccessImage, BrokerImage, BrokerState, ConfigTarget, ConfigsImage, Deletion, FeaturesImage, Image,
     PartitionImage, TopicImage,
 };
+
+/// Drops a value that only a later release can parse, so that it does not invalidate the other configs.
+fn readable<'a>(scope: ConfigScope, name: &str, value: Option<&'a str>) -> Option<&'a str> {
+    value.filter(|value| configs::validate(scope, name, value).is_ok())
+}
 
 impl Image {
     /// The mirrors, and the states of their topics.
@@ -292,19 +299,27 @@ impl Image {
         TopicConfig::resolve(&own, &[&of_node, &of_cluster, &|name| file(name)])
     }
 
-    /// A broker's effective config: values set on it, then on the cluster. Falls back to the defaults if this
-    /// version does not understand a value.
+    /// A broker's effective config: values set on it, then on the cluster. A value that this release cannot
+    /// parse is skipped.
     pub fn broker_config(&self, node: NodeId) -> BrokerConfig {
-        let of_node = |name: &str| self.configs.value(&ConfigTarget::Broker(node), name);
-        let of_cluster = |name: &str| self.configs.value(&ConfigTarget::Cluster, name);
+        let of_node = |name: &str| {
+            readable(ConfigScope::Broker, name, self.configs.value(&ConfigTarget::Broker(node), name))
+        };
+        let of_cluster = |name: &str| {
+            readable(ConfigScope::Cluster, name, self.configs.value(&ConfigTarget::Cluster, name))
+        };
         BrokerConfig::resolve(&[&of_node, &of_cluster]).unwrap_or_default()
     }
 
-    /// A broker's resource limits: values set on it, then on the cluster, then in its config file. The defaults
-    /// apply if a later release recorded a value that this one cannot parse.
+    /// A broker's resource limits: values set on it, then on the cluster, then in its config file. A value that
+    /// this release cannot parse is skipped.
     pub fn broker_limits<'a>(&'a self, node: NodeId, file: Layer<'_, 'a>) -> BrokerLimits {
-        let of_node = |name: &str| self.configs.value(&ConfigTarget::Broker(node), name);
-        let of_cluster = |name: &str| self.configs.value(&ConfigTarget::Cluster, name);
+        let of_node = |name: &str| {
+            readable(ConfigScope::Broker, name, self.configs.value(&ConfigTarget::Broker(node), name))
+        };
+        let of_cluster = |name: &str| {
+            readable(ConfigScope::Cluster, name, self.configs.value(&ConfigTarget::Cluster, name))
+        };
         BrokerLimits::resolve(&[&of_node, &of_cluster, &|name| file(name)]).unwrap_or_default()
     }
 

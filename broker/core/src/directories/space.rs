@@ -28,11 +28,23 @@ pub struct Usage {
 
 /// Free bytes on a directory's disk. If the query fails, the next write detects the broken disk.
 fn free_bytes(directory: &Path) -> u64 {
-    rustix::fs::statvfs(directory).map_or(u64::MAX, |stat| stat.f_bavail.saturating_mul(stat.f_frsize))
+    query_free_bytes(directory).unwrap_or(u64::MAX)
 }
 
-fn journal_limit(max_bytes: u64, journal_bytes: u64, spare_bytes: u64) -> u64 {
-    max_bytes.min(spare_bytes.saturating_add(journal_bytes) / JOURNAL_SPACE_DIVISOR)
+fn query_free_bytes(directory: &Path) -> Option<u64> {
+    if vltava_threads::simulator().is_some() {
+        // A simulated disk is not part of the real file system.
+        return Some(u64::MAX);
+    }
+    rustix::fs::statvfs(directory).ok().map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize))
+}
+
+/// A journal does not grow while the spare space is unknown.
+fn journal_limit(max_bytes: u64, journal_bytes: u64, spare_bytes: Option<u64>) -> u64 {
+    max_bytes.min(
+        spare_bytes
+            .map_or(journal_bytes, |spare| spare.saturating_add(journal_bytes) / JOURNAL_SPACE_DIVISOR),
+    )
 }
 
 impl Directories {
@@ -120,7 +132,8 @@ impl Directories {
     /// Queries the disks.
     pub fn limit_journals(&self, max_bytes: u64) {
         for id in self.working() {
-            let spare_bytes = self.spare_bytes(id);
+            let spare_bytes =
+                query_free_bytes(&self.get(id).path).map(|free| free.saturating_sub(self.min_free_bytes));
             // Not cloned, because a shutdown needs the only reference.
             if let Some(journal) = &*lock(&self.get(id).journal) {
                 journal.set_size_limit(journal_limit(max_bytes, journal.metrics().size_bytes, spare_bytes));
@@ -147,8 +160,13 @@ mod tests {
 
     #[test]
     fn a_journal_leaves_most_of_a_filling_disk_to_records() {
-        assert_eq!(journal_limit(8 << 30, 2 << 30, u64::MAX), 8 << 30);
-        assert_eq!(journal_limit(8 << 30, 2 << 30, 6 << 30), 2 << 30);
-        assert_eq!(journal_limit(8 << 30, 2 << 30, 0), 512 << 20);
+        assert_eq!(journal_limit(8 << 30, 2 << 30, Some(u64::MAX)), 8 << 30);
+        assert_eq!(journal_limit(8 << 30, 2 << 30, Some(6 << 30)), 2 << 30);
+        assert_eq!(journal_limit(8 << 30, 2 << 30, Some(0)), 512 << 20);
+    }
+
+    #[test]
+    fn a_journal_keeps_its_size_if_the_disk_cannot_be_queried() {
+        assert_eq!(journal_limit(8 << 30, 2 << 30, query_free_bytes(Path::new(""))), 2 << 30);
     }
 }

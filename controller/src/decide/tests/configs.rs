@@ -315,3 +315,13 @@ fn configs_that_could_lose_data_of_internal_topics_are_refused() {
         assert!(refused.message.contains("only segment.bytes, "), "{refused}");
     }
 }
+
+#[test]
+fn a_ratio_with_an_exponent_needs_its_feature_level() {
+    for (level, is_accepted) in [(Level::MIRRORS, false), (Level::DYNAMIC_LIMITS, true)] {
+        let cluster = Cluster::at(level);
+        let alter =
+            request(ConfigResource::Cluster, "", &[("log.cleaner.min.cleanable.ratio", "1.0E-4")], &[]);
+        assert_eq!(alter_configs::decide(&cluster.view(), &alter).is_ok(), is_accepted, "{level}");
+    }
+}

@@ -84,6 +84,13 @@ pub enum ConfigKind {
         /// The minimum, apart from -1.
         min: i64,
     },
+    /// An integer, or -1 for a value that the broker derives.
+    Automatic {
+        /// The minimum, apart from -1.
+        min: i64,
+        /// Whether it is a double in Kafka, so that `1.0E8` is valid too. A fraction is rounded down.
+        is_double: bool,
+    },
     /// `true` or `false`.
     Boolean,
     /// One of these words.
@@ -126,6 +133,10 @@ impl fmt::Display for ConfigKind {
             Self::Integer { min, max: i64::MAX } => write!(f, "an integer of at least {min}"),
             Self::Integer { min, max } => write!(f, "an integer from {min} to {max}"),
             Self::Limit { min } => write!(f, "an integer of at least {min}, or -1 for no limit"),
+            Self::Automatic { min, is_double } => {
+                let number = if *is_double { "a number" } else { "an integer" };
+                write!(f, "{number} of at least {min}, or -1 for an automatic value")
+            }
             Self::Boolean => f.write_str("true or false"),
             Self::Word([word, ""]) => write!(f, "{word} or nothing"),
             Self::Word(words) => write!(f, "one of {}", words.join(", ")),
@@ -149,9 +160,9 @@ impl fmt::Display for ConfigKind {
 /// A parsed value within its config's range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigValue {
-    /// Of [`ConfigKind::Integer`] or [`ConfigKind::Limit`].
+    /// Of [`ConfigKind::Integer`], [`ConfigKind::Limit`] or [`ConfigKind::Automatic`].
     Integer(i64),
-    /// The -1 of [`ConfigKind::Limit`].
+    /// The -1 of [`ConfigKind::Limit`] or [`ConfigKind::Automatic`].
     NoLimit,
     /// Of [`ConfigKind::Boolean`].
     Boolean(bool),
@@ -235,12 +246,18 @@ impl ConfigKey {
 impl ConfigKind {
     /// Parses a trimmed value; `None` if it is invalid.
     fn parse(self, trimmed: &str) -> Option<ConfigValue> {
-        let integer = || plain_integer(trimmed);
+        let integer = || match self {
+            // The cast saturates, because Kafka's value for "no limit" is the largest double.
+            Self::Automatic { is_double: true, .. } => {
+                plain_integer(trimmed).or_else(|| Some(double(trimmed)? as i64))
+            }
+            _ => plain_integer(trimmed),
+        };
         match self {
             ConfigKind::Integer { min, max } => {
                 integer().filter(|value| (min..=max).contains(value)).map(ConfigValue::Integer)
             }
-            ConfigKind::Limit { min } => match integer() {
+            ConfigKind::Limit { min } | ConfigKind::Automatic { min, .. } => match integer() {
                 Some(-1) => Some(ConfigValue::NoLimit),
                 other => other.filter(|value| *value >= min).map(ConfigValue::Integer),
             },
@@ -291,10 +308,14 @@ fn listed(words: &[&str], text: &str) -> Option<u32> {
     })
 }
 
+/// A finite number without a sign. Java prints large and small ones with an exponent.
+fn double(text: &str) -> Option<f64> {
+    text.parse().ok().filter(|number: &f64| number.is_finite() && !text.starts_with(['+', '-']))
+}
+
 /// A fraction from 0 to 1.
 fn millionths(text: &str) -> Option<u32> {
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    let fraction: f64 = text.parse().ok().filter(|_| is_plain)?;
+    let fraction = double(text)?;
     (0.0..=1.0).contains(&fraction).then(|| (fraction * 1e6).round() as u32)
 }
 

@@ -8,6 +8,7 @@ use super::{ConfigKey, ConfigKind};
 const NEVER_MS: &str = "9223372036854775807";
 const CENTURY_MS: i64 = 36_500 * 86_400_000;
 const INT: i64 = i32::MAX as i64;
+const AUTOMATIC: ConfigKind = ConfigKind::Automatic { min: 0, is_double: false };
 
 const TOPIC_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
 pub(super) const RECORD_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
@@ -329,11 +330,11 @@ keys! {
     LOG_CLEANER_BACKOFF_MS = broker("log.cleaner.backoff.ms", integer(100, 86_400_000), "15000", "1m",
         "The interval between checks for logs that are due for compaction, in milliseconds.");
     LOG_CLEANER_IO_MAX_BYTES_PER_SECOND = broker("log.cleaner.io.max.bytes.per.second",
-        ConfigKind::Limit { min: 1 << 16 }, "-1", "100MiB",
+        ConfigKind::Automatic { min: 1 << 16, is_double: true }, "-1", "100MiB",
         "The maximum read and write throughput of compaction on a broker. With -1, it starts at 32 MiB/s and \
          rises with the compaction backlog.");
     LOG_SCRUBBER_IO_MAX_BYTES_PER_SECOND = broker("log.scrubber.io.max.bytes.per.second",
-        ConfigKind::Limit { min: 0 }, "-1", "20MiB",
+        AUTOMATIC, "-1", "20MiB",
         "The read throughput of the scrubber on a broker. With -1, it is high enough to read all logs within a \
          week or a longer log.scrubber.interval.ms, and at least 4 MiB/s. With 0, corruption is detected only \
          when the data is read.");
@@ -355,7 +356,7 @@ keys! {
         "The maximum number of open connections per IP address. Further connections are closed, and open \
          ones stay. The gRPC listener uses only the value in the config file.");
     MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS = broker("max.incremental.fetch.session.cache.slots",
-        ConfigKind::Limit { min: 0 }, "-1", "20000",
+        AUTOMATIC, "-1", "20000",
         "The maximum number of fetch sessions on a broker. With -1, there is one for every ten connections \
          that the broker can accept, and at least Kafka's default of 1,000.");
 }
@@ -409,11 +410,11 @@ keys! {
         "remote.log.delete.on.disable", ConfigKind::Boolean, "false", "true",
         "Allows remote.storage.enable to be turned off, which deletes the topic's records in the store.");
     REMOTE_COPY_LAG_MS = cluster_wide_default("remote.copy.lag.ms", "remote.copy.lag.ms",
-        ConfigKind::Limit { min: 0 }, "0", "1h",
+        AUTOMATIC, "0", "1h",
         "The delay before a sealed segment is uploaded, in milliseconds, unless remote.copy.lag.bytes is \
          reached first; -1 means the same as local.retention.ms.");
     REMOTE_COPY_LAG_BYTES = cluster_wide_default("remote.copy.lag.bytes", "remote.copy.lag.bytes",
-        ConfigKind::Limit { min: 0 }, "-1", "1GiB",
+        AUTOMATIC, "-1", "1GiB",
         "The number of bytes appended after a sealed segment before it is uploaded, unless \
          remote.copy.lag.ms expires first; -1 means the same as local.retention.bytes.");
     RESTORE_IN_PROGRESS = cluster_wide_default("restore.in.progress", "restore.in.progress",

@@ -42,7 +42,8 @@ impl Property {
             (Some(topic), false) => {
                 format!("dynamic, for all brokers or one topic (as `{topic}`)")
             }
-            (None, _) => "dynamic, for all brokers".into(),
+            (None, true) => "dynamic, for all brokers or one broker".into(),
+            (None, false) => "dynamic, for all brokers".into(),
         }
     }
 }

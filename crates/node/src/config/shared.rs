@@ -31,7 +31,7 @@ pub(super) fn describe(key: &ConfigKey) -> String {
 
 /// Checks a value like the cluster does.
 pub(super) fn check(key: &'static ConfigKey, setting: &Setting) -> Result<Value, ValueError> {
-    let number = matches!(key.kind, ConfigKind::Integer { .. } | ConfigKind::Limit { .. });
+    let number = is_number(key);
     let text = match setting {
         Setting::Integer(value) if number => value.to_string(),
         Setting::Boolean(value) if key.kind == ConfigKind::Boolean => value.to_string(),
@@ -43,7 +43,7 @@ pub(super) fn check(key: &'static ConfigKey, setting: &Setting) -> Result<Value,
             None => return Err(mismatch(key, setting)),
         },
         Setting::Integer(value) if key.kind == ConfigKind::Ratio => value.to_string(),
-        Setting::Fraction(text) if key.kind == ConfigKind::Ratio => text.clone(),
+        Setting::Fraction(text) if number || key.kind == ConfigKind::Ratio => text.clone(),
         Setting::Text(text) if !matches!(key.kind, ConfigKind::Boolean | ConfigKind::Ratio) => text.clone(),
         // A config for a single word also accepts a list with one word.
         Setting::List(items) if !number => {
@@ -82,9 +82,12 @@ enum Unit {
     Bytes,
 }
 
+fn is_number(key: &ConfigKey) -> bool {
+    matches!(key.kind, ConfigKind::Integer { .. } | ConfigKind::Limit { .. } | ConfigKind::Automatic { .. })
+}
+
 fn unit(key: &ConfigKey) -> Option<Unit> {
-    let is_number = matches!(key.kind, ConfigKind::Integer { .. } | ConfigKind::Limit { .. });
-    let ends_with = |suffix| is_number && key.cluster_name.ends_with(suffix);
+    let ends_with = |suffix| is_number(key) && key.cluster_name.ends_with(suffix);
     match () {
         () if ends_with(".ms") => Some(Unit::Millis),
         () if ends_with(".bytes") || ends_with(".rate") || ends_with(".bytes.per.second") => {

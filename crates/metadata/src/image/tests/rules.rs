@@ -362,3 +362,17 @@ fn a_deleted_topic_is_kept_only_from_its_feature_level_on() {
     image.apply(image.offset(), &[record::topic(TopicId::new(99), "t")]).unwrap();
     assert!(matches!(replay_error(&image, restored), RecordError::Exists(_)));
 }
+
+#[test]
+fn an_unreadable_limit_falls_back_to_the_next_layer_and_spares_the_others() {
+    let mut image = image();
+    let broker = ConfigTarget::Broker(node(1));
+    let records = [
+        record::config(&broker, "max.connections", Some("many")),
+        record::config(&broker, "max.connections.per.ip", Some("3")),
+        record::config(&ConfigTarget::Cluster, "max.connections", Some("7")),
+    ];
+    image.apply(image.offset(), &records).unwrap();
+    let limits = image.broker_limits(node(1), &|_| None);
+    assert_eq!((limits.connections, limits.connections_per_address), (7, 3));
+}
