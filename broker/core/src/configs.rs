@@ -58,16 +58,8 @@ fn file_value<'a>(image: &Image, options: &'a BrokerOptions, name: &str) -> Opti
 /// Whether a limit comes from an environment variable that 0.4.0 ignored, and the upgrade is not finalized. A
 /// forgotten variable must not start to refuse clients or to expire producers during a rolling restart.
 fn is_ignored_variable(image: &Image, options: &BrokerOptions, name: &str) -> bool {
-    let keys = [
-        &configs::table::MAX_CONNECTIONS,
-        &configs::table::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS,
-        &configs::table::PRODUCER_ID_EXPIRATION_MS,
-    ];
-    let is_variable =
-        |entry: &EffectiveProperty| entry.property.name == name && entry.origin == Origin::Environment;
     image.level() < Level::DYNAMIC_LIMITS
-        && keys.iter().any(|key| key.cluster_name == name)
-        && options.properties.iter().any(is_variable)
+        && options.properties.iter().any(|entry| entry.property.name == name && entry.is_deferred_limit())
 }
 
 /// What replaces an environment variable that must not delete anything before the upgrade is finalized.

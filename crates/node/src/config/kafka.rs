@@ -91,6 +91,8 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
     ("ssl.secure.random.implementation", BUILT_IN),
     ("ssl.keymanager.algorithm", BUILT_IN),
     ("ssl.trustmanager.algorithm", BUILT_IN),
+    ("ssl.keystore.filename", Property("ssl.keystore.location")),
+    ("ssl.truststore.filename", Property("ssl.truststore.location")),
     ("ssl.engine.factory.class", NO_CLASSES),
     ("ssl.allow.dn.changes", Nothing("a new certificate may have any names")),
     ("ssl.allow.san.changes", Nothing("a new certificate may have any names")),

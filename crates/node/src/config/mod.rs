@@ -9,6 +9,7 @@
 //! | `source`, `variables` | raw values from TOML and from environment variables |
 //! | `property`, `address`, `units` | the types of values, and their checks |
 //! | `build`, `groups`, `transactions`, `tiering`, `network`, `security` | checks of values against each other |
+//! | `protection` | security that environment variables ask for, and the node lacks |
 //! | `budgets` | the division of memory |
 //! | `names` | properties of single listeners |
 //! | `effective` | effective values with their sources |
@@ -18,6 +19,7 @@
 mod address;
 mod budgets;
 mod build;
+mod deferred_variables;
 mod effective;
 mod error;
 mod groups;
@@ -25,9 +27,9 @@ mod kafka;
 mod names;
 mod network;
 mod property;
+mod protection;
 mod reference;
 mod registry_listener;
-mod retention_variables;
 mod schema_registry;
 mod security;
 mod shared;

@@ -1,13 +1,14 @@
 //! Environment variables of Kafka's container images: `KAFKA_LOG_RETENTION_MS` sets `log.retention.ms`,
 //! unless the config file or the command line does.
 //!
-//! Environments contain variables that are not meant for this process, so an unusable one never prevents the
-//! start: it is ignored with a warning.
+//! Environments contain variables that are not meant for this process, so an unusable one is ignored with a
+//! warning. It prevents the start only if the node would have less protection than the variable asks for.
 
 use vltava_model::configs::in_millis;
 
-use super::error::ConfigErrors;
+use super::error::{ConfigError, ConfigErrors};
 use super::property::{Property, Value};
+use super::protection::{self, MissingProtection};
 use super::source::{RawProperty, Setting};
 use super::{Config, kafka, table};
 
@@ -18,6 +19,42 @@ const BITNAMI: &str = "CFG_";
 
 /// How often the remaining variables are tried again: a listener and its security depend on each other.
 const ROUNDS: usize = 2;
+
+/// Turns missing protection into a warning. It is not a property, which earlier releases would refuse.
+pub(super) const ALLOW_IGNORED: &str = "VLTAVA_ALLOW_IGNORED_SECURITY_VARIABLES";
+
+/// A `KAFKA_*` variable whose name and value may be invalid.
+pub(super) struct RawVariable<'a> {
+    pub name: &'a str,
+    pub property: String,
+    pub text: &'a str,
+    pub ignored_because: Option<String>,
+}
+
+impl RawVariable<'_> {
+    pub fn has_value(&self, word: &str) -> bool {
+        self.text.trim().eq_ignore_ascii_case(word)
+    }
+
+    fn parse(&self) -> Result<Variable, String> {
+        let Self { property, text, .. } = self;
+        let (found, value) = match table::find(property) {
+            Some(found) => (Some(found), Setting::from_text(text)),
+            None => (in_millis(property, table::find), in_other_unit(property, text)),
+        };
+        let Some(found) = found else {
+            let advice = kafka::advice(property, &Setting::from_text(text));
+            return Err(format!("there is no property `{property}`; {advice}"));
+        };
+        // Something that looks like a number or a list may be meant as text.
+        let value = found
+            .kind
+            .check(&value)
+            .or_else(|error| found.kind.check(&Setting::from(*text)).map_err(|_| error))
+            .map_err(|error| format!("`{}` {}; {}", found.name, error.problem, error.advice))?;
+        Ok(Variable { name: self.name.to_owned(), property: found, value })
+    }
+}
 
 /// An environment variable that sets a property.
 #[derive(Clone, Debug)]
@@ -34,17 +71,35 @@ pub(super) fn apply(
     entries: &[RawProperty],
     build: impl Fn(&[Variable]) -> Result<Config, ConfigErrors>,
 ) -> Result<Config, ConfigErrors> {
-    let (usable, mut warnings) = read(all, entries);
+    let mut variables = read(all);
+    let usable = select_usable(&mut variables, entries);
     let whole = build(&usable);
     let (mut config, used) = match whole {
         Ok(config) => (config, usable),
         Err(errors) if usable.is_empty() => return Err(errors),
         // Either the file needs the variables, or one of them is invalid.
         Err(errors) => match build(&[]) {
-            Ok(config) => apply_one_by_one(config, usable, &mut warnings, build),
+            Ok(config) => apply_one_by_one(config, usable, &mut variables, build),
             Err(_) => return Err(errors),
         },
     };
+    let missing = protection::missing(&config, &variables);
+    let is_allowed =
+        all.iter().any(|(name, value)| name == ALLOW_IGNORED && matches!(&**value, "true" | "1"));
+    if !missing.is_empty() && !is_allowed {
+        return Err(ConfigErrors(missing.into_iter().map(protection_error).collect()));
+    }
+    let mut warnings = Vec::new();
+    for RawVariable { name, ignored_because, .. } in &variables {
+        warnings.extend(
+            ignored_because
+                .iter()
+                .map(|reason| format!("the environment variable {name} is ignored: {reason}")),
+        );
+    }
+    for MissingProtection { variable, request } in missing {
+        warnings.push(format!("{} asks for {request}, but {ALLOW_IGNORED} overrides it", variable.name));
+    }
     if !used.is_empty() {
         let names: Vec<String> =
             used.iter().map(|used| format!("`{}` ({})", used.property.name, used.name)).collect();
@@ -57,15 +112,22 @@ pub(super) fn apply(
             deferred.property.name
         ));
     }
+    for deferred in config.effective_properties().iter().filter(|it| it.is_deferred_limit()) {
+        warnings.push(format!(
+            "in a cluster that is upgraded from a release before 0.5.0, the environment variable for `{}` applies \
+             only after `vltava upgrade finalize`",
+            deferred.property.name
+        ));
+    }
     config.warnings.append(&mut warnings);
     Ok(config)
 }
 
-/// Adds one variable after the other, with warnings about those that do not fit.
+/// Adds one variable after the other, and marks those that do not fit.
 fn apply_one_by_one(
     mut config: Config,
     mut remaining: Vec<Variable>,
-    warnings: &mut Vec<String>,
+    variables: &mut [RawVariable<'_>],
     build: impl Fn(&[Variable]) -> Result<Config, ConfigErrors>,
 ) -> (Config, Vec<Variable>) {
     let mut used = Vec::new();
@@ -88,62 +150,58 @@ fn apply_one_by_one(
         let own = errors.0.iter().find(|error| error.key.as_deref() == Some(variable.property.name));
         let reason = own.or(errors.0.first()).map(|error| format!("{}; {}", error.problem, error.advice));
         let reason = reason.unwrap_or_default();
-        warnings.push(ignored(&variable.name, &format!("`{}` {}", variable.property.name, reason)));
+        if let Some(raw) = variables.iter_mut().find(|raw| raw.name == variable.name) {
+            raw.ignored_because = Some(format!("`{}` {reason}", variable.property.name));
+        }
     }
     (config, used)
 }
 
-/// The variables that set a property, and warnings about the others.
-fn read(all: &[(String, String)], entries: &[RawProperty]) -> (Vec<Variable>, Vec<String>) {
-    let (mut usable, mut warnings) = (Vec::<Variable>::new(), Vec::new());
-    let mut named: Vec<(&str, String, &str)> = all
+/// The variables of Kafka's images, in the order of their precedence.
+fn read(all: &[(String, String)]) -> Vec<RawVariable<'_>> {
+    let mut variables: Vec<_> = all
         .iter()
         .filter(|(name, value)| !is_service_link(name, value))
-        .filter_map(|(name, value)| Some((name.as_str(), property_name(name)?, value.as_str())))
+        .filter_map(|(name, text)| {
+            Some(RawVariable { name, property: property_name(name)?, text, ignored_because: None })
+        })
         .collect();
     // As in Kafka, milliseconds have precedence over other units. Their names are those of properties.
-    named.sort_by_key(|(name, property, _)| (table::find(property).is_none(), *name));
-    for (name, property, text) in named {
-        let (found, value) = match table::find(&property) {
-            Some(found) => (Some(found), Setting::from_text(text)),
-            None => (in_millis(&property, table::find), in_other_unit(&property, text)),
-        };
-        let Some(found) = found else {
-            let advice = kafka::advice(&property, &Setting::from_text(text));
-            warnings.push(ignored(name, &format!("there is no property `{property}`; {advice}")));
-            continue;
-        };
-        // Something that looks like a number or a list may be meant as text.
-        let checked = found
-            .kind
-            .check(&value)
-            .or_else(|error| found.kind.check(&Setting::from(text)).map_err(|_| error));
-        let value = match checked {
-            Ok(value) => value,
-            Err(error) => {
-                let reason = format!("`{}` {}; {}", found.name, error.problem, error.advice);
-                warnings.push(ignored(name, &reason));
-                continue;
-            }
-        };
-        let set = entries.iter().find(|entry| entry.key == found.name);
-        if let Some(set) = set {
-            if found.kind.check(&set.value).is_ok_and(|set| set != value) {
-                let reason = format!(
-                    "the config file or the command line sets `{}`, which takes precedence",
-                    found.name
-                );
-                warnings.push(ignored(name, &reason));
-            }
-        } else if !usable.iter().any(|known| known.property.name == found.name) {
-            usable.push(Variable { name: name.to_owned(), property: found, value });
-        }
-    }
-    (usable, warnings)
+    variables.sort_by_key(|variable| (table::find(&variable.property).is_none(), variable.name));
+    variables
 }
 
-fn ignored(name: &str, reason: &str) -> String {
-    format!("the environment variable {name} is ignored: {reason}")
+/// Returns the variables that set a property, and marks those that cannot.
+fn select_usable(variables: &mut [RawVariable<'_>], entries: &[RawProperty]) -> Vec<Variable> {
+    let mut usable = Vec::<Variable>::new();
+    for raw in variables {
+        let Ok(variable) = raw.parse().map_err(|reason| raw.ignored_because = Some(reason)) else { continue };
+        let Property { name, kind, .. } = variable.property;
+        let overridden_by = |source: &str| format!("{source} sets `{name}`, which takes precedence");
+        if let Some(set) = entries.iter().find(|entry| entry.key == *name) {
+            let differs = kind.check(&set.value).is_ok_and(|set| set != variable.value);
+            raw.ignored_because = differs.then(|| overridden_by("the config file or the command line"));
+        } else if let Some(first) = usable.iter().find(|known| known.property.name == *name) {
+            raw.ignored_because = (first.value != variable.value).then(|| overridden_by(&first.name));
+        } else {
+            usable.push(variable);
+        }
+    }
+    usable
+}
+
+fn protection_error(MissingProtection { variable, request }: MissingProtection<'_>) -> ConfigError {
+    let reason = variable.ignored_because.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    ConfigError {
+        origin: variable.name.to_owned(),
+        line: None,
+        key: None,
+        problem: format!("asks for {request}, but cannot be applied{reason}"),
+        advice: format!(
+            "configure this protection or remove the variable, or set the environment variable \
+             {ALLOW_IGNORED}=true to start without it"
+        ),
+    }
 }
 
 /// The property for a variable of Kafka's images: `_` stands for a dot, `__` for `_`, and `___` for a hyphen.
@@ -161,11 +219,12 @@ fn in_other_unit(property: &str, text: &str) -> Setting {
     }
 }
 
-/// Whether Kubernetes or Docker have set the variable, to announce a service named `kafka`.
+/// Whether Kubernetes or Docker have set the variable, to announce a service such as `kafka` or `kafka-ssl`.
 fn is_service_link(name: &str, value: &str) -> bool {
-    name.starts_with("KAFKA_SERVICE_")
-        || name.starts_with("KAFKA_PORT") && value.starts_with("tcp://")
-        || name.starts_with("KAFKA_PORT_")
+    name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || name.ends_with("_PORT") && value.contains("://")
+        || name.split("_PORT_").skip(1).any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
 }
 
 #[cfg(test)]
@@ -274,5 +333,19 @@ mod tests {
     fn variables_can_set_required_properties() {
         let variables = [("KAFKA_NODE_ID", "1"), ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@127.0.0.1:7093")];
         assert_eq!(config("log.dirs = [\"d\"]\n", &variables).node_id.get(), 1);
+    }
+
+    #[test]
+    fn a_deferred_limit_is_announced() {
+        let is_announced =
+            |config: Config| config.warnings.join("\n").contains("`max.connections` applies only after");
+        assert!(is_announced(config(FILE, &[("KAFKA_MAX_CONNECTIONS", "7")])));
+        assert!(!is_announced(config(&format!("{FILE}max.connections = 7"), &[])));
+    }
+
+    #[test]
+    fn a_double_may_have_an_exponent() {
+        let config = config(FILE, &[("KAFKA_LOG_CLEANER_IO_MAX_BYTES_PER_SECOND", "1.0E8")]);
+        assert_eq!(config.shared["log.cleaner.io.max.bytes.per.second"], "100000000");
     }
 }

@@ -1,7 +1,7 @@
-//! Environment variables that delete data earlier than the defaults do.
+//! Environment variables that an earlier release ignored, and that may therefore be leftovers.
 //!
-//! Releases before 0.3.0 ignored the environment, so such a variable may be a leftover. A rollback could not undo its
-//! effect, so it is deferred until the cluster has [`vltava_model::Level::RETENTION_VARIABLES`].
+//! A rollback could not undo the effect of one that deletes data earlier than the defaults do, so it is deferred until
+//! the cluster has [`vltava_model::Level::RETENTION_VARIABLES`].
 
 use super::property::Fallback;
 use super::{EffectiveProperty, Origin};
@@ -15,7 +15,16 @@ const LIMITS: &[&str] = &[
     "offsets.retention.minutes",
 ];
 
+/// Release 0.4.0 did not have these.
+const NEW_LIMITS: &[&str] =
+    &["max.connections", "max.incremental.fetch.session.cache.slots", "producer.id.expiration.ms"];
+
 impl EffectiveProperty {
+    /// Whether the value is from a variable that applies only from [`vltava_model::Level::DYNAMIC_LIMITS`].
+    pub fn is_deferred_limit(&self) -> bool {
+        self.origin == Origin::Environment && NEW_LIMITS.contains(&self.property.name)
+    }
+
     /// The value that applies while the property's variable is deferred; `None` if it has none, or a harmless one.
     pub fn value_while_deferred(&self) -> Option<&'static str> {
         let value = self.value.as_deref().filter(|_| self.origin == Origin::Environment)?;
