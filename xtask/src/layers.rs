@@ -188,6 +188,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "model",
         ],
     ),
+    ("tests/interleavings", &["storage", "model"]),
     ("tests/crash", &["raft-store", "broker-core", "commitlog", "storage", "threads", "model"]),
     ("xtask", &["node"]),
 ];

@@ -87,6 +87,10 @@ fn build_suites(root: &Path) -> Result<Vec<Suite>, String> {
     // Separate builds, because Cargo ignores `--test` next to `--tests`, and the feature would recompile the server.
     programs.extend(TestProgram::build(root, &["--test=scenarios"])?);
     programs.extend(TestProgram::build(root, &["--features", tools::CHAOS_FEATURES, "--bin=vltava-chaos"])?);
+    programs.extend(TestProgram::build(
+        root,
+        &["--features=vltava-interleavings/explore", "--test=interleavings"],
+    )?);
     programs.sort_by(|one, other| one.working_dir.cmp(&other.working_dir));
     let mut suites = Vec::new();
     for program in programs {

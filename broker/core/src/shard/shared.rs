@@ -4,6 +4,8 @@
 //! Written by the owning shard only, except for its topic, its tier and what its schedule needs. Readers see a consistent snapshot of (role, epoch,
 //! log) and watermarks that only rise within it.
 
+mod published_offsets;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,6 +16,7 @@ use vltava_commitlog::log::{LogReader, NewerFormat, ReadError};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 
+use self::published_offsets::PublishedOffsets;
 use crate::damage_tracker::Cause;
 use crate::metrics::traffic::{TopicTraffic, Traffic};
 use crate::tier_state::{LedTier, TierState};
@@ -77,9 +80,6 @@ pub type DamageHook = Box<dyn Fn(TopicPartition, LogReader, Cause, String) + Sen
 /// Linux's error for an unreadable sector.
 const EIO: i32 = 5;
 
-/// The value of `first_unstable` when no transaction is open.
-const STABLE: u64 = u64::MAX;
-
 /// Whether a file, or a part of it, is not there.
 pub fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
@@ -97,10 +97,7 @@ pub struct PartitionShared {
     read_replicas: ArcSwap<Vec<ReadReplica>>,
     /// Set by reads at a follower, and cleared by the shard.
     has_follower_read: AtomicBool,
-    log_start: AtomicU64,
-    high_watermark: AtomicU64,
-    first_unstable: AtomicU64,
-    log_end: AtomicU64,
+    offsets: PublishedOffsets,
     durable_end: AtomicU64,
     scheduled_from: AtomicU64,
     replacements_from: AtomicU64,
@@ -121,10 +118,7 @@ impl PartitionShared {
             role: ArcSwap::from_pointee(ReplicaRole::Offline),
             read_replicas: ArcSwap::default(),
             has_follower_read: AtomicBool::new(false),
-            log_start: AtomicU64::new(0),
-            high_watermark: AtomicU64::new(0),
-            first_unstable: AtomicU64::new(STABLE),
-            log_end: AtomicU64::new(0),
+            offsets: PublishedOffsets::new(),
             durable_end: AtomicU64::new(0),
             scheduled_from: AtomicU64::new(0),
             replacements_from: AtomicU64::new(0),
@@ -237,21 +231,18 @@ impl PartitionShared {
 
     /// The first offset of the log on this broker's disk, which is all that replication knows of.
     pub fn local_log_start(&self) -> Offset {
-        Offset::new(self.log_start.load(Ordering::Acquire))
+        self.offsets.log_start()
     }
 
     /// The first offset that is not committed.
     pub fn high_watermark(&self) -> Offset {
-        Offset::new(self.high_watermark.load(Ordering::Acquire))
+        self.offsets.high_watermark()
     }
 
     /// The last stable offset: all transactions that have records below it have ended. Never above the high
     /// watermark.
     pub fn last_stable(&self) -> Offset {
-        // In this order: a transaction that begins meanwhile lies above this watermark.
-        let committed = self.high_watermark();
-        let unstable = Offset::new(self.first_unstable.load(Ordering::Acquire));
-        committed.min(unstable.max(self.local_log_start()))
+        self.offsets.last_stable()
     }
 
     /// The first offset that a reader does not get yet.
@@ -263,7 +254,7 @@ impl PartitionShared {
     }
 
     pub fn log_end(&self) -> Offset {
-        Offset::new(self.log_end.load(Ordering::Acquire))
+        self.offsets.log_end()
     }
 
     /// Up to where the log is on stable storage.
@@ -324,16 +315,12 @@ impl PartitionShared {
     /// Called by the shard with the first offset of a transaction that may be open. Must precede
     /// [`Self::set_offsets`] of the same step, so that the watermark never exposes an open transaction.
     pub fn set_first_unstable(&self, first: Option<Offset>) {
-        self.first_unstable.store(first.map_or(STABLE, Offset::get), Ordering::Release);
+        self.offsets.set_first_unstable(first);
     }
 
     /// Called by the shard after a step. Wakes readers if the watermark or the log start moved.
     pub fn set_offsets(&self, log_start: Offset, high_watermark: Offset, log_end: Offset) {
-        self.log_end.store(log_end.get(), Ordering::Release);
-        let started = self.log_start.swap(log_start.get(), Ordering::AcqRel) != log_start.get();
-        let committed =
-            self.high_watermark.swap(high_watermark.get(), Ordering::AcqRel) != high_watermark.get();
-        if started || committed {
+        if self.offsets.set(log_start, high_watermark, log_end) {
             self.moved.notify_waiters();
         }
     }

@@ -167,6 +167,8 @@ impl Committer {
         let synced = self.sync_segments(entries, &plan.by_segment)?;
         let len = group_len(entries.len(), plan.payload);
         self.ensure_space(len)?;
+        assert!(self.pos + len <= self.current.capacity(), "a group exceeds the prepared space");
+        assert!(self.next_sequence >= self.current.header.floor, "recovery would skip this group");
         let sync = self.write_group(entries, &plan.by_segment, len)?;
         self.pos += len;
         self.next_sequence += 1;
@@ -353,6 +355,7 @@ impl Committer {
             spare
         })?;
         self.shared.change(|state| state.spare = SpareDemand::No);
+        assert_eq!(spare.header.generation, self.current.header.generation + 1, "a file was skipped");
         self.current = Arc::new(spare);
         self.pos = FILE_HEADER_BYTES;
         self.requested_at = None;

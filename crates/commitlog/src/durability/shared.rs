@@ -89,6 +89,27 @@ impl JournalState {
         }
     }
 
+    /// Panics unless the generations run without a gap from the full files over the current one to the empty
+    /// ones. Recovery would report such a journal as corrupted. Takes constant time.
+    fn assert_invariants(&self) {
+        let listed = self.sealed.len() + self.spares.len();
+        // There is no current file while the committer waits for an empty one.
+        assert!((listed..=listed + 1).contains(&self.files), "{listed} of {} files are listed", self.files);
+        let span = |oldest: &JournalFile, newest: &JournalFile| {
+            newest.header.generation + 1 - oldest.header.generation
+        };
+        if let (Some(oldest), Some(newest)) = (self.sealed.front(), self.sealed.back()) {
+            assert_eq!(span(&oldest.file, &newest.file), self.sealed.len() as u64, "full files have a gap");
+            assert!(oldest.end_sequence <= newest.end_sequence, "full files are out of order");
+        }
+        if let (Some(oldest), Some(newest)) = (self.spares.front(), self.spares.back()) {
+            assert_eq!(span(oldest, newest), self.spares.len() as u64, "empty files have a gap");
+        }
+        if let (Some(oldest), Some(newest)) = (self.sealed.front(), self.spares.back()) {
+            assert_eq!(span(&oldest.file, newest), self.files as u64, "the generations have a gap");
+        }
+    }
+
     /// The pace of the running checkpoint, which frees `covered` files.
     pub fn checkpoint_pace(&self, covered: usize) -> CheckpointPace {
         if self.stage != Stage::Running || self.spare == SpareDemand::OnlyFreed {
@@ -271,7 +292,10 @@ impl JournalShared {
 
     /// Changes the state, and wakes the threads that wait for a change.
     pub fn change<R>(&self, change: impl FnOnce(&mut JournalState) -> R) -> R {
-        let result = change(&mut self.state());
+        let mut state = self.state();
+        let result = change(&mut state);
+        state.assert_invariants();
+        drop(state);
         self.changed.notify_all();
         result
     }
