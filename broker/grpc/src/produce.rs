@@ -65,13 +65,13 @@ fn aborts(request: &ProduceRequest) -> &'static [ErrorCode] {
 }
 
 /// Returns `None` without a valid producer. The append reports an invalid one.
-fn batch_sequence(request: &ProduceRequest) -> Option<BatchSequence> {
-    let partition = (&request.topic_id, &request.topic, request.partition);
+fn batch_sequence(caller: &Caller, request: &ProduceRequest) -> Option<BatchSequence> {
+    let route = (caller.connection, &request.topic_id, &request.topic, request.partition);
     match request.payload.as_ref()? {
-        Payload::Batch(batch) => BatchSequence::of_batch(partition, batch),
+        Payload::Batch(batch) => BatchSequence::of_batch(route, batch),
         Payload::Records(records) => {
             let stamp = plain::producer(records).ok()??;
-            Some(BatchSequence::new(partition, stamp, records.len().try_into().ok()?))
+            Some(BatchSequence::new(route, stamp, records.len().try_into().ok()?))
         }
     }
 }
@@ -88,7 +88,7 @@ pub async fn append_once(
     await_metadata(state, caller, &request.topic_id, &request.topic, Some(request.partition)).await;
     let correlation_id = request.correlation_id;
     let now = Instant::now();
-    let sequence = batch_sequence(&request);
+    let sequence = batch_sequence(caller, &request);
     let payload = request.payload.take();
     let _shared_permit = memory.take_or_acquire(state, length(payload.as_ref())).await;
     let append = match prepare_append(transactions, caller, &request, payload.as_ref()).await {
@@ -151,7 +151,7 @@ pub async fn stream(
                 return;
             }
         };
-        let sequence = batch_sequence(&request);
+        let sequence = batch_sequence(&caller, &request);
         let payload = request.payload.take();
         let length = length(payload.as_ref());
         let kib = u32::try_from(length / 1024 + 1).unwrap_or(u32::MAX).min(STREAM_KIB_MAX);

@@ -136,8 +136,8 @@ async fn submit_all(
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let transaction = memberships.next();
-            let partition = (requested.id, requested.name, data.index);
-            let sequence = data.records.as_ref().and_then(|batch| BatchSequence::of_batch(partition, batch));
+            let route = (context.caller.connection, requested.id, requested.name, data.index);
+            let sequence = data.records.as_ref().and_then(|batch| BatchSequence::of_batch(route, batch));
             let pending = match &acks {
                 Ok(acks) => {
                     let how = (*acks, timeout, transaction);

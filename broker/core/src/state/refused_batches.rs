@@ -14,7 +14,7 @@ use vltava_model::{ErrorClass, ErrorCode, Refusal, Sequence};
 /// An entry survives at least this many later refusals. It is needed only until the producer's next response.
 const GENERATION_ENTRIES: usize = 100_000;
 
-/// The place of a batch among those that one producer sends to one partition.
+/// The place of a batch among those that one producer sends to one partition on one connection.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchSequence {
     start: SequenceKey,
@@ -23,15 +23,16 @@ pub struct BatchSequence {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct SequenceKey {
-    /// A hash of the partition and the producer. A collision only causes one more retry.
+    /// A hash of the route and the producer. A collision only causes one more retry.
     stream: u64,
     sequence: Sequence,
 }
 
 impl BatchSequence {
-    /// `partition` is whatever the request names, because this broker may not know the topic yet.
-    pub fn new(partition: impl Hash, stamp: ProducerStamp, records: u32) -> Self {
-        let stream = BuildHasherDefault::<DefaultHasher>::new().hash_one((partition, stamp.id, stamp.epoch));
+    /// `route` must have the connection, because an abandoned one can deliver the same batches as its successor. It
+    /// has the partition as the request names it, because this broker may not know the topic yet.
+    pub fn new(route: impl Hash, stamp: ProducerStamp, records: u32) -> Self {
+        let stream = BuildHasherDefault::<DefaultHasher>::new().hash_one((route, stamp.id, stamp.epoch));
         Self {
             start: SequenceKey { stream, sequence: stamp.base_sequence },
             next: SequenceKey { stream, sequence: stamp.base_sequence.advance(records) },
@@ -39,9 +40,9 @@ impl BatchSequence {
     }
 
     /// Returns `None` unless the bytes start with the header of an idempotent producer's batch.
-    pub fn of_batch(partition: impl Hash, batch: &[u8]) -> Option<Self> {
+    pub fn of_batch(route: impl Hash, batch: &[u8]) -> Option<Self> {
         let header = BatchHeader::peek(batch).ok()??;
-        Some(Self::new(partition, header.producer()?, header.record_count))
+        Some(Self::new(route, header.producer()?, header.record_count))
     }
 }
 
