@@ -334,6 +334,7 @@ impl<'a> PartitionChange<'a> {
         }
         let eligible = in_order().filter(|node| after.elr.contains(node)).filter(may_lead);
         if let Some(eligible) = self.best_ranked(eligible) {
+            vltava_model::mark_branch!(ElectionFromElr);
             return ElectionOutcome::Clean(eligible);
         }
         let last_leader = self.last_leader(after).filter(|node| after.has_replica(*node)).filter(may_lead);

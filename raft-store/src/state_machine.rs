@@ -180,6 +180,7 @@ impl<M: StateMachine> RaftStateMachine<TypeConfig> for MachineStore<M> {
         meta: &RaftSnapshotMeta,
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), RaftStorageError> {
+        vltava_model::mark_branch!(RaftSnapshotInstalled);
         let subject = || ErrorSubject::Snapshot(Some(meta.signature()));
         let Some(last) = meta.last_log_id.filter(|last| Some(*last) >= self.applied) else {
             let applied = self.applied.map(Position::from);

@@ -89,6 +89,7 @@ impl DamageTracker {
         cause: Cause,
         what: &str,
     ) -> bool {
+        vltava_model::mark_branch!(ReplicaCorrupted);
         let mut records = lock(&self.records);
         let is_known =
             matches!(records.get(&partition), Some(DamageRecord { stage: RepairStage::Detected { .. }, .. }));

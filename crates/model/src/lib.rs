@@ -16,6 +16,7 @@
 //! | [`racks`] | the minimum ISR across racks, and the preferred racks of leaders |
 //! | [`schema_registry`] | the names of the built-in registry, and schema ids in records |
 //! | [`seeded`] | known bugs that can be put back in, to see whether the tests find them |
+//! | [`branches`], [`thresholds`] | the branches that the simulator must reach, and the sizes that it lowers |
 //! | [`level`] | which records, files and messages a cluster's nodes may write |
 //! | [`text`] | decoding of text files in UTF-8 or UTF-16 |
 //! | [`topic_name`] | which names a topic may have |
@@ -32,6 +33,7 @@ pub mod access;
 pub mod address;
 mod backoff;
 pub mod batch;
+pub mod branches;
 pub mod configs;
 pub mod durations;
 pub mod epochs;
@@ -50,6 +52,7 @@ pub mod seeded;
 mod send_and_sync;
 pub mod store_url;
 pub mod text;
+pub mod thresholds;
 pub mod tier;
 pub mod time;
 pub mod timestamps;

@@ -168,6 +168,7 @@ impl Leader {
             return Err(ErrorCode::InvalidRecord);
         }
         if produce.acks == Acks::All && self.is_commit_blocked(ctx) {
+            vltava_model::mark_branch!(RefusalBelowMinIsr);
             return Err(ErrorCode::NotEnoughReplicas);
         }
         self.check_capacity(ctx, produce.acks)

@@ -39,6 +39,11 @@ impl CallTimer {
     }
 }
 
+/// Exchanges the current thread's timer, for a simulator that runs many threads on one.
+pub fn swap_timer(other: &mut Option<Arc<CallTimer>>) {
+    TIMER.with_borrow_mut(|timer| std::mem::swap(timer, other));
+}
+
 /// Makes a call that waits for a disk, directly or for a thread that does. Calls within it are part of it.
 pub fn tracked<R>(call: impl FnOnce() -> R) -> R {
     let _guard = CallGuard::begin();

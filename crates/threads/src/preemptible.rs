@@ -6,18 +6,22 @@
 use std::io;
 use std::time::Duration;
 
+use crate::simulator::simulator;
+
 /// Longer than the scheduler's default of at most 3 ms.
 const TIME_SLICE: Duration = Duration::from_millis(10);
 
 /// Makes the calling thread preemptible for good.
 pub fn make_thread_preemptible() {
-    set_policy(libc::SCHED_BATCH, TIME_SLICE);
+    if simulator().is_none() {
+        set_policy(libc::SCHED_BATCH, TIME_SLICE);
+    }
 }
 
 /// Makes a thread of a shared pool preemptible only while it runs `work`.
 pub fn run_preemptible<T>(work: impl FnOnce() -> T) -> T {
     // Any other policy is the operator's choice.
-    if policy() != libc::SCHED_OTHER {
+    if simulator().is_some() || policy() != libc::SCHED_OTHER {
         return work();
     }
     make_thread_preemptible();

@@ -19,7 +19,11 @@ pub enum WakeReason {
 /// Replaces the operating system's scheduler.
 pub trait Simulator: Send + Sync {
     /// Starts a thread that belongs to the caller's simulated process. It runs when the simulator lets it.
-    fn spawn(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<std::thread::JoinHandle<()>>;
+    /// Returns its number: it need not be a thread of the operating system.
+    fn spawn(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<u64>;
+
+    /// The number of the calling thread.
+    fn current_thread(&self) -> u64;
 
     /// Stops the calling thread until `ready` returns true, or `limit` has passed in simulated time. `ready`
     /// may be called on any thread, at any time until this returns, so it may depend only on what simulated

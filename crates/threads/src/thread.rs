@@ -12,10 +12,12 @@ pub struct JoinError;
 
 /// A thread that can be waited for. If this is dropped, the thread goes on.
 #[derive(Debug)]
-pub struct JoinHandle {
-    thread: std::thread::JoinHandle<()>,
-    /// Only under simulation, where the end has to be visible while no other thread runs.
-    ended: Option<Arc<AtomicBool>>,
+pub struct JoinHandle(SpawnedThread);
+
+#[derive(Debug)]
+enum SpawnedThread {
+    System(std::thread::JoinHandle<()>),
+    Simulated { number: u64, ended: Arc<AtomicBool> },
 }
 
 /// Sets a flag when it is dropped, also by a panic.
@@ -32,7 +34,7 @@ pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<Joi
     match simulator() {
         None => {
             let thread = std::thread::Builder::new().name(name.to_owned()).spawn(body)?;
-            Ok(JoinHandle { thread, ended: None })
+            Ok(JoinHandle(SpawnedThread::System(thread)))
         }
         Some(simulator) => {
             let ended = Arc::new(AtomicBool::new(false));
@@ -41,8 +43,8 @@ pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<Joi
                 let _flag = flag;
                 body();
             };
-            let thread = simulator.spawn(name, Box::new(body))?;
-            Ok(JoinHandle { thread, ended: Some(ended) })
+            let number = simulator.spawn(name, Box::new(body))?;
+            Ok(JoinHandle(SpawnedThread::Simulated { number, ended }))
         }
     }
 }
@@ -50,17 +52,24 @@ pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<Joi
 impl JoinHandle {
     /// Whether this is the current thread.
     pub fn is_current(&self) -> bool {
-        self.thread.thread().id() == std::thread::current().id()
+        match &self.0 {
+            SpawnedThread::System(thread) => thread.thread().id() == std::thread::current().id(),
+            SpawnedThread::Simulated { number, .. } => {
+                simulator().is_some_and(|simulator| simulator.current_thread() == *number)
+            }
+        }
     }
 
     /// Waits until the thread ends.
     pub fn join(self) -> Result<(), JoinError> {
-        if let (Some(simulator), Some(ended)) = (simulator(), &self.ended)
-            && simulator.park(&|| ended.load(Ordering::Acquire), None) == WakeReason::Dead
-        {
-            return Err(JoinError);
+        match self.0 {
+            SpawnedThread::System(thread) => thread.join().map_err(|_| JoinError),
+            SpawnedThread::Simulated { ended, .. } => {
+                let woken =
+                    simulator().map(|simulator| simulator.park(&|| ended.load(Ordering::Acquire), None));
+                if woken == Some(WakeReason::Ready) { Ok(()) } else { Err(JoinError) }
+            }
         }
-        self.thread.join().map_err(|_| JoinError)
     }
 }
 

@@ -173,7 +173,7 @@ impl ThreadTable {
 struct Scheduler;
 
 impl Simulator for Scheduler {
-    fn spawn(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<std::thread::JoinHandle<()>> {
+    fn spawn(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<u64> {
         let (world, _) = me();
         let number = {
             let mut table = world.table();
@@ -199,7 +199,11 @@ impl Simulator for Scheduler {
         })?;
         let entry = ThreadEntry { number, thread: handle.thread().clone(), state: ThreadState::Runnable };
         world.table().threads.push(entry);
-        Ok(handle)
+        Ok(number)
+    }
+
+    fn current_thread(&self) -> u64 {
+        me().1
     }
 
     fn park(&self, ready: &(dyn Fn() -> bool + Sync), limit: Option<Duration>) -> WakeReason {

@@ -144,7 +144,7 @@ fn table() -> MutexGuard<'static, ThreadTable> {
 struct Scheduler;
 
 impl Simulator for Scheduler {
-    fn spawn(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<std::thread::JoinHandle<()>> {
+    fn spawn(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<u64> {
         let host = host::current();
         let number = {
             let mut table = table();
@@ -164,7 +164,11 @@ impl Simulator for Scheduler {
         };
         table().threads_of(host).push(entry);
         trace::note("spawn", &[number, host.0], format_args!("{host} {name}"));
-        Ok(handle)
+        Ok(number)
+    }
+
+    fn current_thread(&self) -> u64 {
+        CURRENT_THREAD.get()
     }
 
     fn park(&self, ready: &(dyn Fn() -> bool + Sync), limit: Option<Duration>) -> WakeReason {

@@ -209,6 +209,7 @@ impl Worker {
         {
             return Some(command);
         }
+        vltava_model::mark_branch!(InlineFollowerProgress);
         self.handle(command);
         self.resources.notify_peers(&self.state);
         None
@@ -272,6 +273,7 @@ impl Worker {
     }
 
     fn fail_directory(&mut self, directory: DirectoryId) {
+        vltava_model::mark_branch!(LogDirectoryFailed);
         let of: Vec<_> =
             self.hosts.iter().filter(|(_, host)| host.directory() == directory).map(|(of, _)| *of).collect();
         for partition in of {

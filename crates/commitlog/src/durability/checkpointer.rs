@@ -98,6 +98,7 @@ fn sync_partition(
 
 /// Empties the oldest full file so that it can be reused, or removes it if there are too many.
 fn free_oldest_file(shared: &JournalShared) -> Result<(), JournalError> {
+    vltava_model::mark_branch!(JournalCheckpoint);
     let state = shared.state();
     assert!(state.replay == ReplayStatus::Done, "a file is freed before it was replayed");
     let sealed = state.sealed.front().expect("only the checkpoint removes full files").clone();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use vltava_model::thresholds::Threshold;
 use vltava_model::{Offset, TopicPartition};
 
 use super::error::JournalError;
@@ -43,13 +44,13 @@ impl Default for JournalOptions {
     fn default() -> Self {
         Self {
             file_bytes: 64 << 20,
-            first_bytes: 4 << 20,
-            growth_bytes: 1 << 20,
-            ahead_bytes: 8 << 20,
+            first_bytes: Threshold::JournalFirstSize.or(4 << 20),
+            growth_bytes: Threshold::JournalGrowth.or(1 << 20),
+            ahead_bytes: Threshold::JournalAhead.or(8 << 20),
             base_files: 4,
             checkpoint_bytes_per_partition: 384 << 10,
             group_bytes_max: 4 << 20,
-            segment_sync_bytes: 256 << 10,
+            segment_sync_bytes: Threshold::SegmentSync.or(256 << 10),
             partition_bytes_max: 64 << 20,
             queue_max: 4096,
             queue_bytes_max: 64 << 20,

@@ -77,6 +77,7 @@ fn files_max(shared: &JournalShared, state: &JournalState) -> usize {
 /// Extends the current file by one step towards `wanted`. Groups wait while the step is synced, so it is no
 /// larger than it takes to stay ahead of them.
 fn grow(shared: &JournalShared, file: &JournalFile, wanted: u64) -> Result<(), JournalError> {
+    vltava_model::mark_branch!(JournalFileGrown);
     let largest = shared.options.growth_bytes;
     let missing = wanted.saturating_sub(file.capacity()).max(1);
     let step = missing.next_multiple_of(largest.div_ceil(SMALL_STEPS)).min(largest);
@@ -102,6 +103,7 @@ fn grow(shared: &JournalShared, file: &JournalFile, wanted: u64) -> Result<(), J
 
 /// Creates another file. On a full disk the committer has to wait until one can be reused.
 fn create(shared: &JournalShared) -> Result<(), JournalError> {
+    vltava_model::mark_branch!(JournalFileCreated);
     let storage = &*shared.storage;
     let dir = &shared.dir;
     let unfinished = match JournalFile::reserve(storage, dir, shared.file_name(), shared.options.first_bytes)

@@ -59,12 +59,14 @@ impl ReplayPlan {
         match &frame.body {
             RecoveredBody::Append { base_offset, bytes, .. } => self.append(*base_offset, bytes.clone())?,
             RecoveredBody::Synced { end_offset } => {
+                vltava_model::mark_branch!(ReplayOfSegmentSync);
                 self.batches.clear();
                 self.durable = Some(*end_offset);
                 self.is_deleted = false;
                 self.truncation = None;
             }
             RecoveredBody::Truncate { to } => {
+                vltava_model::mark_branch!(ReplayOfTruncation);
                 let durable = self.durable;
                 self.truncate(*to);
                 // How much of the synced part is left is not known: the truncation may have removed a whole
@@ -93,6 +95,7 @@ impl ReplayPlan {
     }
 
     fn append(&mut self, base: Offset, bytes: Bytes) -> Result<(), BatchError> {
+        vltava_model::mark_branch!(ReplayOfAppend);
         let batches = Batch::split(bytes, usize::MAX)?;
         // A batch that begins before the end of the last one follows a truncation.
         self.truncate(base);

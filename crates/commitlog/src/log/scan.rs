@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use vltava_model::batch::{Batch, BatchHeader, HEADER_BYTES};
+use vltava_model::thresholds::Threshold;
 
 use vltava_storage::StorageFile;
 
@@ -64,7 +65,7 @@ impl Scanner {
         let len = len.min(left);
         let have = (self.chunk_at + self.chunk.len() as u64).checked_sub(self.position);
         if self.position < self.chunk_at || have.is_none_or(|have| have < len) {
-            let want = len.max(CHUNK_BYTES).min(left);
+            let want = len.max(Threshold::ScanChunk.or(CHUNK_BYTES)).min(left);
             let mut chunk = BytesMut::zeroed(usize::try_from(want).map_err(|_| io::ErrorKind::OutOfMemory)?);
             let read = self.file.read_at(self.position, &mut chunk)?;
             chunk.truncate(read);

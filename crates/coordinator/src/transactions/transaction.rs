@@ -76,6 +76,9 @@ impl Transaction {
         let passed = Duration::from_millis(u64::try_from(since).unwrap_or(0));
         self.expires = now.after(self.stored.timeout.saturating_sub(passed));
         let has_markers = self.stored.state.is_ending() && !seeded(SeededBug::ForgetsMarkers);
+        if has_markers {
+            vltava_model::mark_branch!(MarkersResumedAfterFailover);
+        }
         self.markers = has_markers.then(|| PendingMarkers::new(&self.stored.partitions, now));
     }
 

@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tonic::Status;
 use vltava_commitlog::log::{ReadBatches, ReadError};
+use vltava_model::thresholds::Threshold;
 use vltava_model::{Backoff, ErrorCode, Offset};
 use vltava_proto::status;
 use vltava_proto::v1::{FollowReply, LeaderMessage, LogStart, ReplicaData, Watermark, follow_reply};
@@ -191,9 +192,11 @@ impl Sender {
 
     /// Fills one message from what is in memory; starts at most one read from disk.
     fn fill(&mut self, message: &mut LeaderMessage, cold: &mut Option<ColdRead>) {
+        let message_bytes = Threshold::ReplicationMessage.or(MESSAGE_BYTES);
         let mut filled: usize = message.data.iter().map(|data| data.batches.len()).sum();
         while let Some(slot) = self.backlog.first(cold.is_none()) {
-            if filled >= MESSAGE_BYTES {
+            if filled >= message_bytes {
+                vltava_model::mark_branch!(FullReplicationMessage);
                 // The next iteration sends the rest.
                 self.wake.mark(slot);
                 break;
@@ -223,7 +226,7 @@ impl Sender {
             }
             // Sending batches marks the slot again.
             self.backlog.remove(slot);
-            let max = (MESSAGE_BYTES - filled).min(usize::try_from(credit).unwrap_or(usize::MAX));
+            let max = (message_bytes - filled).min(usize::try_from(credit).unwrap_or(usize::MAX));
             let Subscription { next, log_end, .. } = *subscription;
             // If the follower's log ends inside a batch, it needs only a part of that batch.
             let read = subscription.reader.tail_batches(next, max, end).filter(|read| read.first >= log_end);

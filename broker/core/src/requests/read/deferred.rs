@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use vltava_commitlog::log::{PlannedRead, ReadError};
+use vltava_model::thresholds::Threshold;
 use vltava_threads::{joined, offload};
 
 use super::{Isolation, Position, Slice, headers, read_uncounted};
@@ -40,10 +41,10 @@ impl DeferredRead {
         let removals = reader.removals();
         let plan = reader.plan(
             position.offset,
-            Self::BYTES_MIN,
+            Threshold::StreamedFetch.or(Self::BYTES_MIN),
             position.max_bytes,
             committed,
-            Self::PIECE_BYTES,
+            Threshold::StreamedPiece.or(Self::PIECE_BYTES),
         )?;
         let aborted = match position.isolation {
             Isolation::ReadUncommitted => Vec::new(),
@@ -90,9 +91,11 @@ impl DeferredRead {
     pub async fn next_pieces(&mut self) -> Result<Vec<Bytes>, ReadError> {
         let Some(mut plan) = self.plan.take() else { return Ok(Vec::new()) };
         let pieces = if let Some(piece) = plan.next_cached() {
+            vltava_model::mark_branch!(StreamedFetchFromCache);
             self.plan = (!plan.is_finished()).then_some(plan);
             vec![piece]
         } else {
+            vltava_model::mark_branch!(StreamedFetchFromDisk);
             let rest = joined(offload(move || plan.read_rest())).await;
             if rest.is_err() {
                 self.report_if_corrupt().await;

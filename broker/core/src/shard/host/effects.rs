@@ -119,6 +119,7 @@ impl Host {
                 return run.batches;
             }
             Err(AppendError::DiskFull) => {
+                vltava_model::mark_branch!(AppendToFullDisk);
                 payload.status = StepStatus::Failed;
                 self.refuse_unwritten();
                 // In this order: until it is rebuilt, the state machine counts records that were not written.
@@ -182,6 +183,7 @@ impl Host {
             && !self.assign.config.is_synced()
             && records >= self.assign.config.flush_messages
         {
+            vltava_model::mark_branch!(FlushMessagesReached);
             self.begin_flush(turn, SyncPriority::Urgent);
         }
     }
@@ -197,6 +199,7 @@ impl Host {
     /// Truncates the log once none of its writes is in flight and the truncation is journaled. A truncation
     /// that survived a crash without its frame would look like data loss.
     fn truncate(&mut self, turn: &mut Turn<'_>, to: Offset, payload: &mut Payload) {
+        vltava_model::mark_branch!(FollowerTruncation);
         self.settle(turn);
         self.journal(turn, self.epoch(), EntryBody::Truncate { to });
         self.settle(turn);
@@ -229,6 +232,7 @@ impl Host {
     }
 
     pub(super) fn start_at(&mut self, turn: &mut Turn<'_>, offset: Offset, payload: &mut Payload) {
+        vltava_model::mark_branch!(FollowerRestartAtOffset);
         self.settle(turn);
         self.journal(turn, self.epoch(), EntryBody::Empty { to: offset });
         self.settle(turn);

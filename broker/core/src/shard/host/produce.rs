@@ -99,6 +99,7 @@ impl Host {
                 (None, Event::Produce(produce))
             }
             ProducerCheck::Duplicate { base_offset, last_offset, .. } => {
+                vltava_model::mark_branch!(DuplicateBatch);
                 let end_offset = last_offset.next();
                 let again = AwaitCommitted { token, base_offset, end_offset, acks, deadline };
                 (Some(base_offset), Event::AwaitCommitted(again))

@@ -125,6 +125,7 @@ impl SharedWorker {
                     break;
                 }
                 let Some(worker) = begin_turn(&mut slot) else { return };
+                vltava_model::mark_branch!(StandbyTurn);
                 worker.end_turn();
                 let pause = worker.pause();
                 drop(slot);

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use vltava_model::batch::{Batch, BatchError, FilterOptions, MAX_BATCH_BYTES, RecordView};
+use vltava_model::thresholds::Threshold;
 use vltava_model::{LeaderEpoch, Offset};
 use vltava_storage::StorageFile;
 
@@ -136,7 +137,7 @@ impl SegmentWriter {
         self.pending_bytes += batch.bytes().len();
         self.bytes += batch.bytes().len() as u64;
         self.pending.push(batch);
-        if self.pending_bytes < PIECE_BYTES { Ok(()) } else { self.write() }
+        if self.pending_bytes < Threshold::CompactionPiece.or(PIECE_BYTES) { Ok(()) } else { self.write() }
     }
 
     fn write(&mut self) -> Result<(), SegmentError> {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use vltava_model::batch::{Batch, BatchError, BatchHeader, RecordView};
 use vltava_model::seeded::{SeededBug, seeded};
+use vltava_model::thresholds::Threshold;
 use vltava_model::{Offset, ProducerId};
 use vltava_storage::StorageFile;
 
@@ -271,7 +272,7 @@ impl Compactor {
 
     /// Reads batches of one segment from `next` on. When the pass began, a batch ended at `end`.
     fn read(&self, next: Offset, end: Offset) -> Result<(Vec<Batch>, ReadBatches), CompactError> {
-        let read = self.reader.read(next, PIECE_BYTES, end)?;
+        let read = self.reader.read(next, Threshold::CompactionPiece.or(PIECE_BYTES), end)?;
         if read.bytes.is_empty() {
             return Err(CompactError::Changed);
         }
@@ -571,6 +572,7 @@ impl Compactor {
         }
         let staged = output.finish(end, last_append_to(&sources)).map_err(write_error)?;
         let base = staged.base;
+        vltava_model::mark_branch!(SegmentsCompacted);
         self.stats.removed_records += removed;
         self.stats.bytes_before += bytes;
         self.stats.bytes_after += u64::from(staged.extent.bytes);
