@@ -1,7 +1,5 @@
 //! Overrides the libc symbols through which all crates reach the system's randomness and clocks. After
 //! [`intercept`], both are functions of the seed and of simulated time; before, they are the system's.
-//!
-//! The only `unsafe` code besides `scheduler.rs`.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -38,32 +36,6 @@ pub fn children_cpu() -> Duration {
     unsafe { libc::getrusage(libc::RUSAGE_CHILDREN, &raw mut usage) };
     let duration = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1000);
     duration(usage.ru_utime) + duration(usage.ru_stime)
-}
-
-/// Pins this process to one processor, where handing off between threads is faster. Jobs 0, 1 and so on are
-/// spread over all allowed processors; without a job it stays where it is. Failure is ignored.
-pub fn pin_to_processor(job: Option<usize>) {
-    // SAFETY: all zeroes is an empty set.
-    let mut allowed: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: the kernel writes one set of the given size.
-    unsafe { libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut allowed) };
-    // SAFETY: the numbers lie within the set.
-    let is_allowed = |processor: &usize| unsafe { libc::CPU_ISSET(*processor, &allowed) };
-    let processors: Vec<usize> = (0..8 * size_of::<libc::cpu_set_t>()).filter(is_allowed).collect();
-    let processor = match job {
-        Some(job) => processors.get(job % processors.len().max(1)).copied(),
-        // SAFETY: takes no pointer.
-        None => {
-            usize::try_from(unsafe { libc::sched_getcpu() }).ok().filter(|here| processors.contains(here))
-        }
-    };
-    let Some(processor) = processor else { return };
-    // SAFETY: as above.
-    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: as above.
-    unsafe { libc::CPU_SET(processor, &mut set) };
-    // SAFETY: the kernel reads one set of the given size.
-    let _: i32 = unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const set) };
 }
 
 /// Makes malloc keep freed memory, in one arena for all threads: a run is short, and only one thread runs at

@@ -4,16 +4,14 @@
 //! Knows neither what the process does nor where its data is.
 
 use std::fmt;
-use std::future::{Future, poll_fn};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Waker};
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Runtime, RuntimeMetrics};
 
 use crate::clock::{self, Millis};
+use crate::idle;
 use crate::net;
 use crate::scheduler;
 use crate::trace;
@@ -95,44 +93,20 @@ pub type Program = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub struct Process {
     host: HostId,
     runtime: Runtime,
-    alarm: Arc<Alarm>,
+    metrics: RuntimeMetrics,
     wall_offset_ms: i64,
-    /// The simulated time that its runtime's clock has reached.
-    ran_until: Millis,
-}
-
-/// Wakes the step loop at the next delivery or thread deadline.
-#[derive(Default)]
-struct Alarm {
-    deadline: AtomicU64,
-    /// Taken when the alarm rings.
-    waker: Mutex<Option<Waker>>,
+    /// No timer of a task or thread is due before this time.
+    next_timer: Millis,
 }
 
 impl Process {
     /// Starts a process at the current simulated time.
     pub fn start(host: HostId, wall_offset_ms: i64, program: Program) -> Self {
-        let alarm = Arc::new(Alarm::default());
-        let park_alarm = alarm.clone();
-        let started_at = clock::now();
         let _context = HostContext::enter(host, wall_offset_ms);
-        let origin = std::time::Instant::now();
-        let runtime = Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .on_thread_park(move || {
-                scheduler::run_threads(host);
-                park_alarm.ring_if_earlier(host);
-            })
-            .on_thread_unpark(move || {
-                let passed = tokio::time::Instant::now().into_std().duration_since(origin);
-                clock::set(started_at + passed.as_millis() as Millis);
-            })
-            .build()
-            .expect("a runtime without I/O needs nothing of the system");
+        let runtime = Builder::new_current_thread().enable_all().build().expect("file descriptors are left");
         trace::note("start", &[host.0], format_args!("{host}"));
         runtime.spawn(program);
-        Self { host, runtime, alarm, wall_offset_ms, ran_until: started_at }
+        Self { host, metrics: runtime.metrics(), runtime, wall_offset_ms, next_timer: 0 }
     }
 
     /// Sets how far the wall clock is ahead.
@@ -140,31 +114,35 @@ impl Process {
         self.wall_offset_ms = offset_ms;
     }
 
-    /// Runs until `until`, or until the process exits.
+    /// Makes the next step check the conditions of its threads.
+    pub fn wake(&mut self) {
+        self.next_timer = 0;
+    }
+
+    /// Whether nothing happens in it before `until`. The global queue has the tasks that were woken from outside.
+    pub fn is_idle(&self, until: Millis) -> bool {
+        next_event(self.host, self.next_timer) >= until && self.metrics.global_queue_depth() == 0
+    }
+
+    /// Jumps from event to event until `until`, or until the process exits.
     pub fn step(&mut self, until: Millis) {
         let _context = HostContext::enter(self.host, self.wall_offset_ms);
+        if self.metrics.global_queue_depth() > 0 {
+            self.wake();
+        }
         let host = self.host;
-        let alarm = &*self.alarm;
-        self.runtime.block_on(async move {
+        let next_timer = &mut self.next_timer;
+        self.runtime.block_on(async {
             loop {
-                let now = clock::now();
+                let now = next_event(host, *next_timer).max(clock::now());
                 if now >= until || is_dying(host) {
                     return;
                 }
+                clock::set(now);
                 net::deliver(host, now);
-                // Runs the threads that are due. Those that tasks wake run when the runtime is idle.
-                scheduler::run_threads(host);
-                alarm.wait(next_event(host).unwrap_or(until).min(until)).await;
+                *next_timer = run_until_idle(host).await;
             }
         });
-        self.ran_until = clock::now();
-    }
-
-    /// Skips time in which the process did not run: all its timers fire late.
-    pub fn skip_to(&mut self, time: Millis) {
-        let _context = HostContext::enter(self.host, self.wall_offset_ms);
-        let late = time.saturating_sub(std::mem::replace(&mut self.ran_until, time));
-        self.runtime.block_on(async move { tokio::time::advance(Duration::from_millis(late)).await });
     }
 
     /// Ends the process like SIGKILL. Its disk must have crashed and its connections must be closed by now.
@@ -183,38 +161,19 @@ impl Process {
     }
 }
 
-fn next_event(host: HostId) -> Option<Millis> {
-    let delivery = net::next_delivery(host);
-    delivery.into_iter().chain(scheduler::next_deadline(host)).min()
+fn next_event(host: HostId, next_timer: Millis) -> Millis {
+    net::next_delivery(host).map_or(next_timer, |delivery| delivery.min(next_timer))
 }
 
-impl Alarm {
-    /// Waits until `time`, or until an earlier event is scheduled.
-    async fn wait(&self, time: Millis) {
-        self.deadline.store(time, Ordering::Relaxed);
-        let left = time.saturating_sub(clock::now());
-        let mut sleep = pin!(tokio::time::sleep(Duration::from_millis(left)));
-        let mut is_set = false;
-        poll_fn(|context| {
-            if sleep.as_mut().poll(context).is_ready() {
-                return Poll::Ready(());
-            }
-            let mut waker = self.waker.lock().unwrap_or_else(PoisonError::into_inner);
-            if is_set && waker.is_none() {
-                return Poll::Ready(());
-            }
-            is_set = true;
-            *waker = Some(context.waker().clone());
-            Poll::Pending
-        })
-        .await;
+/// Runs tasks and threads in turns until all of them wait. Returns the time of their next timer.
+async fn run_until_idle(host: HostId) -> Millis {
+    if scheduler::next_deadline(host).is_some_and(|deadline| deadline <= clock::now()) {
+        scheduler::run_threads(host);
     }
-
-    fn ring_if_earlier(&self, host: HostId) {
-        let earlier = next_event(host).is_some_and(|next| next < self.deadline.load(Ordering::Relaxed));
-        if earlier || is_dying(host) {
-            let waker = self.waker.lock().unwrap_or_else(PoisonError::into_inner).take();
-            waker.into_iter().for_each(Waker::wake);
+    loop {
+        let next_timer = idle::until_idle().await;
+        if is_dying(host) || !scheduler::run_threads(host) {
+            return scheduler::next_deadline(host).map_or(next_timer, |deadline| deadline.min(next_timer));
         }
     }
 }

@@ -9,7 +9,7 @@ use vltava_model::DirectoryId;
 use vltava_storage::{CrashMode, MemoryStorage};
 
 use crate::clock::{self, Millis};
-use crate::disk::SimDisk;
+use crate::disk::{HangingCalls, SimDisk};
 use crate::host::{self, HostId, Process};
 use crate::net::{self, Disconnect};
 use crate::programs;
@@ -232,6 +232,23 @@ impl Machine {
         }
     }
 
+    /// Also wakes its process, whose threads may be waiting for the disk.
+    pub fn set_hanging(&mut self, hanging: HangingCalls) {
+        self.disk.set_hanging(hanging);
+        if let MachineState::Up(process) | MachineState::Paused(process, _) = &mut self.state {
+            process.wake();
+        }
+    }
+
+    /// Whether a step until `until` would change nothing.
+    pub fn is_idle(&self, until: Millis) -> bool {
+        match &self.state {
+            MachineState::Up(process) => process.is_idle(until),
+            MachineState::Paused(_, resume_at) => *resume_at > clock::now(),
+            MachineState::Down(..) | MachineState::Gone => false,
+        }
+    }
+
     /// Runs it until `until`. Returns why its process exited, if it did.
     pub fn step(&mut self, until: Millis) -> Option<String> {
         let now = clock::now();
@@ -241,7 +258,6 @@ impl Machine {
             MachineState::Paused(..) => {
                 let before = std::mem::replace(&mut self.state, MachineState::Down(None, Disconnect::Reset));
                 if let MachineState::Paused(mut process, _) = before {
-                    process.skip_to(now);
                     process.step(until);
                     self.state = MachineState::Up(process);
                 }

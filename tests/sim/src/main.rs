@@ -8,6 +8,7 @@ mod disk;
 mod entropy;
 mod faults;
 mod host;
+mod idle;
 mod invariants;
 mod load;
 mod log;
@@ -65,7 +66,6 @@ fn run_one(plan: run::Plan) -> ExitCode {
         default_hook(panic);
         std::process::exit(101);
     }));
-    entropy::pin_to_processor(std::env::var(search::JOB).ok().and_then(|job| job.parse().ok()));
     entropy::disable_malloc_trim();
     entropy::intercept(plan.seed);
     let began = entropy::real_time();

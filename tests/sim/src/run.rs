@@ -37,6 +37,9 @@ const MIRROR_ODDS: u32 = 5;
 /// How often the logs of all replicas are compared.
 const COMPARE_INTERVAL: Millis = 20_000;
 
+/// How often the end of a phase is checked for.
+const POLL_INTERVAL: Millis = 50;
+
 /// How long the cluster is left idle before logs must be equal to their ends.
 const IDLE_TIME: Millis = 3_000;
 
@@ -331,7 +334,10 @@ fn step_until(
             return Err(describe(world, nemesis));
         }
         nemesis.repair_disks(world);
-        world.step()?;
+        let poll_at = clock::now() + POLL_INTERVAL;
+        while clock::now() < poll_at {
+            world.step()?;
+        }
     }
     Ok(())
 }

@@ -1,144 +1,134 @@
-//! The scheduler of all simulated processes' threads: they are real threads, of which exactly one runs at a
-//! time.
+//! The scheduler of all simulated processes' threads. They are coroutines on the main thread, because switching
+//! between threads of the operating system would take much of a run's time.
 //!
-//! The main thread resumes a runnable thread. When that one blocks in `vltava_threads` or ends, it hands off
-//! to the next runnable thread of its machine, and the last one hands back to the main thread. A parked
-//! thread leaves a closure that tells whether it can continue, so none is resumed in vain. The order of
-//! runnable threads, and whether one is delayed, is random.
+//! A thread runs until it blocks in `vltava_threads` or ends. A parked thread leaves a closure that tells whether
+//! it can continue, so none is resumed in vain. The order of runnable threads, and whether one is delayed, is
+//! random. All threads share their thread-local variables, except for the timer of disk calls.
 
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
+use std::mem::ManuallyDrop;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::thread::Thread;
+use std::sync::Arc;
 use std::time::Duration;
 
+use corosensei::stack::DefaultStack;
+use corosensei::{Coroutine, CoroutineResult, Yielder};
+use rand::RngExt;
+use vltava_storage::hang_detection::{CallTimer, swap_timer};
 use vltava_threads::{Simulator, WakeReason};
 
 use crate::clock::{self, Millis};
 use crate::host::{self, HostId};
-use crate::random::SharedRandom;
+use crate::random::{self, Random};
 use crate::trace;
 
-/// The main thread, which runs all runtimes.
+/// The number of the main thread, which runs all runtimes.
 const MAIN: u64 = 0;
 
 /// How often threads are resumed for a blocked main thread before that counts as a deadlock.
 const FORCED_RESUMES_MAX: u32 = 100_000;
 
-/// The thread that runs: [`MAIN`], or another one's number.
-static RUNNING: AtomicU64 = AtomicU64::new(MAIN);
+/// The same as for a thread of the standard library.
+const STACK_BYTES: usize = 2 << 20;
 
-/// The machine whose threads hand off to each other; zero while each must hand back to the main thread.
-static HANDOFF_HOST: AtomicU64 = AtomicU64::new(0);
+/// The probability that a runnable thread is delayed.
+const DELAY_PERMILLE: u32 = 5;
+const DELAY_MAX: Millis = 20;
 
-static THREADS: OnceLock<Threads> = OnceLock::new();
-
-/// The panic payload that unwinds a thread whose process was killed.
-pub struct Killed;
-
-#[derive(Clone, Copy, Debug)]
-pub struct SchedulerOptions {
-    /// The probability that a runnable thread is delayed.
-    pub delay_permille: u64,
-    pub delay_max: Millis,
+thread_local! {
+    /// Never dropped: that would unwind all threads when the process exits.
+    static TABLE: RefCell<Option<ManuallyDrop<ThreadTable>>> = const { RefCell::new(None) };
+    /// `None` while the main thread runs.
+    static RUNNING: Cell<Option<RunningThread>> = const { Cell::new(None) };
 }
 
-struct Threads {
-    main: Thread,
-    options: SchedulerOptions,
-    random: SharedRandom,
-    table: Mutex<ThreadTable>,
+/// The panic payload that unwinds a thread whose process was killed.
+struct Killed;
+
+struct ThreadTable {
+    random: Random,
+    last_number: u64,
+    /// By host id.
+    hosts: Vec<HostThreads>,
+    /// The stacks of threads that have ended.
+    stacks: Vec<DefaultStack>,
 }
 
 #[derive(Default)]
-struct ThreadTable {
-    last_number: u64,
-    /// By machine, in the order in which they were spawned.
-    threads: Vec<Vec<SimThread>>,
-    /// By machine, how often one of its threads was resumed.
-    resume_counts: Vec<u64>,
+struct HostThreads {
+    /// In the order in which they were spawned.
+    threads: Vec<SimThread>,
+    resume_count: u64,
 }
 
 struct SimThread {
     number: u64,
-    host: HostId,
     name: String,
-    thread: Option<Thread>,
-    state: ThreadState,
-    woken: WakeReason,
+    /// `None` while it runs.
+    context: Option<ThreadContext>,
+    /// `None` before it has started.
+    wait: Option<Wait>,
+    is_dead: bool,
     /// It is not resumed before this time, even if it is runnable.
     delayed_until: Option<Millis>,
 }
 
-enum ThreadState {
-    New,
-    Parked(WakeCondition, Option<Millis>),
-    Running,
+struct ThreadContext {
+    coroutine: Coroutine<WakeReason, Wait, ()>,
+    timer: Option<Arc<CallTimer>>,
 }
 
-/// The closure that a parked thread left. It lives on that thread's stack until the thread is resumed.
-struct WakeCondition(*const (dyn Fn() -> bool + Sync));
-
-// SAFETY: the closure is `Sync`, so it may be called through a reference from any thread.
-unsafe impl Send for WakeCondition {}
-
-impl WakeCondition {
-    fn new(ready: &(dyn Fn() -> bool + Sync)) -> Self {
-        let short: *const (dyn Fn() -> bool + Sync + '_) = ready;
-        // SAFETY: only the lifetime is changed; `is_met` says why that is sound.
-        Self(unsafe {
-            std::mem::transmute::<*const (dyn Fn() -> bool + Sync + '_), *const (dyn Fn() -> bool + Sync)>(
-                short,
-            )
-        })
-    }
-
-    fn is_met(&self) -> bool {
-        // SAFETY: a condition is called only while it is in the table, and the thread that borrowed the
-        // closure does not return from `park` before the condition is removed.
-        unsafe { (*self.0)() }
-    }
+#[derive(Clone, Copy)]
+struct RunningThread {
+    number: u64,
+    yielder: *const Yielder<WakeReason, Wait>,
+    is_dead: bool,
 }
 
-thread_local! {
-    static CURRENT_THREAD: std::cell::Cell<u64> = const { std::cell::Cell::new(MAIN) };
+/// What a parked thread waits for.
+struct Wait {
+    /// Lives on that thread's stack until the thread is resumed.
+    condition: *const dyn Fn() -> bool,
+    until: Option<Millis>,
+}
+
+impl SimThread {
+    fn wake_reason(&self, now: Millis) -> Option<WakeReason> {
+        let Some(wait) = &self.wait else { return Some(WakeReason::Ready) };
+        // SAFETY: the thread that lent the closure stays in `park` until `resume` has removed this wait.
+        if unsafe { (*wait.condition)() } {
+            return Some(WakeReason::Ready);
+        }
+        wait.until.is_some_and(|until| until <= now).then_some(WakeReason::TimedOut)
+    }
+
+    fn deadline(&self) -> Option<Millis> {
+        self.delayed_until.or_else(|| self.wait.as_ref()?.until)
+    }
 }
 
 /// From now on, threads spawned through `vltava_threads` are simulated. The caller is the main thread.
-pub fn install(seed: u64, options: SchedulerOptions) {
-    let threads = Threads {
-        main: std::thread::current(),
-        options,
-        random: SharedRandom::new(seed, "threads"),
-        table: Mutex::default(),
-    };
-    assert!(THREADS.set(threads).is_ok(), "installed once");
+pub fn install(seed: u64) {
+    let random = random::stream(seed, "threads");
+    let table = ThreadTable { random, last_number: MAIN, hosts: Vec::new(), stacks: Vec::new() };
+    TABLE.set(Some(ManuallyDrop::new(table)));
     vltava_threads::install(Box::new(Scheduler));
 }
 
-impl ThreadTable {
-    fn threads_of(&mut self, host: HostId) -> &mut Vec<SimThread> {
+fn with_table<R>(act: impl FnOnce(&mut ThreadTable) -> R) -> R {
+    TABLE.with_borrow_mut(|table| act(table.as_mut().expect("only the main thread runs simulated code")))
+}
+
+fn with_host<R>(host: HostId, act: impl FnOnce(&mut HostThreads, &mut Random) -> R) -> R {
+    with_table(|table| {
         let index = host.0 as usize;
-        if self.threads.len() <= index {
-            self.threads.resize_with(index + 1, Vec::new);
-            self.resume_counts.resize(index + 1, 0);
+        if table.hosts.len() <= index {
+            table.hosts.resize_with(index + 1, HostThreads::default);
         }
-        &mut self.threads[index]
-    }
-
-    fn find(&mut self, number: u64) -> Option<&mut SimThread> {
-        self.threads.iter_mut().flatten().find(|entry| entry.number == number)
-    }
-}
-
-fn threads() -> &'static Threads {
-    THREADS.get().expect("installed before any thread is spawned")
-}
-
-fn table() -> MutexGuard<'static, ThreadTable> {
-    threads().table.lock().unwrap_or_else(PoisonError::into_inner)
+        act(&mut table.hosts[index], &mut table.random)
+    })
 }
 
 struct Scheduler;
@@ -146,56 +136,57 @@ struct Scheduler;
 impl Simulator for Scheduler {
     fn spawn(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<u64> {
         let host = host::current();
-        let number = {
-            let mut table = table();
+        let number = with_table(|table| {
             table.last_number += 1;
             table.last_number
-        };
-        let handle =
-            std::thread::Builder::new().name(name.to_owned()).spawn(move || run(number, host, body))?;
-        let entry = SimThread {
+        });
+        let stack =
+            with_table(|table| table.stacks.pop()).map_or_else(|| DefaultStack::new(STACK_BYTES), Ok)?;
+        let coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<_, _>, woken| {
+            let is_dead = woken == WakeReason::Dead;
+            RUNNING.set(Some(RunningThread { number, yielder, is_dead }));
+            // The panic hook has reported a real panic; here it only must not propagate.
+            let _ = catch_unwind(AssertUnwindSafe(|| if is_dead { drop(body) } else { body() }));
+        });
+        let context = Some(ThreadContext { coroutine, timer: None });
+        let thread = SimThread {
             number,
-            host,
             name: name.to_owned(),
-            thread: Some(handle.thread().clone()),
-            state: ThreadState::New,
-            woken: WakeReason::Ready,
+            context,
+            wait: None,
+            is_dead: false,
             delayed_until: None,
         };
-        table().threads_of(host).push(entry);
+        with_host(host, |own, _| own.threads.push(thread));
         trace::note("spawn", &[number, host.0], format_args!("{host} {name}"));
         Ok(number)
     }
 
     fn current_thread(&self) -> u64 {
-        CURRENT_THREAD.get()
+        RUNNING.get().map_or(MAIN, |running| running.number)
     }
 
     fn park(&self, ready: &(dyn Fn() -> bool + Sync), limit: Option<Duration>) -> WakeReason {
         if ready() {
             return WakeReason::Ready;
         }
+        let Some(running) = RUNNING.get() else { return wait_on_main(ready) };
+        if running.is_dead {
+            return die();
+        }
         let until = limit.map(|limit| clock::now() + limit.as_millis().max(1) as Millis);
-        let current = CURRENT_THREAD.get();
-        if current == MAIN {
-            return wait_on_main(ready);
-        }
-        {
-            let mut table = table();
-            let entry = table.find(current).expect("a thread is in the table until it ends");
-            if entry.woken == WakeReason::Dead {
-                drop(table);
-                return die();
-            }
-            entry.state = ThreadState::Parked(WakeCondition::new(ready), until);
-        }
-        hand_off(current);
-        wait_for_turn(current);
-        let woken = table().find(current).map_or(WakeReason::Dead, |entry| entry.woken);
-        if woken == WakeReason::Dead { die() } else { woken }
+        // SAFETY: only the lifetime is changed; `wake_reason` says why that is sound.
+        let condition =
+            unsafe { std::mem::transmute::<*const (dyn Fn() -> bool + '_), *const dyn Fn() -> bool>(ready) };
+        // SAFETY: this is the running coroutine's own yielder, which lives until that coroutine returns.
+        let woken = unsafe { &*running.yielder }.suspend(Wait { condition, until });
+        let is_dead = woken == WakeReason::Dead;
+        RUNNING.set(Some(RunningThread { is_dead, ..running }));
+        if is_dead { die() } else { woken }
     }
 }
 
+/// A dead thread is never suspended again, so no other thread sees its panic.
 fn die() -> WakeReason {
     if std::thread::panicking() {
         return WakeReason::Dead;
@@ -203,120 +194,77 @@ fn die() -> WakeReason {
     resume_unwind(Box::new(Killed))
 }
 
-/// The body of every thread.
-fn run(number: u64, host: HostId, body: Box<dyn FnOnce() + Send>) {
-    CURRENT_THREAD.set(number);
-    wait_for_turn(number);
-    let is_dead = table().find(number).is_none_or(|entry| entry.woken == WakeReason::Dead);
-    // The panic hook has reported a real panic; here it only must not propagate.
-    let _ = catch_unwind(AssertUnwindSafe(|| if is_dead { drop(body) } else { body() }));
-    table().threads_of(host).retain(|entry| entry.number != number);
-    hand_off(number);
-}
-
-fn wait_for_turn(number: u64) {
-    while RUNNING.load(Ordering::Acquire) != number {
-        std::thread::park();
-    }
-}
-
-/// Hands off to another runnable thread of the machine, or else to the main thread. This is the choice that
-/// the main thread would make, without the cost of waking it.
-fn hand_off(current: u64) {
-    let handoff_host = HANDOFF_HOST.load(Ordering::Relaxed);
-    let next = if handoff_host == 0 { None } else { choose(HostId(handoff_host)) };
-    let Some((number, thread)) =
-        next.and_then(|(number, woken)| Some((number, mark_running(number, woken)?)))
-    else {
-        RUNNING.store(MAIN, Ordering::Release);
-        threads().main.unpark();
-        return;
-    };
-    RUNNING.store(number, Ordering::Release);
-    if number != current {
-        thread.unpark();
-    }
-}
-
 /// Runs a thread until it parks again.
-fn resume(number: u64, woken: WakeReason) {
-    let Some(thread) = mark_running(number, woken) else { return };
-    RUNNING.store(number, Ordering::Release);
-    thread.unpark();
-    wait_for_turn(MAIN);
-}
-
-/// Marks a thread as running, and traces why it woke.
-fn mark_running(number: u64, woken: WakeReason) -> Option<Thread> {
-    let mut table = table();
-    let host = table.find(number)?.host;
-    table.resume_counts[host.0 as usize] += 1;
-    let entry = table.find(number)?;
-    entry.state = ThreadState::Running;
-    entry.delayed_until = None;
-    if entry.woken != WakeReason::Dead {
-        entry.woken = woken;
+fn resume(host: HostId, number: u64, mut woken: WakeReason) {
+    // The index stays valid, because a running thread can only append to the list.
+    let (index, mut context) = with_host(host, |own, _| {
+        own.resume_count += 1;
+        let index = own.threads.iter().position(|thread| thread.number == number).expect("it has not ended");
+        let thread = &mut own.threads[index];
+        thread.wait = None;
+        thread.delayed_until = None;
+        if thread.is_dead {
+            woken = WakeReason::Dead;
+        }
+        trace::note("run", &[number, woken as u64], format_args!("{host} {} {woken:?}", thread.name));
+        (index, thread.context.take().expect("only the main thread resumes others"))
+    });
+    swap_timer(&mut context.timer);
+    let result = context.coroutine.resume(woken);
+    swap_timer(&mut context.timer);
+    RUNNING.set(None);
+    match result {
+        CoroutineResult::Yield(wait) => with_host(host, |own, _| {
+            own.threads[index].wait = Some(wait);
+            own.threads[index].context = Some(context);
+        }),
+        CoroutineResult::Return(()) => {
+            with_host(host, |own, _| own.threads.remove(index));
+            with_table(|table| table.stacks.push(context.coroutine.into_stack()));
+        }
     }
-    trace::note("run", &[number, woken as u64], format_args!("{} {} {woken:?}", entry.host, entry.name));
-    entry.thread.clone()
 }
 
 /// The runnable threads of a host and why they wake, without those that are randomly delayed.
 fn runnable(host: HostId) -> Vec<(u64, WakeReason)> {
     let now = clock::now();
-    let threads = threads();
-    let mut table = table();
-    let mut found = Vec::new();
-    for entry in table.threads_of(host) {
-        let woken = match &entry.state {
-            ThreadState::Running => continue,
-            ThreadState::New => WakeReason::Ready,
-            ThreadState::Parked(condition, _) if condition.is_met() => WakeReason::Ready,
-            ThreadState::Parked(_, Some(until)) if *until <= now => WakeReason::TimedOut,
-            ThreadState::Parked(..) => continue,
-        };
-        match entry.delayed_until {
-            Some(until) if until > now => continue,
-            None if threads.random.permille(threads.options.delay_permille) => {
-                entry.delayed_until = Some(now + 1 + threads.random.below(threads.options.delay_max.max(1)));
+    with_host(host, |own, random| {
+        let mut found = Vec::new();
+        for thread in &mut own.threads {
+            if thread.delayed_until.is_some_and(|until| until > now) {
                 continue;
             }
-            _ => found.push((entry.number, woken)),
+            match thread.wake_reason(now) {
+                // Another thread may have taken a lock that was free when the delay began.
+                None => thread.delayed_until = None,
+                Some(_) if thread.delayed_until.is_none() && random.random_ratio(DELAY_PERMILLE, 1000) => {
+                    thread.delayed_until = Some(now + random.random_range(1..=DELAY_MAX));
+                }
+                Some(woken) => found.push((thread.number, woken)),
+            }
         }
-    }
-    found
+        found
+    })
 }
 
-fn choose(host: HostId) -> Option<(u64, WakeReason)> {
-    let found = runnable(host);
-    match found.len() {
-        0 => None,
-        1 => Some(found[0]),
-        many => Some(found[threads().random.below(many as u64) as usize]),
+/// Runs the threads of a host until none can continue without time passing. Returns whether any has run.
+pub fn run_threads(host: HostId) -> bool {
+    let mut has_run = false;
+    loop {
+        let found = runnable(host);
+        let (number, woken) = match found.len() {
+            0 => return has_run,
+            1 => found[0],
+            many => found[with_table(|table| table.random.random_range(0..many))],
+        };
+        resume(host, number, woken);
+        has_run = true;
     }
-}
-
-/// Runs the threads of a host until none can continue without time passing.
-pub fn run_threads(host: HostId) {
-    let Some((number, woken)) = choose(host) else { return };
-    HANDOFF_HOST.store(host.0, Ordering::Relaxed);
-    resume(number, woken);
-    HANDOFF_HOST.store(0, Ordering::Relaxed);
 }
 
 /// The next time at which a thread of the host becomes runnable by itself.
 pub fn next_deadline(host: HostId) -> Option<Millis> {
-    let mut table = table();
-    table
-        .threads_of(host)
-        .iter()
-        .filter_map(|entry| match (&entry.state, entry.delayed_until) {
-            (ThreadState::Running, _) => None,
-            (_, Some(until)) => Some(until),
-            (ThreadState::Parked(_, until), None) => *until,
-            (ThreadState::New, None) => Some(clock::now()),
-        })
-        .min()
+    with_host(host, |own, _| own.threads.iter().filter_map(SimThread::deadline).min())
 }
 
 /// The main thread blocks within a task or an inline read. Time can't pass then, so threads are resumed
@@ -344,7 +292,7 @@ fn wait_on_main(ready: &(dyn Fn() -> bool + Sync)) -> WakeReason {
             panic!("the runtime of {host} is blocked, and no thread can unblock it");
         };
         *turns.entry(number).or_default() += 1;
-        resume(number, woken);
+        resume(host, number, woken);
     }
     WakeReason::Ready
 }
@@ -356,50 +304,33 @@ fn fewest_turns(turns: &BTreeMap<u64, u32>, found: Vec<(u64, WakeReason)>) -> Op
 
 /// The threads that wait for a deadline, the earliest first.
 fn waiting_for_time(host: HostId) -> Vec<u64> {
-    let mut table = table();
-    let deadline = |entry: &SimThread| match (&entry.state, entry.delayed_until) {
-        (ThreadState::Running, _) => None,
-        (_, Some(until)) => Some(until),
-        (ThreadState::Parked(_, until), None) => *until,
-        (ThreadState::New, None) => None,
-    };
-    let waiting = table.threads_of(host).iter().filter_map(|entry| Some((deadline(entry)?, entry.number)));
-    let mut waiting: Vec<_> = waiting.collect();
+    let mut waiting: Vec<_> = with_host(host, |own, _| {
+        own.threads.iter().filter_map(|thread| Some((thread.deadline()?, thread.number))).collect()
+    });
     waiting.sort_unstable();
     waiting.into_iter().map(|(_, number)| number).collect()
 }
 
 /// Unwinds every thread of a host.
 pub fn kill(host: HostId) {
-    loop {
-        let next = {
-            let mut table = table();
-            table.threads_of(host).first_mut().map(|entry| {
-                entry.woken = WakeReason::Dead;
-                entry.number
-            })
-        };
-        let Some(number) = next else { return };
-        resume(number, WakeReason::Dead);
+    while let Some(number) = with_host(host, |own, _| own.threads.first().map(|thread| thread.number)) {
+        resume(host, number, WakeReason::Dead);
     }
 }
 
 /// Marks the threads of a host as dead, before anything of its process is dropped.
 pub fn mark_dead(host: HostId) {
-    let mut table = table();
-    for entry in table.threads_of(host) {
-        entry.woken = WakeReason::Dead;
-    }
+    with_host(host, |own, _| own.threads.iter_mut().for_each(|thread| thread.is_dead = true));
 }
 
 /// How often the threads of a host were resumed. While that is constant, they have changed nothing.
 pub fn resume_count(host: HostId) -> u64 {
-    table().resume_counts.get(host.0 as usize).copied().unwrap_or(0)
+    with_host(host, |own, _| own.resume_count)
 }
 
 /// Whether the caller can wait for simulated time, which the main thread can't.
 pub fn is_simulated_thread() -> bool {
-    CURRENT_THREAD.get() != MAIN
+    RUNNING.get().is_some()
 }
 
 #[cfg(test)]

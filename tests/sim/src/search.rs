@@ -19,9 +19,6 @@ pub struct Search {
     pub run_args: Vec<String>,
 }
 
-/// The variable with a run's job number, which selects its processor.
-pub const JOB: &str = "VLTAVA_SIM_JOB";
-
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 struct Progress {
@@ -55,7 +52,6 @@ impl Progress {
 }
 
 struct Job {
-    number: usize,
     seed: u64,
     started: Instant,
     child: Child,
@@ -79,10 +75,8 @@ pub fn search(search: &Search) -> ExitCode {
         while running.len() < search.jobs
             && let Some(seed) = waiting.pop_front()
         {
-            let is_free = |number: &usize| running.iter().all(|job| job.number != *number);
-            let number = (0..search.jobs).find(is_free).unwrap_or_default();
-            match start(search, seed, number) {
-                Ok(child) => running.push(Job { number, seed, started: Instant::now(), child }),
+            match start(search, seed) {
+                Ok(child) => running.push(Job { seed, started: Instant::now(), child }),
                 Err(error) => {
                     eprintln!("a run can not be started: {error}");
                     return ExitCode::FAILURE;
@@ -130,11 +124,10 @@ fn simulated_seconds(text: &str) -> u64 {
     parts.and_then(|(_, seconds)| seconds.trim().parse().ok()).unwrap_or(0)
 }
 
-fn start(search: &Search, seed: u64, number: usize) -> std::io::Result<Child> {
+fn start(search: &Search, seed: u64) -> std::io::Result<Child> {
     Command::new(std::env::current_exe()?)
         .args(["--seed", &seed.to_string()])
         .args(&search.run_args)
-        .env(JOB, number.to_string())
         // A run soon reuses what it has freed, and exits within seconds.
         .env("MIMALLOC_PURGE_DELAY", "-1")
         // Most of a huge page would be zeroed for nothing.

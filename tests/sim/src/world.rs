@@ -1,4 +1,4 @@
-//! All machines and their shared time. Each step runs every machine once, in random order.
+//! All machines and their shared time. Each step runs the machines that have work, in random order.
 
 use rand::RngExt;
 use rand::seq::SliceRandom;
@@ -45,7 +45,7 @@ impl World {
     pub fn new(seed: u64, brokers: u32, invariants: Invariants) -> Self {
         let mut random = random::stream(seed, "world");
         let step = random.random_range(2..=10);
-        scheduler::install(seed, scheduler::SchedulerOptions { delay_permille: 5, delay_max: 20 });
+        scheduler::install(seed);
         net::create(
             seed,
             net::NetworkOptions { latency_min: step, latency_max: step + random.random_range(0..=10) },
@@ -71,8 +71,7 @@ impl World {
         add("a1".into(), Role::Client, None);
         add(programs::OPERATOR.into(), Role::Client, None);
         zones::delay_links(&machines);
-        let order = (0..machines.len()).collect();
-        Self { machines, random, order, step, sync_latency, exits: Vec::new(), invariants }
+        Self { machines, random, order: Vec::new(), step, sync_latency, exits: Vec::new(), invariants }
     }
 
     pub fn machine(&mut self, id: HostId) -> &mut Machine {
@@ -140,11 +139,13 @@ impl World {
         }
     }
 
-    /// Steps every machine, and checks the invariants after each.
+    /// Steps every machine that is not idle, and checks the invariants after each.
     pub fn step(&mut self) -> Result<(), Violation> {
         let until = clock::now() + self.step;
+        self.order.clear();
+        self.order.extend((0..self.machines.len()).filter(|index| !self.machines[*index].is_idle(until)));
         self.order.shuffle(&mut self.random);
-        for index in self.order.clone() {
+        for &index in &self.order {
             let machine = &mut self.machines[index];
             let exit = machine.step(until);
             self.invariants.check(machine)?;

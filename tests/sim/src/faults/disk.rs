@@ -33,7 +33,7 @@ impl Fault for Slow {
         }
         let hanging = if slow_max % 2 == 0 { HangingCalls::Syncs } else { HangingCalls::Changes };
         machine.allow_exit(ExitCause::DiskHangs);
-        machine.disk.set_hanging(hanging);
+        machine.set_hanging(hanging);
         Some(Injection::one(host, format!("{hanging:?} hang")))
     }
 
@@ -43,7 +43,7 @@ impl Fault for Slow {
             let machine = context.world.machine(host);
             machine.disallow_exit(ExitCause::DiskHangs);
             machine.disk.set_sync_latency(sync_latency);
-            machine.disk.set_hanging(HangingCalls::Nothing);
+            machine.set_hanging(HangingCalls::Nothing);
         }
     }
 }
