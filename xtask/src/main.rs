@@ -57,12 +57,15 @@ fn main() -> ExitCode {
         "soak" => soak::run(&root, std::env::args().skip(2)),
         "test" => test_tiers::run(&root, &std::env::args().skip(2).collect::<Vec<_>>()),
         "docs" => write_docs(&root),
-        "crash" => vec![exec_tool(&root, &tools::profile(), "vltava-crash")],
+        "crash" => vec![exec_tool(tools::binary(&root, &tools::profile(), "vltava-crash"))],
         "chaos" => match tools::library(&root, "vltava-chaos-clock") {
-            Ok(()) => vec![exec_tool(&root, &tools::profile(), "vltava-chaos")],
+            Ok(()) => vec![exec_tool(tools::binary(&root, &tools::profile(), "vltava-chaos"))],
             Err(problem) => vec![problem],
         },
-        "sim" => vec![exec_tool(&root, &sim::profile(std::env::args().skip(2)), "vltava-sim")],
+        "sim" => {
+            let profile = sim::profile(std::env::args().skip(2), tools::requested_profile());
+            vec![exec_tool(sim::binary(&root, &profile))]
+        }
         "fuzz" => match fuzz::options(&std::env::args().skip(2).collect::<Vec<_>>()) {
             Ok(options) => fuzz::run(&root, &options),
             Err(problem) => vec![problem],
@@ -94,9 +97,9 @@ fn write_docs(root: &Path) -> Vec<String> {
     written.err().map(|error| format!("docs/reference/configuration.md: {error}")).into_iter().collect()
 }
 
-/// Builds another tool and replaces this process with it. Returns only on failure, with the reason.
-fn exec_tool(root: &Path, profile: &str, name: &str) -> String {
-    match tools::binary(root, profile, name) {
+/// Replaces this process with another tool. Returns only on failure, with the reason.
+fn exec_tool(built: Result<PathBuf, String>) -> String {
+    match built {
         // With `exec`, the tool gets signals and sets the exit code itself.
         Ok(tool) => {
             format!("{}: {}", tool.display(), Command::new(&tool).args(std::env::args_os().skip(2)).exec())

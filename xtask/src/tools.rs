@@ -18,7 +18,11 @@ const PROFILE_VARIABLE: &str = "VLTAVA_TOOLS_PROFILE";
 pub const CHAOS_FEATURES: &str = "vltava-chaos/fuse";
 
 pub fn profile() -> String {
-    std::env::var(PROFILE_VARIABLE).unwrap_or_else(|_| PROFILE.to_owned())
+    requested_profile().unwrap_or_else(|| PROFILE.to_owned())
+}
+
+pub fn requested_profile() -> Option<String> {
+    std::env::var(PROFILE_VARIABLE).ok()
 }
 
 /// Builds a tool and returns the path of its binary.
@@ -39,7 +43,7 @@ pub fn library(root: &Path, package: &str) -> Result<(), String> {
     build(root, &profile(), &["--package", package])
 }
 
-fn build(root: &Path, profile: &str, what: &[&str]) -> Result<(), String> {
+pub fn build(root: &Path, profile: &str, what: &[&str]) -> Result<(), String> {
     let built = cargo::command(root).args(["build", "--quiet", "--profile", profile]).args(what).status();
     match built {
         Ok(status) if status.success() => Ok(()),

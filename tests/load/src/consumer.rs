@@ -19,8 +19,8 @@ use crate::committed::{AbortedFilter, Isolation};
 use crate::read_replica::FetchRoute;
 use crate::{RequestError, Run, Topic};
 
-const FETCH: i16 = 17;
-const LIST_OFFSETS: i16 = 9;
+pub(crate) const FETCH: i16 = 17;
+pub(crate) const LIST_OFFSETS: i16 = 9;
 
 /// The limit of a response for each partition: so small that reading one takes several fetches.
 const MAX_BYTES: i32 = 64 * 1024;
@@ -322,7 +322,7 @@ impl Consumer {
 }
 
 /// `None` for -1.
-fn optional_offset(offset: i64) -> Option<Offset> {
+pub(crate) fn optional_offset(offset: i64) -> Option<Offset> {
     u64::try_from(offset).ok().map(Offset::new)
 }
 

@@ -16,6 +16,7 @@
 //! | [`security`] | TLS and SASL |
 //! | [`cluster`] | leaders of partitions, coordinators of groups, connections to them |
 //! | [`producer`], [`consumer`] | records to and from partitions |
+//! | [`end_query`] | the end of a partition according to one broker |
 //! | `read_replica` | the rules for redirects between a leader and its followers |
 //! | [`transactional`] | records and groups' offsets in transactions |
 //! | [`committed`] | filters out aborted records |
@@ -27,6 +28,7 @@ pub mod cluster;
 pub mod committed;
 pub mod connection;
 pub mod consumer;
+pub mod end_query;
 pub mod member;
 mod memory_history;
 pub mod model_source;

@@ -4,6 +4,8 @@
 //! numbers. After giving up on some it bumps the producer epoch, which fences attempts that are still in
 //! flight.
 
+mod pipeline;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -18,6 +20,8 @@ use vltava_model::{ErrorClass, ErrorCode, Offset, ProducerEpoch, ProducerId, Seq
 
 use crate::cluster::{Cluster, REQUEST_TIMEOUT};
 use crate::{RequestError, Topic};
+
+pub use pipeline::Pipeline;
 
 /// This version names topics by id, so that a recreated topic is not written to.
 const PRODUCE: i16 = 13;
@@ -46,6 +50,14 @@ struct PendingBatch {
     batch: Batch,
     is_stamped: bool,
     may_be_written: bool,
+    last_error: Option<RequestError>,
+}
+
+impl PendingBatch {
+    fn new(batch_index: usize, records: Vec<KeyValue>) -> Self {
+        let batch = build_batch(BatchBuilder::new(Compression::None), records);
+        Self { batch_index, batch, is_stamped: false, may_be_written: false, last_error: None }
+    }
 }
 
 impl Producer {
@@ -62,10 +74,7 @@ impl Producer {
         deadline: Instant,
         mut on_outcome: impl FnMut(usize, BatchOutcome),
     ) {
-        let pending = |(batch_index, records)| {
-            let batch = build_batch(BatchBuilder::new(Compression::None), records);
-            PendingBatch { batch_index, batch, is_stamped: false, may_be_written: false }
-        };
+        let pending = |(batch_index, records)| PendingBatch::new(batch_index, records);
         let mut pending_batches: Vec<PendingBatch> = (0..).zip(batches).map(pending).collect();
         while !pending_batches.is_empty() {
             let attempt = self.attempt(topic, index, &mut pending_batches, &mut on_outcome);
@@ -145,6 +154,7 @@ impl Producer {
                     if is_broken {
                         self.cluster.discard_connection(&connection);
                     }
+                    pending_batches[at].last_error = Some(cause.clone());
                     error.get_or_insert(cause);
                     at += 1;
                 }

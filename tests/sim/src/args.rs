@@ -5,9 +5,10 @@ use crate::search::Search;
 
 pub const HELP: &str = "\
 vltava-sim --seed S [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1] [--zones 0|1]
-           [--mirror 0|1] [--trace]           runs one seed
+           [--mirror 0|1] [--varied 0|1] [--short 0|1] [--trace]
+                                              runs one seed
 vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1]
-           [--zones 0|1] [--mirror 0|1] [--limit S]
+           [--zones 0|1] [--mirror 0|1] [--varied 0|1] [--short 0|1] [--limit S] [--branches 0|1]
                                               runs many, each in a process of its own
 
   --seed S      the seed; everything follows from it
@@ -21,12 +22,21 @@ vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers
                 by default drawn from the seed, or 0 with --queues, --tiers or --combined
   --mirror 0|1  whether a model of a Kafka cluster is mirrored; by default drawn from the seed, or 0
                 with any of the four options above
+  --varied 0|1  whether the nodes' layout, sizes and thresholds are drawn from the seed, with the faults
+                and clients that recorded seeds lack; by default 1, or 0 with --queues
+  --short 0|1   whether one workload runs for a few seconds, instead of all (0)
   --trace       print every event
   --seeds N     how many seeds
   --from S      the first of them (1)
   --jobs J      how many processes at a time (1)
   --limit S     how long one seed may take, in real seconds (300)
+  --branches 0|1
+                whether the search fails if no seed reaches one of the marked branches; by default 1
+                for 500 seeds or more without options that select what they run
 VLTAVA_SIM_LOG=debug prints the daemons' logs with simulated times.";
+
+/// So many seeds reach even the rarest marked branch several times.
+const SEEDS_FOR_ALL_BRANCHES: u64 = 500;
 
 pub enum Command {
     Run(Plan),
@@ -43,9 +53,13 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
         is_combined: None,
         has_zones: None,
         has_mirror: None,
+        is_varied: None,
+        is_short: false,
         trace: false,
     };
-    let mut search = Search { seeds: 0, from: 1, jobs: 1, limit: 300, run_args: Vec::new() };
+    let mut search =
+        Search { seeds: 0, from: 1, jobs: 1, limit: 300, run_args: Vec::new(), needs_all_branches: false };
+    let mut needs_all_branches = None;
     let mut seed = None;
     while let Some(arg) = args.next() {
         if arg == "--help" {
@@ -83,6 +97,15 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
                 plan.has_mirror = Some(number != 0);
                 search.run_args.extend([arg, value]);
             }
+            "--varied" => {
+                plan.is_varied = Some(number != 0);
+                search.run_args.extend([arg, value]);
+            }
+            "--short" => {
+                plan.is_short = number != 0;
+                search.run_args.extend([arg, value]);
+            }
+            "--branches" => needs_all_branches = Some(number != 0),
             "--seeds" => search.seeds = number,
             "--from" => search.from = number,
             "--jobs" => search.jobs = number.max(1) as usize,
@@ -93,6 +116,18 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
     if plan.is_combined == Some(true) && plan.has_queues.is_some() {
         return Err("--combined 1 replaces the workload that --queues selects: omit one of them".to_owned());
     }
+    if plan.is_short {
+        if plan.has_queues.or(plan.is_combined).is_some() || plan.is_varied == Some(false) {
+            return Err(
+                "--short 1 draws its own workload and settings: omit --queues, --combined and --varied"
+                    .to_owned(),
+            );
+        }
+        plan.is_combined = Some(false);
+        plan.has_tiers.get_or_insert(false);
+    }
+    search.needs_all_branches =
+        needs_all_branches.unwrap_or(search.seeds >= SEEDS_FOR_ALL_BRANCHES && search.run_args.is_empty());
     match (seed, search.seeds) {
         (Some(seed), 0) => Ok(Command::Run(Plan { seed, ..plan })),
         (None, 1..) => Ok(Command::Search(search)),

@@ -15,6 +15,7 @@ use vltava_threads::simulator;
 use crate::clock::Millis;
 use crate::host::{self, HostId};
 use crate::random::{self, Random};
+use crate::settings;
 use crate::trace;
 
 /// How often a read misses the page cache. A fetch reads three times, so about half of all fetches do.
@@ -106,6 +107,18 @@ impl SimDisk {
     /// What a power cut now would leave.
     pub fn snapshot(&self, random: &mut Random) -> MemoryStorage {
         self.0.memory.survivor(random, CrashMode::LoseUnsynced)
+    }
+
+    /// A copy without the broker's data.
+    pub fn without_log_dirs(&self, random: &mut Random) -> MemoryStorage {
+        let copy = self.snapshot(random);
+        for dir in settings::get().log_dirs.iter().map(Path::new) {
+            if copy.exists(dir).expect("a copy has no faults") {
+                copy.remove_dir_all(dir).expect("the directory exists");
+            }
+        }
+        copy.sync_dir(Path::new("/")).expect("a copy has no faults");
+        copy
     }
 
     /// The bytes of all files.

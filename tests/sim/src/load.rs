@@ -3,7 +3,7 @@
 //! The order in which they are spawned, and their names, are part of what a seed means.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rand::RngExt;
@@ -27,14 +27,16 @@ use crate::host::Program;
 use crate::invariants::ClientWatermarks;
 use crate::programs;
 use crate::random::{self, Random};
+use crate::settings;
 use crate::tiers;
 use crate::zones;
 
 const GROUPS: [Group; 2] = [
-    Group { id: "billing", topic: "lasting-0", protocol: Protocol::Classic },
-    Group { id: "audit", topic: "lasting-0", protocol: Protocol::Consumer },
+    Group { id: "billing", topic: FIRST_TOPIC, protocol: Protocol::Classic },
+    Group { id: "audit", topic: FIRST_TOPIC, protocol: Protocol::Consumer },
 ];
 
+const FIRST_TOPIC: &str = "lasting-0";
 const COMPACTED_TOPIC: &str = "compacted";
 /// The prefix of topics that are created and deleted during the run.
 pub const TEMPORARY_PREFIX: &str = "passing";
@@ -47,6 +49,20 @@ const CREATE_BACKOFF: Duration = Duration::from_millis(200);
 
 /// How far the time of a broker whose own clock is wrong may be behind: it goes by messages, which faults delay.
 const CLOCK_LAG: Duration = Duration::from_secs(4);
+
+/// A set of clients that can run without the others.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Workload {
+    Grpc,
+    Kafka,
+    /// Producers that behave like librdkafka.
+    Pipelined,
+    Groups,
+    Transactions,
+    Compaction,
+    Queues,
+    Schedules,
+}
 
 /// Drawn from the seed.
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +83,37 @@ pub struct LoadOptions {
     pub has_mirror: bool,
     /// Topics that combine features replace all other workloads, except for moves.
     pub is_combined: bool,
+    /// The workload of a short run.
+    pub only: Option<Workload>,
+}
+
+impl LoadOptions {
+    pub fn runs(&self, workload: Workload) -> bool {
+        match (self.only, workload) {
+            (Some(only), _) => only == workload,
+            (None, Workload::Queues | Workload::Schedules) => self.has_queues,
+            (None, Workload::Pipelined) => settings::is_varied(),
+            (None, _) => true,
+        }
+    }
+
+    /// The initial topics, except for those of queues and schedules.
+    fn topic_names(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        if [Workload::Grpc, Workload::Kafka, Workload::Pipelined, Workload::Groups]
+            .into_iter()
+            .any(|workload| self.runs(workload))
+        {
+            names.extend((0..self.topics).map(|number| format!("lasting-{number}")));
+        }
+        if self.runs(Workload::Transactions) {
+            names.extend(TRANSACTION_TOPICS.map(str::to_owned));
+        }
+        if self.runs(Workload::Compaction) {
+            names.push(COMPACTED_TOPIC.to_owned());
+        }
+        names
+    }
 }
 
 /// The parameters of a run in which replicas are moved.
@@ -130,6 +177,7 @@ pub struct Load {
     pub combined: Vec<Arc<CombinedTopic>>,
     /// How many of `combined` have been created.
     combined_created: Arc<AtomicUsize>,
+    has_ordinary_topics: Arc<AtomicBool>,
     options: LoadOptions,
     harness: Arc<SimHarness>,
 }
@@ -156,6 +204,7 @@ impl Load {
             run,
             combined,
             combined_created: Arc::default(),
+            has_ordinary_topics: Arc::default(),
             expected_replicas: ExpectedReplicas::default(),
             queues: Queues::default(),
             schedules: Schedules::new(CLOCK_LAG),
@@ -164,12 +213,16 @@ impl Load {
         }
     }
 
-    /// Whether the initial topics exist. The compacted one is created last.
+    /// Whether the initial topics exist.
     pub fn has_topics(&self) -> bool {
         if self.options.is_combined {
             return self.combined_created.load(Ordering::SeqCst) == self.combined.len();
         }
-        self.run.topic(COMPACTED_TOPIC).is_some()
+        self.has_ordinary_topics.load(Ordering::SeqCst)
+    }
+
+    pub fn is_short(&self) -> bool {
+        self.options.only.is_some()
     }
 
     /// Whether all clients have ended.
@@ -196,36 +249,58 @@ impl Load {
                 }
                 return;
             }
-            let run = || load.run.in_rack(zones::worker_rack(number));
-            let bursts = load.options.bursts;
-            for which in 0..2 {
-                load.spawn(grpc::produce_bursts(run(), format!("producer {number}.{which}"), bursts));
+            load.spawn_workloads(number);
+        })
+    }
+
+    fn spawn_workloads(&self, number: u32) {
+        let run = || self.run.in_rack(zones::worker_rack(number));
+        let runs = |workload| self.options.runs(workload);
+        let bursts = self.options.bursts;
+        if runs(Workload::Grpc) {
+            for which in 0..if self.is_short() { 1 } else { 2 } {
+                self.spawn(grpc::produce_bursts(run(), format!("producer {number}.{which}"), bursts));
             }
-            load.spawn(grpc::follow(run(), format!("follower {number}")));
-            load.spawn(grpc::sample(run(), format!("wanderer {number}"), 6, false));
-            load.spawn(kafka::produce(run(), format!("Kafka producer {number}"), bursts));
-            load.spawn(kafka::follow(run(), format!("Kafka follower {number}")));
+            self.spawn(grpc::follow(run(), format!("follower {number}")));
+            self.spawn(grpc::sample(run(), format!("wanderer {number}"), 6, false));
+        }
+        if runs(Workload::Kafka) || runs(Workload::Compaction) || runs(Workload::Groups) {
+            self.spawn(kafka::produce(run(), format!("Kafka producer {number}"), bursts));
+        }
+        if runs(Workload::Kafka) || runs(Workload::Compaction) {
+            self.spawn(kafka::follow(run(), format!("Kafka follower {number}")));
+        }
+        if runs(Workload::Pipelined) {
+            let topic = self.run.topic(FIRST_TOPIC).expect("workers start when the topics exist");
+            let index = number as usize % topic.partitions.len();
+            self.spawn(kafka::produce_pipelined(run(), format!("pipeline {number}"), topic, index, bursts));
+        }
+        if runs(Workload::Groups) {
             for group in GROUPS {
-                load.spawn(kafka::consume_in_group(run(), format!("{} member {number}", group.id), group));
+                self.spawn(kafka::consume_in_group(run(), format!("{} member {number}", group.id), group));
             }
+        }
+        if runs(Workload::Transactions) {
             let version = if number.is_multiple_of(2) { Version::V1 } else { Version::V2 };
-            load.spawn(kafka::transact(run(), format!("transactional producer {number}"), version, bursts));
-            load.spawn(kafka::process(run(), format!("cashier {number}"), version, bursts.delivery_timeout));
-            if load.options.has_queues {
-                load.spawn(queues::produce(run(), format!("job producer {number}")));
-                let schedules = || load.schedules.clone();
-                load.spawn(schedules::send(run(), format!("scheduler {number}"), schedules()));
-                load.spawn(schedules::send_in_transactions(run(), format!("planner {number}"), schedules()));
-                load.spawn(schedules::watch(run(), schedules()));
-                for group in queues::GROUPS {
-                    // Three members in all, on two hosts.
-                    for which in 0..number {
-                        let name = format!("{} member {number}.{which}", group.id);
-                        load.spawn(queues::work(run(), name, group, load.queues.clone()));
-                    }
+            self.spawn(kafka::transact(run(), format!("transactional producer {number}"), version, bursts));
+            self.spawn(kafka::process(run(), format!("cashier {number}"), version, bursts.delivery_timeout));
+        }
+        if runs(Workload::Schedules) {
+            let schedules = || self.schedules.clone();
+            self.spawn(schedules::send(run(), format!("scheduler {number}"), schedules()));
+            self.spawn(schedules::send_in_transactions(run(), format!("planner {number}"), schedules()));
+            self.spawn(schedules::watch(run(), schedules()));
+        }
+        if runs(Workload::Queues) {
+            self.spawn(queues::produce(run(), format!("job producer {number}")));
+            for group in queues::GROUPS {
+                // Three members in all, on two hosts.
+                for which in 0..number {
+                    let name = format!("{} member {number}.{which}", group.id);
+                    self.spawn(queues::work(run(), name, group, self.queues.clone()));
                 }
             }
-        })
+        }
     }
 
     /// The program of the administrator's host: creates the initial topics, then keeps changing topics.
@@ -248,22 +323,22 @@ impl Load {
                 return;
             }
             let administrator = grpc::Administrator::new(run, "administrator", None);
-            if options.has_queues {
-                let partitions = options.partitions.min(QUEUE_PARTITIONS_MAX);
-                let create = async || {
-                    queues::create(&administrator, partitions).await?;
-                    schedules::create(&administrator).await
-                };
-                while let Err(error) = create().await {
-                    tracing::debug!(%error, "the queues are not created yet");
-                    tokio::time::sleep(CREATE_BACKOFF).await;
+            let create = async || {
+                if options.runs(Workload::Queues) {
+                    queues::create(&administrator, options.partitions.min(QUEUE_PARTITIONS_MAX)).await?;
                 }
+                if options.runs(Workload::Schedules) {
+                    schedules::create(&administrator).await
+                } else {
+                    Ok(())
+                }
+            };
+            while let Err(error) = create().await {
+                tracing::debug!(%error, "the queues are not created yet");
+                tokio::time::sleep(CREATE_BACKOFF).await;
             }
             let mut random = run.random("administrator");
-            let names = (0..options.topics).map(|number| format!("lasting-{number}"));
-            let names =
-                names.chain(TRANSACTION_TOPICS.map(str::to_owned)).chain([COMPACTED_TOPIC.to_owned()]);
-            for name in names {
+            for name in options.topic_names() {
                 loop {
                     let mut configs = draw_configs(&mut random);
                     let mut partitions = options.partitions;
@@ -279,6 +354,10 @@ impl Load {
                     tracing::debug!(%error, "the topic is not created yet");
                     tokio::time::sleep(CREATE_BACKOFF).await;
                 }
+            }
+            load.has_ordinary_topics.store(true, Ordering::SeqCst);
+            if load.is_short() {
+                return;
             }
             administrator.alter_topics(random, TEMPORARY_PREFIX, options.admin_pause_max, draw_configs).await;
         }))
@@ -334,5 +413,6 @@ impl Load {
 fn draw_configs(random: &mut Random) -> Vec<(&'static str, String)> {
     let segment_bytes = [16 << 10, 64 << 10, 1 << 30][random.random_range(0..3)];
     let configs = vec![("min.insync.replicas", "2".to_owned()), ("segment.bytes", segment_bytes.to_string())];
-    [configs, tiers::draw_configs(random), zones::draw_configs(random)].concat()
+    [configs, tiers::draw_configs(random), zones::draw_configs(random), settings::draw_configs(random)]
+        .concat()
 }

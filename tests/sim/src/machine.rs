@@ -115,6 +115,15 @@ impl Machine {
         self.handles.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub fn is_broker(&self) -> bool {
+        matches!(self.role, Role::Broker(_))
+    }
+
+    /// Whether its broker's process also runs a controller.
+    pub fn is_combined(&self) -> bool {
+        matches!(self.role, Role::Broker(node) if programs::controller_nodes().contains(&node))
+    }
+
     /// Whether its process runs and is not paused.
     pub fn is_up(&self) -> bool {
         matches!(self.state, MachineState::Up(_))

@@ -4,6 +4,7 @@
 mod args;
 mod clock;
 mod combined;
+mod coverage;
 mod disk;
 mod entropy;
 mod faults;
@@ -18,9 +19,12 @@ mod nemesis;
 mod net;
 mod programs;
 mod random;
+mod replica_files;
 mod run;
 mod scheduler;
 mod search;
+mod settings;
+mod short;
 mod store_swaps;
 mod tiers;
 mod trace;
@@ -76,6 +80,7 @@ fn run_one(plan: run::Plan) -> ExitCode {
     }
     let simulated = clock::now() / 1000;
     println!("seed {}: {}", plan.seed, outcome.summary);
+    println!("{}", coverage::report());
     println!(
         "trace {:016x} entropy {:016x} events {} simulated_s {simulated}",
         trace::sum(),

@@ -16,6 +16,7 @@ use crate::load::Load;
 use crate::machine::Role;
 use crate::programs;
 use crate::random::{self, Random};
+use crate::settings;
 use crate::world::World;
 use crate::zones::Zones;
 
@@ -44,6 +45,9 @@ pub enum Bias {
 /// In one in this many seeds a broker may be lost for good. After that no other broker's disk can be damaged.
 const BROKER_LOSS_ODDS: u32 = 8;
 
+/// How often damaged disks are inspected.
+const REPAIR_INTERVAL: Millis = 100;
+
 impl NemesisOptions {
     /// Some seeds have few faults, so that each runs its full course before the next; some have many.
     pub fn draw(random: &mut Random) -> Self {
@@ -66,6 +70,32 @@ impl NemesisOptions {
         }
     }
 
+    /// For a short run: up to four kinds, and `favourite` as well in half of the seeds.
+    pub fn draw_few(random: &mut Random, favourite: &str) -> Self {
+        let mut kinds = if random.random_bool(0.5) { bit(favourite) } else { 0 };
+        for _ in 0..random.random_range(1..=4) {
+            kinds |= 1 << random.random_range(0..KINDS.len());
+        }
+        Self {
+            interval_max: random.random_range(500..=3_000),
+            duration_max: random.random_range(2_000..=8_000),
+            kinds,
+            ..Self::draw(random)
+        }
+    }
+
+    /// Without the faults that the run's settings rule out.
+    pub fn for_settings(self) -> Self {
+        if !settings::is_varied() {
+            self.without(&faults::ONLY_IF_VARIED)
+        } else if settings::get().has_relaxed_topics {
+            // Such a topic may lose acknowledged records to these.
+            self.without(&faults::LOSE_UNSYNCED_DATA).without(&faults::LOSE_REPLICAS)
+        } else {
+            self
+        }
+    }
+
     /// Whether a broker may come back with an old state of its disk.
     pub fn rolls_back(&self) -> bool {
         self.kinds & bit(faults::ROLLED_BACK) != 0
@@ -80,6 +110,10 @@ impl NemesisOptions {
             2 => &[faults::BROKER_LEAVES],
             _ => &[],
         };
+        self.without(excluded)
+    }
+
+    fn without(self, excluded: &[&str]) -> Self {
         let excluded = excluded.iter().fold(0, |bits, name| bits | bit(name));
         Self { kinds: self.kinds & !excluded, ..self }
     }
@@ -110,6 +144,7 @@ pub struct Nemesis {
     options: NemesisOptions,
     random: Random,
     next_fault_at: Millis,
+    next_repair_at: Millis,
     active: Vec<ActiveFault>,
     damage: DamageTracker,
     operator: Operator,
@@ -124,6 +159,7 @@ impl Nemesis {
             options,
             random,
             next_fault_at,
+            next_repair_at: 0,
             active: Vec::new(),
             damage: DamageTracker::default(),
             operator: Operator::default(),
@@ -141,6 +177,10 @@ impl Nemesis {
         world.run_on(programs::OPERATOR, self.operator.program());
     }
 
+    pub fn schedule_next_fault(&mut self) {
+        self.next_fault_at = clock::now() + self.random.random_range(1..=self.options.interval_max);
+    }
+
     /// Injects and heals the faults that are due.
     pub fn tick(&mut self, world: &mut World, load: &Load) {
         let now = clock::now();
@@ -149,7 +189,7 @@ impl Nemesis {
         if now < self.next_fault_at {
             return;
         }
-        self.next_fault_at = now + self.random.random_range(1..=self.options.interval_max);
+        self.schedule_next_fault();
         let enabled = |(bit, kind)| (self.options.kinds >> bit & 1 == 1).then_some(kind);
         let kinds: Vec<&FaultKind> = if self.options.has_zone_faults && self.random.random_bool(0.5) {
             ZONE_KINDS.iter().collect()
@@ -165,7 +205,10 @@ impl Nemesis {
 
     /// Tracks the recovery of lost or damaged disks, and replaces those that need it.
     pub fn repair_disks(&mut self, world: &mut World) {
-        faults::repair_disks(&mut self.context(world, 0));
+        if clock::now() >= self.next_repair_at {
+            self.next_repair_at = clock::now() + REPAIR_INTERVAL;
+            faults::repair_disks(&mut self.context(world, 0));
+        }
     }
 
     /// Heals all faults, and restarts what is down.
@@ -222,10 +265,7 @@ impl Nemesis {
     }
 
     fn heal_due(&mut self, world: &mut World, load: &Load, now: Millis) {
-        let (due, active) =
-            std::mem::take(&mut self.active).into_iter().partition(|active| active.until <= now);
-        self.active = active;
-        let due: Vec<ActiveFault> = due;
+        let due: Vec<_> = self.active.extract_if(.., |active| active.until <= now).collect();
         for ActiveFault { number, mut fault, .. } in due {
             fault.heal(&mut self.context(world, 0));
             load.run.recorder().fault_ends(number, history_time());

@@ -3,6 +3,7 @@
 
 use std::future::pending;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,8 +11,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use vltava_access::ListenerAccess;
 use vltava_broker::{AdvertisedEndpoint, Broker, BrokerOptions, GroupOptions, HandOver, TransactionOptions};
+use vltava_broker_core::state::BrokerState;
 use vltava_controller::{ConfiguredVoter, Controller, ControllerOptions, ControllerSettings, Listen, decide};
-use vltava_model::NodeId;
+use vltava_model::{NodeId, mark_branch};
 use vltava_storage::FilePool;
 use vltava_threads::simulator;
 use vltava_transport::{Dialer, Listener};
@@ -20,14 +22,17 @@ use crate::host::{self, HostId, Program};
 use crate::machine::{Machine, ProcessHandles, Role};
 use crate::net::SimListener;
 use crate::scheduler;
+use crate::settings;
 
 pub const CONTROLLER_PORT: u16 = 7093;
 /// For gRPC.
 pub const BROKER_PORT: u16 = 7092;
 pub const KAFKA_PORT: u16 = 9092;
 
-/// The log directory of every broker.
-pub const LOG_DIR: &str = "/data";
+pub const METADATA_DIR: &str = "/metadata";
+
+/// How often the operator looks for a failed log directory, which only a restart brings back.
+const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(8);
 
 const SCRUB_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -52,23 +57,29 @@ pub const CLEAN_SHUTDOWN: &str = "shut down cleanly";
 /// The same for a broker whose controlled shutdown the controller confirmed.
 pub const CONTROLLED_SHUTDOWN: &str = "completed a controlled shutdown";
 
-/// Their node ids are 1, 2, 3.
-pub const CONTROLLERS: u32 = 3;
+const CONTROLLERS: u32 = 3;
 /// The minimum number of brokers; their node ids are 11, 12, 13. Clients bootstrap from these.
 pub const BROKERS: u32 = 3;
 
 /// The name of the operator's machine.
 pub const OPERATOR: &str = "o1";
 
+/// The name of the machine that asks leaders for the ends of their partitions.
+pub const END_CHECKER: &str = "e1";
+
+pub fn controller_nodes() -> Range<u32> {
+    if settings::get().has_combined_nodes { broker_nodes(CONTROLLERS) } else { 1..1 + CONTROLLERS }
+}
+
 pub fn controller_name(node: u32) -> String {
-    format!("c{node}")
+    if settings::get().has_combined_nodes { broker_name(node) } else { format!("c{node}") }
 }
 
 pub fn broker_name(node: u32) -> String {
     format!("b{node}")
 }
 
-pub fn broker_nodes(brokers: u32) -> impl Iterator<Item = u32> {
+pub fn broker_nodes(brokers: u32) -> Range<u32> {
     11..11 + brokers
 }
 
@@ -81,11 +92,34 @@ pub fn servers(port: u16) -> String {
 
 /// The daemon of a machine. It shuts down cleanly when `stop` is notified.
 pub fn daemon(machine: &Machine, handles: Arc<Mutex<ProcessHandles>>, stop: Arc<Notify>) -> Program {
-    match machine.role {
-        Role::Controller(node) => controller(machine, node, handles, stop),
-        Role::Broker(node) => broker(machine, node, handles, stop),
-        Role::Client => Box::pin(pending()),
+    let host = machine.id;
+    let (Role::Controller(node) | Role::Broker(node)) = machine.role else { return Box::pin(pending()) };
+    if machine.is_combined() && machine.starts > 1 {
+        mark_branch!(CombinedNodeRestarted);
     }
+    let controller =
+        controller_nodes().contains(&node).then(|| start_controller(machine, node, handles.clone()));
+    let broker = machine.is_broker().then(|| run_broker(machine, node, handles.clone(), stop.clone()));
+    let run = async move {
+        if let Some(start) = controller {
+            start.await?;
+        }
+        let reason = match broker {
+            Some(broker) => broker.await?,
+            None => {
+                stop.notified().await;
+                CLEAN_SHUTDOWN
+            }
+        };
+        stop_controller(&handles).await;
+        Ok(reason)
+    };
+    Box::pin(async move {
+        match run.await {
+            Ok(reason) => host::die(host, reason.into()),
+            Err(message) => fatal(host, message),
+        }
+    })
 }
 
 /// `HOST:PORT` of a controller.
@@ -95,7 +129,7 @@ pub fn controller_address(node: u32) -> String {
 
 fn voters() -> Vec<ConfiguredVoter> {
     let voter = |node| ConfiguredVoter { node: NodeId::new(node), address: controller_address(node) };
-    (1..=CONTROLLERS).map(voter).collect()
+    controller_nodes().map(voter).collect()
 }
 
 /// Ends the process that calls it; what it does afterwards has no effect.
@@ -108,12 +142,11 @@ fn update_handles(handles: &Mutex<ProcessHandles>, change: impl FnOnce(&mut Proc
     change(&mut handles.lock().unwrap_or_else(PoisonError::into_inner));
 }
 
-fn controller(
+fn start_controller(
     machine: &Machine,
     node: u32,
     handles: Arc<Mutex<ProcessHandles>>,
-    stop: Arc<Notify>,
-) -> Program {
+) -> impl Future<Output = Result<(), String>> + use<> {
     let host = machine.id;
     let storage = Arc::new(machine.disk.clone());
     Box::pin(async move {
@@ -122,7 +155,7 @@ fn controller(
         let options = ControllerOptions {
             node_id: NodeId::new(node),
             storage,
-            directory: PathBuf::from("/metadata"),
+            directory: PathBuf::from(METADATA_DIR),
             // sled needs a real file system.
             log_engine: Some("wal".parse().expect("an engine has that name")),
             cluster_id: None,
@@ -147,21 +180,23 @@ fn controller(
             diagnostics: Arc::new(|_| String::new()),
             fatal: Arc::new(move |message| fatal(host, message)),
         };
-        match Controller::start(options).await {
-            Ok(handle) => update_handles(&handles, |handles| handles.controller = Some(handle)),
-            Err(error) => return fatal(host, format!("the controller did not start: {error}")),
-        }
-        stop.notified().await;
-        let mut handle = None;
-        update_handles(&handles, |handles| {
-            handle = handles.controller.take();
-            handles.stopping_controller = handle.as_ref().map(|handle| handle.published().clone());
-        });
-        if let Some(handle) = handle {
-            handle.shutdown().await;
-        }
-        host::die(host, CLEAN_SHUTDOWN.into());
+        let handle = Controller::start(options)
+            .await
+            .map_err(|error| format!("the controller did not start: {error}"))?;
+        update_handles(&handles, |handles| handles.controller = Some(handle));
+        Ok(())
     })
+}
+
+async fn stop_controller(handles: &Mutex<ProcessHandles>) {
+    let mut handle = None;
+    update_handles(handles, |handles| {
+        handle = handles.controller.take();
+        handles.stopping_controller = handle.as_ref().map(|handle| handle.published().clone());
+    });
+    if let Some(handle) = handle {
+        handle.shutdown().await;
+    }
 }
 
 /// Few partitions for the internal topics, since each is checked after every step.
@@ -200,9 +235,6 @@ const CONTROLLER: &str = "CONTROLLER";
 const GRPC: &str = "GRPC";
 const KAFKA: &str = "KAFKA";
 
-/// How many log files a broker keeps open.
-const OPEN_FILES: usize = 8;
-
 /// Yields to other threads of the process, which are syncing a file that the caller wants to sync.
 fn yield_to_others(pause: Duration) {
     let Some(simulator) = simulator() else { return };
@@ -216,7 +248,24 @@ fn yield_to_others(pause: Duration) {
     simulator.park(&|| scheduler::resume_count(host) != before, None);
 }
 
-fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, stop: Arc<Notify>) -> Program {
+/// Ends a broker that has run on its remaining log directories for a while. As with any exit, a fault must explain it.
+async fn restart_after_directory_failure(host: HostId, broker: Arc<BrokerState>) {
+    loop {
+        tokio::time::sleep(DIRECTORY_CHECK_INTERVAL).await;
+        if !broker.failed_directories().is_empty() {
+            return fatal(host, "restarted because a log directory has failed".to_owned());
+        }
+    }
+}
+
+/// Runs until `stop` is notified, and returns the exit reason.
+fn run_broker(
+    machine: &Machine,
+    node: u32,
+    handles: Arc<Mutex<ProcessHandles>>,
+    stop: Arc<Notify>,
+) -> impl Future<Output = Result<&'static str, String>> + use<> {
+    let settings = settings::get();
     let host = machine.id;
     let storage = Arc::new(machine.disk.clone());
     let rack = machine.rack.map(str::to_owned);
@@ -234,46 +283,45 @@ fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, sto
             node_id: NodeId::new(node),
             cluster_id: None,
             rack,
-            // So few that files are closed and reopened all the time.
-            files: FilePool::new(storage, OPEN_FILES, yield_to_others),
+            files: FilePool::new(storage, settings.open_files, yield_to_others),
             connections_max: 10_000,
-            log_dirs: vec![PathBuf::from(LOG_DIR)],
+            log_dirs: settings.log_dirs.iter().map(PathBuf::from).collect(),
             advertised: [(GRPC, BROKER_PORT), (KAFKA, KAFKA_PORT)].map(advertised).into(),
             controllers: voters().into_iter().map(|voter| voter.address).collect(),
-            shards: 2,
-            shard_queue: 256,
+            shards: settings.shards,
+            shard_queue: settings.shard_queue,
             max_request_bytes: 16 << 20,
             queued_max_bytes: 64 << 20,
             connections_idle_max: Duration::from_secs(600),
             max_batch_bytes: 4 << 20,
-            replica_window_bytes: 8 << 20,
+            replica_window_bytes: settings.replica_window_bytes,
             has_follower_reads: true,
             retention_interval: RETENTION_INTERVAL,
             tiering: crate::tiers::broker_options(),
             scrubber_interval: SCRUB_INTERVAL,
             cleaner_buffer_bytes: 1 << 20,
-            // Small enough that indexes are evicted in every run.
-            index_cache_bytes: 2 << 10,
+            index_cache_bytes: settings.index_cache_bytes,
             topic_metrics_max: 100,
             mirror_sources: Some(crate::mirror::sources()),
             min_free_bytes: 0,
-            tail_bytes: 64 << 20,
+            tail_bytes: settings.tail_bytes,
             shutdown_timeout: Duration::from_secs(10),
             groups: groups(),
             transactions: transactions(),
             static_configs: STATIC_CONFIGS.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
             properties: Vec::new(),
-            journal_file_bytes: 1 << 20,
+            journal_file_bytes: settings.journal_file_bytes,
             listener_access,
             dialer: Dialer::default(),
             certificates: Arc::new(Vec::new),
             diagnostics: Arc::new(|_| String::new()),
             fatal: Arc::new(move |reason, message| fatal(host, format!("{reason:?}: {message}"))),
         };
-        let mut handle = match Broker::start(options, listener) {
-            Ok(handle) => handle,
-            Err(error) => return fatal(host, format!("the broker did not start: {error}")),
-        };
+        let mut handle =
+            Broker::start(options, listener).map_err(|error| format!("the broker did not start: {error}"))?;
+        if settings.log_dirs.len() > 1 {
+            tokio::spawn(restart_after_directory_failure(host, handle.state().clone()));
+        }
         handle.serve_kafka(kafka_listener_access, kafka_listener);
         update_handles(&handles, |handles| handles.broker = Some(handle.state().clone()));
         stop.notified().await;
@@ -282,6 +330,6 @@ fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, sto
             HandOver::NotDone => CLEAN_SHUTDOWN,
         };
         update_handles(&handles, |handles| handles.broker = None);
-        host::die(host, reason.into());
+        Ok(reason)
     })
 }

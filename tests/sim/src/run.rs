@@ -10,10 +10,12 @@ use vltava_model::TopicPartition;
 
 use crate::clock::{self, Millis};
 use crate::invariants::{ClientWatermarks, Invariants, LogAgreement};
-use crate::load::{Load, LoadOptions, Moves};
+use crate::load::{Load, LoadOptions, Moves, Workload};
 use crate::nemesis::{Nemesis, NemesisOptions};
 use crate::programs;
 use crate::random;
+use crate::settings;
+use crate::short::ShortRun;
 use crate::world::World;
 
 /// How long the cluster may take to form, and to recover after the last fault.
@@ -64,6 +66,10 @@ pub struct Plan {
     pub has_zones: Option<bool>,
     /// Whether a model source is mirrored; by default drawn from the seed.
     pub has_mirror: Option<bool>,
+    /// Whether the nodes' settings are drawn, with the faults and clients that recorded seeds lack.
+    pub is_varied: Option<bool>,
+    /// Whether one workload runs for a few seconds.
+    pub is_short: bool,
     /// Whether every event is printed.
     pub trace: bool,
 }
@@ -81,17 +87,18 @@ pub fn run(plan: Plan) -> Outcome {
     // Short runs find most bugs, but some need long ones: see docs/contributing/testing.md.
     let longest = if random.random_ratio(1, LONG_RUN_ODDS) { 180_000 } else { 40_000 };
     let drawn = random.random_range(10_000..longest);
-    let duration = plan.duration.unwrap_or(drawn);
+    let short = plan.is_short.then(|| ShortRun::draw(plan.seed));
+    let duration = plan.duration.unwrap_or(short.map_or(drawn, |short| short.duration));
     let topics = random.random_range(1..=3);
     let partitions = random.random_range(1..=4);
     let pause_max = Duration::from_millis(random.random_range(100..=2000));
     let records_max = random.random_range(1..=20_u64) as usize;
     let admin_pause_max = Duration::from_millis(random.random_range(2_000..=20_000));
     let delivery_timeout = Duration::from_millis(random.random_range(10_000..=40_000));
-    let fault_options = NemesisOptions::draw(&mut random);
-    let has_only_clock_faults = random.random_ratio(1, ONLY_CLOCKS_ODDS);
+    let fault_options = short.map_or_else(|| NemesisOptions::draw(&mut random), |short| short.faults);
+    let has_only_clock_faults = random.random_ratio(1, ONLY_CLOCKS_ODDS) && !plan.is_short;
     let fault_options = if has_only_clock_faults { fault_options.only_clocks() } else { fault_options };
-    let moves = Moves::draw(plan.seed).filter(|_| !has_only_clock_faults);
+    let moves = Moves::draw(plan.seed).filter(|_| !has_only_clock_faults && !plan.is_short);
     let fault_options =
         moves.map_or(fault_options, |moves| fault_options.tolerable_with(moves.options.replicas_min));
     // Tombstones are kept for replicas that are offline, but not for disks that are rolled back.
@@ -118,8 +125,10 @@ pub fn run(plan: Plan) -> Outcome {
             && plan.has_zones.is_none()
             && random::stream(plan.seed, "mirror").random_ratio(1, MIRROR_ODDS)
     });
-    // A mirror's changes of state raise leader epochs, which must stay the same if only clocks are wrong.
-    let has_only_clock_faults = has_only_clock_faults && !has_mirror;
+    if plan.is_varied.unwrap_or(plan.has_queues.is_none()) {
+        settings::vary(plan.seed, has_zones);
+    }
+    let fault_options = fault_options.for_settings();
     let zones = has_zones.then(|| crate::zones::enable(plan.seed, moves.is_some()));
     let brokers =
         zones.map(|zones| zones.brokers).or(moves.map(|moves| moves.brokers)).unwrap_or(programs::BROKERS);
@@ -138,7 +147,9 @@ pub fn run(plan: Plan) -> Outcome {
         has_tiers,
         has_mirror,
         is_combined,
+        only: None,
     };
+    let options = short.map_or(options, |short| short.narrow(options));
     if has_tiers {
         crate::tiers::enable(plan.seed);
     }
@@ -163,8 +174,17 @@ pub fn run(plan: Plan) -> Outcome {
             summarize(&verdict)
         )
     };
-    if has_queues {
-        verdict = format!("{verdict}; {}; {}", load.queues.summary(), load.schedules.summary());
+    if options.runs(Workload::Queues) {
+        verdict = format!("{verdict}; {}", load.queues.summary());
+    }
+    if options.runs(Workload::Schedules) {
+        verdict = format!("{verdict}; {}", load.schedules.summary());
+    }
+    if let Some(short) = short {
+        verdict = format!("only {:?}; {verdict}", short.workload);
+    }
+    if settings::is_varied() {
+        verdict = format!("{verdict}; {:?}", settings::get());
     }
     if let Some(store) = crate::tiers::summary() {
         verdict = format!("{verdict}; {store}");
@@ -212,6 +232,11 @@ fn run_phases(
     )?;
     world.run_on("w1", load.worker(1));
     world.run_on("w2", load.worker(2));
+    if settings::is_varied() {
+        let check = world.invariants.reported_ends().check(load.run.clone());
+        world.run_on(programs::END_CHECKER, Box::pin(check));
+        nemesis.schedule_next_fault();
+    }
     let end = clock::now() + duration;
     let mut compare_at = clock::now() + COMPARE_INTERVAL;
     let mut steady = None;
@@ -276,7 +301,8 @@ fn run_phases(
             )
         },
     )?;
-    let idle_until = clock::now() + IDLE_TIME;
+    let began = clock::now();
+    let idle_until = if load.is_short() { began } else { began + IDLE_TIME };
     step_until(
         world,
         nemesis,
@@ -285,7 +311,7 @@ fn run_phases(
         |_, _| "time does not advance".to_owned(),
     )?;
     // Coordinators keep writing: they expire members and offsets.
-    let equal_by = clock::now() + IDLE_TIME;
+    let equal_by = began + 2 * IDLE_TIME;
     loop {
         let compared = world.invariants.compare_logs(&world.machines, LogAgreement::Whole);
         let settled = compared

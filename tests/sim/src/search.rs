@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::coverage::BranchCoverage;
 use crate::{combined, entropy};
 
 pub struct Search {
@@ -17,6 +18,8 @@ pub struct Search {
     pub limit: u64,
     /// Arguments for each run.
     pub run_args: Vec<String>,
+    /// Whether the search fails unless it reaches every marked branch.
+    pub needs_all_branches: bool,
 }
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -61,6 +64,7 @@ struct Job {
 pub fn search(search: &Search) -> ExitCode {
     let mut waiting: VecDeque<u64> = (search.from..search.from + search.seeds).collect();
     let mut running: Vec<Job> = Vec::new();
+    let mut coverage = BranchCoverage::default();
     let mut pairs = BTreeSet::new();
     let mut reported_at = Instant::now();
     let mut progress = Progress {
@@ -99,6 +103,7 @@ pub fn search(search: &Search) -> ExitCode {
             let text = output.as_ref().map(|o| String::from_utf8_lossy(&o.stdout).into_owned());
             let text = text.unwrap_or_default();
             progress.simulated_s += simulated_seconds(&text);
+            coverage.add_run(&text);
             pairs.extend(combined::parse_pairs(&text));
             if !output.is_ok_and(|output| output.status.success()) {
                 progress.failed.push(seed);
@@ -114,8 +119,13 @@ pub fn search(search: &Search) -> ExitCode {
     if !pairs.is_empty() {
         println!("{}", combined::describe_coverage(&pairs));
     }
+    println!("{}", coverage.describe());
+    let lacks_branches = search.needs_all_branches && !coverage.unreached().is_empty();
+    if lacks_branches {
+        println!("FAILED: no seed reached {:?}", coverage.unreached());
+    }
     println!("{}: {:?}", progress.describe(), progress.failed);
-    if progress.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if progress.failed.is_empty() && !lacks_branches { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Parses the simulated seconds from a run's output.

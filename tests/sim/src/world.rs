@@ -14,6 +14,7 @@ use crate::net;
 use crate::programs;
 use crate::random::{self, Random};
 use crate::scheduler;
+use crate::settings;
 use crate::trace;
 use crate::zones;
 
@@ -58,7 +59,7 @@ impl World {
             let id = HostId(machines.len() as u64 + 1);
             machines.push(Machine::new(id, &name, role, rack, SimDisk::new(seed, id, sync_latency)));
         };
-        for node in 1..=programs::CONTROLLERS {
+        for node in programs::controller_nodes().filter(|_| !settings::get().has_combined_nodes) {
             let role = Role::Controller(node);
             add(programs::controller_name(node), role, zones::node_rack(role));
         }
@@ -70,6 +71,9 @@ impl World {
         add("w2".into(), Role::Client, zones::worker_rack(2));
         add("a1".into(), Role::Client, None);
         add(programs::OPERATOR.into(), Role::Client, None);
+        if settings::is_varied() {
+            add(programs::END_CHECKER.into(), Role::Client, None);
+        }
         zones::delay_links(&machines);
         Self { machines, random, order: Vec::new(), step, sync_latency, exits: Vec::new(), invariants }
     }

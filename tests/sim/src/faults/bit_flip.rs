@@ -7,6 +7,7 @@ use rand::RngExt;
 use super::damage::Tier;
 use super::{Fault, FaultContext, Injection};
 use crate::machine::Termination;
+use crate::programs;
 
 pub struct BitFlip {
     tier: Tier,
@@ -35,7 +36,10 @@ impl Fault for BitFlip {
         }
         let segments_only = context.random.random_bool(0.5);
         let disk = context.world.machine(host).disk.clone();
-        let rot = disk.flip_bit(context.random, &|path| !segments_only || is_segment(path))?;
+        let is_in_tier =
+            |path: &Path| path.starts_with(programs::METADATA_DIR) == (tier == Tier::Controllers);
+        let rot =
+            disk.flip_bit(context.random, &|path| is_in_tier(path) && (!segments_only || is_segment(path)))?;
         let restart = context.random.random_bool(0.5);
         let detail = format!("byte {} of {}, restart: {restart}", rot.at, rot.path.display());
         context.damage.add_bit_flip(context.world, host, rot);

@@ -13,7 +13,7 @@ impl Fault for LoseBroker {
             return None;
         }
         let candidates = context.damage.damageable(context.world, Tier::Brokers);
-        let host = context.pick_node(|machine| candidates.contains(&machine.id))?;
+        let host = context.pick_node(|machine| candidates.contains(&machine.id) && !machine.is_combined())?;
         let Role::Broker(node) = context.world.machine(host).role else { return None };
         context.world.lose_for_good(host);
         let task = context.operator.unregister(node);

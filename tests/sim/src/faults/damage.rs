@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_metadata::{BrokerState, Image, PartitionImage};
-use vltava_model::{DirectoryId, NodeId};
+use vltava_model::{DirectoryId, NodeId, TopicPartition};
 use vltava_storage::{MemoryStorage, Rot};
 
 use super::FaultContext;
 use super::operator::Task;
 use crate::host::HostId;
+use crate::invariants;
 use crate::machine::{ExitCause, Machine, Role};
 use crate::world::World;
 
@@ -45,6 +46,11 @@ pub enum DamageKind {
     },
     /// Flipped bits that are still there, or whose replica has not been seen in sync since.
     BitFlips(Vec<Rot>),
+    /// A segment of this replica was deleted or truncated after the machine's start with this number.
+    SegmentLost {
+        partition: TopicPartition,
+        start: u32,
+    },
     Unreadable,
     /// A controller is not a voter until the operator's task is done.
     NotVoter(Task),
@@ -123,7 +129,7 @@ impl DamageTracker {
         let Some(tier) = Tier::of(world.machine(host)) else { return };
         assert!(self.may_damage(tier, host), "no other disk is damaged");
         self.clear(world, host);
-        if let DamageKind::BitFlips(_) | DamageKind::Unreadable = kind {
+        if let DamageKind::BitFlips(_) | DamageKind::Unreadable | DamageKind::SegmentLost { .. } = kind {
             world.machine(host).allow_exit(ExitCause::Damage);
         }
         let directory = world.machine(host).directory();
@@ -162,6 +168,7 @@ impl DamageTracker {
             DamageKind::Gone(task) => !task.is_done(),
             DamageKind::PendingRollback
             | DamageKind::Lost { .. }
+            | DamageKind::SegmentLost { .. }
             | DamageKind::Unreadable
             | DamageKind::NotVoter(_) => true,
         };
@@ -211,6 +218,9 @@ fn is_repaired(context: &mut FaultContext<'_>, host: HostId) -> bool {
     match &disk.kind {
         DamageKind::PendingRollback | DamageKind::Unreadable | DamageKind::Gone(_) => false,
         DamageKind::Lost { start } => in_sync(*start),
+        DamageKind::SegmentLost { partition, start } => {
+            in_sync(*start) && !invariants::lacks_batches(machine, *partition)
+        }
         DamageKind::BitFlips(flips) => {
             // A controller sets a damaged snapshot aside before it knows whether it can do without.
             let is_starting = disk.tier == Tier::Controllers && machine.directory().is_none();
@@ -253,14 +263,21 @@ fn keeps_exiting(context: &mut FaultContext<'_>, host: HostId) -> bool {
     matches!(disk.kind, DamageKind::BitFlips(_)) && context.world.exit_count(host) >= disk.exits + EXITS_MAX
 }
 
-/// Replaces a machine's disk by an empty one; a controller is made a voter again.
+/// Replaces a machine's disk by an empty one; a controller is made a voter again. A combined node keeps its
+/// metadata, as if that had a disk of its own.
 pub fn replace(context: &mut FaultContext<'_>, host: HostId) {
     let machine = context.world.machine(host);
     let role = machine.role;
     let start = machine.starts;
     let known = context.damage.disks.iter().find(|disk| disk.host == host);
     let directory = machine.directory().or(known.and_then(|disk| disk.directory));
-    context.world.replace_disk(host, MemoryStorage::new(), context.duration.min(5000));
+    let machine = context.world.machine(host);
+    let contents = if machine.is_combined() {
+        machine.disk.without_log_dirs(context.random)
+    } else {
+        MemoryStorage::new()
+    };
+    context.world.replace_disk(host, contents, context.duration.min(5000));
     let kind = match role {
         Role::Controller(node) => DamageKind::NotVoter(context.operator.replace(node, directory)),
         Role::Broker(_) | Role::Client => DamageKind::Lost { start },

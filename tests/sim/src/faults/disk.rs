@@ -11,6 +11,7 @@ use crate::clock::Millis;
 use crate::disk::{DiskFaults, HangingCalls, SyncLatency};
 use crate::host::HostId;
 use crate::machine::{ExitCause, Machine, Termination};
+use crate::settings;
 
 /// A drawn sync latency above this makes the disk hang instead.
 const SLOW_MAX: Millis = 2_000;
@@ -127,6 +128,7 @@ impl Fault for Unreadable {
             candidates.contains(&machine.id) && has_healthy_disk(machine) && is_known
         })?;
         let path = if context.random.random_bool(0.5) { ".log" } else { "" };
+        let path = if context.world.machine(host).is_combined() { settings::LOG_DIR_PREFIX } else { path };
         let times = [1, context.random.random_range(2..6), u64::MAX][context.random.random_range(0..3)];
         let after = context.random.random_range(0..20);
         let fault =

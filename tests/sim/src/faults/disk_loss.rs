@@ -60,7 +60,7 @@ impl Fault for RollBack {
         if !context.damage.is_intact(Tier::Brokers) {
             return None;
         }
-        let host = damageable(context)?;
+        let host = damageable(context).filter(|host| !context.world.machine(*host).is_combined())?;
         let machine = context.world.machine(host);
         let (Role::Broker(node), starts) = (machine.role, machine.starts) else { return None };
         if !context.damage.snapshots.contains_key(&host) {

@@ -10,9 +10,11 @@ mod damage;
 mod disk;
 mod disk_loss;
 mod links;
+mod min_isr;
 mod operator;
 mod pause;
 mod quorum;
+mod segment_loss;
 mod termination;
 mod zones;
 
@@ -77,9 +79,21 @@ pub const BROKER_LEAVES: &str = "broker leaves";
 pub const ROLLED_BACK: &str = "broker rolled back";
 
 /// The faults after which a broker lacks replicas that it had: others must have copies.
-pub const LOSE_REPLICAS: [&str; 5] =
-    [BROKER_WIPED, ROLLED_BACK, BROKER_BIT_FLIPS, READ_ERRORS, BROKER_LEAVES];
+pub const LOSE_REPLICAS: [&str; 6] =
+    [BROKER_WIPED, ROLLED_BACK, BROKER_BIT_FLIPS, READ_ERRORS, BROKER_LEAVES, SEGMENT_LOST];
 
+pub const LOSE_UNSYNCED_DATA: [&str; 4] = [POWER_CUT, BLACKOUT, HALF_OPEN, DISK_ERRORS];
+
+/// The faults that would change what the recorded seeds draw.
+pub const ONLY_IF_VARIED: [&str; 3] = [LATE_DATA, BELOW_MIN_ISR, SEGMENT_LOST];
+
+pub const LATE_DATA: &str = "late data";
+pub const BELOW_MIN_ISR: &str = "below the minimum ISR";
+pub const SEGMENT_LOST: &str = "segment lost";
+pub const POWER_CUT: &str = "power cut";
+const BLACKOUT: &str = "blackout";
+const HALF_OPEN: &str = "half-open connections";
+const DISK_ERRORS: &str = "disk errors";
 const BROKER_WIPED: &str = "broker wiped";
 const BROKER_BIT_FLIPS: &str = "broker's bit flips";
 const READ_ERRORS: &str = "read errors";
@@ -87,12 +101,10 @@ const READ_ERRORS: &str = "read errors";
 /// At most 32, since a run enables them by the bits of a `u32`.
 pub const KINDS: &[FaultKind] = &[
     kind("kill", || Box::new(termination::Terminate::new(termination::TerminationKind::Kill))),
-    kind("power cut", || Box::new(termination::Terminate::new(termination::TerminationKind::PowerCut))),
-    kind("blackout", || Box::new(termination::Blackout)),
+    kind(POWER_CUT, || Box::new(termination::Terminate::new(termination::TerminationKind::PowerCut))),
+    kind(BLACKOUT, || Box::new(termination::Blackout)),
     kind("clean stop", || Box::new(termination::CleanStop::default())),
-    kind("half-open connections", || {
-        Box::new(termination::Terminate::new(termination::TerminationKind::Vanish))
-    }),
+    kind(HALF_OPEN, || Box::new(termination::Terminate::new(termination::TerminationKind::Vanish))),
     kind("pause", || Box::new(pause::Pause)),
     kind("isolation", || Box::new(links::LinkFault::new(links::LinkFailure::Partition))),
     kind("one-way partition", || Box::new(links::LinkFault::new(links::LinkFailure::OneWay))),
@@ -101,7 +113,7 @@ pub const KINDS: &[FaultKind] = &[
     kind("stuck connections", || Box::new(connections::StuckConnections::default())),
     kind(CLOCK_STEP, || Box::new(clock::ClockStep)),
     kind("slow disk", || Box::new(disk::Slow::default())),
-    kind("disk errors", || Box::new(disk::Errors::default())),
+    kind(DISK_ERRORS, || Box::new(disk::Errors::default())),
     kind("full disk", || Box::new(disk::Full::default())),
     kind(BROKER_WIPED, || Box::new(disk_loss::WipeBroker)),
     kind(ROLLED_BACK, || Box::new(disk_loss::RollBack::default())),
@@ -111,6 +123,13 @@ pub const KINDS: &[FaultKind] = &[
     kind("vote taken", || Box::new(quorum::RemoveVoter::default())),
     kind(READ_ERRORS, || Box::new(disk::Unreadable::default())),
     kind(BROKER_LEAVES, || Box::new(broker_loss::LoseBroker)),
+    kind(LATE_DATA, || Box::new(connections::LateData::default())),
+    FaultKind {
+        name: BELOW_MIN_ISR,
+        make: || Box::new(min_isr::BelowMinIsr::default()),
+        duration_min: 5_000,
+    },
+    kind(SEGMENT_LOST, || Box::new(segment_loss::SegmentLoss)),
 ];
 
 /// The additional faults of runs with zones. In [`KINDS`] they would change what every recorded seed draws.

@@ -62,7 +62,7 @@ impl NodeCut {
 
 impl Fault for NodeCut {
     fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection> {
-        let host = context.pick_node(is_broker)?;
+        let host = context.pick_node(Machine::is_broker)?;
         let rack = context.world.machine(host).rack;
         self.inside = match self.scope {
             CutScope::Zone | CutScope::ZonePair => nodes(context.world, |machine| machine.rack == rack),
@@ -77,7 +77,9 @@ impl Fault for NodeCut {
                 let other_rack = context.world.machine(other).rack;
                 nodes(context.world, |machine| machine.rack == other_rack)
             }
-            CutScope::Replication => nodes(context.world, |machine| machine.id != host && is_broker(machine)),
+            CutScope::Replication => {
+                nodes(context.world, |machine| machine.id != host && machine.is_broker())
+            }
         };
         self.set_traffic(Traffic::Stalls);
         let outside: Vec<String> = self.outside.iter().map(ToString::to_string).collect();
@@ -87,10 +89,6 @@ impl Fault for NodeCut {
     fn heal(&mut self, _: &mut FaultContext<'_>) {
         self.set_traffic(Traffic::Flows);
     }
-}
-
-fn is_broker(machine: &Machine) -> bool {
-    matches!(machine.role, Role::Broker(_))
 }
 
 fn nodes(world: &World, is_wanted: impl Fn(&Machine) -> bool) -> Vec<HostId> {

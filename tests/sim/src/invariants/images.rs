@@ -12,7 +12,7 @@ use vltava_model::MetadataOffset;
 
 use super::{ProcessId, Violation};
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Source {
     Controller,
     Broker,
@@ -22,7 +22,7 @@ pub enum Source {
 pub struct Images {
     by_offset: BTreeMap<MetadataOffset, Arc<Image>>,
     newest: Arc<Image>,
-    last: BTreeMap<ProcessId, Arc<Image>>,
+    last: BTreeMap<(ProcessId, Source), Arc<Image>>,
 }
 
 /// An image that was not observed before, with its neighbours among those that were.
@@ -56,7 +56,7 @@ impl Images {
     ) -> Result<Option<NewImage>, Violation> {
         let host = process.host;
         let offset = image.offset();
-        if let Some(last) = self.last.get(&process) {
+        if let Some(last) = self.last.get(&(process, source)) {
             if Arc::ptr_eq(last, &image) {
                 return Ok(None);
             }
@@ -67,7 +67,7 @@ impl Images {
                 ));
             }
         }
-        self.last.insert(process, image.clone());
+        self.last.insert((process, source), image.clone());
         match source {
             Source::Broker if offset > self.newest.offset() => {
                 let newest = self.newest.offset();

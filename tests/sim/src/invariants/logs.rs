@@ -5,10 +5,9 @@
 //! aborted and superseded ones.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use bytes::Bytes;
-use vltava_broker_core::shard::shared::ReplicaRole;
+use vltava_broker_core::shard::shared::{PartitionShared, ReplicaRole};
 use vltava_history::replicas::compare_records;
 use vltava_model::batch::{Batch, BatchHeader};
 use vltava_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
@@ -16,7 +15,7 @@ use vltava_storage::MemoryStorage;
 
 use super::{CheckResult, DiskHealth, Violation};
 use crate::machine::Machine;
-use crate::programs;
+use crate::replica_files::{self, SegmentFile};
 
 /// How far logs must agree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,33 +81,40 @@ fn collect_replicas(machine: &Machine, replicas: &mut BTreeMap<TopicPartition, V
         if matches!(*shared.role(), ReplicaRole::Offline) {
             continue;
         }
-        let mut replica = Replica {
-            node: broker.node_id,
-            log_start: shared.local_log_start(),
-            high_watermark: shared.high_watermark(),
-            log_end: shared.log_end(),
-            batches: Vec::new(),
-            stored: Vec::new(),
-        };
-        replica.read(disk, partition).map_err(|problem| {
-            format!("readable batches: {partition} on broker {}: {problem}", replica.node)
+        let replica = Replica::read(broker.node_id, shared, disk).map_err(|problem| {
+            format!("readable batches: {partition} on broker {}: {problem}", broker.node_id)
         })?;
         replicas.entry(partition).or_default().push(replica);
     }
     Ok(())
 }
 
+/// Whether a running broker has this replica, but not all of its batches.
+pub fn lacks_batches(machine: &Machine, partition: TopicPartition) -> bool {
+    let handles = machine.handles();
+    let Some(broker) = &handles.broker else { return false };
+    broker.partitions().get(&partition).is_some_and(|handle| {
+        let replica = Replica::read(broker.node_id, handle.shared(), machine.disk.contents());
+        matches!(*handle.shared().role(), ReplicaRole::Offline)
+            || replica.and_then(|replica| replica.check_contiguous(Agreement::Whole)).is_err()
+    })
+}
+
 impl Replica {
     /// Reads the batches below the log end. The process has exposed nothing beyond it.
-    fn read(&mut self, disk: &MemoryStorage, partition: TopicPartition) -> Result<(), Violation> {
-        let dir = PathBuf::from(programs::LOG_DIR).join(partition.to_string());
-        let files = disk.files_in(&dir, |name| name.ends_with(".log"));
-        let mut files = files.map_err(|error| error.to_string())?;
-        files.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        for (name, bytes) in files {
-            self.read_batches(Bytes::from(bytes)).map_err(|problem| format!("{name}: {problem}"))?;
+    fn read(node: NodeId, shared: &PartitionShared, disk: &MemoryStorage) -> Result<Self, Violation> {
+        let mut replica = Self {
+            node,
+            log_start: shared.local_log_start(),
+            high_watermark: shared.high_watermark(),
+            log_end: shared.log_end(),
+            batches: Vec::new(),
+            stored: Vec::new(),
+        };
+        for SegmentFile { path, bytes } in replica_files::segments(disk, shared.partition(), ..) {
+            replica.read_batches(bytes).map_err(|problem| format!("{}: {problem}", path.display()))?;
         }
-        Ok(())
+        Ok(replica)
     }
 
     fn read_batches(&mut self, mut rest: Bytes) -> Result<(), Violation> {

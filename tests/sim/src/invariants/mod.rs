@@ -13,6 +13,7 @@ mod partitions;
 mod quorum;
 mod registrations;
 mod replicas;
+mod reported_ends;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -30,11 +31,12 @@ use crate::scheduler;
 pub use clocks::SteadyState;
 use follower_reads::FollowerReads;
 use images::Images;
-pub use logs::Agreement as LogAgreement;
+pub use logs::{Agreement as LogAgreement, lacks_batches};
 use partitions::Partitions;
 use quorum::Quorum;
 use registrations::Registrations;
 use replicas::Replicas;
+use reported_ends::ReportedEnds;
 use topics::Topics;
 
 pub type Violation = String;
@@ -91,7 +93,7 @@ pub struct Invariants {
     replicas: Replicas,
     /// Only in runs with zones.
     follower_reads: Option<FollowerReads>,
-    /// By host id: what was observed last.
+    /// By [`Fingerprint::slot`]: what was observed last.
     last: Vec<Option<Fingerprint>>,
 }
 
@@ -101,6 +103,13 @@ struct Fingerprint {
     process: ProcessId,
     image: ImageId,
     status: ProcessStatus,
+}
+
+impl Fingerprint {
+    /// A machine has one for its controller and one for its broker.
+    fn slot(&self) -> usize {
+        2 * self.process.host.0 as usize + usize::from(matches!(self.status, ProcessStatus::Broker { .. }))
+    }
 }
 
 /// Compared by address. Holding the image keeps another one from getting that address.
@@ -182,6 +191,10 @@ impl Invariants {
         moves::check_moves_completed(self.newest(), machines, expected)
     }
 
+    pub fn reported_ends(&self) -> ReportedEnds {
+        self.replicas.reported_ends.clone()
+    }
+
     pub fn steady_state(&self) -> Option<SteadyState> {
         SteadyState::of(self.images.newest(), self.quorum.term())
     }
@@ -230,21 +243,16 @@ impl Invariants {
             return Ok(());
         }
         self.topics.check_broker(broker)?;
-        self.replicas.check_broker(
-            (process, DiskHealth::of(machine)),
-            broker,
-            self.images.newest(),
-            &mut self.partitions,
-        )
+        self.replicas.check_broker(process, machine, broker, self.images.newest(), &mut self.partitions)
     }
 
     fn has_changed(&self, fingerprint: &Fingerprint) -> bool {
-        self.last.get(fingerprint.process.host.0 as usize).and_then(Option::as_ref) != Some(fingerprint)
+        self.last.get(fingerprint.slot()).and_then(Option::as_ref) != Some(fingerprint)
     }
 
     /// Stores a fingerprint. Returns the `activity` of the previous one, if that was a broker's.
     fn store_fingerprint(&mut self, fingerprint: Fingerprint) -> Option<u64> {
-        let index = fingerprint.process.host.0 as usize;
+        let index = fingerprint.slot();
         if self.last.len() <= index {
             self.last.resize(index + 1, None);
         }

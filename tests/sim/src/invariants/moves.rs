@@ -11,7 +11,7 @@ use vltava_storage::Storage;
 
 use super::CheckResult;
 use crate::machine::Machine;
-use crate::programs;
+use crate::settings;
 
 /// See [`super::Invariants::check_moves_completed`].
 pub fn check_moves_completed(
@@ -37,9 +37,10 @@ pub fn check_moves_completed(
         let Some(node) = machine.handles().broker.as_ref().map(|broker| broker.node_id) else {
             return Ok(());
         };
-        let names =
-            machine.disk.contents().list(Path::new(programs::LOG_DIR)).map_err(|error| error.to_string())?;
-        check_no_strays(image, node, &names)
+        settings::get().log_dirs.iter().try_for_each(|dir| {
+            let names = machine.disk.contents().list(Path::new(dir)).map_err(|error| error.to_string())?;
+            check_no_strays(image, node, &names)
+        })
     })
 }
 

@@ -9,12 +9,15 @@ use std::sync::Arc;
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::shard::shared::{PartitionShared, ReplicaRole};
 use vltava_broker_core::state::{BrokerState, Partitions as HostedPartitions};
+use vltava_load::end_query::EndQuery;
 use vltava_metadata::{Change, Delta, Image, PartitionImage};
 use vltava_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 
 use super::partitions::Partitions;
+use super::reported_ends::{LeaderView, ReportedEnds};
 use super::{CheckResult, ClientWatermarks, DiskHealth, ProcessId, Violation};
-use crate::{machine, zones};
+use crate::machine::{self, Machine};
+use crate::{replica_files, settings, zones};
 
 /// What a broker publishes of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,6 +51,9 @@ pub struct Replicas {
     lost: BTreeMap<(NodeId, TopicPartition), Offset>,
     /// The highest established high watermark of any leader, and its epoch.
     exposed: BTreeMap<TopicPartition, (Offset, LeaderEpoch)>,
+    /// The base offsets of the batches with which leaders' logs have begun.
+    first_batches: BTreeSet<(TopicPartition, Offset)>,
+    pub reported_ends: ReportedEnds,
 }
 
 struct Observation<'a> {
@@ -73,6 +79,8 @@ impl Replicas {
             hosted: BTreeMap::new(),
             lost: BTreeMap::new(),
             exposed: BTreeMap::new(),
+            first_batches: BTreeSet::new(),
+            reported_ends: ReportedEnds::default(),
         }
     }
 
@@ -123,7 +131,8 @@ impl Replicas {
     /// Checks all replicas of a broker.
     pub fn check_broker(
         &mut self,
-        (process, disk_health): (ProcessId, DiskHealth),
+        process: ProcessId,
+        machine: &Machine,
         broker: &BrokerState,
         newest: &Image,
         partitions: &mut Partitions,
@@ -141,24 +150,43 @@ impl Replicas {
                 if let Some(stored) = self.stored.get_mut(&(node, partition)) {
                     stored.process.start = 0;
                     // It may have reported more to its leader since the last check.
-                    let durable = handle.shared().durable_end();
+                    let durable = surviving_end(handle.shared());
                     stored.view.durable_end = stored.view.durable_end.max(durable);
                 }
                 continue;
             };
-            if self.stored.get(&(node, partition)) == Some(&StoredReplica { process, view }) {
+            let before = self.stored.get(&(node, partition));
+            if before == Some(&StoredReplica { process, view }) {
                 continue;
             }
+            let image = newest.partition(partition).map(|image| &**image);
             if let Role::Leader { epoch, .. } = view.role {
                 partitions.check_leader(partition, epoch, node)?;
+                if before.is_none_or(|before| {
+                    before.view.role != view.role || before.view.log_start != view.log_start
+                }) {
+                    let base = replica_files::first_batch(machine.disk.contents(), partition, view.log_start);
+                    self.first_batches.insert((partition, base));
+                }
+                if image.is_some_and(|image| image.leader_epoch == epoch) {
+                    let exposed = self.exposed.get(&partition).map_or(Offset::ZERO, |(end, _)| *end);
+                    let committed =
+                        exposed.max(self.client_watermarks.end(partition)).max(view.high_watermark);
+                    let query = EndQuery {
+                        topic: handle.shared().topic_name(),
+                        partition,
+                        epoch,
+                        offset: view.high_watermark,
+                    };
+                    self.reported_ends.observe(LeaderView { node, query, committed });
+                }
             }
-            let image = newest.partition(partition).map(|image| &**image);
             let min_isr = image.map_or(0, |image| {
                 broker.topic_config(partition.topic).min_in_sync(image.effective_replica_count())
             });
             self.check_replica(&Observation {
                 process,
-                disk_health,
+                disk_health: DiskHealth::of(machine),
                 node,
                 partition,
                 view,
@@ -199,6 +227,7 @@ impl Replicas {
             self.stored.insert((*node, *partition), StoredReplica { process: *process, view: *view });
         if let Some(before) = before {
             let result = match before.process == *process {
+                true if self.has_restarted_at_first_batch(observation, &before.view) => Ok(()),
                 true => view.check_monotonic(&before.view),
                 false => observation.check_recovered(&before.view),
             };
@@ -220,6 +249,14 @@ impl Replicas {
             self.check_committed(observation, epoch)?;
         }
         self.check_leader_completeness(observation, epoch, start)
+    }
+
+    /// Replication copies whole batches, so an empty follower restarts lower if its leader's log start lies inside one.
+    fn has_restarted_at_first_batch(&self, observation: &Observation<'_>, before: &ReplicaState) -> bool {
+        let Observation { node, partition, view, image, .. } = observation;
+        [before, view].iter().all(|state| state.role == Role::Follower && state.log_start == state.log_end)
+            && image.is_none_or(|image| !image.isr.contains(node) && !image.elr.contains(node))
+            && self.first_batches.contains(&(*partition, view.log_start))
     }
 
     /// What a leader counts as committed is on the stable storage of all in-sync replicas.
@@ -310,6 +347,11 @@ impl Replicas {
     }
 }
 
+/// The end of what survives the run's crashes. With `flush.messages` above 1, none of them loses the page cache.
+fn surviving_end(shared: &PartitionShared) -> Offset {
+    if settings::get().has_relaxed_topics { shared.log_end() } else { shared.durable_end() }
+}
+
 /// Notes that a stored replica is gone.
 fn mark_lost(
     lost: &mut BTreeMap<(NodeId, TopicPartition), Offset>,
@@ -334,7 +376,7 @@ impl ReplicaState {
             log_start: shared.local_log_start(),
             high_watermark: shared.high_watermark(),
             log_end: shared.log_end(),
-            durable_end: shared.durable_end(),
+            durable_end: surviving_end(shared),
         })
     }
 
@@ -346,11 +388,6 @@ impl ReplicaState {
 
     /// Compares two observations of the same process.
     fn check_monotonic(&self, before: &Self) -> Result<(), (&'static str, Violation)> {
-        // An empty follower restarts lower if its new leader's log start lies inside a batch. It has nothing to lose.
-        if before.role == Role::Follower && self.role == Role::Follower && before.log_start == before.log_end
-        {
-            return Ok(());
-        }
         if self.high_watermark < before.high_watermark {
             return Err(("watermark kept", "its watermark went back".into()));
         }

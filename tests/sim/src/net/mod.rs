@@ -4,6 +4,7 @@
 //! Whatever one machine sends reaches another as an event that is due at least one step later, so the order
 //! in which machines are stepped does not matter.
 
+mod late;
 mod link;
 mod stream;
 mod stuck;
@@ -21,6 +22,7 @@ use crate::host::{self, HostId};
 use crate::random::{self, Random};
 use crate::trace;
 
+pub use late::{abandon_connections, delay_requests};
 pub use link::{Link, Traffic};
 pub use stream::{SimListener, install};
 use stuck::Stuck;
@@ -84,6 +86,8 @@ struct Endpoint {
     writer: Option<Waker>,
     /// When the last event that this end sent is due.
     last_due: Millis,
+    /// How long a proxy holds what this end sends.
+    proxy_delay: Millis,
     /// The numbers of events that this end has sent and received.
     sent: u64,
     received: u64,
@@ -311,7 +315,7 @@ impl SimNetwork {
         let delay = link.delay(&mut self.random);
         let Some(conn) = self.conns.get_mut(&event.conn) else { return };
         let sender = &mut conn.ends[1 - event.side];
-        sender.last_due = sender.last_due.max(clock::now() + delay);
+        sender.last_due = sender.last_due.max(clock::now() + delay + sender.proxy_delay);
         self.last_event += 1;
         let slot = (sender.last_due, self.last_event);
         self.inbox(to).insert(slot, event);
@@ -328,6 +332,8 @@ impl SimNetwork {
         if !self.conns.contains_key(&id) {
             return Wakers::new();
         }
+        let sender = self.end(id, 1 - side);
+        let is_late = sender.proxy_delay > 0 && sender.state == EndpointState::Dropped;
         let end = self.end(id, side);
         assert!(
             number >= end.received,
@@ -347,7 +353,12 @@ impl SimNetwork {
             Packet::Accepted => end.state = EndpointState::Open,
             Packet::Refused => return self.break_end(id, side, ErrorKind::ConnectionRefused),
             Packet::Reset => return self.break_end(id, side, ErrorKind::ConnectionReset),
-            Packet::Bytes(bytes) => end.unread.push_back(bytes),
+            Packet::Bytes(bytes) => {
+                if is_late {
+                    vltava_model::mark_branch!(LateDataDelivered);
+                }
+                end.unread.push_back(bytes);
+            }
             Packet::Finish => end.has_peer_finished = true,
         }
         end.reader.take().into_iter().collect()
@@ -437,6 +448,7 @@ impl Endpoint {
             reader: None,
             writer: None,
             last_due: 0,
+            proxy_delay: 0,
             sent: 0,
             received: 0,
         }

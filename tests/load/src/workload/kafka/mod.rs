@@ -2,7 +2,7 @@
 //!
 //! | module | workload |
 //! |---|---|
-//! | `produce` | writes bursts to random partitions |
+//! | `produce` | writes bursts to random partitions, or to one as librdkafka does |
 //! | `follow` | reads one topic after the other |
 //! | `group_member` | reads a topic as a member of a group, leaves and rejoins |
 //! | `transact` | writes payments to several partitions in each transaction |
@@ -29,8 +29,8 @@ pub use final_read::{read_to_end, read_transactions_to_end};
 pub use follow::follow;
 pub use group_member::consume_in_group;
 pub use process::process;
-pub use produce::produce;
 pub(super) use produce::produce_to;
+pub use produce::{produce, produce_pipelined};
 pub use transact::transact;
 
 /// The topics of [`transact`] and [`process`]. No other workload writes to them.

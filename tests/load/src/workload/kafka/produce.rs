@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use vltava_history::event::{Acks, PartitionRef, Produce, Role};
 use vltava_history::keys::KeyValue;
 
-use crate::producer::Producer;
+use crate::producer::{Pipeline, Producer};
 use crate::workload::{BurstOptions, pause};
 use crate::{Run, Topic};
 
@@ -67,5 +67,43 @@ pub async fn produce_to(
             });
         };
         producer.write((&topic, index), batches, Instant::now() + bursts.delivery_timeout, on_outcome).await;
+    }
+}
+
+/// Writes to one partition as librdkafka does, until the run is stopped and every record is acknowledged. The topic
+/// must not be deleted.
+pub async fn produce_pipelined(run: Run, name: String, topic: Topic, index: usize, bursts: BurstOptions) {
+    let mut random = run.random(&name);
+    let producer = run.recorder().client(&name, Role::IdempotentProducer);
+    let partition = topic.partitions[index];
+    let place = run.recorder().partition_identity(partition);
+    let mut pipeline = Pipeline::new(run.kafka_cluster(&name), topic, index);
+    // Each batch has one record, so its number is that record's sequence number.
+    let mut invoked = Vec::new();
+    while !run.is_stopped() || pipeline.unacknowledged() > 0 {
+        if pipeline.unacknowledged() == 0 {
+            pause(&mut random, bursts.pause_max).await;
+        }
+        let room = if run.is_stopped() { 0 } else { IN_FLIGHT_MAX - pipeline.unacknowledged() };
+        for _ in 0..room.min(random.random_range(1..=3)) {
+            let record = place.contents(producer, invoked.len() as u64, random.random_range(60..400));
+            pipeline.push(invoked.len(), vec![record]);
+            invoked.push(run.now());
+        }
+        let on_outcome = |number: usize, outcome| {
+            run.record_kafka_produce(Produce {
+                producer,
+                partition,
+                seq: number as u64,
+                count: 1,
+                acks: Acks::All,
+                invoked: invoked[number],
+                completed: run.now(),
+                outcome,
+            });
+        };
+        if let Err(code) = pipeline.send(on_outcome).await {
+            return run.report(format!("{name} got {code} at {}, which is fatal to librdkafka", run.now()));
+        }
     }
 }

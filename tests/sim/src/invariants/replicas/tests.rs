@@ -131,6 +131,27 @@ fn offsets_that_decrease_within_a_process_are_reported() {
 }
 
 #[test]
+fn an_empty_follower_goes_back_only_to_the_first_batch_and_outside_the_isr_and_elr() {
+    let empty_at = |offset| ReplicaState {
+        log_start: Offset::new(offset),
+        ..view(Role::Follower, offset, offset, offset)
+    };
+    let restart = |image, from, to| {
+        let mut cluster = Cluster { image, ..Cluster::new() };
+        cluster.replicas.first_batches.insert((PARTITION, Offset::new(6)));
+        cluster.check_replica(3, from).unwrap();
+        cluster.check_replica(3, empty_at(to))
+    };
+    let outside = || image(1, 1, &[1]);
+    restart(outside(), empty_at(8), 6).unwrap();
+    assert_violation(restart(outside(), empty_at(8), 7), "watermark kept");
+    assert_violation(restart(outside(), view(Role::Follower, 8, 8, 8), 6), "watermark kept");
+    assert_violation(restart(image(1, 1, &[1, 3]), empty_at(8), 6), "watermark kept");
+    let eligible = PartitionImage { elr: vec![NodeId::new(3)], ..outside() };
+    assert_violation(restart(eligible, empty_at(8), 6), "watermark kept");
+}
+
+#[test]
 fn what_was_durable_and_is_gone_after_a_crash_is_reported() {
     let mut cluster = Cluster::new();
     cluster.starts = 2;
