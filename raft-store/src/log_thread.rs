@@ -54,8 +54,9 @@ pub(crate) fn spawn<L: MetaLog>(
     failure: FailureReporter,
 ) -> std::io::Result<(Sender<Request>, JoinHandle)> {
     let (sender, requests) = mpsc::channel(QUEUE_CAPACITY);
-    // Only used for receiving with a timeout.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    // Only used for receiving with a timeout. A simulated thread may end within another runtime, where none can be dropped.
+    let build = || tokio::runtime::Builder::new_current_thread().enable_time().build();
+    let runtime = vltava_threads::simulator().is_none().then(build).transpose()?;
     let log_thread = LogThread { log, requests, deferred: VecDeque::new(), failure, runtime };
     let run = move || {
         log_thread.failure.monitor_current_thread();
@@ -80,7 +81,7 @@ struct LogThread<L> {
     /// Requests that were taken off the queue before their turn, in order.
     deferred: VecDeque<Request>,
     failure: FailureReporter,
-    runtime: tokio::runtime::Runtime,
+    runtime: Option<tokio::runtime::Runtime>,
 }
 
 impl<L: MetaLog> LogThread<L> {
@@ -171,10 +172,9 @@ impl<L: MetaLog> LogThread<L> {
                 (Err(_), _) => NextRequest::Closed,
             };
         }
-        let next = match limit {
+        let next = match limit.zip(self.runtime.as_ref()) {
             None => self.requests.blocking_recv(),
-            Some(limit) => {
-                let runtime = &self.runtime;
+            Some((limit, runtime)) => {
                 let requests = &mut self.requests;
                 match runtime.block_on(async { tokio::time::timeout(limit, requests.recv()).await }) {
                     Ok(next) => next,

@@ -76,7 +76,7 @@ pub async fn move_replicas(run: Run, client: Client, options: MoveOptions, expec
         altered_configs: Vec::new(),
     };
     while !mover.run.is_stopped() {
-        pause(&mut mover.random, options.pause_max).await;
+        mover.run.until_stopped(pause(&mut mover.random, options.pause_max)).await;
         let Ok(metadata) = mover.client.refresh(&[]).await else { continue };
         if mover.has_cordoned() && mover.clear_configs().await.is_err() {
             continue;

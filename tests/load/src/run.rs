@@ -277,10 +277,15 @@ impl Run {
     /// Describes the partitions without an ack, and the groups and transactional ids without a commit, after
     /// `since`.
     pub fn stalled_since(&self, since: At) -> Vec<String> {
+        self.stalled_among(since, |_| true)
+    }
+
+    /// The same for the topics, groups and transactional ids whose names `is_wanted` accepts.
+    pub fn stalled_among(&self, since: At, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
         let topics = self.topics();
         let progress = lock(&self.state.progress);
         let mut stalled = Vec::new();
-        for topic in &topics {
+        for topic in topics.iter().filter(|topic| is_wanted(&topic.name)) {
             for (index, partition) in topic.partitions.iter().enumerate() {
                 let last = progress.partition_acks[partition];
                 if last <= since {
@@ -288,7 +293,7 @@ impl Run {
                 }
             }
         }
-        let commits = progress.commits.iter().filter(|(_, (last, _))| *last <= since);
+        let commits = progress.commits.iter().filter(|(id, (last, _))| *last <= since && is_wanted(id));
         stalled.extend(commits.map(|(id, (last, _))| format!("{id} has committed nothing since {last}")));
         stalled
     }
@@ -385,7 +390,8 @@ impl Run {
         records: impl Iterator<Item = (Offset, Option<&'a [u8]>, Option<&'a [u8]>)>,
     ) {
         let place = self.recorder().partition_identity(poll.partition);
-        let mut end = poll.high_watermark;
+        // Only records prove a commit: a new leader reports the start of its epoch before that is committed.
+        let mut end = None;
         for (offset, key, value) in records {
             poll.add_record(place, offset, key, value);
             end = end.max(Some(offset.next()));

@@ -2,6 +2,7 @@
 //!
 //! The order in which they are spawned, and their names, are part of what a seed means.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -36,6 +37,8 @@ const GROUPS: [Group; 2] = [
     Group { id: "audit", topic: FIRST_TOPIC, protocol: Protocol::Consumer },
 ];
 
+const TRANSACTIONAL_PREFIX: &str = "transactional producer";
+const LASTING_PREFIX: &str = "lasting";
 const FIRST_TOPIC: &str = "lasting-0";
 const COMPACTED_TOPIC: &str = "compacted";
 /// The prefix of topics that are created and deleted during the run.
@@ -51,7 +54,7 @@ const CREATE_BACKOFF: Duration = Duration::from_millis(200);
 const CLOCK_LAG: Duration = Duration::from_secs(4);
 
 /// A set of clients that can run without the others.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Workload {
     Grpc,
     Kafka,
@@ -62,6 +65,31 @@ pub enum Workload {
     Compaction,
     Queues,
     Schedules,
+}
+
+impl Workload {
+    /// The workloads that end as soon as they have recovered. The Kafka clients stay, for groups and new topics.
+    const ENDING_EARLY: [Self; 6] =
+        [Self::Grpc, Self::Pipelined, Self::Groups, Self::Transactions, Self::Queues, Self::Schedules];
+
+    /// Whether it has to run until this topic, group or transactional id makes progress.
+    fn waits_for(self, name: &str) -> bool {
+        match self {
+            Self::Grpc | Self::Kafka | Self::Compaction => {
+                [LASTING_PREFIX, TEMPORARY_PREFIX, COMPACTED_TOPIC]
+                    .iter()
+                    .any(|prefix| name.starts_with(prefix))
+            }
+            Self::Pipelined | Self::Schedules => name == FIRST_TOPIC,
+            Self::Groups => GROUPS.iter().any(|group| group.id == name),
+            Self::Transactions => {
+                TRANSACTION_TOPICS.contains(&name)
+                    || name == kafka::PROCESSORS.id
+                    || name.starts_with(TRANSACTIONAL_PREFIX)
+            }
+            Self::Queues => name == queues::JOBS || queues::GROUPS.iter().any(|group| group.id == name),
+        }
+    }
 }
 
 /// Drawn from the seed.
@@ -104,7 +132,7 @@ impl LoadOptions {
             .into_iter()
             .any(|workload| self.runs(workload))
         {
-            names.extend((0..self.topics).map(|number| format!("lasting-{number}")));
+            names.extend((0..self.topics).map(|number| format!("{LASTING_PREFIX}-{number}")));
         }
         if self.runs(Workload::Transactions) {
             names.extend(TRANSACTION_TOPICS.map(str::to_owned));
@@ -170,6 +198,8 @@ impl Harness for SimHarness {
 #[derive(Clone)]
 pub struct Load {
     pub run: Run,
+    /// The handles that stop single workloads.
+    scopes: BTreeMap<Workload, Run>,
     /// The replicas that moved partitions must end up with.
     pub expected_replicas: ExpectedReplicas,
     pub queues: Queues,
@@ -201,6 +231,7 @@ impl Load {
             Vec::new()
         };
         Self {
+            scopes: Workload::ENDING_EARLY.map(|workload| (workload, run.with_own_stop())).into(),
             run,
             combined,
             combined_created: Arc::default(),
@@ -223,6 +254,18 @@ impl Load {
 
     pub fn is_short(&self) -> bool {
         self.options.only.is_some()
+    }
+
+    /// Stops the workloads that have made progress since the faults were healed, and returns whether all have. Otherwise
+    /// most of a run's work would be done without faults, while the slowest one waits for a timeout.
+    pub fn stop_recovered(&self, healed: At) -> bool {
+        for (workload, scope) in &self.scopes {
+            if !scope.is_stopped() && scope.stalled_among(healed, |name| workload.waits_for(name)).is_empty()
+            {
+                scope.stop();
+            }
+        }
+        self.run.stalled_since(healed).is_empty()
     }
 
     /// Whether all clients have ended.
@@ -254,10 +297,12 @@ impl Load {
     }
 
     fn spawn_workloads(&self, number: u32) {
-        let run = || self.run.in_rack(zones::worker_rack(number));
+        let scope =
+            |workload| self.scopes.get(&workload).unwrap_or(&self.run).in_rack(zones::worker_rack(number));
         let runs = |workload| self.options.runs(workload);
         let bursts = self.options.bursts;
         if runs(Workload::Grpc) {
+            let run = || scope(Workload::Grpc);
             for which in 0..if self.is_short() { 1 } else { 2 } {
                 self.spawn(grpc::produce_bursts(run(), format!("producer {number}.{which}"), bursts));
             }
@@ -265,33 +310,40 @@ impl Load {
             self.spawn(grpc::sample(run(), format!("wanderer {number}"), 6, false));
         }
         if runs(Workload::Kafka) || runs(Workload::Compaction) || runs(Workload::Groups) {
+            let run = || scope(Workload::Kafka);
             self.spawn(kafka::produce(run(), format!("Kafka producer {number}"), bursts));
         }
         if runs(Workload::Kafka) || runs(Workload::Compaction) {
+            let run = || scope(Workload::Kafka);
             self.spawn(kafka::follow(run(), format!("Kafka follower {number}")));
         }
         if runs(Workload::Pipelined) {
+            let run = || scope(Workload::Pipelined);
             let topic = self.run.topic(FIRST_TOPIC).expect("workers start when the topics exist");
             let index = number as usize % topic.partitions.len();
             self.spawn(kafka::produce_pipelined(run(), format!("pipeline {number}"), topic, index, bursts));
         }
         if runs(Workload::Groups) {
+            let run = || scope(Workload::Groups);
             for group in GROUPS {
                 self.spawn(kafka::consume_in_group(run(), format!("{} member {number}", group.id), group));
             }
         }
         if runs(Workload::Transactions) {
+            let run = || scope(Workload::Transactions);
             let version = if number.is_multiple_of(2) { Version::V1 } else { Version::V2 };
-            self.spawn(kafka::transact(run(), format!("transactional producer {number}"), version, bursts));
+            self.spawn(kafka::transact(run(), format!("{TRANSACTIONAL_PREFIX} {number}"), version, bursts));
             self.spawn(kafka::process(run(), format!("cashier {number}"), version, bursts.delivery_timeout));
         }
         if runs(Workload::Schedules) {
+            let run = || scope(Workload::Schedules);
             let schedules = || self.schedules.clone();
             self.spawn(schedules::send(run(), format!("scheduler {number}"), schedules()));
             self.spawn(schedules::send_in_transactions(run(), format!("planner {number}"), schedules()));
             self.spawn(schedules::watch(run(), schedules()));
         }
         if runs(Workload::Queues) {
+            let run = || scope(Workload::Queues);
             self.spawn(queues::produce(run(), format!("job producer {number}")));
             for group in queues::GROUPS {
                 // Three members in all, on two hosts.

@@ -10,7 +10,7 @@ use vltava_history::event::{At, FaultBegins, FaultRef};
 use vltava_model::NodeId;
 
 use crate::clock::{self, Millis};
-use crate::faults::{self, DamageTracker, Fault, FaultContext, FaultKind, KINDS, Operator, ZONE_KINDS};
+use crate::faults::{self, DamageTracker, Fault, FaultContext, FaultKind, KINDS, Operator, Tier, ZONE_KINDS};
 use crate::host::HostId;
 use crate::load::Load;
 use crate::machine::Role;
@@ -221,8 +221,8 @@ impl Nemesis {
     }
 
     /// Describes the damage that is not repaired yet.
-    pub fn pending_repairs(&self) -> Vec<String> {
-        self.damage.pending_repairs()
+    pub fn pending_repairs(&self, tier: Tier) -> Vec<String> {
+        self.damage.pending_repairs(tier)
     }
 
     fn context<'a>(&'a mut self, world: &'a mut World, duration: Millis) -> FaultContext<'a> {

@@ -9,6 +9,7 @@ use vltava_load::workload::BurstOptions;
 use vltava_model::TopicPartition;
 
 use crate::clock::{self, Millis};
+use crate::faults::Tier;
 use crate::invariants::{ClientWatermarks, Invariants, LogAgreement};
 use crate::load::{Load, LoadOptions, Moves, Workload};
 use crate::nemesis::{Nemesis, NemesisOptions};
@@ -126,7 +127,7 @@ pub fn run(plan: Plan) -> Outcome {
             && random::stream(plan.seed, "mirror").random_ratio(1, MIRROR_ODDS)
     });
     if plan.is_varied.unwrap_or(plan.has_queues.is_none()) {
-        settings::vary(plan.seed, has_zones);
+        settings::vary(plan.seed, has_zones, plan.is_short);
     }
     let fault_options = fault_options.for_settings();
     let zones = has_zones.then(|| crate::zones::enable(plan.seed, moves.is_some()));
@@ -261,7 +262,7 @@ fn run_phases(
         world,
         nemesis,
         RECOVERY_TIMEOUT,
-        |_, _| load.run.stalled_since(healed).is_empty(),
+        |_, _| load.stop_recovered(healed),
         |_, _| {
             format!(
                 "{RECOVERY_TIMEOUT} ms after healing these make no progress: {:?}",
@@ -269,13 +270,7 @@ fn run_phases(
             )
         },
     )?;
-    step_until(
-        world,
-        nemesis,
-        RECOVERY_TIMEOUT,
-        |_, nemesis| nemesis.pending_repairs().is_empty(),
-        |_, nemesis| format!("{RECOVERY_TIMEOUT} ms after that: {}", nemesis.pending_repairs().join("; ")),
-    )?;
+    await_repairs(world, nemesis, Tier::Brokers)?;
     load.run.stop();
     // A broker that has started while most clocks are wrong does not know the time, and delivers no scheduled record.
     world.machines.iter_mut().for_each(|machine| machine.set_wall_offset(0));
@@ -301,6 +296,7 @@ fn run_phases(
             )
         },
     )?;
+    await_repairs(world, nemesis, Tier::Controllers)?;
     let began = clock::now();
     let idle_until = if load.is_short() { began } else { began + IDLE_TIME };
     step_until(
@@ -328,6 +324,21 @@ fn run_phases(
             |_, _| "time does not advance".to_owned(),
         )?;
     }
+}
+
+fn await_repairs(world: &mut World, nemesis: &mut Nemesis, tier: Tier) -> Result<(), String> {
+    step_until(
+        world,
+        nemesis,
+        RECOVERY_TIMEOUT,
+        |_, nemesis| nemesis.pending_repairs(tier).is_empty(),
+        |_, nemesis| {
+            format!(
+                "{RECOVERY_TIMEOUT} ms after clients recovered: {}",
+                nemesis.pending_repairs(tier).join("; ")
+            )
+        },
+    )
 }
 
 /// Partitions with a replica that is out of sync, other than on a lost broker.
@@ -358,6 +369,9 @@ fn step_until(
     while !is_done(world, nemesis) {
         if clock::now() >= deadline {
             return Err(describe(world, nemesis));
+        }
+        if crate::trace::is_printing() && clock::now() % 1_000 < POLL_INTERVAL {
+            println!("{:>9} waiting, or else: {}", clock::now(), describe(world, nemesis));
         }
         nemesis.repair_disks(world);
         let poll_at = clock::now() + POLL_INTERVAL;

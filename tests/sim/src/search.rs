@@ -142,6 +142,8 @@ fn start(search: &Search, seed: u64) -> std::io::Result<Child> {
         .env("MIMALLOC_PURGE_DELAY", "-1")
         // Most of a huge page would be zeroed for nothing.
         .env("MIMALLOC_ALLOW_THP", "0")
+        // It would go to the discarded stream.
+        .env("RUST_BACKTRACE", "0")
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()

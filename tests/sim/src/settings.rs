@@ -12,13 +12,12 @@ pub const LOG_DIR_PREFIX: &str = "/data";
 const LOG_DIRS: [&str; 3] = [LOG_DIR_PREFIX, "/data2", "/data3"];
 
 /// Each threshold takes one of its values in three of four seeds, and otherwise keeps its default.
-const THRESHOLDS: [(Threshold, [u32; 3]); 9] = [
+const THRESHOLDS: [(Threshold, [u32; 3]); 8] = [
     (Threshold::StreamedFetch, [256, 1 << 10, 8 << 10]),
     (Threshold::StreamedPiece, [1, 1 << 10, 8 << 10]),
     (Threshold::ReplicationMessage, [1 << 10, 4 << 10, 32 << 10]),
     (Threshold::CompactionPiece, [512, 2 << 10, 8 << 10]),
     (Threshold::ScanChunk, [100, 1 << 10, 8 << 10]),
-    (Threshold::JournalFirstSize, [8 << 10, 32 << 10, 128 << 10]),
     (Threshold::JournalGrowth, [16 << 10, 32 << 10, 128 << 10]),
     (Threshold::JournalAhead, [4 << 10, 16 << 10, 128 << 10]),
     (Threshold::SegmentSync, [512, 2 << 10, 8 << 10]),
@@ -57,13 +56,16 @@ const FIXED: Settings = Settings {
 };
 
 /// Must be called before the world is created. Zones place their controllers themselves.
-pub fn vary(seed: u64, has_zones: bool) {
+pub fn vary(seed: u64, has_zones: bool, is_short: bool) {
     let random = &mut random::stream(seed, "settings");
     for (threshold, values) in THRESHOLDS {
         if random.random_ratio(3, 4) {
             threshold.set(pick(random, &values));
         }
     }
+    // A new file must hold a frame for each batch that a follower receives in one turn.
+    let journal_first_bytes = if is_short { 64 << 10 } else { 256 << 10 };
+    Threshold::JournalFirstSize.set(journal_first_bytes);
     SETTINGS.get_or_init(|| Settings {
         has_combined_nodes: random.random_ratio(1, 3) && !has_zones,
         log_dirs: &LOG_DIRS[..pick(random, &[1, 1, 1, 1, 2, 3])],
@@ -74,7 +76,7 @@ pub fn vary(seed: u64, has_zones: bool) {
         replica_window_bytes: pick(random, &[64 << 10, 8 << 20]),
         index_cache_bytes: pick(random, &[0, 2 << 10, 1 << 20]),
         tail_bytes: pick(random, &[4 << 10, 256 << 10, 64 << 20]),
-        journal_file_bytes: pick(random, &[64 << 10, 256 << 10, 1 << 20]),
+        journal_file_bytes: u64::from(journal_first_bytes) * pick(random, &[1, 2, 4]),
     });
 }
 

@@ -162,7 +162,7 @@ impl DamageTracker {
     }
 
     /// Describes the remaining damage, except unnoticed bit flips and lost brokers that are unregistered.
-    pub fn pending_repairs(&self) -> Vec<String> {
+    pub fn pending_repairs(&self, tier: Tier) -> Vec<String> {
         let lacks = |disk: &&DamagedDisk| match &disk.kind {
             DamageKind::BitFlips(_) => false,
             DamageKind::Gone(task) => !task.is_done(),
@@ -174,6 +174,7 @@ impl DamageTracker {
         };
         self.disks
             .iter()
+            .filter(|disk| disk.tier == tier)
             .filter(lacks)
             .map(|disk| format!("{} is not repaired yet: {:?}", disk.host, disk.kind))
             .collect()

@@ -27,7 +27,7 @@ use crate::machine::{Machine, Role};
 use crate::random::Random;
 use crate::world::World;
 
-pub use damage::{DamageTracker, repair_disks};
+pub use damage::{DamageTracker, Tier, repair_disks};
 pub use operator::Operator;
 
 /// What a fault did.

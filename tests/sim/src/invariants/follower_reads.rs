@@ -19,7 +19,7 @@ pub struct FollowerReads {
     committed: BTreeMap<TopicPartition, Offset>,
     /// The replicas that each machine led after its last step. Within one step, a leader can commit records
     /// and then resign, close the replica or exit.
-    leaders: BTreeMap<HostId, BTreeMap<TopicPartition, Arc<PartitionShared>>>,
+    leaders: BTreeMap<HostId, Vec<Arc<PartitionShared>>>,
 }
 
 impl FollowerReads {
@@ -29,8 +29,8 @@ impl FollowerReads {
 
     /// `broker` is `None` while no process runs on the machine.
     pub fn check_broker(&mut self, host: HostId, broker: Option<&BrokerState>) -> CheckResult {
-        for (partition, replica) in self.leaders.remove(&host).unwrap_or_default() {
-            self.commit(partition, replica.high_watermark());
+        for replica in self.leaders.remove(&host).unwrap_or_default() {
+            self.commit(replica.partition(), replica.high_watermark());
         }
         let Some(broker) = broker else { return Ok(()) };
         for handle in broker.partitions().values() {
@@ -39,7 +39,7 @@ impl FollowerReads {
             match &*replica.role() {
                 ReplicaRole::Leading { .. } => {
                     self.commit(partition, replica.high_watermark());
-                    self.leaders.entry(host).or_default().insert(partition, replica.clone());
+                    self.leaders.entry(host).or_default().push(replica.clone());
                 }
                 ReplicaRole::Following { .. } => self.check_end(host, partition, replica.high_watermark())?,
                 ReplicaRole::Offline => {}

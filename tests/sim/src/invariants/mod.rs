@@ -106,6 +106,23 @@ struct Fingerprint {
 }
 
 impl Fingerprint {
+    fn of_broker(process: ProcessId, broker: &BrokerState) -> Self {
+        let image = broker.image();
+        let activity = scheduler::resume_count(process.host);
+        let committed = broker
+            .partitions()
+            .values()
+            .map(|handle| handle.shared().high_watermark().get())
+            .fold(0, u64::wrapping_add);
+        let status = ProcessStatus::Broker {
+            epoch: broker.broker_epoch(),
+            is_active: broker.is_active(),
+            activity,
+            committed,
+        };
+        Self { process, image: ImageId(image), status }
+    }
+
     /// A machine has one for its controller and one for its broker.
     fn slot(&self) -> usize {
         2 * self.process.host.0 as usize + usize::from(matches!(self.status, ProcessStatus::Broker { .. }))
@@ -171,7 +188,11 @@ impl Invariants {
             self.check_image(process, applied.image(), images::Source::Controller)?;
         }
         if let Some(broker) = &handles.broker {
-            self.check_broker(process, broker, machine)?;
+            let fingerprint = Fingerprint::of_broker(process, broker);
+            if !self.has_changed(&fingerprint) {
+                return Ok(());
+            }
+            self.check_broker(fingerprint, broker, machine)?;
         }
         match (&mut self.follower_reads, machine.role) {
             (Some(reads), Role::Broker(_)) => reads.check_broker(machine.id, handles.broker.as_deref()),
@@ -219,27 +240,17 @@ impl Invariants {
         self.replicas.forget_disk(node);
     }
 
-    fn check_broker(&mut self, process: ProcessId, broker: &BrokerState, machine: &Machine) -> CheckResult {
-        let image = broker.image();
-        let activity = scheduler::resume_count(process.host);
-        let committed = broker
-            .partitions()
-            .values()
-            .map(|handle| handle.shared().high_watermark().get())
-            .fold(0, u64::wrapping_add);
-        let status = ProcessStatus::Broker {
-            epoch: broker.broker_epoch(),
-            is_active: broker.is_active(),
-            activity,
-            committed,
-        };
-        let fingerprint = Fingerprint { process, image: ImageId(image.clone()), status };
-        if !self.has_changed(&fingerprint) {
-            return Ok(());
-        }
+    fn check_broker(
+        &mut self,
+        fingerprint: Fingerprint,
+        broker: &BrokerState,
+        machine: &Machine,
+    ) -> CheckResult {
+        let process = fingerprint.process;
+        let image = fingerprint.image.0.clone();
         self.registrations.check_broker(process, broker, &image)?;
         self.check_image(process, image, images::Source::Broker)?;
-        if self.store_fingerprint(fingerprint) == Some(activity) {
+        if self.store_fingerprint(fingerprint) == Some(scheduler::resume_count(process.host)) {
             return Ok(());
         }
         self.topics.check_broker(broker)?;

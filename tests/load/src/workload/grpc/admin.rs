@@ -177,8 +177,7 @@ impl Administrator {
         pause_max: Duration,
         configs: fn(&mut StdRng) -> Vec<(&'static str, String)>,
     ) {
-        while !self.run.is_stopped() {
-            pause(&mut random, pause_max).await;
+        while self.run.until_stopped(pause(&mut random, pause_max)).await.is_some() {
             let mut temporary = self.run.topics();
             temporary.retain(|topic| topic.name.starts_with(prefix));
             let mut names = (0..TEMPORARY_TOPICS_MAX).map(|number| format!("{prefix}-{number}"));
