@@ -43,6 +43,8 @@ branches! {
     AppendToFullDisk,
     DuplicateBatch,
     RefusalBelowMinIsr,
+    GapAfterRefusal,
+    StaleMarkerRefused,
     FullReplicationMessage,
     FollowerTruncation,
     FollowerRestartAtOffset,

@@ -33,6 +33,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 pub type BatchOutcome = Outcome<Option<Offset>>;
 
 pub struct Producer {
+    /// How long a broker waits for replication.
+    ack_timeout: Duration,
     cluster: Cluster,
     partitions: BTreeMap<PartitionRef, PartitionProducer>,
 }
@@ -62,7 +64,7 @@ impl PendingBatch {
 
 impl Producer {
     pub fn new(cluster: Cluster) -> Self {
-        Self { cluster, partitions: BTreeMap::new() }
+        Self { ack_timeout: REQUEST_TIMEOUT, cluster, partitions: BTreeMap::new() }
     }
 
     /// Writes batches to a partition, and calls `on_outcome` with the index and outcome of each as soon as it
@@ -130,7 +132,7 @@ impl Producer {
         self.stamp_batches(topic.partitions[index], pending_batches).await?;
         let mut responses = Vec::with_capacity(pending_batches.len());
         for pending in pending_batches.iter_mut() {
-            let request = produce_request(topic, index, &pending.batch);
+            let request = produce_request(topic, index, &pending.batch, self.ack_timeout);
             responses.push((connection.call(PRODUCE, &request), pending.may_be_written));
             // Until a response says otherwise, even if this future is cancelled.
             pending.may_be_written = true;
@@ -203,7 +205,7 @@ pub(crate) fn build_batch(mut builder: BatchBuilder, records: Vec<KeyValue>) -> 
     builder.build_batch()
 }
 
-fn produce_request(topic: &Topic, index: usize, batch: &Batch) -> ProduceRequest {
+fn produce_request(topic: &Topic, index: usize, batch: &Batch, ack_timeout: Duration) -> ProduceRequest {
     let data = PartitionProduceData { index: index as i32, records: Some(batch.bytes().clone()) };
     let topic = TopicProduceData {
         name: topic.name.clone(),
@@ -213,7 +215,7 @@ fn produce_request(topic: &Topic, index: usize, batch: &Batch) -> ProduceRequest
     ProduceRequest {
         transactional_id: None,
         acks: -1,
-        timeout_ms: REQUEST_TIMEOUT.as_millis() as i32,
+        timeout_ms: ack_timeout.as_millis() as i32,
         topic_data: vec![topic],
     }
 }

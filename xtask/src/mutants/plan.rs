@@ -21,6 +21,8 @@ pub(super) enum Harness {
     ClusterWithZones,
     /// The same with only the topics that combine features.
     ClusterWithCombinations,
+    /// The same with one workload at a time, and with settings that are drawn from the seed.
+    ShortClusterRuns,
     /// Log directories that are crashed.
     DirectoryCrashes,
     /// Log directories whose files are damaged.
@@ -84,6 +86,7 @@ impl Harness {
                 | Self::ClusterWithTiers
                 | Self::ClusterWithZones
                 | Self::ClusterWithCombinations
+                | Self::ShortClusterRuns
         )
     }
 
@@ -134,6 +137,13 @@ impl Harness {
             Self::ClusterWithCombinations => Recipe {
                 name: "cluster simulation with combined features",
                 tests: &["search::seeds_with_combined_features_pass"],
+                ..Self::Cluster.recipe()
+            },
+            Self::ShortClusterRuns => Recipe {
+                name: "short cluster simulations",
+                tests: &["search::short_seeds_pass"],
+                seeds: Some(("VLTAVA_SIM_SEEDS", 2_000)),
+                timeout: Duration::from_secs(1_800),
                 ..Self::Cluster.recipe()
             },
             Self::DirectoryCrashes => {
@@ -345,13 +355,13 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         SeededBug::SkipsAddedPartitions | SeededBug::RedrivesOverNewerValues | SeededBug::RedrivesAborted => {
             &[Harness::ClusterWithCombinations]
         }
+        SeededBug::ReportsGapAfterRefusal
+        | SeededBug::AcceptsStaleMarkers
+        | SeededBug::ReportsStaleWatermark
+        | SeededBug::IgnoresLostFirstSegment => &[Harness::ShortClusterRuns],
         SeededBug::CompactsLastValues
         | SeededBug::DropsTombstonesAtOnce
         | SeededBug::ForgetsGroups
-        | SeededBug::ReportsGapAfterRefusal
-        | SeededBug::AcceptsStaleMarkers
-        | SeededBug::ReportsStaleWatermark
-        | SeededBug::IgnoresLostFirstSegment
         | SeededBug::AnswersCommitsEarly => &[Harness::Cluster],
     }
 }

@@ -69,6 +69,7 @@ impl RefusedBatches {
             && matches!(refusal.code, ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId)
             && !seeded(SeededBug::ReportsGapAfterRefusal)
         {
+            vltava_model::mark_branch!(GapAfterRefusal);
             let message =
                 "nothing was written, because the producer's previous batch failed: retry both in order";
             *refusal = Refusal::new(code, message);

@@ -8,7 +8,7 @@ use vltava_history::keys::KeyValue;
 use vltava_model::ErrorCode;
 
 use super::{BatchOutcome, PendingBatch, Producer, RETRY_BACKOFF};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, REQUEST_TIMEOUT};
 use crate::{RequestError, Topic};
 
 pub struct Pipeline {
@@ -20,7 +20,9 @@ pub struct Pipeline {
 
 impl Pipeline {
     pub fn new(cluster: Cluster, topic: Topic, index: usize) -> Self {
-        Self { producer: Producer::new(cluster), topic, index, pending: Vec::new() }
+        // As in librdkafka, the broker times out first, so that the responses to later batches are read.
+        let producer = Producer { ack_timeout: REQUEST_TIMEOUT / 2, ..Producer::new(cluster) };
+        Self { producer, topic, index, pending: Vec::new() }
     }
 
     pub fn unacknowledged(&self) -> usize {

@@ -45,6 +45,22 @@ fn seeds_with_zones_pass() {
     assert_seeds_pass("--seconds 20 --queues 0 --tiers 0 --zones 1");
 }
 
+#[test]
+#[ignore = "slow; see .ci/test-tiers"]
+fn short_seeds_pass() {
+    assert_seeds_pass("--short 1");
+}
+
+#[test]
+#[ignore = "slow; see .ci/test-tiers"]
+fn a_search_that_misses_a_marked_branch_fails() {
+    let args = "--seeds 1 --short 1 --seconds 0 --branches 1".split(' ');
+    let output = Command::new(env!("CARGO_BIN_EXE_vltava-sim")).args(args).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    assert!(text.contains("FAILED: no seed reached") && text.contains(" 0 failed"), "{text}");
+}
+
 fn assert_seeds_pass(options: &str) {
     let [first, last] = ["VLTAVA_SIM_FIRST_SEED", "VLTAVA_SIM_SEEDS"]
         .map(|name| std::env::var(name).map_or(1_u64, |seed| seed.parse().expect("it is a number")));

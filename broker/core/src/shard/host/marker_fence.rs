@@ -32,6 +32,7 @@ impl Host {
         if self.marker_attempts.get(&marker.producer).is_some_and(|latest| *latest >= attempt)
             && !seeded(SeededBug::AcceptsStaleMarkers)
         {
+            vltava_model::mark_branch!(StaleMarkerRefused);
             return Err(ErrorCode::TransactionCoordinatorFenced);
         }
         self.marker_attempts.insert(marker.producer, attempt);

@@ -85,7 +85,10 @@ pub async fn produce_pipelined(run: Run, name: String, topic: Topic, index: usiz
             pause(&mut random, bursts.pause_max).await;
         }
         let room = if run.is_stopped() { 0 } else { IN_FLIGHT_MAX - pipeline.unacknowledged() };
-        for _ in 0..room.min(random.random_range(1..=3)) {
+        // The pipeline fills slowly during an outage, so that old and new batches meet different refusals.
+        let is_adding = pipeline.unacknowledged() == 0 || random.random_bool(0.5);
+        let count = if is_adding { random.random_range(1..=3) } else { 0 };
+        for _ in 0..room.min(count) {
             let record = place.contents(producer, invoked.len() as u64, random.random_range(60..400));
             pipeline.push(invoked.len(), vec![record]);
             invoked.push(run.now());
