@@ -65,8 +65,8 @@ fn aborts(request: &ProduceRequest) -> &'static [ErrorCode] {
 }
 
 /// Returns `None` without a valid producer. The append reports an invalid one.
-fn batch_sequence(caller: &Caller, request: &ProduceRequest) -> Option<BatchSequence> {
-    let route = (caller.connection, &request.topic_id, &request.topic, request.partition);
+fn batch_sequence(stream: Option<u64>, request: &ProduceRequest) -> Option<BatchSequence> {
+    let route = (stream, &request.topic_id, &request.topic, request.partition);
     match request.payload.as_ref()? {
         Payload::Batch(batch) => BatchSequence::of_batch(route, batch),
         Payload::Records(records) => {
@@ -88,7 +88,7 @@ pub async fn append_once(
     await_metadata(state, caller, &request.topic_id, &request.topic, Some(request.partition)).await;
     let correlation_id = request.correlation_id;
     let now = Instant::now();
-    let sequence = batch_sequence(caller, &request);
+    let sequence = batch_sequence(None, &request);
     let payload = request.payload.take();
     let _shared_permit = memory.take_or_acquire(state, length(payload.as_ref())).await;
     let append = match prepare_append(transactions, caller, &request, payload.as_ref()).await {
@@ -128,6 +128,7 @@ pub async fn stream(
 ) {
     let state = &transactions.state;
     let bytes = Arc::new(Semaphore::new(STREAM_KIB_MAX as usize));
+    let stream = Caller::next_connection();
     let mut logged_out = std::pin::pin!(login::end(&caller));
     loop {
         // Reserve a slot first: a request that was read must be submitted, and one that was submitted must
@@ -151,7 +152,7 @@ pub async fn stream(
                 return;
             }
         };
-        let sequence = batch_sequence(&caller, &request);
+        let sequence = batch_sequence(Some(stream), &request);
         let payload = request.payload.take();
         let length = length(payload.as_ref());
         let kib = u32::try_from(length / 1024 + 1).unwrap_or(u32::MAX).min(STREAM_KIB_MAX);

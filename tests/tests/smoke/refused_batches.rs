@@ -48,7 +48,8 @@ fn a_retriable_refusal_is_not_followed_by_a_sequence_error() {
     let unknown_topic = [Some(ErrorCode::UnknownTopicOrPartition); 2];
     assert_eq!([abandoned(0), produce(0)], [unknown_topic; 2]);
     create(&cluster, TOPIC, 1, 1, &[]);
-    assert_eq!([abandoned(1), produce(1), produce(2)], [unknown_topic; 3]);
+    assert_eq!([1, 2].map(&mut produce), [unknown_topic; 2]);
+    assert_eq!(abandoned(1)[0], unknown_topic[0], "each Kafka connection has its own pipeline");
     assert_eq!([0, 1, 2].map(&mut produce), [[None; 2]; 3]);
     assert_eq!(produce(9), [Some(ErrorCode::OutOfOrderSequenceNumber); 2]);
 }
