@@ -173,6 +173,7 @@ mod tests {
     fn stuck_transactions_are_reported_with_their_missing_markers() {
         let producer = Producer { id: ProducerId::new(7), epoch: ProducerEpoch::new(1) };
         let record = |state, started_ms, updated_ms| TransactionRecord {
+            retries: Default::default(),
             producer,
             previous_id: None,
             next_id: None,
