@@ -136,6 +136,7 @@ fn coordinator_errors(key: ApiKey, depth: usize) -> Option<RetriableErrors> {
         | ApiKey::DescribeShareGroupOffsets => {
             (&[LOADING, CoordinatorNotAvailable, NotCoordinator], NotCoordinator)
         }
+        // franz-go retries neither kind of commit after REQUEST_TIMED_OUT, and Kafka does not send it.
         ApiKey::OffsetCommit => (
             &[
                 LOADING,
@@ -143,7 +144,6 @@ fn coordinator_errors(key: ApiKey, depth: usize) -> Option<RetriableErrors> {
                 NotCoordinator,
                 UnknownTopicOrPartition,
                 UnknownTopicId,
-                RequestTimedOut,
                 StaleMemberEpoch,
             ],
             NotCoordinator,
@@ -159,14 +159,7 @@ fn coordinator_errors(key: ApiKey, depth: usize) -> Option<RetriableErrors> {
             (&[LOADING, CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition], NotCoordinator)
         }
         ApiKey::TxnOffsetCommit => (
-            &[
-                LOADING,
-                CoordinatorNotAvailable,
-                NotCoordinator,
-                UnknownTopicOrPartition,
-                UnknownTopicId,
-                RequestTimedOut,
-            ],
+            &[LOADING, CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition, UnknownTopicId],
             LOADING,
         ),
         ApiKey::AddPartitionsToTxn => (
@@ -238,53 +231,28 @@ pub fn client_code(key: ApiKey, depth: usize, code: ErrorCode) -> ErrorCode {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::versions::SERVED;
-
-    /// Codes about a request, a group, and a partition.
-    const DEPTHS: [usize; 3] = [0, 1, 2];
-
-    #[test]
-    fn clients_are_sent_only_what_they_handle() {
-        for key in SERVED {
-            for depth in DEPTHS {
-                let RetriableErrors { known, fallback } = retriable_errors(*key, depth);
-                assert!(
-                    known.contains(&fallback) || fallback == UnknownServerError,
-                    "{}: {fallback}",
-                    key.name()
-                );
-                for code in ErrorCode::ALL {
-                    let client_code = client_code(*key, depth, *code);
-                    let is_final =
-                        client_code.class() == ErrorClass::GiveUp && (*key != ApiKey::Fetch || depth == 0);
-                    assert!(
-                        known.contains(&client_code) || is_final,
-                        "{} {depth}: {code} as {client_code}",
-                        key.name()
-                    );
-                    let is_kept = code.class() == ErrorClass::GiveUp || client_code != UnknownServerError;
-                    assert!(
-                        is_kept || known.is_empty(),
-                        "{}: {code} is transient, but fatal to the client",
-                        key.name()
-                    );
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn a_missing_controller_is_fatal_to_no_client() {
-        let code_for = |key| client_code(key, 2, BrokerNotAvailable);
-        assert_eq!(code_for(ApiKey::InitProducerId), CoordinatorLoadInProgress);
-        assert_eq!(code_for(ApiKey::OffsetCommit), NotCoordinator);
-        assert_eq!(code_for(ApiKey::CreateTopics), NotController);
-        assert_eq!(code_for(ApiKey::DescribeQuorum), RequestTimedOut);
-        assert_eq!(client_code(ApiKey::OffsetCommit, 2, LeaderNotAvailable), NotCoordinator);
-        assert_eq!(client_code(ApiKey::Fetch, 2, LeaderNotAvailable), NotLeaderOrFollower);
-        assert_eq!(client_code(ApiKey::Fetch, 2, ErrorCode::InvalidRequest), UnknownServerError);
+/// Replaces a code that this version of a request does not have, or for which it has a more precise one.
+pub fn code_in_version(key: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
+    use ApiKey::{AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, InitProducerId, Produce, TxnOffsetCommit};
+    use ErrorCode::{InvalidProducerEpoch, InvalidTxnState, ProducerFenced, TransactionAbortable};
+    match (key, version, code) {
+        (InitProducerId, ..4, ProducerFenced)
+        | (AddPartitionsToTxn | AddOffsetsToTxn | EndTxn, ..2, ProducerFenced)
+        | (Produce | TxnOffsetCommit, _, ProducerFenced) => InvalidProducerEpoch,
+        (TxnOffsetCommit, 4.., InvalidTxnState) => TransactionAbortable,
+        (Produce, ..13, UnknownTopicId | InconsistentTopicId) => UnknownTopicOrPartition,
+        _ => code,
     }
 }
+
+/// The code for a batch that may be in the log. After most codes, librdkafka and franz-go assume that it is not.
+/// That includes those of a leader change, which Kafka sends too, and which clients need to find the next leader.
+pub fn in_doubt_code(code: ErrorCode) -> ErrorCode {
+    match code {
+        RequestTimedOut | NotLeaderOrFollower | KafkaStorageError => code,
+        _ => NotEnoughReplicasAfterAppend,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -23,6 +23,7 @@ use vltava_model::{ErrorClass, ErrorCode, PartitionIndex, Refusal, TopicId};
 use super::context::{Context, PendingReply, Reply};
 use super::errors;
 use super::fields::{self, offset};
+use super::handled_errors::in_doubt_code;
 use super::metadata;
 
 /// The first version that names topics by id.
@@ -229,8 +230,12 @@ fn partition_response(index: i32, result: Result<AppendResult, AppendFailure>) -
             log_start_offset: offset(appended.log_start),
             ..blank
         },
-        Err(AppendFailure { refusal, records, .. }) => PartitionProduceResponse {
-            error_code: errors::code(&refusal),
+        Err(AppendFailure { refusal, records, is_in_doubt }) => PartitionProduceResponse {
+            error_code: if is_in_doubt {
+                in_doubt_code(refusal.code).number()
+            } else {
+                errors::code(&refusal)
+            },
             log_start_offset: refusal.log_start.map_or(-1, offset),
             current_leader: errors::new_leader(&refusal).map_or_else(
                 LeaderIdAndEpoch::default,
@@ -255,6 +260,16 @@ fn partition_response(index: i32, result: Result<AppendResult, AppendFailure>) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_throttled_duplicate_is_not_reported_as_unwritten() {
+        let code_for = |is_in_doubt| {
+            let refusal = Refusal::new(ErrorCode::ThrottlingQuotaExceeded, "");
+            partition_response(0, Err(AppendFailure { refusal, records: Vec::new(), is_in_doubt })).error_code
+        };
+        assert_eq!(code_for(false), ErrorCode::NotEnoughReplicas.number());
+        assert_eq!(code_for(true), ErrorCode::NotEnoughReplicasAfterAppend.number());
+    }
 
     #[test]
     fn producers_retry_transient_errors_of_the_coordinator() {

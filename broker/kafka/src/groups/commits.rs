@@ -15,7 +15,7 @@ use vltava_kafka::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
 use vltava_kafka::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal, TopicId, TopicPartition};
+use vltava_model::{ErrorCode, LeaderEpoch, Offset, TopicId, TopicPartition};
 
 use super::{ResolvedTopic, instance, member, topic};
 use crate::context::Context;
@@ -27,8 +27,6 @@ use crate::transactions::producer;
 const BY_ID: i16 = 10;
 /// The first version of TxnOffsetCommit that does.
 const BY_ID_IN_TRANSACTION: i16 = 6;
-/// The first version of TxnOffsetCommit whose clients know `TRANSACTION_ABORTABLE`.
-const KNOWS_ABORTABLE: i16 = 4;
 /// The first version of TxnOffsetCommit that adds the group's partition to the transaction.
 const ADDS_PARTITION: i16 = 5;
 
@@ -190,7 +188,7 @@ pub async fn commit_in_transaction(
         }
         Err(refusal) => Err(refusal),
     };
-    let committed = committed.map_err(|refusal| code(context.version, &refusal));
+    let committed = committed.map_err(|refusal| errors::code(&refusal));
     let codes = codes(partitions.indexes, committed);
     let topics = response_topics!(
         request.topics,
@@ -199,17 +197,6 @@ pub async fn commit_in_transaction(
         TxnOffsetCommitResponsePartition
     );
     TxnOffsetCommitResponse { topics, ..TxnOffsetCommitResponse::default() }
-}
-
-/// The code that a client of this version of TxnOffsetCommit handles. Most codes make it abort the
-/// transaction; an unexpected one is fatal to the producer.
-fn code(version: i16, refusal: &Refusal) -> i16 {
-    let code = match refusal.code {
-        ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        ErrorCode::InvalidTxnState if version >= KNOWS_ABORTABLE => ErrorCode::TransactionAbortable,
-        _ => return errors::code(refusal),
-    };
-    code.number()
 }
 
 #[cfg(test)]
@@ -223,13 +210,5 @@ mod tests {
         assert_eq!(codes(indexes(), results).collect::<Vec<_>>(), [12, 3, 0]);
         assert_eq!(codes(indexes(), Err(16)).collect::<Vec<_>>(), [16, 3, 16]);
         assert_eq!(codes(indexes(), Err(30)).collect::<Vec<_>>(), [30, 30, 30], "the group is forbidden");
-    }
-
-    #[test]
-    fn clients_get_codes_that_they_handle_in_a_transaction() {
-        let code_for = |version, sent| code(version, &Refusal::new(sent, ""));
-        assert_eq!(code_for(5, ErrorCode::InvalidTxnState), ErrorCode::TransactionAbortable.number());
-        assert_eq!(code_for(3, ErrorCode::InvalidTxnState), ErrorCode::InvalidTxnState.number());
-        assert_eq!(code_for(3, ErrorCode::NotCoordinator), ErrorCode::NotCoordinator.number());
     }
 }

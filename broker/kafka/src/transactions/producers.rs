@@ -28,24 +28,10 @@ use crate::context::Context;
 use crate::errors::{self, NONE};
 use crate::fields::partition;
 
-/// The first version of InitProducerId that has an error for producers that were fenced.
-const INIT_KNOWS_FENCED: i16 = 4;
-/// The same for the other requests.
-const KNOWS_FENCED: i16 = 2;
 /// The first version of AddPartitionsToTxn that is for brokers, with several transactions at once.
 const BATCHED: i16 = 4;
 /// The first version of EndTxn that bumps the producer epoch.
 const BUMPS_EPOCH: i16 = 5;
-
-/// Clients that don't know PRODUCER_FENCED get INVALID_PRODUCER_EPOCH.
-fn code(context: &Context, knows_fenced: i16, refusal: &Refusal) -> i16 {
-    match refusal.code {
-        ErrorCode::ProducerFenced if context.version < knows_fenced => {
-            ErrorCode::InvalidProducerEpoch.number()
-        }
-        _ => errors::code(refusal),
-    }
-}
 
 /// Gives a producer its id and epoch.
 pub async fn init(context: &Context, request: InitProducerIdRequest) -> InitProducerIdResponse {
@@ -59,7 +45,7 @@ pub async fn init(context: &Context, request: InitProducerIdRequest) -> InitProd
             InitProducerIdResponse { producer_id, producer_epoch, ..InitProducerIdResponse::default() }
         }
         Err(refusal) => InitProducerIdResponse {
-            error_code: code(context, INIT_KNOWS_FENCED, &refusal),
+            error_code: errors::code(&refusal),
             producer_id: -1,
             producer_epoch: -1,
             ..InitProducerIdResponse::default()
@@ -145,7 +131,7 @@ async fn add(
     };
     let (refused, are_added) = match done.await {
         Ok(are_added) => (NONE, are_added),
-        Err(refusal) => (code(context, KNOWS_FENCED, &refusal), Vec::new()),
+        Err(refusal) => (errors::code(&refusal), Vec::new()),
     };
     let is_forbidden = refused == ErrorCode::TopicAuthorizationFailed.number();
     let mut are_added = are_added.into_iter();
@@ -192,7 +178,7 @@ pub async fn add_offsets(context: &Context, request: AddOffsetsToTxnRequest) -> 
     };
     let added = added.await;
     AddOffsetsToTxnResponse {
-        error_code: added.map_or_else(|refusal| code(context, KNOWS_FENCED, &refusal), |_| NONE),
+        error_code: added.map_or_else(|refusal| errors::code(&refusal), |_| NONE),
         ..AddOffsetsToTxnResponse::default()
     }
 }
@@ -214,7 +200,7 @@ pub async fn end(context: &Context, request: EndTxnRequest) -> EndTxnResponse {
             EndTxnResponse { producer_id, producer_epoch, ..EndTxnResponse::default() }
         }
         Err(refusal) => EndTxnResponse {
-            error_code: code(context, KNOWS_FENCED, &refusal),
+            error_code: errors::code(&refusal),
             producer_id: -1,
             producer_epoch: -1,
             ..EndTxnResponse::default()
