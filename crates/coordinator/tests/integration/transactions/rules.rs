@@ -369,6 +369,7 @@ fn a_stored_end_without_partitions_completes() {
     record.state = TransactionState::PrepareAbort;
     record.version = Version::V2;
     record.producer.epoch = ProducerEpoch::new(1);
+    record.retries = record.implied_retries();
     fixture.restart();
     fixture.tick();
     assert_eq!((fixture.state(), fixture.transactions.next_tick()), (TransactionState::CompleteAbort, None));
