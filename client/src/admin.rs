@@ -299,7 +299,10 @@ impl Admin {
             // Fails if the topic was recreated: the new topic's records must not be deleted.
             self.client.refresh_guarded(&mut guard).await?;
         }
-        Err(ClientError::new(ErrorCode::LeaderNotAvailable, format!("{topic}-{partition} found no leader")))
+        Err(ClientError::new(
+            ErrorCode::LeaderNotAvailable,
+            format!("no leader was found for {topic}-{partition}"),
+        ))
     }
 
     async fn delete_records_at(

@@ -54,7 +54,7 @@ impl MetadataSelector {
             return Some(response);
         }
         if has_topic_error || offset == 0 {
-            let message = "no responding broker has current metadata, so none can tell what exists";
+            let message = "no reachable broker has current metadata";
             self.stale_error.get_or_insert_with(|| ClientError::new(ErrorCode::BrokerNotAvailable, message));
         } else if self.fallback.as_ref().is_none_or(|fallback| fallback.metadata_offset < offset) {
             self.fallback = Some(response);

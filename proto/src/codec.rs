@@ -93,7 +93,7 @@ impl<U: Message + Default> Decoder for BoundedDecoder<U> {
         let max = self.length_max;
         if length > max {
             return Err(Status::out_of_range(format!(
-                "a request of {length} bytes without records; it may have {max}: ask for less at once"
+                "a request of {length} bytes exceeds the limit of {max} for requests without records: split it into smaller requests"
             )));
         }
         self.decoder.decode(buffer)

@@ -120,7 +120,7 @@ pub fn check_is_current(controller_id: Option<u32>) -> CliResult {
         Some(_) => Ok(()),
         None => Err(CliError::new(
             Failure::Unavailable,
-            "no broker that answers is in touch with an active controller: this is what was known last, and may be old",
+            "no reachable broker is connected to an active controller: this metadata may be stale",
         )),
     }
 }

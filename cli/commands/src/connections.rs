@@ -116,7 +116,7 @@ struct Connection {
 fn client_address(text: &str) -> Result<(IpAddr, Option<u16>), String> {
     let with_port = text.parse::<SocketAddr>().map(|address| (address.ip(), Some(address.port())));
     with_port.or_else(|_| text.parse().map(|host| (host, None))).map_err(|_| {
-        "it is an IP address as `vltava connections list` shows it: 10.0.0.7 or 10.0.0.7:51844".into()
+        "expected an IP address as `vltava connections list` shows it: 10.0.0.7 or 10.0.0.7:51844".into()
     })
 }
 
@@ -157,7 +157,9 @@ async fn close(
     context: &Context,
 ) -> CliResult {
     if filter == ConnectionFilter::default() {
-        return Err(CliError::usage("say which: an address, --user, --client-id, --broker or --listener"));
+        return Err(CliError::usage(
+            "select connections by an address, --user, --client-id, --broker or --listener",
+        ));
     }
     let admin = client::admin(context)?;
     if is_dry_run || (!is_confirmed && confirmation::is_possible()) {

@@ -52,7 +52,7 @@ pub fn separator(text: &str) -> Result<Separator, String> {
         bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
     }
     match bytes.is_empty() {
-        true => Err("a separator has at least one character".into()),
+        true => Err("a separator must have at least one character".into()),
         false => Ok(Separator(bytes)),
     }
 }

@@ -113,7 +113,7 @@ async fn check_nodes(admin: &Admin, timeout: Duration) -> CliResult<FinalizeUpgr
 fn explain(error: ClientError) -> CliError {
     match error.code() {
         ErrorCode::UnsupportedVersion => CliError::failed(
-            "the node that was asked, or the active controller, is of release 0.1.0: upgrade every node first",
+            "the node that was asked, or the active controller, runs release 0.1.0: upgrade every node first",
         ),
         _ => error.into(),
     }

@@ -251,7 +251,7 @@ impl Fetcher {
             OffsetReset::Latest => detail.high_watermark?,
         });
         let from = std::mem::replace(&mut self.position, to);
-        tracing::warn!(topic = %self.topic, partition = %self.partition, %from, %to, "offset out of range, reset");
+        tracing::warn!(topic = %self.topic, partition = %self.partition, %from, %to, "the fetch offset is out of range: resetting it");
         Some(FetchResult {
             records: RecordChunk::empty(
                 RecordSource { topic: self.topic.clone(), partition: self.partition },

@@ -390,7 +390,11 @@ impl Consumer {
     pub fn seek(&mut self, topic: &str, partition: u32, offset: Offset) {
         let key = (topic.to_owned(), PartitionIndex::new(partition));
         if self.group.is_some() && !self.is_assigned(&key) {
-            tracing::warn!(topic, partition, "the partition is not this member's to read");
+            tracing::warn!(
+                topic,
+                partition,
+                "ignoring a seek: the partition is not assigned to this consumer"
+            );
             return;
         }
         let guard = match self.assigned.get(&key) {

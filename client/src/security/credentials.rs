@@ -68,7 +68,7 @@ impl Credentials {
 
     pub(super) fn password(user: &str, password: &str) -> Result<Self, SecurityError> {
         if user.is_empty() || password.is_empty() {
-            return Err(unusable("a user has a name and a password, neither of them empty"));
+            return Err(unusable("the user name and password must not be empty"));
         }
         if user.contains(':') {
             // RFC 7617: the first colon ends the name.

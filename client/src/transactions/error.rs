@@ -15,7 +15,7 @@ pub enum TransactionError {
     #[error("the transaction was refused: {0}")]
     Refused(ClientError),
     /// A newer producer has taken over the transactional id: this instance should exit.
-    #[error("another producer has taken over: {0}")]
+    #[error("the producer was fenced by a newer one: {0}")]
     Fenced(ClientError),
     /// It may have been committed: no broker responded in time. The next transaction begins once the outcome
     /// is known.

@@ -130,7 +130,7 @@ fn intact_files_are_reported_as_intact_and_damaged_ones_as_damaged() {
     bytes[middle] ^= 1;
     fs::write(&largest, &bytes).expect("it can be written");
     let ran = cli::run("127.0.0.1:1", &["inspect", "segment", largest.to_str().expect("text")], b"");
-    assert!(ran.code == Some(1) && ran.err.contains("is damaged"), "{}{}", ran.out, ran.err);
+    assert!(ran.code == Some(1) && ran.err.contains("is corrupted"), "{}{}", ran.out, ran.err);
 }
 
 #[test]

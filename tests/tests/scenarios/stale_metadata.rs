@@ -121,7 +121,7 @@ fn a_broker_without_a_session_serves_known_topics_and_reports_none_as_missing() 
     for (command, known) in [(["topics", "list"], TOPIC), (["brokers", "list"], "active")] {
         let ran = cluster.cli(&command);
         assert_eq!(ran.code, UNAVAILABLE, "{command:?}: {}", ran.err);
-        assert!(ran.out.contains(known) && ran.err.contains("may be old"), "{command:?}: {ran:?}");
+        assert!(ran.out.contains(known) && ran.err.contains("may be stale"), "{command:?}: {ran:?}");
     }
 
     cluster.spawn(1);

@@ -103,8 +103,7 @@ impl AddArgs {
         for (resource, name) in self.resources.all() {
             let operations = self.operations(resource);
             if operations.is_empty() {
-                let message =
-                    format!("it is not said what is done to the {resource} {name}: add --operation");
+                let message = format!("no operation is given for the {resource} {name}: add --operation");
                 return Err(CliError::usage(message));
             }
             // There is only one cluster, so a prefix has no meaning.
@@ -136,7 +135,7 @@ pub async fn run(args: AddArgs, context: &Context) -> CliResult {
             // The next request would fail, too.
             unavailable if unavailable.failure() == Failure::Unavailable => return Err(unavailable),
             error => {
-                eprintln!("vltava: warning: whether this takes something from others is not known: {error}")
+                eprintln!("vltava: warning: cannot check whether other users lose access: {error}")
             }
         },
     }

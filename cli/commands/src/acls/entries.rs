@@ -26,8 +26,11 @@ pub fn entries(acls: &[v1::Acl]) -> CliResult<Vec<Entry>> {
 }
 
 pub fn entry(acl: &v1::Acl) -> CliResult<Entry> {
-    let acl = acl_from_proto(acl)
-        .map_err(|error| CliError::failed(format!("a server of another release? {error}")))?;
+    let acl = acl_from_proto(acl).map_err(|error| {
+        CliError::failed(format!(
+            "cannot decode an ACL from the server, which may run another release: {error}"
+        ))
+    })?;
     Ok(Entry::from(&acl))
 }
 

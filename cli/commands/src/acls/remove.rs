@@ -131,7 +131,7 @@ pub async fn run(args: RemoveArgs, context: &Context) -> CliResult {
         entries::merge(&mut found, result.deleted);
     }
     if found.is_empty() {
-        let message = "no entry is like that: `vltava acls list` shows them";
+        let message = "no ACL matches: `vltava acls list` shows them";
         return Err(CliError::new(Failure::NotFound, message));
     }
     let mut shown = entries::entries(&found)?;

@@ -162,7 +162,9 @@ async fn reload_cluster(mover: &Mover<'_>, id: u32) -> CliResult<PlannerInput> {
         if begun_at.elapsed() >= METADATA_TIMEOUT {
             return match input.broker(id)?.is_cordoned {
                 true => Ok(input),
-                false => Err(CliError::failed(format!("somebody cancelled this: broker {id} stays"))),
+                false => Err(CliError::failed(format!(
+                    "the decommission was cancelled by another request: broker {id} stays"
+                ))),
             };
         }
         tokio::time::sleep(PAUSE).await;

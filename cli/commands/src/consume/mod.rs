@@ -275,7 +275,7 @@ impl ConsumeArgs {
             let flag =
                 if matches!(start, StartAt::Offset(_)) { "--offset with a number" } else { "--to-offset" };
             return Err(CliError::usage(format!(
-                "{flag} needs --partition: each partition counts by itself"
+                "{flag} needs --partition: offsets are specific to a partition"
             )));
         }
         Ok(ReadOptions {

@@ -62,7 +62,7 @@ impl Contexts {
 
     /// Reads the file, changes it and replaces it. Other commands that do so wait meanwhile.
     pub fn change(home: &Home, change: &mut dyn FnMut(&mut Self) -> CliResult) -> CliResult {
-        let homeless = || CliError::usage("there is no place for contexts: set HOME or VLTAVA_HOME");
+        let homeless = || CliError::usage("cannot locate the contexts file: set HOME or VLTAVA_HOME");
         let path = home.contexts_file().ok_or_else(homeless)?;
         let directory = path.parent().ok_or_else(homeless)?;
         let failed = |error| CliError::failed(format!("{} can't be written: {error}", path.display()));

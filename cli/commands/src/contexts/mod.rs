@@ -177,7 +177,7 @@ fn add(
     let mut is_current = false;
     Contexts::change(&flags.invocation.home, &mut |file| {
         if file.contexts.insert(name.to_owned(), connection.clone()).is_some() && !replace {
-            let message = format!("context {name} exists already: add --replace if that is meant");
+            let message = format!("context {name} exists already: add --replace to overwrite it");
             return Err(CliError::new(Failure::Exists, message));
         }
         if is_used {

@@ -111,7 +111,7 @@ impl FindArgs {
             .flat_map(|ranges| &ranges.0)
             .find(|range| !self.topics.iter().any(|it| **it == *range.topic))
         {
-            return Err(CliError::usage(format!("--resume is of a search in {}", other.topic)));
+            return Err(CliError::usage(format!("--resume belongs to a search in {}", other.topic)));
         }
         let field = |text: &String| {
             parse_field(text).map_err(|error: FilterError| CliError::usage(format!("--json {text}: {error}")))

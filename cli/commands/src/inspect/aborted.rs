@@ -44,7 +44,7 @@ pub fn run(args: &AbortedArgs, format: Format) -> CliResult {
     let partition = segment_path::partition_or_error(path)?;
     let file = AbortedFile::read(partition, &read(path)?).ok_or_else(|| {
         CliError::failed(format!(
-            "{} is damaged: its header is not what was written, or not of this partition",
+            "{} is corrupted: its header is invalid, or belongs to another partition",
             path.display()
         ))
     })?;

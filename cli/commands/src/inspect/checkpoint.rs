@@ -40,7 +40,8 @@ pub fn run(args: &CheckpointArgs, format: Format) -> CliResult {
     let kind = kind.filter(|_| bytes.starts_with(b"VLTC"));
     let kind = kind.ok_or_else(|| CliError::failed(format!("{} is not a checkpoint", path.display())))?;
     let checkpoint = read_checkpoint(&RealStorage, path, CheckpointKind(kind)).map_err(CliError::failed)?;
-    let checkpoint = checkpoint.ok_or_else(|| CliError::failed(format!("{} went away", path.display())))?;
+    let checkpoint =
+        checkpoint.ok_or_else(|| CliError::failed(format!("{} no longer exists", path.display())))?;
     let view = CheckpointView {
         file: path.display().to_string(),
         kind: kind.escape_ascii().to_string(),

@@ -96,7 +96,8 @@ fn unreadable(path: &Path, error: &std::io::Error) -> CliError {
 
 /// A damaged file is an error, though its readable part was printed.
 fn fail_if_damaged(path: &Path, damage: Option<&str>) -> CliResult {
-    damage.map_or(Ok(()), |damage| Err(CliError::failed(format!("{} is damaged: {damage}", path.display()))))
+    damage
+        .map_or(Ok(()), |damage| Err(CliError::failed(format!("{} is corrupted: {damage}", path.display()))))
 }
 
 #[derive(Args, Debug)]

@@ -38,8 +38,8 @@ pub fn partition_or_error(path: &Path) -> CliResult<TopicPartition> {
 
 fn misplaced(path: &Path) -> CliError {
     CliError::usage(format!(
-        "{} does not lie in a partition's directory, TOPIC_ID-PARTITION, under the name that a broker gave it: its \
-         checksum depends on both",
+        "{} is not in a partition's directory, TOPIC_ID-PARTITION, under the name that a broker gave it: \
+         its checksum depends on both",
         path.display()
     ))
 }

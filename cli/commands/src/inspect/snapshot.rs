@@ -62,7 +62,7 @@ pub fn run(args: &SnapshotArgs, format: Format) -> CliResult {
     let producers = place.producers(&bytes).ok_or_else(|| {
         let path = path.display();
         CliError::failed(format!(
-            "{path} is damaged: it is not what was written, or not of this partition and offset"
+            "{path} is corrupted: its content is invalid, or belongs to another partition or offset"
         ))
     })?;
     let view = SnapshotView {

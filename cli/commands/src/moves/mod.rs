@@ -75,7 +75,7 @@ pub struct MoveArgs {
 
 fn throttle(text: &str) -> Result<u64, String> {
     match parse_size(text)? {
-        0 => Err("with 0 bytes a second nothing would ever arrive".to_owned()),
+        0 => Err("the rate must be above 0 bytes per second".to_owned()),
         rate => Ok(rate),
     }
 }
@@ -274,7 +274,7 @@ impl<'a> Mover<'a> {
         {
             let (had, has) = (replicas_before.len(), replicas.len());
             return Err(CliError::failed(format!(
-                "{topic}-{partition} has {had} replicas and would have {has}: add --allow-fewer-replicas if that is meant"
+                "{topic}-{partition} has {had} replicas and would have {has}: add --allow-fewer-replicas to confirm this"
             )));
         }
         self.submit(plan, SubmitOptions { validate_only: true, ..SubmitOptions::default() }).await
@@ -425,7 +425,7 @@ impl<'a> Mover<'a> {
             if begun_at.elapsed() >= SETTLE_TIMEOUT {
                 let (count, name) = (partitions(misplaced.len()), submit::name(&first.named()));
                 return Err(CliError::failed(format!(
-                    "{count} went elsewhere, {name} for one: somebody cancelled this, or moved them meanwhile"
+                    "{count} did not reach the planned replicas, for example {name}: the reassignment was cancelled or replaced"
                 )));
             }
             tokio::time::sleep(PAUSE).await;

@@ -217,7 +217,7 @@ impl PlannerInput {
         match (self.without_disks.first(), goal) {
             (None, _) | (_, Goal::Drain(_) | Goal::Leaders) => Ok(()),
             (Some((broker, why)), _) => {
-                let message = format!("broker {broker} does not say how much room its disks have: {why}");
+                let message = format!("broker {broker} did not report its free disk space: {why}");
                 Err(CliError::new(Failure::Unavailable, message))
             }
         }
@@ -233,7 +233,7 @@ impl PlannerInput {
         let (why, remedy) = match obstacle {
             Obstacle::NoSpace { bytes, free_bytes } => (
                 format!(
-                    "takes {}, and no broker that could have it has room for more than {}",
+                    "takes {}, and no broker that is eligible has room for more than {}",
                     shown(*bytes),
                     shown(*free_bytes)
                 ),
@@ -281,7 +281,7 @@ impl PlannerInput {
 fn explain(error: vltava_client::ClientError) -> CliError {
     match error.code() {
         ErrorCode::UnsupportedVersion => CliError::failed(
-            "the node that was asked, or the active controller, is of release 0.1.0, which moves no replicas: upgrade every node first",
+            "the node that was asked, or the active controller, runs release 0.1.0, which cannot reassign partitions: upgrade every node first",
         ),
         _ => error.into(),
     }
@@ -399,7 +399,7 @@ mod tests {
             input.cluster.brokers.iter().map(|broker| (broker.capacity, broker.free_bytes)).collect();
         assert_eq!(free_bytes, [(2000, 100), (1000, 400 - 70), (0, 0)]);
         let error = input.check_disks_for(&Goal::Balance).unwrap_err();
-        assert!(error.to_string().contains("broker 3 does not say"), "{error}");
+        assert!(error.to_string().contains("broker 3 did not report"), "{error}");
         assert!(input.check_disks_for(&Goal::Leaders).is_ok());
     }
 

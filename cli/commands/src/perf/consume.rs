@@ -66,7 +66,7 @@ pub async fn run(args: ConsumeArgs, context: &Context) -> CliResult {
     let mut last = begun;
     let mut failure = None;
     while let Some(ended) = tasks.join_next().await {
-        match ended.map_err(|error| CliError::failed(format!("a consumer broke: {error}")))? {
+        match ended.map_err(|error| CliError::failed(format!("a consumer failed: {error}")))? {
             Ok(at) => last = last.max(at),
             Err(error) => failure = failure.or(Some(error)),
         }

@@ -93,7 +93,7 @@ pub async fn run(args: LatencyArgs, context: &Context) -> CliResult {
     let reading = tokio::spawn(read(consumer, run.clone(), Arc::clone(&received)));
     let written = write(&args, client, &run, &acknowledged).await;
     let read = match written {
-        Ok(()) => reading.await.map_err(|error| CliError::failed(format!("the consumer broke: {error}")))?,
+        Ok(()) => reading.await.map_err(|error| CliError::failed(format!("the consumer failed: {error}")))?,
         Err(error) => {
             reading.abort();
             Err(error)

@@ -80,7 +80,7 @@ pub async fn run(args: ProduceArgs, context: &Context) -> CliResult {
     }
     let mut failure = None;
     while let Some(ended) = tasks.join_next().await {
-        let ended = ended.map_err(|error| CliError::failed(format!("a producer broke: {error}")))?;
+        let ended = ended.map_err(|error| CliError::failed(format!("a producer failed: {error}")))?;
         failure = failure.or(ended.err());
     }
     live.finish();

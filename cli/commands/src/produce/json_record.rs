@@ -106,7 +106,7 @@ fn bytes(name: &str, text: Field<'_>, base64: Field<'_>) -> Result<Option<Bytes>
         (Field::Text(text), _) => Ok(Some(text.into_owned().into())),
         (_, Field::Text(text)) => match BASE64_STANDARD.decode(text.as_bytes()) {
             Ok(bytes) => Ok(Some(bytes.into())),
-            Err(error) => Err(format!("has a `{name}_base64` that is none: {error}")),
+            Err(error) => Err(format!("has a `{name}_base64` that is not valid base64: {error}")),
         },
         _ => Ok(None),
     }

@@ -133,7 +133,7 @@ impl ProduceArgs {
         let separators = self.key_separator.is_some() || self.headers_separator.is_some();
         match self.input {
             InputKind::Json if separators || self.null_marker.is_some() => Err(CliError::usage(
-                "--input json says itself what is key, value, header and null: leave out --key-separator, \
+                "--input json already defines keys, values, headers and nulls: leave out --key-separator, \
                  --headers-separator and --null-marker",
             )),
             InputKind::Text | InputKind::Bytes | InputKind::Whole if self.keep_partitions => {
@@ -219,7 +219,7 @@ pub async fn run(args: ProduceArgs, context: &Context) -> CliResult {
     let ended = tokio::select! {
         ended = all => ended,
         signal = signals.second() => Err(CliError::failed(format!(
-            "ended by a second {} before every record had its outcome: those without may have been written",
+            "ended by a second {} before every record was acknowledged: unacknowledged records may have been written",
             signal.name()
         ))),
     };
@@ -259,7 +259,7 @@ async fn send_all(
         };
         let Some(block) = block else { break };
         let block = block.map_err(|error| {
-            CliError::failed(format!("the input cannot be read on after line {number}: {error}"))
+            CliError::failed(format!("the input cannot be read after line {number}: {error}"))
         })?;
         if let Some(note) = &block.note {
             counter.print(note);

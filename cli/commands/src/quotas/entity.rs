@@ -42,7 +42,7 @@ impl EntityArgs {
     /// When a name is empty.
     pub fn entity(&self) -> CliResult<QuotaEntity> {
         let name = |name: &Option<String>, is_default: bool| match name.as_deref() {
-            Some("") => Err(CliError::usage("a name is empty")),
+            Some("") => Err(CliError::usage("a name must not be empty")),
             Some(name) => Ok(Some(Some(Arc::from(name)))),
             None => Ok(is_default.then_some(None)),
         };

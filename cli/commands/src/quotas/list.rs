@@ -54,7 +54,11 @@ impl Quota {
 }
 
 fn view(record: &QuotaRecord) -> CliResult<Quota> {
-    let unknown = |error| CliError::failed(format!("a server of another release? {error}"));
+    let unknown = |error| {
+        CliError::failed(format!(
+            "cannot decode an ACL from the server, which may run another release: {error}"
+        ))
+    };
     let (entity, key, value) = quota_from_proto(record).map_err(unknown)?;
     Ok(Quota::new(&entity, key, value.unwrap_or_default()))
 }

@@ -62,13 +62,13 @@ fn quota(text: &str) -> Result<(QuotaKey, f64), String> {
     };
     let value =
         in_units.or_else(|| value.parse().ok()).filter(|value: &f64| value.is_finite() && *value >= 0.0);
-    Ok((key, value.ok_or_else(|| format!("`{text}` has no number that can be a limit"))?))
+    Ok((key, value.ok_or_else(|| format!("`{text}` is not a valid quota value"))?))
 }
 
 pub async fn run(args: SetArgs, context: &Context) -> CliResult {
     let entity = args.entity.entity()?;
     if let Some((key, _)) = args.quotas.iter().find(|(key, _)| !key.applies_to(&entity)) {
-        let message = format!("{} is not for {}", key.name(), Entity::from(&entity));
+        let message = format!("{} does not apply to {}", key.name(), Entity::from(&entity));
         return Err(CliError::usage(message));
     }
     let quotas = args.quotas.iter().map(|(key, value)| quota_to_proto(&entity, *key, Some(*value))).collect();

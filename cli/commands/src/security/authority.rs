@@ -64,17 +64,17 @@ impl Authority {
     pub fn parse(certificate: &str, key: &str) -> Result<Self, String> {
         let read = certificate::parse_all(certificate)?;
         let [Certificate { subject, ends, public_key, .. }] = read.as_slice() else {
-            return Err("there is not one certificate in it, but more or none".into());
+            return Err("it must contain exactly one certificate".into());
         };
         if *subject != format!("CN={NAME}") {
             return Err(format!("{subject} was not made here: only CN={NAME} signs more certificates"));
         }
         let key = KeyPair::from_pem(key).map_err(|error| format!("its key: {error}"))?;
         if key.public_key_raw() != public_key.as_slice() {
-            return Err("its key is that of another certificate".into());
+            return Err("its private key belongs to another certificate".into());
         }
         if *ends <= Utc::now() {
-            return Err("it has ended: make another one in a new folder".into());
+            return Err("it has expired: create a new certificate authority in another directory".into());
         }
         Ok(Self { issuer: Issuer::new(of_authority(*ends), key), ends: *ends })
     }
@@ -140,7 +140,7 @@ mod tests {
         let ((certificate, key), (other, other_key)) = (create().unwrap(), create().unwrap());
         let error = |certificate: &str, key: &str| Authority::parse(certificate, key).err().unwrap();
         assert!(error(&certificate, &other_key).contains("another certificate"));
-        assert!(error(&format!("{certificate}{other}"), &key).contains("not one certificate"));
+        assert!(error(&format!("{certificate}{other}"), &key).contains("exactly one certificate"));
         let (_, authority) = made();
         let admin = authority.sign("admin", &[], 1).unwrap();
         assert!(error(&admin, &key).contains("CN=admin was not made here"));

@@ -33,7 +33,7 @@ const END: &str = "-----END CERTIFICATE-----";
 pub fn parse_all(text: &str) -> Result<Vec<Certificate>, String> {
     let (mut certificates, mut rest) = (Vec::new(), text);
     while let Some((_, begun)) = rest.split_once(BEGIN) {
-        let damaged = || format!("certificate {} in it is cut off or damaged", certificates.len() + 1);
+        let damaged = || format!("certificate {} in it is truncated or corrupted", certificates.len() + 1);
         let (digits, after) = begun.split_once(END).ok_or_else(damaged)?;
         let digits: String = digits.split_whitespace().collect();
         let der = BASE64.decode(digits).map_err(|_| damaged())?;

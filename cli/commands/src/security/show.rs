@@ -58,7 +58,9 @@ pub fn run(args: &ShowArgs, format: Format) -> CliResult {
         certificates.extend(read.into_iter().map(|certificate| CertificateView::new(&file, certificate)));
     }
     if certificates.is_empty() {
-        return Err(CliError::failed("there is no certificate in it: keys and stores of Java are not shown"));
+        return Err(CliError::failed(
+            "there is no certificate in it: private keys and Java keystores are not shown",
+        ));
     }
     output::print(format, &Certificates { certificates }, |view| table(view, Utc::now()))
 }

@@ -65,7 +65,7 @@ pub async fn run(args: SupportBundleArgs, version: &str, context: &Context) -> C
     let path = args.file.unwrap_or_else(|| format!("{name}.tar.gz").into());
     let is_piped = path == Path::new("-");
     if is_piped && io::stdout().is_terminal() {
-        return Err(CliError::usage("a bundle is not for the terminal: add `> bundle.tar.gz`"));
+        return Err(CliError::usage("cannot write a support bundle to a terminal: add `> bundle.tar.gz`"));
     }
     let bundle = collect(context).await?;
     let missing: Vec<Missing> = bundle.missing.iter().map(Missing::from).collect();

@@ -258,7 +258,7 @@ fn block(topic: &Topic) -> String {
     for partition in &topic.partitions {
         for DamagedReplicaView { broker, what } in &partition.damaged {
             table.push_str(&format!(
-                "  partition {}: the replica on broker {broker} is damaged and not served: {what}\n",
+                "  partition {}: the replica on broker {broker} is corrupted and not served: {what}\n",
                 partition.partition
             ));
         }
@@ -406,7 +406,7 @@ mod tests {
         );
         assert_eq!(lines[3], "  1          -       4      1,2,3     2,3  -    -          -               -");
         let damaged =
-            "  partition 1: the replica on broker 1 is damaged and not served: 0.log: damaged at byte 7";
+            "  partition 1: the replica on broker 1 is corrupted and not served: 0.log: damaged at byte 7";
         assert_eq!(lines[4], damaged);
     }
 }

@@ -121,7 +121,7 @@ impl Usage {
         };
         let recent_records = match timeout(REQUEST_TIMEOUT, count_recent(client, topic, since_ms)).await {
             Ok(recent) => recent.map_err(|error| error.message().to_owned()),
-            Err(_) => Err("the leaders did not tell in time".to_owned()),
+            Err(_) => Err("the leaders did not respond in time".to_owned()),
         };
         let producers = timeout(REQUEST_TIMEOUT, producers::names(admin, [&topic.name])).await;
         Self {

@@ -111,7 +111,7 @@ async fn abort_hanging(
     }
     if !is_open {
         let message = format!(
-            "producer {producer_id} has no open transaction there: `vltava transactions describe --topic` shows whose there are"
+            "producer {producer_id} has no open transaction there: `vltava transactions describe --topic` lists the open transactions"
         );
         return Err(CliError::new(Failure::NotFound, message));
     }

@@ -132,7 +132,7 @@ pub async fn run(args: CreateArgs, context: &Context) -> CliResult {
     let known = admin.describe_users(vec![args.name.clone()]).await?;
     if !known.is_empty() && !args.replace {
         let message =
-            format!("there is a user {}: --replace gives it another password", one_line(&args.name));
+            format!("user {} already exists: use --replace to change its password", one_line(&args.name));
         return Err(CliError::new(Failure::Exists, message));
     }
     // Counted before the change, when none can have the new password.

@@ -61,7 +61,7 @@ fn quota_messages(name: &str, entities: BTreeSet<QuotaEntity>) -> Vec<String> {
 }
 
 fn unknown_message(name: &str, what: &str, error: &ClientError) -> String {
-    format!("whether {what} of {} stay is not known: {}: {}", one_line(name), error.code(), error.message())
+    format!("cannot check for remaining {what} of {}: {}: {}", one_line(name), error.code(), error.message())
 }
 
 #[cfg(test)]

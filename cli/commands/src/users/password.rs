@@ -45,7 +45,7 @@ pub fn ask(user: &str) -> CliResult<Zeroizing<String>> {
     };
     let password = prompt(format!("Password for {user}: ")).map_err(failed)?;
     let again = prompt("The same again: ".to_owned()).map_err(failed)?;
-    if password == again { Ok(password) } else { Err(CliError::usage("these are two passwords")) }
+    if password == again { Ok(password) } else { Err(CliError::usage("the passwords do not match")) }
 }
 
 /// Reads no further than the first line, unless it is UTF-16, in which any character may contain the byte of a

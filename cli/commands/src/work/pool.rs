@@ -285,7 +285,7 @@ impl Pool {
             }
             Outcome::NotStarted(why) => {
                 let message =
-                    format!("the program can't be started, and its record goes back: {}", one_line(&why));
+                    format!("the program can't be started, and its record is released: {}", one_line(&why));
                 self.stop(Err(CliError::failed(message)));
                 Action::GiveBack(id)
             }
@@ -316,7 +316,7 @@ impl Pool {
             Ok::<_, ClientError>(())
         };
         if !matches!(tokio::time::timeout(CLOSE_TIMEOUT, results).await, Ok(Ok(()))) {
-            report("the broker has not confirmed the last jobs: they may come again");
+            report("the broker has not confirmed the last jobs: they may be delivered again");
         }
     }
 }

@@ -40,7 +40,7 @@ impl Consumer {
     pub(crate) fn transaction_offsets(&self) -> Result<Option<SendOffsetsRequest>, ClientError> {
         let Some(group) = &self.group else { return Ok(None) };
         if group.has_lost_uncommitted {
-            let message = "a partition is no longer the member's, after the transaction has read from it";
+            let message = "a partition was revoked from this consumer after the transaction read from it";
             return Err(ClientError::new(ErrorCode::IllegalGeneration, message));
         }
         let partitions: Vec<_> = self.uncommitted_ranges().map(|(key, _, to)| commit_of(key, to)).collect();

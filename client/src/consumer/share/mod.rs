@@ -222,7 +222,7 @@ impl ShareConsumer {
         match self.sessions.get_mut(&held.session) {
             Some(session) => session.acknowledge(partition, held.record.offset, acknowledge_type),
             None => {
-                let message = "the stream that has delivered them has ended";
+                let message = "the stream that delivered the records has ended";
                 self.acknowledgements_failed(&ClientError::new(ErrorCode::InvalidRecordState, message));
             }
         }
