@@ -129,7 +129,7 @@ impl Controller {
             components.serve(socket, listener_access, condition, diagnostics, stopping, disconnect_receiver);
         let mut tasks = components.spawn(ends, voters, first_user);
         tasks.push(spawn_critical(components.fatal.clone(), access_updates));
-        tracing::info!(voter = %components.local.voter, %address, "the controller runs");
+        tracing::info!(voter = %components.local.voter, %address, "the controller has started");
         Ok(ControllerHandle {
             raft_metrics: components.raft.metrics(),
             raft: Some(components.raft),

@@ -27,8 +27,9 @@ pub enum IdentityError {
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{} is damaged: {what}. This controller has lost its identity. Run `vltava quorum remove` for this node on \
-         another controller, delete the directory, start this node, then run `vltava quorum add`",
+        "{} is corrupted: {what}. This controller has lost its identity. Run `vltava quorum remove` for \
+         this node on another controller, delete the directory, start this node, then run `vltava quorum \
+         add`",
         path.display()
     )]
     Damaged { path: PathBuf, what: &'static str },

@@ -26,9 +26,9 @@ pub enum StartError {
     Identity(#[from] IdentityError),
     /// The Raft log and the identity contradict each other.
     #[error(
-        "{} is damaged: {what}. This controller must not vote again under its old identity. With a quorum \
-         of other controllers alive: run `vltava quorum remove` for this node on one of them, delete the \
-         directory, start this node, then run `vltava quorum add`",
+        "{} is corrupted: {what}. This controller must not vote again under its old identity. With a \
+         quorum of other controllers alive: run `vltava quorum remove` for this node on one of them, \
+         delete the directory, start this node, then run `vltava quorum add`",
         directory.display()
     )]
     Damaged {
@@ -43,7 +43,7 @@ pub enum StartError {
         source: io::Error,
     },
     /// The settings contradict each other.
-    #[error("the controller's settings can not work: {0}")]
+    #[error("invalid controller configuration: {0}")]
     Settings(String),
     #[error("Raft did not start: {0}")]
     Raft(String),
@@ -124,7 +124,7 @@ pub(crate) fn before_first_write(
             Ok(()) => true,
             // The caller retries.
             Err(error) if error.is_disk_full() => {
-                tracing::warn!(%error, "the metadata directory can not be written yet");
+                tracing::warn!(%error, "cannot write to the metadata directory yet");
                 false
             }
             Err(error) => {

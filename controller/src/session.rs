@@ -338,7 +338,7 @@ impl Sessions {
                 FeedResult::Snapshot => next = self.push_snapshot(reads_parts, session).await?,
                 FeedResult::Ahead => {
                     let text = format!(
-                        "the broker has metadata up to {next}, more than this cluster: it followed another one"
+                        "the broker has metadata up to {next}, more than this cluster: its metadata came from another cluster"
                     );
                     return Err(SessionEnd::Error(status::detail(ErrorCode::InconsistentClusterId, text)));
                 }

@@ -25,7 +25,7 @@ pub(crate) async fn finalize(
             move |view: &decide::View| decide::finalize_upgrade::decide(view, &controllers, &request);
         let decided = queue.decide(decide).await?.response;
         if !request.validate_only {
-            tracing::info!(level = decided.level, "the cluster's feature level is final");
+            tracing::info!(level = decided.level, "the cluster's feature level is finalized");
         }
         Ok(decided)
     };

@@ -302,7 +302,7 @@ impl Round {
                 self.pending.push(PendingResponse { start, end: self.image.offset(), finish });
             }
             Err(error) => {
-                tracing::error!(%error, "a decision contradicts the metadata and is dropped; this is a bug");
+                tracing::error!(%error, "a controller change is inconsistent with the metadata and was dropped; this is a bug");
                 let why = format!("the decision contradicts the metadata: {error}");
                 finish(Err(QueueError::Refused(decide::Refusal::new(ErrorCode::UnknownServerError, why))));
             }

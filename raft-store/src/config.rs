@@ -48,7 +48,7 @@ impl Default for RaftOptions {
 
 /// The options contradict each other.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the Raft options cannot work: {0}")]
+#[error("invalid Raft options: {0}")]
 pub struct RaftOptionsError(String);
 
 /// The configuration for [`openraft::Raft::new`].

@@ -48,7 +48,7 @@ impl fmt::Display for LogEngine {
 
 /// The text names no engine.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("`{0}` is no engine of a Raft log: write `wal` or `sled`")]
+#[error("`{0}` is not a Raft log engine: use `wal` or `sled`")]
 pub struct LogEngineError(String);
 
 impl FromStr for LogEngine {

@@ -22,9 +22,10 @@ pub enum OpenError {
     /// The directory's log uses another engine than the configured one. Creating a new log would lose the
     /// vote and acknowledged entries.
     #[error(
-        "the Raft log in {dir} lies on {holds}, not on {wanted}: set `metadata.log.engine = \"{holds}\"`, or leave that \
-         out. To move this controller to {wanted}, replace it: run `vltava quorum remove` for this node on another \
-         controller, delete {dir}, start this node, then run `vltava quorum add`.",
+        "the Raft log in {dir} uses the engine {holds}, not {wanted}: set `metadata.log.engine = \
+         \"{holds}\"`, or leave that out. To move this controller to {wanted}, replace it: run `vltava \
+         quorum remove` for this node on another controller, delete {dir}, start this node, then run \
+         `vltava quorum add`.",
         dir = directory.display()
     )]
     OtherEngine { directory: PathBuf, holds: LogEngine, wanted: LogEngine },
@@ -50,7 +51,7 @@ pub enum OpenError {
     /// Acknowledged data is missing or corrupt. Starting without it would break Raft's guarantees to the
     /// other voters, so this voter must be replaced.
     #[error(
-        "the Raft log in {dir} is damaged: {what}. This controller must not vote again under its old \
+        "the Raft log in {dir} is corrupted: {what}. This controller must not vote again under its old \
          identity. With a quorum of other controllers alive: run `vltava quorum remove` for this node on \
          one of them, delete {dir}, start this node, then run `vltava quorum add`. Without one: restore \
          {dir} from a backup.",

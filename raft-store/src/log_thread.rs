@@ -125,7 +125,9 @@ impl<L: MetaLog> LogThread<L> {
                 Err(LogError::DiskFull) if !self.failure.space_waits().is_given_up() => {}
                 done => {
                     if has_waited && done.is_ok() {
-                        tracing::info!("the metadata log has room again: changes resume");
+                        tracing::info!(
+                            "the disk of the metadata log has free space again: metadata changes resume"
+                        );
                     }
                     return done;
                 }
@@ -133,8 +135,9 @@ impl<L: MetaLog> LogThread<L> {
             if !has_waited {
                 has_waited = true;
                 tracing::error!(
-                    "the disk of the metadata log is full: no change of metadata is made here until there is room. Delete records \
-                     (vltava topics delete-records), or enlarge the disk"
+                    "the disk of the metadata log is full: this controller writes no metadata changes \
+                     until space is freed. Delete records (vltava topics delete-records), or enlarge the \
+                     disk"
                 );
             }
             self.serve_reads();

@@ -49,7 +49,7 @@ pub enum LogError {
     #[error("refused: {0}")]
     Refused(String),
     /// The disk has no space for another file. Nothing has changed, so the call may be retried.
-    #[error("there is no room on the disk for another file of the log")]
+    #[error("not enough disk space for another Raft log file")]
     DiskFull,
     /// An earlier error was fatal.
     #[error("the log failed before: {0}")]

@@ -278,7 +278,7 @@ async fn save(
             Err(error) if is_full(&error) && !failure.space_waits().is_given_up() => {
                 data = returned;
                 waiting.get_or_insert_with(|| {
-                    tracing::warn!(%error, "no room on the disk for a snapshot of the metadata: it waits");
+                    tracing::warn!(%error, "not enough disk space for a metadata snapshot: waiting for free space");
                     failure.space_waits().register_waiting_snapshot()
                 });
                 tokio::time::sleep(RETRY_INTERVAL).await;

@@ -270,7 +270,7 @@ fn check_eligible(
             return ineligible("its directory failed");
         }
         if image.is_damaged(id) {
-            return ineligible("it is damaged");
+            return ineligible("it is corrupted");
         }
         match broker.state {
             BrokerState::Active => {}

@@ -193,7 +193,10 @@ impl<'a> TopicCreator<'a> {
         if new_topic.replication_factor != 0 && new_topic.replication_factor as usize != factor {
             return Err(Refusal::new(
                 ErrorCode::InvalidReplicationFactor,
-                format!("assignments of {factor} replicas were given for {}", new_topic.replication_factor),
+                format!(
+                    "assignments of {factor} replicas were given for a replication factor of {}",
+                    new_topic.replication_factor
+                ),
             ));
         }
         Ok(assignments)

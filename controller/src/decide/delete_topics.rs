@@ -21,8 +21,7 @@ fn check_deletable<'a>(view: &View, topic: &'a TopicImage) -> Result<&'a TopicIm
     }
     let config = view.image.topic_config(topic, None, &|name| view.settings.in_file(name));
     let unreadable = |error| {
-        let what =
-            format!("whether topic {} is protected against deletion can't be read: {error}", topic.name);
+        let what = format!("cannot read the deletion protection of topic {}: {error}", topic.name);
         Refusal::new(ErrorCode::InvalidConfig, what)
     };
     if config.map_err(unreadable)?.is_delete_protected {

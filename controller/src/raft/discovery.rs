@@ -156,7 +156,7 @@ fn describe(local: &LocalNode, targets: &[ProbeTarget], responses: &Responses) -
                 Some(Ok(response)) => {
                     mismatch(local, *member, response).unwrap_or_else(|| match response.leader_id {
                         Some(leader) => format!("it answers, and hears controller {leader} as the leader"),
-                        None => "it answers, and hears no leader".into(),
+                        None => "it responds, but knows no leader".into(),
                     })
                 }
                 Some(Err(status)) => status::cause_of(status),

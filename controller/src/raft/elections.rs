@@ -96,7 +96,11 @@ pub(crate) async fn run(
             Err(_) => return,
         }
         jitter = random_jitter(election_timeout);
-        tracing::info!(term = seen.current_term, leader_link_down = is_link_down, "standing for election");
+        tracing::info!(
+            term = seen.current_term,
+            leader_link_down = is_link_down,
+            "starting a controller quorum election"
+        );
         if raft.trigger().elect().await.is_err() {
             return;
         }

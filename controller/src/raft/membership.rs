@@ -82,7 +82,7 @@ impl Members {
     async fn add_observer_now(&self, voter: VoterId, address: String) -> Result<(), Refusal> {
         let _guard = self.change_lock.try_lock().map_err(|_| busy())?;
         if self.voters().iter().any(|known| known.node == voter.node) {
-            let text = format!("node {} has a vote; see `vltava quorum describe`", voter.node);
+            let text = format!("node {} is a voter; see `vltava quorum describe`", voter.node);
             return Err(Refusal::new(ErrorCode::DuplicateVoter, text));
         }
         let metrics = self.metrics();
@@ -132,7 +132,7 @@ impl Members {
         if let Err(refusal) = self.wait_until_caught_up(voter).await {
             let rollback = self.change(ChangeMembers::RemoveNodes(BTreeSet::from([voter])), true).await;
             if let Err(error) = rollback {
-                tracing::warn!(%error, %voter, "the observer that did not catch up stays");
+                tracing::warn!(%error, %voter, "cannot remove the observer that failed to catch up");
             }
             return Err(refusal);
         }
@@ -217,7 +217,7 @@ impl Members {
                 return Err(Refusal::new(ErrorCode::RequestTimedOut, text));
             }
             if let Ok(Err(_)) = tokio::time::timeout(left, metrics.changed()).await {
-                return Err(Refusal::new(ErrorCode::NotController, "this controller stops"));
+                return Err(Refusal::new(ErrorCode::NotController, "this controller is shutting down"));
             }
         }
     }

@@ -48,9 +48,9 @@ pub(crate) async fn run(
             members.chain(configured).filter(|address| *address != local.address).collect();
         if let Some(leader) = find_leader_to_observe(&local, &peers, addresses).await {
             match peers.observe(&leader, REQUEST_TIMEOUT).await {
-                Ok(()) => tracing::info!(leader, "this controller has no vote and follows the quorum"),
+                Ok(()) => tracing::info!(leader, "this controller follows the quorum as an observer"),
                 Err(status) => {
-                    tracing::info!(leader, %status, "the quorum does not let this controller follow yet")
+                    tracing::info!(leader, %status, "this controller cannot join the quorum as an observer yet")
                 }
             }
             leaderless_checks = 0;

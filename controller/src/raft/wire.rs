@@ -96,7 +96,7 @@ fn unframe<H: DeserializeOwned>(body: Bytes) -> Result<(H, Bytes), WireError> {
     let length = body.first_chunk::<4>().map(|length| u32::from_le_bytes(*length) as usize);
     let length = length.filter(|length| *length <= MAX_HEADER_BYTES).ok_or_else(|| error("no head"))?;
     let end = 4 + length;
-    let header = body.get(4..end).ok_or_else(|| error("the head is cut off"))?;
+    let header = body.get(4..end).ok_or_else(|| error("the header is truncated"))?;
     let header = serde_json::from_slice(header).map_err(error)?;
     Ok((header, body.slice(end..)))
 }
@@ -137,7 +137,7 @@ pub(crate) fn decode_append(body: Bytes) -> Result<AppendEntriesRequest<TypeConf
             return Err(error(format!("entry {position} does not follow {last:?}")));
         }
         if rest.len() < length as usize {
-            return Err(error("an entry is cut off"));
+            return Err(error("an entry is truncated"));
         }
         let entry = LogEntry { position, bytes: rest.split_to(length as usize) };
         entries.push(decode_entry(&entry).map_err(error)?);

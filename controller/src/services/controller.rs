@@ -191,7 +191,7 @@ impl Controller for ControllerService {
         let directory = DirectoryId::from_slice(&directory_id)
             .ok_or_else(|| status(ErrorCode::InvalidRequest, "a directory id must be 16 bytes"))?;
         if !cluster_id.is_empty() && ClusterId::from_slice(&cluster_id) != self.sessions.local.cluster() {
-            return Err(status(ErrorCode::InconsistentClusterId, "this is another cluster"));
+            return Err(status(ErrorCode::InconsistentClusterId, "the cluster id does not match"));
         }
         let voter = VoterId::new(node_id, directory.get());
         self.members.add_observer(voter, address).await.map_err(|refusal| refused(&refusal))?;

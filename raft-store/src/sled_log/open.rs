@@ -120,7 +120,7 @@ fn hint_on_panic(directory: &Path) {
             if thread::current().name().is_some_and(|name| name == OPEN_THREAD) {
                 let last = LAST.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone();
                 let error = OpenError::damaged(&last.unwrap_or_default(), format!("sled panicked: {info}"));
-                tracing::error!(%error, "the Raft log does not open");
+                tracing::error!(%error, "cannot open the Raft log");
             }
             earlier(info);
         }));

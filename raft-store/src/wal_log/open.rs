@@ -108,11 +108,11 @@ fn apply_repairs(storage: &dyn Storage, directory: &Path, recovery: &Recovery) -
 fn repair(found: &RecoveredFile, is_newest: bool, has_last_group: bool) -> std::io::Result<()> {
     let file = &found.file;
     if found.has_damaged_header {
-        tracing::warn!(path = %file.path.display(), "a copy of its header was damaged and is mended");
+        tracing::warn!(path = %file.path.display(), "repaired a corrupted copy of a Raft log file's header");
         file.repair_header()?;
     }
     for (position, bytes) in &found.restored {
-        tracing::warn!(path = %file.path.display(), position, "a torn or damaged change is restored from its copy");
+        tracing::warn!(path = %file.path.display(), position, "restored an incomplete or corrupted Raft log write from its copy");
         file.repair(*position, bytes)?;
     }
     if is_newest && found.remains > found.end {

@@ -106,7 +106,7 @@ fn a_bundle_has_what_can_be_had_and_no_secret() {
 
     let whole = bundle(&cluster, admin, |it| it.report["missing"] == Value::Array(Vec::new()));
     for (file, expected) in [
-        ("nodes/1/log.txt", "the controller runs"),
+        ("nodes/1/log.txt", "the controller has started"),
         ("nodes/1/metrics.txt", "vltava_controller_active 1"),
         ("nodes/2/configs.properties", "\nfirst.user.password=(secret)\n"),
         ("nodes/2/configs.properties", "\nssl.keystore.key=(secret)\n"),
