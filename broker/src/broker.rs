@@ -391,7 +391,7 @@ impl BrokerHandle {
             state.directories.close(Some(state.broker_epoch()));
         });
         if let Err(error) = closing.await {
-            tracing::error!(%error, "the directories did not close");
+            tracing::error!(%error, "cannot close the log directories");
         }
         handed_over
     }

@@ -148,7 +148,7 @@ impl Clock {
             let ahead_s = error_ms / 1000;
             tracing::warn!(
                 ahead_s,
-                "this machine's clock is wrong: retention goes by the other brokers' clocks"
+                "this machine's clock is wrong: retention uses the other brokers' clocks"
             );
         } else if before.is_wrong && !is_wrong {
             tracing::info!("this machine's clock agrees with the other brokers' again");

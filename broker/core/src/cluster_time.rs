@@ -21,7 +21,7 @@ pub enum HoldReason {
     Unconfirmed,
     /// This is the only broker, and its clock was set.
     #[error(
-        "the wall clock jumped while this broker ran, and no other broker tells the time: check the clock, then restart"
+        "the wall clock jumped while this broker ran, and no other broker is available to confirm the time: check the clock, then restart"
     )]
     Jumped,
 }

@@ -221,7 +221,7 @@ impl Directories {
             };
             let has_left_logs = directory.has_left_logs.load(Ordering::Relaxed);
             if let Err(error) = if has_left_logs { journal.stop() } else { journal.close() } {
-                tracing::error!(%error, "the journal did not close");
+                tracing::error!(%error, "cannot close the journal");
                 continue;
             }
             let unopened = lock(&directory.unopened).len();

@@ -61,7 +61,7 @@ impl Peers {
         match tokio::time::timeout(timeout, request(self.stream_channel(node)?)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(refusal_of(node, &status)),
-            Err(_) => Err(unavailable(node, "it takes too long")),
+            Err(_) => Err(unavailable(node, "the request timed out")),
         }
     }
 }

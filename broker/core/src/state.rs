@@ -270,7 +270,7 @@ impl BrokerState {
     }
 
     fn stale_metadata(&self, why: &str) -> Refusal {
-        let message = format!("node {} can't tell now what exists: {why}; ask another broker", self.node_id);
+        let message = format!("node {} has no current metadata: {why}; ask another broker", self.node_id);
         Refusal::new(ErrorCode::BrokerNotAvailable, message)
     }
 

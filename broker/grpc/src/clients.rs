@@ -25,7 +25,8 @@ pub async fn describe(
 ) -> Result<DescribeClientsResponse, Refusal> {
     authorise(caller, Operation::Describe, &Resource::Cluster)?;
     if request.topics.len() > TOPICS_MAX {
-        let message = format!("{} topics are named: ask for {TOPICS_MAX} at a time", request.topics.len());
+        let message =
+            format!("{} topics are named: request at most {TOPICS_MAX} at a time", request.topics.len());
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
     request.topics.retain(|topic| may(caller, Operation::Describe, &Resource::Topic(topic)));

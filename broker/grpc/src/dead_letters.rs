@@ -237,7 +237,7 @@ fn offset(number: u64) -> Result<Offset, Refusal> {
 
 fn offsets(numbers: &[u64]) -> Result<Vec<Offset>, Refusal> {
     if !(1..=LETTERS_MAX).contains(&numbers.len()) || !numbers.is_sorted_by(|a, b| a < b) {
-        let message = format!("a request names 1 to {LETTERS_MAX} offsets, in rising order");
+        let message = format!("a request must list 1 to {LETTERS_MAX} offsets in ascending order");
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
     numbers.iter().copied().map(offset).collect()

@@ -75,7 +75,7 @@ async fn read_controller(
         // A status without details comes from the connection, not from the controller.
         Ok(Err(status)) if status.details().is_empty() => Err(unavailable(&status::cause_of(&status))),
         Ok(Err(status)) => Err(status::refusal_of(&status)),
-        Err(_) => Err(unavailable("it takes too long")),
+        Err(_) => Err(unavailable("the request timed out")),
     }
 }
 

@@ -12,7 +12,7 @@ use vltava_proto::v1::ErrorAction;
 
 /// The error for an expired login.
 fn expired_status() -> Status {
-    let message = "the token or session by which this stream began has ended: log in again";
+    let message = "the token or session that authenticated this stream has expired: authenticate again";
     let mut detail = status::detail(ErrorCode::SaslAuthenticationFailed, message);
     // Unlike after a wrong password, the next login may succeed.
     detail.action = ErrorAction::Retry.into();
@@ -21,7 +21,7 @@ fn expired_status() -> Status {
 
 /// The error that ends a stream whose user was deleted.
 fn deleted_status() -> Status {
-    let message = "the user by whose password this stream began was deleted";
+    let message = "the user who authenticated this stream was deleted";
     status::status(ErrorCode::SaslAuthenticationFailed, message)
 }
 

@@ -20,11 +20,11 @@ pub enum RecordsError {
     TooSmall { count: usize, bytes: usize },
     #[error("a batch must hold at least one record")]
     Empty,
-    #[error("compression {0} is none of 0 to 4")]
+    #[error("invalid compression type {0}: it must be 0 to 4")]
     Compression(i32),
     #[error("producer epoch {0} is above 32,767")]
     ProducerEpoch(u32),
-    #[error("the records are part of a transaction, and name no producer_id")]
+    #[error("transactional records require a producer_id")]
     NoProducer,
 }
 

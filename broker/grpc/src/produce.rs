@@ -203,7 +203,7 @@ async fn prepare_append<'a>(
         Ok(v1::Acks::Leader) => Acks::Leader,
         Ok(v1::Acks::None) => Acks::None,
         Err(_) => {
-            let message = format!("acks {} is none of 0, 1, 2", request.acks);
+            let message = format!("invalid acks {}: it must be 0, 1 or 2", request.acks);
             return Err(Refusal::new(ErrorCode::InvalidRequiredAcks, message));
         }
     };
@@ -233,7 +233,7 @@ async fn join_transaction(
 ) -> Result<Membership, Refusal> {
     if append.acks != Acks::All {
         // The leader could lose them, and the transaction would be committed without them.
-        let message = "records of a transaction are acknowledged by all in-sync replicas: send ACKS_ALL";
+        let message = "transactional records require ACKS_ALL";
         return Err(Refusal::new(ErrorCode::InvalidRequiredAcks, message));
     }
     let stamp = match payload {

@@ -59,22 +59,24 @@ pub enum AuthenticationError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Request(#[from] RequestError),
-    #[error("a request of {0} bytes before a login, which may have {LOGIN_REQUEST_MAX}")]
+    #[error(
+        "a request of {0} bytes exceeds the limit of {LOGIN_REQUEST_MAX} bytes before SASL authentication"
+    )]
     TooLong(u32),
     #[error(
-        "{0} before a login: the listener asks for one, the client needs security.protocol=SASL_PLAINTEXT or SASL_SSL"
+        "unexpected {0} before SASL authentication: the client needs security.protocol=SASL_PLAINTEXT or SASL_SSL"
     )]
     LoginRequired(&'static str),
-    #[error("its login failed: {0}")]
+    #[error("authentication failed: {0}")]
     Refused(String),
     /// No mapping rule turns the certificate's subject into a principal.
-    #[error("its certificate names no user: {0}")]
+    #[error("cannot derive a principal from the client certificate: {0}")]
     UnmappedCertificate(#[from] UnmappedName),
-    #[error("too many connections have not logged in: it was evicted")]
+    #[error("it was evicted because there are too many unauthenticated connections")]
     TooManyUnauthenticated,
     #[error("its address opens more connections than its quota connection_creation_rate allows")]
     ConnectionRateExceeded,
-    #[error("no login within {} s", LOGIN_TIMEOUT.as_secs())]
+    #[error("the client did not authenticate within {} s", LOGIN_TIMEOUT.as_secs())]
     Timeout,
 }
 
@@ -240,7 +242,7 @@ pub async fn handle_login_request(
             let mut response = ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() };
             (
                 Some(context.reply(&mut response)),
-                LoginAction::Refuse("ApiVersions during the login".to_owned()),
+                LoginAction::Refuse("ApiVersions during SASL authentication".to_owned()),
             )
         }
         Request::SaslHandshake(request) => {
@@ -253,7 +255,7 @@ pub async fn handle_login_request(
                 step(login, listener_access, context.caller.host, request.auth_bytes).await;
             (response.map(|mut response| context.reply(&mut response)), next)
         }
-        _ => (None, LoginAction::Refuse(format!("{} during the login", context.key.name()))),
+        _ => (None, LoginAction::Refuse(format!("{} during SASL authentication", context.key.name()))),
     }
 }
 

@@ -93,7 +93,7 @@ fn resource(kind: i8, name: &str) -> Result<ConfigTarget, Refusal> {
             let id = name.parse().map_err(|_| invalid(format!("'{name}' is not a broker id")))?;
             Ok(ConfigTarget::Broker(NodeId::new(id)))
         }
-        GROUP if name.is_empty() => Err(invalid("a group's id is not empty".to_owned())),
+        GROUP if name.is_empty() => Err(invalid("the group id must not be empty".to_owned())),
         GROUP => Ok(ConfigTarget::Group(name.into())),
         other => Err(invalid(format!("resources of type {other} have no configs"))),
     }

@@ -34,7 +34,7 @@ pub enum FrameError {
     TooShort(usize),
     #[error("a request of {0} bytes that did not arrive in time")]
     Stalled(usize),
-    #[error("the client speaks {0} to a listener for Kafka's plain protocol")]
+    #[error("the client speaks {0} to a plaintext Kafka listener")]
     WrongProtocol(&'static str),
 }
 

@@ -101,9 +101,10 @@ impl Login {
     ) -> (SaslHandshakeResponse, LoginAction) {
         let chosen = self.mechanisms.iter().copied().find(|mechanism| mechanism.name() == name);
         let (error_code, next) = match (&self.state, chosen) {
-            (LoginState::Authenticating { .. }, _) => {
-                (ErrorCode::IllegalSaslState.number(), LoginAction::Refuse("a second handshake".to_owned()))
-            }
+            (LoginState::Authenticating { .. }, _) => (
+                ErrorCode::IllegalSaslState.number(),
+                LoginAction::Refuse("unexpected second SaslHandshake request".to_owned()),
+            ),
             (_, None) => {
                 let name: String = name.chars().take(LOGGED_NAME_MAX).collect();
                 let cause = format!("it requests the mechanism {name:?}, which is not enabled for it");
@@ -148,7 +149,7 @@ impl Login {
                 let principal = Principal::user(&name);
                 if let Some(owner) = self.owner.as_ref().filter(|owner| **owner != principal) {
                     let message =
-                        format!("the connection belongs to {owner}, and can't become {principal}'s");
+                        format!("re-authentication cannot change the principal from {owner} to {principal}");
                     return (failed(message.clone()), LoginAction::Refuse(message));
                 }
                 let expires = session_lifetime.and_then(|lifetime| now.checked_add(lifetime));
@@ -190,7 +191,7 @@ fn refused(code: ErrorCode, message: String) -> SaslAuthenticateResponse {
 
 /// The response to SaslAuthenticate without a preceding handshake.
 pub fn unexpected() -> (SaslAuthenticateResponse, LoginAction) {
-    let message = "no login is in progress: it begins with SaslHandshake".to_owned();
+    let message = "no SASL authentication is in progress: send SaslHandshake first".to_owned();
     (refused(ErrorCode::IllegalSaslState, message.clone()), LoginAction::Refuse(message))
 }
 

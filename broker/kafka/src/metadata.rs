@@ -169,7 +169,7 @@ async fn create_missing(context: &Context, requested: &[MetadataRequestTopic]) -
             context.record_mutation(NEVER_STRICT, created.map(|topic| topic.partition_count as usize).sum());
             for topic in response.topics {
                 match &topic.error {
-                    None => tracing::info!(topic = topic.name, "created on first use"),
+                    None => tracing::info!(topic = topic.name, "auto-created a topic"),
                     // It is in the audit log.
                     Some(_) if has_error(&topic, ErrorCode::TopicAuthorizationFailed) => {
                         forbidden.insert(topic.name);
@@ -179,7 +179,7 @@ async fn create_missing(context: &Context, requested: &[MetadataRequestTopic]) -
                             tracing::info!(
                                 topic = topic.name,
                                 error = error.message,
-                                "not created on first use{left_out}"
+                                "cannot auto-create a topic{left_out}"
                             );
                         }
                     }
@@ -188,7 +188,7 @@ async fn create_missing(context: &Context, requested: &[MetadataRequestTopic]) -
         }
         Err(refusal) => {
             if let Some(left_out) = client_log::admit(context.caller.host) {
-                tracing::info!(%refusal, "no topic was created on first use{left_out}");
+                tracing::info!(%refusal, "the request to auto-create topics failed{left_out}");
             }
         }
     }

@@ -118,9 +118,10 @@ async fn submit_all(
         0 => Ok(Acks::None),
         1 => Ok(Acks::Leader),
         -1 => Ok(Acks::All),
-        other => {
-            Err(Refusal::new(ErrorCode::InvalidRequiredAcks, format!("acks {other} is none of 0, 1, -1")))
-        }
+        other => Err(Refusal::new(
+            ErrorCode::InvalidRequiredAcks,
+            format!("invalid acks {other}: it must be 0, 1 or -1"),
+        )),
     };
     let is_acks_zero = request.acks == 0;
     let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64);

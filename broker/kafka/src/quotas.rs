@@ -65,7 +65,7 @@ fn filter(components: Vec<ComponentData>) -> Result<BTreeMap<String, NameFilter>
         }
     }
     if filters.contains_key(IP) && filters.len() > 1 {
-        return Err(invalid("quotas of addresses are not combined with others".to_owned()));
+        return Err(invalid("an ip entity cannot be combined with a user or client-id".to_owned()));
     }
     Ok(filters)
 }
@@ -140,13 +140,15 @@ fn entity(parts: &[RequestEntity]) -> Result<QuotaEntity, Refusal> {
             return Err(invalid(format!("the name of the {kind} is empty: null stands for the default")));
         }
         if place.replace(name.as_deref().map(Arc::from)).is_some() {
-            return Err(invalid(format!("an entity has one {kind} at most")));
+            return Err(invalid(format!("an entity can have at most one {kind}")));
         }
     }
     match (user, client_id, ip) {
         (None, None, Some(address)) => Ok(QuotaEntity::Ip(address)),
-        (_, _, Some(_)) => Err(invalid("quotas of addresses are not combined with others".to_owned())),
-        (None, None, None) => Err(invalid("an entity has a user, a client-id or an ip".to_owned())),
+        (_, _, Some(_)) => {
+            Err(invalid("an ip entity cannot be combined with a user or client-id".to_owned()))
+        }
+        (None, None, None) => Err(invalid("an entity must have a user, a client-id or an ip".to_owned())),
         (user, client_id, None) => Ok(QuotaEntity::Client { user, client_id }),
     }
 }

@@ -24,24 +24,26 @@ const DECODED_SIZE_FACTOR: usize = 64;
 pub enum RequestError {
     #[error(transparent)]
     Frame(#[from] FrameError),
-    #[error("a request that can't be read: {0}")]
+    #[error("cannot parse the request: {0}")]
     Malformed(#[from] DecodeError),
     /// Clients should know the supported versions from ApiVersions.
-    #[error("{} version {version}, which is not served", key.name())]
+    #[error("{} version {version} is not supported", key.name())]
     UnsupportedVersion { key: ApiKey, version: i16 },
-    #[error("{name} of {length} bytes, which carries no records and may have {NON_PRODUCE_BYTES_MAX}")]
+    #[error(
+        "{name} of {length} bytes exceeds the limit of {NON_PRODUCE_BYTES_MAX} bytes for requests other than Produce"
+    )]
     TooLong { name: &'static str, length: usize },
-    #[error("a request for {0} partitions, while others take the memory that it needs")]
+    #[error("not enough request memory is free for a request with {0} partitions")]
     TooManyPartitions(usize),
     #[error("this broker is cut off from the cluster")]
     Isolated,
-    #[error("silent for longer than connections.max.idle.ms")]
+    #[error("idle for longer than connections.max.idle.ms")]
     Idle,
     #[error("its quotas throttle it for longer than connections.max.idle.ms")]
     Muted,
-    #[error("a request after the end of its session: the client has to log in again before (KIP-368)")]
+    #[error("the SASL session expired before the client re-authenticated (KIP-368)")]
     SessionExpired,
-    #[error("its renewed login failed: {0}")]
+    #[error("re-authentication failed: {0}")]
     ReauthenticationFailed(String),
 }
 

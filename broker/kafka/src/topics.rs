@@ -68,7 +68,7 @@ fn new_topic(requested: &CreatableTopic) -> Result<NewTopic, Refusal> {
     if !requested.assignments.is_empty()
         && (requested.num_partitions != -1 || requested.replication_factor != -1)
     {
-        let message = "with an assignment, the numbers of partitions and replicas are -1";
+        let message = "with a manual assignment, the partition count and replication factor must be -1";
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
     let mut by_index: Vec<_> = requested.assignments.iter().collect();

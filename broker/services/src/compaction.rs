@@ -287,8 +287,8 @@ impl Cleaner {
         if !std::mem::replace(&mut self.is_out_of_space, true) {
             tracing::warn!(
                 partition = handle.shared().name(),
-                "the disk has no room for compaction, which takes as much as the log's largest segment above \
-                 log.dir.free.bytes.min: it is tried again"
+                "not enough disk space for compaction, which will be retried: it needs the size of the \
+                 log's largest segment in addition to log.dir.free.bytes.min"
             );
         }
     }

@@ -118,7 +118,7 @@ async fn apply(state: &BrokerState, verdict: &Verdict) {
         Verdict::Serving => tracing::info!("this broker is no longer isolated"),
         Verdict::Fenced { witness } => tracing::warn!(
             partitions,
-            "this broker is isolated, and sends clients away: it has no session with the active controller, \
+            "this broker is isolated and rejects clients: it has no session with the active controller, \
              and broker {witness} knows that it is fenced"
         ),
         Verdict::CutOff { silent, .. } => tracing::warn!(

@@ -68,7 +68,7 @@ impl Directories {
         match done {
             Ok(()) => {}
             Err(error) if is_full(&error) => {
-                tracing::warn!(%directory, %error, "cannot delete all of a partition: the next start does it");
+                tracing::warn!(%directory, %error, "cannot delete all files of a partition: the broker retries at its next start");
             }
             Err(error) => {
                 tracing::error!(%directory, %error, "cannot delete a partition");
@@ -87,7 +87,7 @@ impl Directories {
             return;
         }
         if let Err(error) = points.write(&*directory.storage, &directory.path) {
-            tracing::warn!(directory = %directory.path.display(), %error, "cannot remove recovery points: if such a replica comes back now, it counts as damaged");
+            tracing::warn!(directory = %directory.path.display(), %error, "cannot remove the recovery points of deleted replicas: if one is assigned to this broker again, it may be treated as corrupted");
         }
     }
 
@@ -109,7 +109,7 @@ impl Directories {
         }
         tracing::info!(
             partitions = strays.len(),
-            "deleting partitions that were deleted or moved while this broker was away"
+            "deleting partitions that were deleted or moved while this broker was offline"
         );
         let this = self.clone();
         let deleting = vltava_threads::offload_waiting(move || {
@@ -127,7 +127,7 @@ impl Directories {
         // A failed journal takes its directory offline by itself.
         if let Err(error) = journal_deletion(&journal, partitions) {
             let directory = self.get(id).path.display();
-            tracing::warn!(%directory, partitions = partitions.len(), %error, "cannot journal a deletion");
+            tracing::warn!(%directory, partitions = partitions.len(), %error, "cannot write a partition's deletion to the journal");
         }
     }
 

@@ -22,7 +22,7 @@ pub enum OpenLogError {
     #[error("{0}")]
     Newer(String),
     /// The disk has no space for what recovery has to write. May be retried.
-    #[error("there is no room on the disk")]
+    #[error("the disk has no free space")]
     DiskFull,
     #[error(transparent)]
     Io(std::io::Error),

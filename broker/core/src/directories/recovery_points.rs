@@ -77,7 +77,7 @@ impl RecoveryPoints {
             Ok(None) => (Vec::new(), CheckpointSource::Read),
             Ok(Some(_)) => (Vec::new(), CheckpointSource::Lost),
             Err(error) => {
-                tracing::warn!(%error, "recovery points can't be read: all logs are scanned in full");
+                tracing::warn!(%error, "cannot read the recovery points: all logs are scanned in full");
                 (Vec::new(), CheckpointSource::Lost)
             }
         };

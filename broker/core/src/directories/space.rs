@@ -116,7 +116,7 @@ impl Directories {
         let path = directory.path.display();
         let least = self.min_free_bytes;
         if self.is_enough(free) {
-            tracing::info!(directory = %path, free, "the disk has room again: writes are taken");
+            tracing::info!(directory = %path, free, "the disk has free space again: writes are accepted");
         } else {
             tracing::error!(
                 directory = %path,

@@ -27,7 +27,7 @@ pub enum OpenError {
     Directory(#[from] DirectoryError),
     #[error("{0}: restore the disk, or empty the directory and let its data be replicated again")]
     Journal(#[from] RecoverError),
-    #[error("no log directory works: {0}")]
+    #[error("no log directory is usable: {0}")]
     NoneWorks(String),
     #[error("the log directories belong to different clusters: {0} and {1}")]
     TwoClusters(ClusterId, ClusterId),
@@ -72,13 +72,13 @@ impl Directories {
             match LogDirectory::open(storage.clone(), path, input.node, input.cluster, fresh) {
                 Ok(handle) => match directories.add(input, &storage, handle) {
                     Err(OpenError::Journal(error @ RecoverError::Io(_))) => {
-                        tracing::error!(%error, "a log directory does not work");
+                        tracing::error!(%error, "cannot open a log directory");
                         refused.push(error.to_string());
                     }
                     added => added?,
                 },
                 Err(error @ DirectoryError::Io { .. }) => {
-                    tracing::error!(%error, "a log directory does not work");
+                    tracing::error!(%error, "cannot open a log directory");
                     refused.push(error.to_string());
                 }
                 Err(error) => return Err(error.into()),

@@ -107,7 +107,7 @@ async fn wait_while_disk_hangs(state: &BrokerState, hang_detector: &mut HangDete
             let waited = state.shard_calls.longest().unwrap_or_default();
             tracing::error!(
                 ?waited,
-                "a disk does not answer: this broker leads and follows nothing until it does"
+                "a disk does not answer: this broker stops leading and following partitions until the disk responds"
             );
             is_logged = true;
         }
@@ -150,10 +150,10 @@ fn log_session_end(located: &ActiveController, status: &Status) {
     match status::code_of(&detail) {
         ErrorCode::NotController | ErrorCode::NetworkException => {
             let reason = status::cause_of(status);
-            tracing::info!(controller = %located.node, address, reason, "session ended, looking for the active controller");
+            tracing::info!(controller = %located.node, address, reason, "the controller session ended: looking for the active controller");
         }
         _ => {
-            tracing::warn!(controller = %located.node, address, error = %detail.name, reason = %detail.message, "session refused or lost");
+            tracing::warn!(controller = %located.node, address, error = %detail.name, reason = %detail.message, "the controller session was refused or lost");
         }
     }
 }

@@ -444,7 +444,7 @@ async fn receive(
             let image = context.image.load();
             let topic = image.topic(followed.partition.topic).map_or("a deleted topic", |topic| &topic.name);
             let partition = format!("{topic}-{}", followed.partition.partition);
-            tracing::error!(partition, leader = %stream.leader, %error, "the leader sent a damaged batch");
+            tracing::error!(partition, leader = %stream.leader, %error, "the leader sent a corrupted batch");
             Status::data_loss(error.to_string())
         })?;
         followed.shard.send_waiting(command).await;

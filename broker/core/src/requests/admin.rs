@@ -33,7 +33,7 @@ async fn wait_for_catch_up(state: &BrokerState, caller: &Caller, offset: u64) {
     {
         tracing::warn!(
             offset,
-            "answering an admin request before this broker has caught up with it{left_out}"
+            "responding to an admin request before this broker's metadata includes the change{left_out}"
         );
     }
 }
@@ -102,7 +102,7 @@ pub async fn create_topics(
                 if refusal.code == ErrorCode::RequestTimedOut
                     && started_at.elapsed() < CREATE_RETRY_TIMEOUT =>
             {
-                tracing::info!(%refusal, "creating topics again");
+                tracing::info!(%refusal, "retrying a CreateTopics request that timed out");
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
             Err(refusal) => return Err(refusal),

@@ -249,7 +249,7 @@ async fn prepare(
         let message = match max as u64 == config {
             true => format!("the batch has {bytes} bytes, max.message.bytes is {max}"),
             false => format!(
-                "the batch has {bytes} bytes; it may have {max}, also where max.message.bytes is larger"
+                "the batch has {bytes} bytes; the limit is {max}, even if max.message.bytes is larger"
             ),
         };
         return Err(Refusal::new(ErrorCode::MessageTooLarge, message).into());

@@ -458,7 +458,8 @@ pub async fn confirm_leadership(state: &Arc<BrokerState>, position: &Position) -
     if is_current {
         return Ok(());
     }
-    let message = format!("node {} can't tell now whether it still leads this partition", state.node_id);
+    let message =
+        format!("node {} cannot currently confirm that it still leads this partition", state.node_id);
     Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
 }
 

@@ -25,7 +25,11 @@ pub fn is_remote(shared: &PartitionShared, offset: Offset) -> bool {
 
 /// Why the store's part of the log is not known, or can't be changed.
 pub fn unavailable(shared: &PartitionShared, code: ErrorCode) -> Refusal {
-    let why = shared.tier().status().hold.map_or_else(|| "it is being asked".to_owned(), |(_, why)| why);
+    let why = shared
+        .tier()
+        .status()
+        .hold
+        .map_or_else(|| "a request to the store is still in progress".to_owned(), |(_, why)| why);
     Refusal::new(code, format!("{} needs the remote store for this: {why}", shared.name()))
 }
 
@@ -67,7 +71,7 @@ async fn reported<T>(
         let last =
             shared.tier().update_status(|status| status.read_error.replace((Instant::now(), why.clone())));
         if last.is_none_or(|(at, _)| at.elapsed() > Duration::from_secs(60)) {
-            tracing::error!(partition = shared.name(), offset = %from, why, "old records can't be read");
+            tracing::error!(partition = shared.name(), offset = %from, why, "cannot read records from the remote store");
         }
     }
     Err(Refusal::new(

@@ -249,13 +249,15 @@ pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) 
             )
         }
         ErrorCode::NotEnoughReplicasAfterAppend => {
-            format!("{what} lost in-sync replicas while the batch was replicated: it may or may not survive")
+            format!(
+                "{what} lost in-sync replicas while the batch was replicated: it may or may not be committed"
+            )
         }
         ErrorCode::RequestTimedOut => {
-            format!("{what} was not replicated in time: the batch may or may not survive")
+            format!("{what} was not replicated in time: the batch may or may not be committed")
         }
         ErrorCode::KafkaStorageError if let Some(damage) = state.damages.description(partition) => {
-            format!("{what} is damaged on node {} and not served there: {damage}", state.node_id)
+            format!("{what} is corrupted on node {} and not served there: {damage}", state.node_id)
         }
         ErrorCode::KafkaStorageError if state.directories.is_disk_full(partition) => {
             format!(
@@ -269,13 +271,15 @@ pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) 
                 state.node_id
             )
         }
-        ErrorCode::OutOfOrderSequenceNumber => format!("{what}: the batch's sequence leaves a gap"),
+        ErrorCode::OutOfOrderSequenceNumber => format!("{what}: the batch's sequence number is out of order"),
         ErrorCode::UnknownProducerId => format!(
-            "{what} does not know this producer, or has forgotten it since it was silent for long, and wrote nothing of the \
-             batch now: take a new producer id, number from 0 again, and send the batch again if no earlier attempt of it is \
-             without a response"
+            "{what} rejected the batch because the producer id is unknown or has expired: get a new \
+             producer id, restart the sequence at 0, and resend the batch only if every earlier attempt \
+             got a response"
         ),
-        ErrorCode::InvalidProducerEpoch => format!("{what}: a newer incarnation of this producer exists"),
+        ErrorCode::InvalidProducerEpoch => {
+            format!("{what}: the producer was fenced by a newer producer epoch")
+        }
         _ => what,
     };
     // A client that is redirected to this broker needs no epoch: the broker is about to lead, or to learn

@@ -214,7 +214,7 @@ fn compress(
     let bytes = batch.bytes().len();
     if bytes > max {
         let message =
-            format!("the batch has {bytes} bytes, not {before}, compressed {reason}; it may have {max}");
+            format!("the batch has {bytes} bytes, not {before}, compressed {reason}; the limit is {max}");
         return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
     }
     Ok(batch)
@@ -326,7 +326,7 @@ mod tests {
         assert_eq!(zstd.header().compression, Compression::Zstd);
         let refusal = stored(Some(Compression::None), 1_000).unwrap_err().refusal;
         assert_eq!(refusal.code, ErrorCode::MessageTooLarge);
-        assert!(refusal.message.contains("it may have 1000"), "{}", refusal.message);
+        assert!(refusal.message.contains("the limit is 1000"), "{}", refusal.message);
     }
 
     #[test]

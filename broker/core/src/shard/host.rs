@@ -514,7 +514,7 @@ impl Host {
     pub fn suspend_appends(&mut self, turn: &mut Turn<'_>, shortage: Shortage) {
         let why = match shortage {
             Shortage::DiskSpace => {
-                "no room on the disk: delete records or topics, shorten retention, or enlarge it"
+                "the disk has no free space: delete records or topics, shorten retention, or enlarge the disk"
             }
             Shortage::FileDescriptors => "no file can be opened",
         };

@@ -485,7 +485,7 @@ impl Worker {
         // Free the space on another thread: nobody waits for it, but all partitions wait for this thread.
         let freeing = vltava_threads::spawn("deletions", move || state.directories.free(remains));
         if let Err(error) = freeing {
-            tracing::warn!(%error, "cannot start a thread to free the space of deleted partitions: the next start does it");
+            tracing::warn!(%error, "cannot start a thread to free the space of deleted partitions: the space is freed at the broker's next start");
         }
     }
 }

@@ -92,7 +92,8 @@ async fn run(
 }
 
 fn parse_host(text: &str) -> Result<IpAddr, Refusal> {
-    let invalid = |_| Refusal::new(ErrorCode::InvalidRequest, "the host of a connection is an IP address");
+    let invalid =
+        |_| Refusal::new(ErrorCode::InvalidRequest, "the host of a connection must be an IP address");
     text.parse::<IpAddr>().map(|host| host.to_canonical()).map_err(invalid)
 }
 

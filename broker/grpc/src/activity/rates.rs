@@ -39,7 +39,7 @@ pub async fn describe(
 ) -> Result<DescribeRatesResponse, Refusal> {
     let names = request.topics.len() + request.clients.len() + request.groups.len();
     if names > NAMES_MAX {
-        let message = format!("{names} histories are requested: ask for {NAMES_MAX} at a time");
+        let message = format!("{names} histories were requested: request at most {NAMES_MAX} at a time");
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
     let state = &services.state;

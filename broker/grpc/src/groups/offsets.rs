@@ -190,8 +190,7 @@ fn commit(
             shared.map(|progress| saved_states::encode(id, &progress.records)).unwrap_or_default();
         let before = before.map(|before| before.offset).or(shared.map(|progress| progress.records.start()));
         let offset = range.offset(to.as_ref(), before).ok_or_else(|| {
-            let message =
-                format!("group '{group}' has committed nothing of {topic}-{partition} that could be shifted");
+            let message = format!("group '{group}' has no committed offset for {topic}-{partition} to shift");
             Refusal::new(ErrorCode::InvalidRequest, message)
         })?;
         let is_applicable =

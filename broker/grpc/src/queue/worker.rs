@@ -64,7 +64,7 @@ pub struct Worker {
 fn checked_grant(grant: u32) -> Result<u32, Refusal> {
     Some(grant)
         .filter(|it| *it <= GRANT_MAX)
-        .ok_or_else(|| invalid(format!("a grant is {GRANT_MAX} at most")))
+        .ok_or_else(|| invalid(format!("a grant must not exceed {GRANT_MAX}")))
 }
 
 fn range(acknowledge_type: AcknowledgeType, offset: u64) -> AcknowledgedRange {
@@ -82,10 +82,10 @@ impl Worker {
         let group = GroupId::from(join.group_id.clone());
         authorise(&caller, Operation::Read, &Resource::Group(group.as_str()))?;
         if join.group_id.is_empty() {
-            return Err(Refusal::new(ErrorCode::InvalidGroupId, "a group's id is not empty"));
+            return Err(Refusal::new(ErrorCode::InvalidGroupId, "the group id must not be empty"));
         }
         if join.client_id.len() > CLIENT_ID_MAX {
-            return Err(invalid(format!("client_id has at most {CLIENT_ID_MAX} bytes")));
+            return Err(invalid(format!("client_id can have at most {CLIENT_ID_MAX} bytes")));
         }
         let grant = checked_grant(join.grant)?.max(1);
         let mut first = None;
@@ -300,7 +300,7 @@ impl Worker {
             Some(Action::Release(it)) => (it.id, AcknowledgeType::Release, it.reason, it.delay_ms),
             Some(Action::Reject(it)) => (it.id, AcknowledgeType::Reject, it.reason, None),
             Some(Action::Join(_) | Action::Close(_)) => {
-                return Err(from_refusal(invalid("a stream joins once")));
+                return Err(from_refusal(invalid("a stream can join only once")));
             }
             None => {
                 return Err(from_refusal(invalid("the message has no action that this broker knows")));

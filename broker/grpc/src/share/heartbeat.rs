@@ -20,10 +20,10 @@ pub async fn heartbeat(
     // Before anything is created for it.
     authorise(caller, Operation::Read, &Resource::Group(group.as_str()))?;
     if request.client_id.len() > CLIENT_ID_MAX {
-        return Err(invalid(format!("client_id has at most {CLIENT_ID_MAX} bytes")));
+        return Err(invalid(format!("client_id can have at most {CLIENT_ID_MAX} bytes")));
     }
     if request.client_rack.len() > CLIENT_ID_MAX {
-        return Err(invalid(format!("client_rack has at most {CLIENT_ID_MAX} bytes")));
+        return Err(invalid(format!("client_rack can have at most {CLIENT_ID_MAX} bytes")));
     }
     let status = match request.member_epoch {
         _ if request.leave => MemberStatus::Leaving,

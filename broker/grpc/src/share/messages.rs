@@ -43,7 +43,7 @@ pub fn acknowledgement(range: &AcknowledgedRange) -> Result<Acknowledgement, Ref
         v1::AcknowledgeType::Renew => AcknowledgeType::Renew,
         v1::AcknowledgeType::Abandon => AcknowledgeType::Abandon,
         v1::AcknowledgeType::Unspecified => {
-            return Err(invalid(format!("an acknowledgement's type is 1 to 6, not {}", range.r#type)));
+            return Err(invalid(format!("an acknowledgement's type must be 1 to 6, not {}", range.r#type)));
         }
     };
     let (first, last) = (Offset::new(range.first_offset), Offset::new(range.last_offset));
@@ -52,7 +52,8 @@ pub fn acknowledgement(range: &AcknowledgedRange) -> Result<Acknowledgement, Ref
 }
 
 pub fn delay(delay_ms: u32) -> Result<Duration, Refusal> {
-    let too_long = "a released record waits an hour at most: for longer, send it to a topic with deliver.to";
+    let too_long =
+        "a released record can be delayed by at most an hour: for longer, send it to a topic with deliver.to";
     Some(Duration::from_millis(delay_ms.into()))
         .filter(|it| *it <= DELAY_MAX)
         .ok_or_else(|| invalid(too_long))

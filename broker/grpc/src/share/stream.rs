@@ -117,7 +117,7 @@ impl MemberStream {
         out: mpsc::Sender<Result<BudgetedEvent, Status>>,
     ) -> Result<Self, Refusal> {
         if open.group_id.is_empty() {
-            return Err(Refusal::new(ErrorCode::InvalidGroupId, "a group's id is not empty"));
+            return Err(Refusal::new(ErrorCode::InvalidGroupId, "the group id must not be empty"));
         }
         let group = GroupId::from(open.group_id);
         authorise(&caller, Operation::Read, &Resource::Group(group.as_str()))?;
@@ -193,7 +193,7 @@ impl MemberStream {
                 }
                 Some(Action::Close(_)) => break InputEnd::Close,
                 Some(Action::Open(_)) => {
-                    return Err(from_refusal(invalid("a stream opens one share session")));
+                    return Err(from_refusal(invalid("a stream can open only one share session")));
                 }
                 None => {
                     return Err(from_refusal(invalid("the message has no action that this broker knows")));

@@ -80,18 +80,20 @@ impl Member {
         join: JoinGroup,
     ) -> Result<(Self, StreamLease), Refusal> {
         if join.group_id.is_empty() {
-            return Err(Refusal::new(ErrorCode::InvalidGroupId, "a group's id is not empty"));
+            return Err(Refusal::new(ErrorCode::InvalidGroupId, "the group id must not be empty"));
         }
         if join.topics.is_empty() && join.topic_pattern.is_empty() {
             return Err(invalid("a member must subscribe to topics or a topic_pattern"));
         }
         let names = [&join.member_id, &join.member_name, &join.client_id, &join.client_rack];
         if names.iter().any(|name| name.len() > NAME_MAX) {
-            return Err(invalid("member_id, member_name, client_id and client_rack have at most 255 bytes"));
+            return Err(invalid(
+                "member_id, member_name, client_id and client_rack can have at most 255 bytes",
+            ));
         }
         let session = millis(join.session_timeout_ms, SESSION_TIMEOUT_DEFAULT);
         if session > SESSION_TIMEOUT_MAX {
-            let message = format!("session_timeout_ms is at most {}", SESSION_TIMEOUT_MAX.as_millis());
+            let message = format!("session_timeout_ms must be at most {}", SESSION_TIMEOUT_MAX.as_millis());
             return Err(Refusal::new(ErrorCode::InvalidSessionTimeout, message));
         }
         caller.client_id = Some(join.client_id.into());

@@ -126,7 +126,7 @@ async fn open_session(
     deadline: Instant,
 ) -> Result<Arc<ShareSession>, Refusal> {
     if requested.iter().any(|(_, batches)| !batches.is_empty()) {
-        return Err(invalid("a request that opens a share session has no acknowledgements"));
+        return Err(invalid("a request that opens a share session must not contain acknowledgements"));
     }
     let session = Arc::new(ShareSession::new(context.server.services.queues.clone(), key.0.clone()));
     let max = context.state.options.groups.share_sessions_max;
@@ -239,7 +239,7 @@ fn parse_batch(
         2 => Ok(AcknowledgeType::Release),
         3 => Ok(AcknowledgeType::Reject),
         4 if may_renew => Ok(AcknowledgeType::Renew),
-        _ => Err(invalid(format!("an acknowledge type is 0 to 3, or 4 with IsRenewAck, not {number}"))),
+        _ => Err(invalid(format!("an acknowledge type must be 0 to 3, or 4 with IsRenewAck, not {number}"))),
     };
     let types = types.into_iter().map(parse_type).collect::<Result<_, _>>()?;
     Ok(Acknowledgement { first: offset(first)?, last: offset(last)?, types, reason: None })

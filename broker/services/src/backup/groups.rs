@@ -131,7 +131,7 @@ pub async fn import(
             let ranges = OffsetRanges::from_distances(&position.done_dead_letters);
             done.push((
                 partition,
-                ranges.ok_or_else(|| invalid("the dead letters that are done are malformed"))?,
+                ranges.ok_or_else(|| invalid("the offset ranges of resolved dead letters are malformed"))?,
             ));
         }
     }

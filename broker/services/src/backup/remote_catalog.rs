@@ -65,7 +65,7 @@ pub async fn run(groups: Arc<GroupCoordinators>, schedules: Arc<Schedules>) {
             Err(error) => {
                 status.current_at.get_or_insert(began_at);
                 if status.error.replace(error.to_string()).is_none() {
-                    tracing::warn!(%error, "the catalog in the remote store can't be brought up to date");
+                    tracing::warn!(%error, "cannot update the catalog in the remote store");
                 }
             }
         }
@@ -117,8 +117,9 @@ async fn groups_of(groups: &GroupCoordinators, partition: u32) -> Result<Vec<Cat
     let (state, request) = (&groups.state, ExportGroupsRequest { partition, topic_ids: Vec::new() });
     let topic =
         OFFSETS.find(&state.image()).map(|topic| topic.topic_partition(PartitionIndex::new(partition)));
-    let topic = topic
-        .ok_or_else(|| Refusal::new(ErrorCode::CoordinatorNotAvailable, "no groups are coordinated now"))?;
+    let topic = topic.ok_or_else(|| {
+        Refusal::new(ErrorCode::CoordinatorNotAvailable, "the group coordinator is not available")
+    })?;
     let exported = match target::leader(state, topic)? {
         node if node == state.node_id => groups::export(groups, &Caller::node(), request).await?,
         node => {

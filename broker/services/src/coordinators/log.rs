@@ -107,7 +107,7 @@ impl StateLog {
             let stored = match added {
                 Ok(()) => self.wait(self.begin(batch, None, timeout).await).await,
                 Err(error) => {
-                    tracing::error!(%error, partition = self.handle.shared().name(), "a coordinator's record can't be stored");
+                    tracing::error!(%error, partition = self.handle.shared().name(), "a coordinator cannot append a record to its internal topic");
                     AppendOutcome::Rejected(ErrorCode::InvalidRequest)
                 }
             };

@@ -103,7 +103,9 @@ impl InternalTopic {
                     Err(refusal) if std::mem::replace(&mut is_logged, true) => {
                         tracing::debug!(%refusal, "{name} still can't be given more replicas");
                     }
-                    Err(refusal) => tracing::warn!(%refusal, "{name} can't be given more replicas now"),
+                    Err(refusal) => {
+                        tracing::warn!(%refusal, "cannot increase the replication factor of {name} now")
+                    }
                 }
                 // The metadata change may still be in flight.
                 tokio::time::sleep(RETRY_BACKOFF).await;

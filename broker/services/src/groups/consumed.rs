@@ -75,7 +75,7 @@ impl ConsumedOffsetsFetcher {
                     let reason = match offset {
                         Some(Some(offset)) => return Some(offset),
                         Some(None) => "it has committed no offset of some partitions",
-                        None => "its coordinator can't be asked",
+                        None => "its coordinator is not available",
                     };
                     blocked.insert((*topic, group, reason));
                     None

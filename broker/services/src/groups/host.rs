@@ -339,7 +339,7 @@ impl GroupHost {
         for group in &output.oversized_groups {
             // Members cause it at each rebalance, and none of them alone.
             let Some(left_out) = client_log::admit(Ipv4Addr::UNSPECIFIED.into()) else { continue };
-            tracing::warn!(%group, "the group has too few members: some partitions are assigned to none, since the record of a member can't name more{left_out}");
+            tracing::warn!(%group, "some partitions are unassigned because a member's assignment is too large to store: add members to the group{left_out}");
         }
         let effects = GroupEffects { replies: output.replies, markers, metadata };
         TurnResult { records: output.records, executed: all_executed, effects }

@@ -72,7 +72,7 @@ pub async fn run(groups: Arc<GroupCoordinators>) {
             tracing::warn!(
                 shown = lags.all.len(),
                 left_out = lags.left_out,
-                "groups have committed offsets of more partitions than /metrics shows the lag of: `vltava groups describe` shows all"
+                "/metrics omits the consumer lag of some partitions because there are too many: `vltava groups describe` shows all"
             );
         }
         is_logged = lags.left_out > 0;

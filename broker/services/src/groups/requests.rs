@@ -65,7 +65,7 @@ pub fn known_coordinator(image: &Image, group: &GroupId) -> Option<NodeId> {
 /// is not finalized.
 fn coordinator_unavailable(caller: &Caller, refusal: Refusal) -> Refusal {
     if let Some(left_out) = client_log::admit(caller.host) {
-        tracing::warn!(%refusal, "no consumer groups can be coordinated now{left_out}");
+        tracing::warn!(%refusal, "the group coordinator is not available{left_out}");
     }
     Refusal { code: ErrorCode::CoordinatorNotAvailable, ..refusal }
 }
@@ -81,7 +81,7 @@ pub fn queue(
     group: &GroupId,
 ) -> Result<tokio::sync::mpsc::Sender<Job>, Refusal> {
     if group.as_str().is_empty() {
-        return Err(Refusal::new(ErrorCode::InvalidGroupId, "a group's id is not empty"));
+        return Err(Refusal::new(ErrorCode::InvalidGroupId, "the group id must not be empty"));
     }
     queue_of_any(groups, caller, operation, group)
 }
@@ -94,7 +94,7 @@ fn queue_of_any(
 ) -> Result<tokio::sync::mpsc::Sender<Job>, Refusal> {
     let state = &groups.state;
     if group.as_str().len() > ID_MAX {
-        let message = format!("a group's id has {ID_MAX} bytes at most, not {}", group.as_str().len());
+        let message = format!("a group id can have at most {ID_MAX} bytes, not {}", group.as_str().len());
         return Err(Refusal::new(ErrorCode::InvalidGroupId, message));
     }
     authorise(caller, operation, &Resource::Group(group.as_str()))?;

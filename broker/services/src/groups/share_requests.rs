@@ -21,7 +21,7 @@ const MEMBER_ID_MAX: usize = 36;
 pub fn member_id(id: &str) -> Result<MemberId, Refusal> {
     match id.chars().count() {
         1..=MEMBER_ID_MAX => Ok(id.into()),
-        _ => Err(invalid(&format!("a member's id has 1 to {MEMBER_ID_MAX} characters"))),
+        _ => Err(invalid(&format!("a member id must have 1 to {MEMBER_ID_MAX} characters"))),
     }
 }
 
@@ -156,7 +156,7 @@ fn parse_key(key: Option<SharePartitionKey>) -> Result<(GroupId, TopicPartition)
 }
 
 fn parse_owner(owner: u64) -> Result<Owner, Refusal> {
-    Owner::new(owner).ok_or_else(|| invalid("an owner is not 0"))
+    Owner::new(owner).ok_or_else(|| invalid("the owner must not be 0"))
 }
 
 fn invalid(why: &str) -> Refusal {

@@ -163,7 +163,10 @@ impl LocalLog {
                 tokio::time::sleep(LOG_START_RETRY).await;
                 link.warn(
                     &handle.shared().name(),
-                    &format!("the log start cannot be moved: {}", refusal.message),
+                    &format!(
+                        "cannot advance the log start offset of a mirrored partition: {}",
+                        refusal.message
+                    ),
                 );
             }
         });

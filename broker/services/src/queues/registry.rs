@@ -62,7 +62,7 @@ impl Queues {
             Some(queue) if Arc::ptr_eq(queue.handle.shared(), handle.shared()) => queue.clone(),
             None if open.all.len() >= QUEUES_MAX => {
                 let message = format!(
-                    "node {} serves {QUEUES_MAX} partitions to share groups, and no more: add brokers",
+                    "node {} has reached its limit of {QUEUES_MAX} share partitions: add brokers",
                     state.node_id
                 );
                 return Err(Refusal::new(ErrorCode::PolicyViolation, message));

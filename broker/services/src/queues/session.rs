@@ -78,8 +78,10 @@ impl PendingAcknowledgements {
         // Long enough for a second attempt, at the next coordinator.
         let deadline = self.applied_at + 2 * state.options.groups.commit_timeout;
         tokio::time::timeout_at(deadline, self.queue.stored(self.version)).await.unwrap_or_else(|_| {
-            let message =
-                format!("the coordinator of group '{}' has not stored them in time", self.queue.group);
+            let message = format!(
+                "the coordinator of group '{}' has not stored the acknowledgements in time",
+                self.queue.group
+            );
             Err(Refusal::new(ErrorCode::RequestTimedOut, message))
         })
     }
@@ -116,7 +118,7 @@ impl ShareSession {
         if partitions.len() + added.iter().filter(|it| !partitions.contains_key(it)).count() > PARTITIONS_MAX
         {
             let message =
-                format!("a share session has {PARTITIONS_MAX} partitions at most: start more members");
+                format!("a share session can have at most {PARTITIONS_MAX} partitions: start more members");
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
         for partition in added {

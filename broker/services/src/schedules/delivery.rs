@@ -181,7 +181,7 @@ impl Leadership {
         match &error {
             IndexError::Read(error) if is_out_of_descriptors(error) => {}
             IndexError::Damaged(_) | IndexError::Read(_) if self.check().is_ok() => {
-                tracing::warn!(partition = self.handle.shared().name(), %error, "the index is built again from the log");
+                tracing::warn!(partition = self.handle.shared().name(), %error, "rebuilding the scheduled delivery index from the log");
                 self.remove_index().await;
             }
             _ => self.fail_directory_after(&error),

@@ -12,7 +12,7 @@ use vltava_schedule::{Mark, Position, Progress, Route, ScheduleState, Step};
 const VERSION: i16 = 0;
 
 #[derive(Debug, thiserror::Error)]
-#[error("the state of a schedule is malformed, or of a later release")]
+#[error("the scheduled delivery state is malformed, or was written by a later release")]
 pub struct UnreadableState;
 
 /// A missing value is a tombstone.

@@ -103,7 +103,7 @@ impl TopicStore {
                 if refusal.code != ErrorCode::PolicyViolation
                     && outage.record_failure(&refusal.message).is_some()
                 {
-                    tracing::warn!(%refusal, "the schema registry can't take over {TOPIC} yet");
+                    tracing::warn!(%refusal, "the schema registry cannot become the writer of {TOPIC} yet");
                 }
                 tokio::time::sleep(MAINTENANCE_RETRY).await;
                 continue;

@@ -26,7 +26,7 @@ pub enum TieringError {
          directory has to be shared"
     )]
     NotShared(String),
-    #[error("the log has other batches than those that were uploaded")]
+    #[error("the batches in the local log differ from those that were uploaded")]
     OtherBatches,
     #[error("{mismatch} ({folder}). {}", mismatch.remedy())]
     Identity { folder: String, mismatch: IdentityMismatch },

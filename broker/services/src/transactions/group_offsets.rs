@@ -116,7 +116,10 @@ fn commit_job(
 }
 
 fn refused(group: &GroupId, code: ErrorCode) -> Refusal {
-    Refusal::new(code, format!("group '{group}' takes no offsets of this member or transaction now"))
+    Refusal::new(
+        code,
+        format!("group '{group}' cannot accept offset commits from this member or transaction now"),
+    )
 }
 
 /// Verifies that the group's partition of `__consumer_offsets` is part of the transaction, or adds it.

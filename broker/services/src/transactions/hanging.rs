@@ -103,7 +103,7 @@ fn check_hanging(
             Err(Refusal::new(ErrorCode::InvalidTxnState, message))
         }
         None => {
-            let message = "not all coordinators can be asked now whether they know of the transaction, or it has just ended";
+            let message = "cannot confirm that the transaction is hanging: a transaction coordinator is unavailable, or the transaction has just ended";
             Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, message))
         }
     }

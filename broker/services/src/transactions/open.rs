@@ -113,7 +113,7 @@ pub async fn run(coordinators: Arc<TransactionCoordinators>) {
                         %state,
                         seconds = now_ms.saturating_sub(since_ms) / 1000,
                         partitions = %missing.join(", "),
-                        "a transaction does not end, and holds up readers of committed records: its end can't be written to all partitions"
+                        "a transaction does not end, and holds up readers of committed records: its transaction markers cannot be written to all partitions"
                     );
                 }
                 still_stuck.insert(key);

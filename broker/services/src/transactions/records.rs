@@ -25,10 +25,10 @@ pub enum RecordError {
     #[error(transparent)]
     Malformed(#[from] DecodeError),
     /// A state that only a later release knows.
-    #[error("transactions have no state {0}")]
+    #[error("unknown transaction state {0}")]
     State(i8),
     /// A negative producer id, epoch or partition.
-    #[error("{0} is no id, epoch or partition")]
+    #[error("invalid producer id, epoch or partition: {0}")]
     Negative(i64),
 }
 

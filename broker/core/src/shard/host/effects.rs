@@ -206,7 +206,7 @@ impl Host {
         turn.state.directories.forget_synced(self.partition);
         // Every new follower truncates its log; most lose nothing.
         if to < self.log.log_end() {
-            tracing::info!(partition = self.shared.name(), from = %self.log.log_end(), %to, "truncating the log to where it agrees with the leader's");
+            tracing::info!(partition = self.shared.name(), from = %self.log.log_end(), %to, "truncating the log to the offset at which it diverges from the leader's");
         }
         let cut = self.log.truncate_to(to, self.epoch(), turn.wall_ms);
         turn.points.push((self.directory, self.partition, self.log.recovery_point()));

@@ -84,7 +84,7 @@ impl Host {
         let producers = match is_wanted.then(|| self.log.producers_at_start()) {
             Some(Ok(producers)) => producers.filter(|it| it.len() <= PRODUCERS_BYTES_MAX).unwrap_or_default(),
             Some(Err(error)) => {
-                tracing::warn!(partition = self.shared.name(), %error, "a follower begins without the producers' state");
+                tracing::warn!(partition = self.shared.name(), %error, "cannot read the producer state at the log start offset: a follower starts without it");
                 Bytes::new()
             }
             None => Bytes::new(),

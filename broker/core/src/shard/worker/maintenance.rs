@@ -177,7 +177,7 @@ impl Worker {
                 Err(LogError::DiskFull) => {
                     tracing::warn!(
                         partition = replica.name(),
-                        "no room on the disk to close the log: the next start reads more"
+                        "cannot close the log cleanly because its disk is full: it is recovered at the next start"
                     );
                     self.state.directories.mark_unclosed(directory, partition);
                 }
@@ -186,7 +186,7 @@ impl Worker {
                     self.mark_damaged(directory, &replica, &damage.to_string());
                 }
                 Err(error) => {
-                    tracing::error!(partition = replica.name(), %error, "the log did not close");
+                    tracing::error!(partition = replica.name(), %error, "cannot close the log");
                     self.state.directories.fail(directory, &error.to_string());
                 }
             }
@@ -195,7 +195,7 @@ impl Worker {
             tracing::info!(
                 logs = many,
                 left,
-                "some logs are left to the journal: the next start reads what they lack, as after a crash"
+                "some logs were not closed cleanly: they are recovered from the journal at the next start"
             );
         }
         self.save_points();

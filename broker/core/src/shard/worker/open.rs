@@ -58,7 +58,7 @@ impl Worker {
         let Some(directory) = assign.directory.filter(works) else {
             tracing::error!(
                 partition = assign.shared.name(),
-                "its log directory failed: the replica stays offline"
+                "the replica stays offline because its log directory failed"
             );
             return assign.shared.set_role(ReplicaRole::Offline);
         };
@@ -70,7 +70,7 @@ impl Worker {
             RepairAction::Leaderless if !was_offline && self.may_be_restored(&assign, directory) => {
                 tracing::info!(
                     partition = assign.shared.name(),
-                    "the replica was damaged and is not marked so any more: reading all of it"
+                    "the replica's corruption marker was removed: verifying its whole log"
                 );
                 self.open(assign, directory, ScanMode::All);
             }
@@ -147,7 +147,7 @@ impl Worker {
             Err(OpenLogError::DiskFull) => {
                 tracing::warn!(
                     partition = assign.shared.name(),
-                    "no room on the disk to open the replica: it stays offline until there is some"
+                    "no room on the disk to open the replica: it stays offline until space is freed"
                 );
                 self.awaiting_space.insert(partition);
                 return self.keep_offline(assign);
@@ -270,7 +270,7 @@ impl Worker {
     pub(super) fn mark_damaged(&self, directory: DirectoryId, replica: &PartitionShared, what: &str) {
         if let Err(error) = self.state.directories.mark_damaged(directory, replica.partition(), what) {
             // The controller's record says the same, and the damage itself can be found again.
-            tracing::warn!(partition = replica.name(), %error, "cannot mark the replica as damaged");
+            tracing::warn!(partition = replica.name(), %error, "cannot mark the replica as corrupted");
         }
     }
 
@@ -287,11 +287,11 @@ impl Worker {
             }
             Err(RecreateError::Journal) => self.keep_offline(assign),
             Err(RecreateError::Io(error)) if is_full(&error) => {
-                tracing::warn!(partition = assign.shared.name(), %error, "cannot delete the damaged replica yet");
+                tracing::warn!(partition = assign.shared.name(), %error, "cannot delete the corrupted replica yet");
                 self.keep_offline(assign);
             }
             Err(RecreateError::Io(error)) => {
-                tracing::error!(partition = assign.shared.name(), %error, "cannot delete the damaged replica: its directory goes offline");
+                tracing::error!(partition = assign.shared.name(), %error, "cannot delete the corrupted replica: its directory goes offline");
                 self.state.directories.fail(directory, &error.to_string());
                 self.fail_directory(directory);
                 self.keep_offline(assign);

@@ -209,7 +209,9 @@ impl Member {
                 Ok(())
             }
             Some(Action::Leave(_)) => Err(StreamEnd::Left),
-            Some(Action::Join(_)) => Err(invalid("a stream joins once, with its first message").into()),
+            Some(Action::Join(_)) => {
+                Err(invalid("a stream can join only once, with its first message").into())
+            }
             None => Err(invalid("the message has no action that this broker knows").into()),
         }
     }
