@@ -176,7 +176,7 @@ impl Certificates {
                 return;
             };
             if !found.changed.is_empty() {
-                tracing::info!("new certificates or authorities hold for {}", found.changed.join(", "));
+                tracing::info!("reloaded the TLS certificates for {}", found.changed.join(", "));
                 warned = None;
             }
             // Report an error only if it lasts: files may be in the middle of a replacement.
@@ -185,7 +185,9 @@ impl Certificates {
             if failed.is_empty() {
                 outage.reset();
             } else if outage.record_failure(&failed).is_some() {
-                tracing::error!("certificates stay as they were: {failed}");
+                tracing::error!(
+                    "cannot reload the TLS certificates, so the previous ones stay in use: {failed}"
+                );
             }
         }
     }

@@ -111,8 +111,8 @@ fn login_policy(config: &SecurityConfig) -> LoginPolicy {
         return if config.authorizer { LoginPolicy::Password } else { LoginPolicy::Unknown };
     };
     if tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required) {
-        let why = "the GRPC listener wants certificates, which the console can't show for its visitors: let them log in there \
-                   (`GRPC:SASL_SSL` in `listener.security.protocol.map`)";
+        let why = "the GRPC listener requires client certificates, which the console cannot present for \
+                   its users: enable SASL there (`GRPC:SASL_SSL` in `listener.security.protocol.map`)";
         return LoginPolicy::Unsupported(why.into());
     }
     if !mechanisms.is_empty() && !mechanisms.contains(&Mechanism::Plain) {
@@ -191,7 +191,7 @@ mod tests {
         assert_eq!(policy_of(&format!("{}{RULES}", map("SSL"))), LoginPolicy::Password);
         for (grpc, more, why) in [
             ("SASL_SSL", "sasl.enabled.mechanisms = \"SCRAM-SHA-512\"\n", "PLAIN is not among"),
-            ("SSL", "ssl.client.auth = \"required\"\n", "wants certificates"),
+            ("SSL", "ssl.client.auth = \"required\"\n", "requires client certificates"),
         ] {
             let LoginPolicy::Unsupported(said) = policy_of(&format!("{}{more}", map(grpc))) else {
                 panic!("{more}")

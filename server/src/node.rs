@@ -54,7 +54,7 @@ pub enum StartError {
     Ownership(#[from] ForbiddenFiles),
     #[error(transparent)]
     Bind(#[from] BindError),
-    #[error("a listener cannot be used, or a thread not be started: {0}")]
+    #[error("cannot set up a listener or start a thread: {0}")]
     Listener(#[from] io::Error),
     #[error("the controller did not start: {0}")]
     Controller(#[from] vltava_controller::StartError),
@@ -149,7 +149,7 @@ async fn start(
     for name in config.listeners.kafka().cloned().collect::<Vec<_>>() {
         match open(&mut config, &name).await {
             Err(error) if !config.needs_kafka_port => {
-                tracing::warn!(node = %config.node_id, "going on without a listener for Kafka's clients: {error}");
+                tracing::warn!(node = %config.node_id, "starting without a Kafka listener: {error}");
                 config.listeners.remove(&name);
                 config.advertised.remove(&name);
             }

@@ -215,13 +215,15 @@ fn why_no_super_user(config: &SecurityConfig, subject: &str) -> Option<String> {
     }
     let for_nodes = |name: &ListenerName| matches!(name, ListenerName::Grpc | ListenerName::Controller);
     let mut listeners = config.listeners.iter().filter(|(name, _)| for_nodes(name));
-    listeners.find_map(|(name, listener)| match listener.names.name(subject).map(|own| Principal::user(&own)) {
-        Ok(own) if config.super_users.contains(&own) => None,
-        Ok(own) => Some(format!(
-            "by its certificate this one is {own} at {name}, which is not in `super.users`; add it there, \
-             on all nodes"
-        )),
-        Err(error) => Some(format!("{name} refuses this one's certificate for {subject}: {error}")),
+    listeners.find_map(|(name, listener)| {
+        match listener.names.name(subject).map(|own| Principal::user(&own)) {
+            Ok(own) if config.super_users.contains(&own) => None,
+            Ok(own) => Some(format!(
+                "this node's certificate authenticates it as {own} at {name}, which is not in `super.users`; \
+             add it there, on all nodes"
+            )),
+            Err(error) => Some(format!("{name} refuses this node's certificate for {subject}: {error}")),
+        }
     })
 }
 

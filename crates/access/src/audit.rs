@@ -163,7 +163,7 @@ impl Audit {
             }
         }
         if others > 0 {
-            tracing::info!(target: TARGET, times = others, "refused things of too many kinds to name each");
+            tracing::info!(target: TARGET, times = others, "further denials were suppressed: there were too many kinds to log each");
         }
     }
 

@@ -168,8 +168,8 @@ impl ListenerAccess {
     fn principal_without_login(&self, certificate: Option<&str>) -> Result<Principal, Status> {
         if certificate.is_none() && self.needs_login() {
             return Err(Status::unauthenticated(format!(
-                "listener {} wants to know who calls: send the metadata `authorization` with a user's name and password (Basic) or a \
-                 token (Bearer), or connect with a certificate",
+                "listener {} requires authentication: send the metadata `authorization` with a user's name \
+                 and password (Basic) or a token (Bearer), or connect with a certificate",
                 self.listener
             )));
         }
@@ -181,11 +181,11 @@ impl ListenerAccess {
         let text = authorization.to_str().unwrap_or_default();
         let scheme = text.split_once(' ').map_or(text, |(scheme, _)| scheme);
         let mechanism = mechanism_of(scheme).ok_or_else(|| {
-            Status::unauthenticated("the metadata `authorization` begins with Basic or Bearer")
+            Status::unauthenticated("the metadata `authorization` must begin with Basic or Bearer")
         })?;
         if self.needs_login() && !self.mechanisms.contains(&mechanism) {
             return Err(Status::unauthenticated(format!(
-                "listener {} accepts no logins by {scheme}: {mechanism} is not among its sasl.enabled.mechanisms",
+                "listener {} does not accept {scheme} authentication: {mechanism} is not among its sasl.enabled.mechanisms",
                 self.listener
             )));
         }
@@ -194,7 +194,7 @@ impl ListenerAccess {
                 self.audit_login(host, mechanism, Err(&refusal));
                 match (refusal, mechanism) {
                     (sasl::LoginFailure::Busy, _) => {
-                        Status::unavailable("the login can't be checked at this moment: try again")
+                        Status::unavailable("credentials cannot be verified at the moment: try again")
                     }
                     (_, Mechanism::OAuthBearer) => Status::unauthenticated("the token is not accepted"),
                     _ => Status::unauthenticated("the user's name or the password is wrong"),

@@ -87,7 +87,7 @@ async fn read_loop(state: Arc<KeyState>) {
             }
             Err(error) => {
                 let kept = state.tokens.load().is_some();
-                tracing::warn!(%source, %error, kept, "cannot read the keys that tokens are checked with: trying again");
+                tracing::warn!(%source, %error, kept, "cannot load the token signing keys (JWKS): retrying");
                 RETRY_BACKOFF.min(*refresh)
             }
         };

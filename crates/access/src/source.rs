@@ -25,9 +25,7 @@ enum Location {
 
 /// Neither a file nor a supported URL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error(
-    "the keys of tokens are read from https://HOST/PATH, http://HOST/PATH or file:///PATH, without a user's name"
-)]
+#[error("the JWKS URL must be https://HOST/PATH, http://HOST/PATH or file:///PATH, without credentials")]
 pub struct InvalidKeySource;
 
 /// Why keys could not be read.
@@ -142,8 +140,8 @@ mod tests {
         assert_eq!(refused, Err("the server answers 302 Found".into()));
         let long = format!("HTTP/1.1 200 OK\r\n\r\n{}", " ".repeat(MAX_DOCUMENT + 1));
         for (wrong, cause) in [
-            (long, "has more than 1048576 bytes"),
-            ("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{".into(), "breaks off"),
+            (long, "exceeds 1048576 bytes"),
+            ("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{".into(), "is truncated"),
             ("SSH-2.0\r\n".into(), "not HTTP"),
             ("HTTP/1.1 200 OK\r\n\r\n{}".into(), "not a JSON Web Key Set"),
         ] {

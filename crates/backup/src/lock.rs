@@ -117,7 +117,7 @@ impl<'a> Lock<'a> {
                 LockKind::Prune
             };
             let why = format!(
-                "`vltava backup {}` is at work in {}; if it was killed, its lock expires in {} s",
+                "`vltava backup {}` is running in {}; if it was killed, its lock expires in {} s",
                 other.name(),
                 self.job.store.url(),
                 left.as_secs()

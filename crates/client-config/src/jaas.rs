@@ -68,9 +68,9 @@ fn value(rest: &mut Peekable<Chars<'_>>) -> Result<String, &'static str> {
     };
     let mut value = String::new();
     loop {
-        value.push(match rest.next().ok_or("a quoted value has no end")? {
+        value.push(match rest.next().ok_or("a quoted value has no closing quote")? {
             c if c == quote => return Ok(value),
-            '\\' => match rest.next().ok_or("a quoted value has no end")? {
+            '\\' => match rest.next().ok_or("a quoted value has no closing quote")? {
                 'n' => '\n',
                 'r' => '\r',
                 't' => '\t',

@@ -13,7 +13,7 @@ pub(super) struct Property {
 
 /// The number of a line with an invalid escape.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
-#[error("line {0}: `\\u` is followed by four hexadecimal digits; a backslash itself is written as two")]
+#[error("line {0}: `\\u` must be followed by four hexadecimal digits; a backslash itself is written as two")]
 pub(super) struct BadEscape(usize);
 
 /// Blanks around names and values.

@@ -152,7 +152,7 @@ impl Settings<'_> {
             Some("SASL_SSL") => (true, true),
             Some("SASL_PLAINTEXT") => (false, true),
             Some(_) => {
-                let why = "there are SSL, SASL_SSL, SASL_PLAINTEXT and PLAINTEXT";
+                let why = "the valid values are SSL, SASL_SSL, SASL_PLAINTEXT and PLAINTEXT";
                 return Err(self.invalid(PROTOCOL, why));
             }
             // Kafka defaults to PLAINTEXT, which is a mistake if any other security property is set.
@@ -192,7 +192,11 @@ impl Settings<'_> {
             None => true,
             Some("" | "none") => false,
             Some(algorithm) if algorithm.eq_ignore_ascii_case("https") => true,
-            Some(_) => return Err(self.invalid(CHECK_NAME, "it is https, or empty to compare no names")),
+            Some(_) => {
+                return Err(
+                    self.invalid(CHECK_NAME, "it must be https, or empty to disable hostname verification")
+                );
+            }
         };
         Ok(ClientTlsOptions { keystore, truststore, check_name })
     }
@@ -239,7 +243,8 @@ impl Settings<'_> {
             None | Some("PlainLoginModule" | "ScramLoginModule") => "PLAIN",
             Some("OAuthBearerLoginModule") => "OAUTHBEARER",
             Some(_) => {
-                let why = "there are PlainLoginModule, ScramLoginModule and OAuthBearerLoginModule";
+                let why =
+                    "the supported modules are PlainLoginModule, ScramLoginModule and OAuthBearerLoginModule";
                 return Err(self.invalid(JAAS, why));
             }
         };
@@ -250,9 +255,10 @@ impl Settings<'_> {
             "SCRAM-SHA-256" => Some(ScramMechanism::Sha256),
             "SCRAM-SHA-512" => Some(ScramMechanism::Sha512),
             _ => {
-                return Err(
-                    self.invalid(name, "there are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER")
-                );
+                return Err(self.invalid(
+                    name,
+                    "the supported mechanisms are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER",
+                ));
             }
         };
         let option =

@@ -22,7 +22,7 @@ impl Expression {
         let invalid = |why: String| Refusal::new(ErrorCode::InvalidRegularExpression, why);
         if text.len() > MAX_LENGTH {
             return Err(invalid(format!(
-                "a regular expression of {} bytes, at most {MAX_LENGTH} are read",
+                "a regular expression of {} bytes exceeds the limit of {MAX_LENGTH}",
                 text.len()
             )));
         }
@@ -81,7 +81,7 @@ mod tests {
             assert!(!others.iter().any(|name| expression.matches(name)), "{text} does not match {others:?}");
         }
         for (text, cause) in
-            [(r"\p{Grek}", "Grek"), (r"\p", "a letter"), ("[a", "does not end"), (r"\p{L", "braces")]
+            [(r"\p{Grek}", "Grek"), (r"\p", "a letter"), ("[a", "no closing ]"), (r"\p{L", "braces")]
         {
             let refusal = Expression::new(text).unwrap_err();
             assert!(refusal.message.contains(cause), "{text}: {refusal}");

@@ -28,7 +28,7 @@ impl Coordinator {
         let max = self.settings.metadata_max;
         if offsets.iter().any(|(_, value)| crate::commits::is_longer(&value.metadata, max)) {
             let message = format!(
-                "group '{id}' has committed longer texts than offset.metadata.max.bytes ({max}) allows here"
+                "group '{id}' has committed longer offset metadata than offset.metadata.max.bytes ({max}) allows here"
             );
             return Err(Refusal::new(ErrorCode::OffsetMetadataTooLarge, message));
         }

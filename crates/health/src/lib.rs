@@ -141,7 +141,7 @@ impl Problem {
             ErrorCode::UnsupportedVersion => (UNKNOWN, "upgrade the brokers"),
             _ => (UNKNOWN, "see whether the cluster runs, and whether --server names its brokers"),
         };
-        Self::new(kind, format!("nothing is known of the {what}: {error}"), remedy)
+        Self::new(kind, format!("cannot get the state of the {what}: {error}"), remedy)
     }
 
     /// Whether it only means that something could not be examined.

@@ -185,8 +185,7 @@ impl<'a> Partitions<'a> {
                 cause.since(),
                 cause.names
             );
-            let remedy =
-                cause.remedy("see the logs of the brokers that hold them: they say why they do not follow");
+            let remedy = cause.remedy("see the logs of the brokers that hold them for the cause");
             problems.push(Problem::refusing("under-min-isr", what, remedy));
         }
         let in_few_racks = select(&|it| it.has_leader && !it.lacks_replicas() && !it.is_writable());
@@ -217,7 +216,7 @@ impl<'a> Partitions<'a> {
         let damaged = select(&|it| it.is_damaged);
         if !damaged.is_empty() {
             let what =
-                format!("partitions have damaged replicas: {}", Cause::of(&damaged, unavailable).names);
+                format!("partitions have corrupted replicas: {}", Cause::of(&damaged, unavailable).names);
             let remedy = "they are rebuilt automatically if another replica is intact: see docs/operating/troubleshooting.md";
             problems.push(Problem::new("damaged", what, remedy));
         }
@@ -255,7 +254,7 @@ impl Cause {
     fn remedy(&self, otherwise: &str) -> String {
         match self.unavailable.len() {
             0 => otherwise.to_owned(),
-            _ => format!("follows from that: start {}", named_nodes("broker", &self.unavailable)),
+            _ => format!("to resolve this, start {}", named_nodes("broker", &self.unavailable)),
         }
     }
 }

@@ -189,7 +189,7 @@ fn partition_obstacles(partitions: &Partitions<'_>, nodes: &BTreeSet<u32>) -> Ve
     if !incomplete.is_empty() {
         let what = format!("partitions would have too few replicas in sync: {}", some_of(&incomplete));
         let remedy =
-            "wait until their other replicas are in sync: `vltava cluster health` says what keeps them";
+            "wait until their other replicas are in sync: `vltava cluster health` shows why they are not";
         obstacles.push(temporary(Problem::refusing("under-min-isr", what, remedy)));
     }
     if !avoidable.is_empty() {

@@ -122,7 +122,7 @@ fn with_one_broker_down_it_says_that_clients_can_work_and_then_why_no_other_may_
     assert_eq!(kinds(&health.problems), "controller broker under-replicated", "the causes come first");
     let last = health.problems.last().unwrap();
     assert_eq!(last.what, "partitions have replicas that are not in sync, since broker 3 is away: t-0");
-    assert_eq!(last.remedy, "follows from that: start broker 3");
+    assert_eq!(last.remedy, "to resolve this, start broker 3");
     // Three brokers can't give three replicas to two.
     assert!(!health.problems[1].remedy.contains("decommission"), "{health:?}");
     let spare = Health::of(&snapshot_with(|snapshot| {

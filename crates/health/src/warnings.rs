@@ -400,7 +400,7 @@ fn impaired_schema_registry(conditions: &[BrokerCondition]) -> Option<Problem> {
 fn outdated_catalog(conditions: &[BrokerCondition]) -> Option<Problem> {
     let broker = conditions.iter().find(|broker| !broker.catalog_error.is_empty())?;
     let what = format!(
-        "broker {} can't write topics, permissions and the positions of groups to the remote store: {}",
+        "broker {} can't write topics, ACLs and group offsets to the remote store: {}",
         broker.broker_id, broker.catalog_error
     );
     Some(Problem::new(

@@ -236,7 +236,7 @@ async fn oversized_responses_are_refused_before_they_take_memory() {
     // Each of these takes 3 bytes on the wire, and 64 in memory.
     broker.script().response.responses = vec![FetchableTopicResponse::default(); 200_000];
     let error = session.fetch(&positions(&[0]), LIMITS).await.unwrap_err();
-    assert!(error.to_string().contains("200000 are too many"), "{error}");
+    assert!(error.to_string().contains("a count of 200000 exceeds the limit"), "{error}");
 }
 
 #[tokio::test]

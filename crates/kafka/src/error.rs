@@ -12,7 +12,7 @@ pub enum DecodeError {
         version: i16,
     },
     /// A record key of a type that is newer than this codec.
-    #[error("there is no kind {0} of records in this topic")]
+    #[error("unknown record type {0} in this topic")]
     UnknownRecord(i16),
     /// The bytes don't match the schema.
     #[error("byte {at}: {flaw}")]
@@ -37,7 +37,7 @@ pub enum Flaw {
     #[error("{0} is an invalid length")]
     Length(i64),
     /// More elements or tagged fields than the limit.
-    #[error("{0} are too many")]
+    #[error("a count of {0} exceeds the limit")]
     TooMany(usize),
     #[error("may not be null in this version")]
     Null,

@@ -111,7 +111,7 @@ macro_rules! identity {
 
 /// A text that is not 32 hexadecimal digits (dashes may stand between them).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("an id is 32 hexadecimal digits")]
+#[error("an id must be 32 hexadecimal digits")]
 pub struct ParseIdError;
 
 number! {

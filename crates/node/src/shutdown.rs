@@ -72,7 +72,7 @@ impl Shutdown {
                     _ = interrupt.recv() => "SIGINT",
                 };
                 if shutdown.reason().is_some() {
-                    tracing::warn!("{name} while stopping: ending at once");
+                    tracing::warn!("{name} while stopping: exiting immediately");
                     std::process::exit(FORCED_EXIT_CODE);
                 }
                 tracing::info!("{name}: stopping; a second signal ends the process at once");

@@ -94,7 +94,7 @@ pub enum Obstacle {
     #[error("does not exist")]
     Unknown,
     /// There is no other broker for a replica.
-    #[error("needs {wanted} brokers, and only {open} could have it")]
+    #[error("needs {wanted} brokers, and only {open} are eligible")]
     TooFewBrokers {
         /// The target number of replicas.
         wanted: usize,
@@ -105,7 +105,7 @@ pub enum Obstacle {
     #[error("would have all replicas in one rack")]
     TooFewRacks,
     /// No broker has enough free space for a replica.
-    #[error("has {bytes} bytes, and no broker that could have it has room for more than {free_bytes}")]
+    #[error("has {bytes} bytes, and no broker that is eligible has room for more than {free_bytes}")]
     NoSpace {
         /// The size of a replica.
         bytes: u64,

@@ -60,9 +60,9 @@ pub fn explain(why: String, topics: &[Arc<Topic>]) -> String {
         .chain(topics.iter().flat_map(|topic| topic.sample.fields()).map(String::as_str));
     let advice = match nearest(column, columns).filter(|near| *near != column) {
         Some(near) => format!("did you mean {near}?"),
-        None if is_quoted => format!("a text stands in single quotes, as in '{name}'"),
+        None if is_quoted => format!("string literals use single quotes, as in '{name}'"),
         None => format!(
-            "a field that the newest {SAMPLE_RECORDS} records lack is value->>'{column}', and one within another value->>'$.a.b'"
+            "for a field that the newest {SAMPLE_RECORDS} records lack, write value->>'{column}', and for a nested field, value->>'$.a.b'"
         ),
     };
     match topics.iter().find_map(|topic| about_missing_fields(topic)) {

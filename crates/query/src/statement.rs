@@ -95,7 +95,7 @@ impl From<rusqlite::Error> for QueryError {
         }
         Self::Invalid(match error {
             rusqlite::Error::SqlInputError { msg, .. } | rusqlite::Error::SqliteFailure(_, Some(msg)) => msg,
-            rusqlite::Error::MultipleStatement => "that is more than one statement".to_owned(),
+            rusqlite::Error::MultipleStatement => "only one statement can run at a time".to_owned(),
             other => other.to_string(),
         })
     }

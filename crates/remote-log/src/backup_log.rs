@@ -122,7 +122,7 @@ pub fn check_segments(
         let name = folder.segment(segment.id);
         match sizes.get(&name[folder.name().len() + 1..]) {
             Some(bytes) if *bytes == segment.index_range().end => {}
-            Some(_) => return Err(store.damaged(&name, "it has another size than its manifest says")),
+            Some(_) => return Err(store.damaged(&name, "its size differs from the size in its manifest")),
             None => return Err(StoreError::Missing(store.address(&name))),
         }
     }

@@ -23,7 +23,7 @@ const ORPHAN_AGE_MS: i64 = 24 * 3_600_000;
 pub enum ManifestError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("the manifest in the store is of the later leader epoch {0}")]
+    #[error("the manifest in the store was written in the later leader epoch {0}")]
     Fenced(LeaderEpoch),
     #[error("the store's newest manifest is no longer the one that this leader wrote")]
     Conflict,
@@ -58,7 +58,7 @@ impl ManifestWriter {
             store.put(&name, manifest::encode(&found)).await?;
             tracing::error!(
                 %offset, end = %found.end(), manifest = store.address(&name),
-                "the store has records that the leader's log lacks: they are no longer served, and stay until the topic is deleted"
+                "the remote store has records that the leader's log lacks: they are no longer served, and stay until the topic is deleted"
             );
             next.keep_unlisted_objects(leader_epoch);
         }
@@ -195,7 +195,7 @@ impl ManifestWriter {
     /// What stays is found again later.
     async fn delete(&self, names: &[String]) {
         if let Err(error) = self.store.delete(names).await {
-            tracing::warn!(%error, "objects that are no longer needed stay in the store for now");
+            tracing::warn!(%error, "cannot delete obsolete objects from the remote store yet");
         }
     }
 }

@@ -18,7 +18,7 @@ pub struct PartitionRange {
 pub struct Ranges(pub Vec<PartitionRange>);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("that is not where a search has stopped, as in orders/0:120-500,1:0-77")]
+#[error("invalid resume position: expected a value such as orders/0:120-500,1:0-77")]
 pub struct InvalidRanges;
 
 impl Ranges {

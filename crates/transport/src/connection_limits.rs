@@ -176,7 +176,7 @@ impl ConnectionLimits {
             drop(all);
             client_log::refused(
                 Some(peer),
-                &format!("its address has {open} open already, of {max} that it may have"),
+                &format!("its IP address already has {open} open connections, and the limit is {max}"),
             );
             return None;
         }

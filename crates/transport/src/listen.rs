@@ -176,7 +176,7 @@ impl Incoming {
             return;
         }
         if self.failures.is_multiple_of(FAILURES_PER_WARNING) {
-            tracing::warn!(%error, "cannot take a connection: trying again");
+            tracing::warn!(%error, "cannot accept a connection: retrying");
         }
         self.failures += 1;
         self.pause = Some(Box::pin(tokio::time::sleep(ACCEPT_BACKOFF)));

@@ -25,7 +25,7 @@ pub struct WebAddress {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("a URL is https://HOST/PATH or http://HOST/PATH, without a user's name")]
+#[error("a URL must be https://HOST/PATH or http://HOST/PATH, without credentials")]
 pub struct InvalidWebAddress;
 
 pub struct WebRequest<'a> {
@@ -51,7 +51,7 @@ pub enum WebError {
     Http(#[from] hyper::Error),
     #[error("the server answers {0}")]
     Status(StatusCode),
-    #[error("the answer breaks off, or has more than {0} bytes: {1}")]
+    #[error("the response is truncated, or exceeds {0} bytes: {1}")]
     Body(usize, Box<dyn std::error::Error + Send + Sync>),
 }
 

@@ -98,14 +98,17 @@ fn what_a_node_cannot_start_with_is_named() {
     let path = home.dir.path().join("none.pem");
     assert!(missing.contains(&format!("{}: there is no such file", path.display())), "{missing}");
     let unknown_node = refused(&FILE.replace("User:CN=node", "User:CN=other"));
-    assert!(unknown_node.contains("by its certificate this one is User:CN=node at GRPC"), "{unknown_node}");
+    assert!(
+        unknown_node.contains("this node's certificate authenticates it as User:CN=node at GRPC"),
+        "{unknown_node}"
+    );
     let later =
         format!("{}allow.everyone.if.no.acl.found = true\n", FILE.replace("User:CN=node", "User:CN=other"));
     let warnings = home.open(&later).unwrap().warnings;
     assert!(warnings.len() == 1 && warnings[0].contains("User:CN=node at GRPC"), "{warnings:?}");
     let rules = "ssl.principal.mapping.rules = \"RULE:^CN=x$/x/\"\n";
     let nameless = refused(&format!("{FILE}{rules}"));
-    assert!(nameless.contains("GRPC refuses this one's certificate for CN=node"), "{nameless}");
+    assert!(nameless.contains("GRPC refuses this node's certificate for CN=node"), "{nameless}");
     let anonymous = refused(&FILE.replace("\"admin\"", "\"ANONYMOUS\""));
     assert!(anonymous.starts_with("`first.user.name`: "), "{anonymous}");
     home.write("node.pem", "hello");

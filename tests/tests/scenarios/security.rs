@@ -37,7 +37,7 @@ fn unauthenticated_clients_get_a_reason_and_block_nobody() {
     silence_harms_nobody(&cluster);
 
     for id in cluster.ids() {
-        logs(&cluster, id, &["new certificates or authorities hold for"]);
+        logs(&cluster, id, &["reloaded the TLS certificates for"]);
     }
     // A restart renews all its connections.
     cluster.restart(2);
@@ -63,7 +63,7 @@ fn certificates_are_checked(cluster: &Cluster) {
         &ask(cluster, 2, Some(&stranger), &["topics", "list"]),
         &["refuses this client's certificate"],
     );
-    logs(cluster, 2, &["refused a connection", "another authority of the name that has issued it"]);
+    logs(cluster, 2, &["refused a connection", "another authority with the same name as its issuer"]);
 
     let expired = cluster.expired().join("admin.properties");
     fails(cluster, &ask(cluster, 1, Some(&expired), &["topics", "list"]), &["admin.pem", "expired"]);

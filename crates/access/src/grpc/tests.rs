@@ -117,7 +117,7 @@ async fn where_clients_have_to_log_in_only_health_is_open() {
     let broker = Broker::start(listener_access(&[Mechanism::Plain])).await;
     let (code, message) = broker.call(CALL, None).await.unwrap_err();
     assert_eq!(code, Code::Unauthenticated);
-    assert!(message.starts_with("listener GRPC wants to know who calls: send the metadata"), "{message}");
+    assert!(message.starts_with("listener GRPC requires authentication: send the metadata"), "{message}");
     assert!(broker.call("/grpc.health.v1.Health/Check", None).await.is_ok());
     assert!(broker.call(CALL, Some(&basic("alice", "secret"))).await.is_ok());
 

@@ -130,7 +130,8 @@ pub(super) async fn import(
                 positions: positions.to_vec(),
             };
             let imported = job.retry(async || admin.import_group(part.clone()).await).await;
-            let what = || format!("group {} can't get its positions (see --skip groups)", group.group_id);
+            let what =
+                || format!("cannot restore the offsets of group {} (see --skip groups)", group.group_id);
             has_readers |= imported.map_err(|error| error.within(what()))?.has_readers;
         }
         Ok(has_readers.then_some(group.group_id.as_str()))

@@ -286,5 +286,5 @@ async fn check_topics(
     if known().is_empty() {
         return Err(BackupError::NotFound(format!("backup {id} has no topic {name}, nor any other")));
     }
-    Err(BackupError::NotFound(format!("backup {id} has no topic {name}, but: {}", known())))
+    Err(BackupError::NotFound(format!("backup {id} has no topic {name}; its topics are: {}", known())))
 }

@@ -36,7 +36,7 @@ async fn prune_gives_way_until_a_lock_expires_and_its_holder_then_stops() {
                 .await
                 .unwrap_err()
                 .to_string()
-                .contains("`vltava backup create` is at work")
+                .contains("`vltava backup create` is running")
         );
         expire(dir);
         lock.renew().await.unwrap();

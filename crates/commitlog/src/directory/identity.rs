@@ -46,8 +46,8 @@ pub enum DirectoryError {
     )]
     OtherCluster { path: PathBuf, expected: ClusterId, found: ClusterId },
     #[error(
-        "{} holds data ({entry}) but no vltava.meta, so nothing says whose it is: restore that file, or empty the \
-         directory and let the data be replicated again",
+        "{} holds data ({entry}) but no vltava.meta, so its node and cluster are unknown: restore that \
+         file, or empty the directory and let the data be replicated again",
         path.display()
     )]
     MissingIdentity {

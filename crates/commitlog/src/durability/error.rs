@@ -28,7 +28,7 @@ pub enum SubmitError {
     #[error("the journal's queue is full")]
     Full,
     /// Split the submission.
-    #[error("a submission of {entries} entries; {max} are the limit")]
+    #[error("a journal write of {entries} entries exceeds the limit of {max}")]
     TooManyEntries { entries: usize, max: usize },
     #[error(transparent)]
     Failed(#[from] JournalError),

@@ -15,7 +15,7 @@ pub enum AppendError {
     #[error("the batch begins at {found}, the log ends at {end}")]
     NotNext { end: Offset, found: Offset },
     /// The batch has an older leader epoch than the log, or none.
-    #[error("the batch is of leader epoch {found:?}, the log has {latest:?}")]
+    #[error("the batch has leader epoch {found:?}, but the log's latest epoch is {latest:?}")]
     StaleEpoch { latest: Option<LeaderEpoch>, found: Option<LeaderEpoch> },
     /// No segment can hold the batch.
     #[error("a batch of {bytes} bytes and {offsets} offsets does not fit a segment")]

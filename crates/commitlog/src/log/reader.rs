@@ -137,7 +137,7 @@ pub struct TimestampHit {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The offset is below the log's start or above its end.
-    #[error("the log holds {start}..{end}")]
+    #[error("the offset is out of range: the log holds {start}..{end}")]
     OutOfRange { start: Offset, end: Offset },
     /// The bytes are damaged: they have to be repaired from another replica.
     #[error(transparent)]

@@ -101,7 +101,7 @@ impl ConsumerGroup {
             return Ok(EpochMatch::Previous);
         }
         let message = format!(
-            "member {id} is in epoch {}, not {epoch}: it gives up its partitions and joins again",
+            "member {id} is in epoch {}, not {epoch}: it must give up its partitions and rejoin",
             member.epoch
         );
         Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))

@@ -41,10 +41,10 @@ impl ConsumerGroup {
             return refuse("group.consumer.migration.policy does not let it change its type");
         }
         if old.protocol_type().map(|name| &**name) != Some(CONSUMER) {
-            return refuse("they are no consumers");
+            return refuse("they do not use the consumer protocol type");
         }
         if old.members().len() >= step.settings.consumer.members_max {
-            return refuse("as many as group.consumer.max.size");
+            return refuse("it has reached group.consumer.max.size");
         }
         for (id, member) in old.members() {
             let subscription = member.protocols.first().and_then(|first| Subscription::read(&first.metadata));

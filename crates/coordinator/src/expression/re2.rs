@@ -12,11 +12,11 @@ use std::str::Chars;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TranslateError {
-    #[error("`\\p` is followed by a letter, or by a name in braces")]
+    #[error("`\\p` must be followed by a letter, or by a name in braces")]
     MissingClassName,
-    #[error("there is no class of characters {0:?}: RE2 has the general categories and scripts of Unicode")]
+    #[error("unknown character class {0:?}: RE2 has the general categories and scripts of Unicode")]
     UnknownClass(String),
-    #[error("a class of characters begins with [ and does not end")]
+    #[error("a character class has no closing ]")]
     UnclosedClass,
 }
 

@@ -81,7 +81,7 @@ impl DeadLetterState {
     /// `empty` are offsets that have no dead letter of the group.
     fn changed(&self, change: DeadLetterChange, empty: Vec<Range<Offset>>) -> Result<Self, Refusal> {
         let busy =
-            || Refusal::new(ErrorCode::FencedStateEpoch, "another redrive has come in between: try again");
+            || Refusal::new(ErrorCode::FencedStateEpoch, "another redrive ran concurrently: try again");
         let done = self.done.with(empty);
         match change {
             DeadLetterChange::Discard(_) if self.step.is_some() => Err(busy()),
@@ -113,8 +113,8 @@ impl DeadLetterState {
             return Ok(done);
         }
         let message = format!(
-            "the dead letters that are done lie in {RANGES_MAX} separate ranges of the partition: redrive or \
-             discard those between them, for example with --until"
+            "the dead letters that were redriven or discarded form {RANGES_MAX} separate ranges of the \
+             partition: redrive or discard those between them, for example with --until"
         );
         Err(Refusal::new(ErrorCode::PolicyViolation, message))
     }

@@ -184,7 +184,7 @@ impl ShareGroup {
             (None, MemberStatus::Joining) if self.members.len() >= max => Err(Refusal::new(
                 ErrorCode::GroupMaxSizeReached,
                 format!(
-                    "share group '{group}' has {max} members, and takes no more: see group.share.max.size"
+                    "share group '{group}' has reached its limit of {max} members: see group.share.max.size"
                 ),
             )),
             (_, MemberStatus::Joining) => Ok(()),

@@ -168,8 +168,8 @@ impl Coordinator {
         let max = self.settings.share.groups_max;
         if self.shares.groups.len() >= max {
             let message = format!(
-                "the coordinator of group '{id}' has {max} share groups, and takes no more: delete those that \
-                 are not needed"
+                "the coordinator of group '{id}' has reached its limit of {max} share groups: delete those \
+                 that are not needed"
             );
             return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
         }

@@ -51,7 +51,7 @@ pub struct Acknowledgement {
 pub enum AcknowledgeError {
     #[error("acknowledgements have to be in the order of their offsets, and must not overlap")]
     OutOfOrder,
-    #[error("an acknowledgement has one type for all its offsets, or one for each")]
+    #[error("an acknowledgement must have one type for all its offsets, or one for each")]
     WrongTypeCount,
     #[error("offset {0} has not been fetched")]
     NeverFetched(Offset),

@@ -24,7 +24,7 @@ pub enum BatchError {
     #[error("malformed batch: {0}")]
     Malformed(&'static str),
     /// The checksum does not match the bytes.
-    #[error("the batch's checksum is {stored:#010x}, its bytes have {computed:#010x}")]
+    #[error("the batch's checksum is {stored:#010x}, but the computed checksum is {computed:#010x}")]
     Checksum {
         /// The checksum in the header.
         stored: u32,

@@ -199,12 +199,12 @@ fn an_impossible_goal_is_refused_with_the_reason() {
     assert!(refused(&drain(1), small).ends_with("is on no other active broker than 1"));
     assert!(
         refused(&empty(1), small)
-            .contains("10 bytes, and no broker that could have it has room for more than 9")
+            .contains("10 bytes, and no broker that is eligible has room for more than 9")
     );
     let full = "broker  1 2 3
                 a-0     L x x  10";
-    assert!(refused(&empty(3), full).ends_with("needs 3 brokers, and only 2 could have it"));
-    assert!(refused(&replicas("c", 9), small).ends_with("needs 9 brokers, and only 3 could have it"));
+    assert!(refused(&empty(3), full).ends_with("needs 3 brokers, and only 2 are eligible"));
+    assert!(refused(&replicas("c", 9), small).ends_with("needs 9 brokers, and only 3 are eligible"));
     assert_eq!(refused(&replicas("c", 0), small), "a partition needs at least one replica");
     assert_eq!(refused(&empty(9), small), "broker 9 is not registered and holds nothing");
     let lonely = "broker  1 2 3

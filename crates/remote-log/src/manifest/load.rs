@@ -44,7 +44,7 @@ async fn read_numbered(
 ) -> Result<(Manifest, Vec<ObjectId>), StoreError> {
     let (manifest, pages) = read(store, folder.manifest(number), format::decode).await?;
     if manifest.number != number || number == u64::MAX {
-        return Err(store.damaged(&folder.manifest(number), "it has another number than its name"));
+        return Err(store.damaged(&folder.manifest(number), "its number does not match its name"));
     }
     Ok((manifest, pages))
 }

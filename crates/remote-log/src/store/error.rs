@@ -13,7 +13,7 @@ pub enum StoreError {
     Missing(String),
     #[error("{0} exists already")]
     Exists(String),
-    #[error("{object} is damaged: {reason}")]
+    #[error("{object} is corrupted: {reason}")]
     Damaged { object: String, reason: &'static str },
     #[error("{0} was written by a later release: start a newer one")]
     NewerFormat(String),

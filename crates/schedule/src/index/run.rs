@@ -28,11 +28,11 @@ pub struct IndexFiles {
 #[derive(Debug, thiserror::Error)]
 pub enum IndexError {
     /// The log has everything to build it again.
-    #[error("the index of due times is damaged: {0}")]
+    #[error("the scheduled delivery index is corrupted: {0}")]
     Damaged(&'static str),
-    #[error("the index of due times can't be read: {0}")]
+    #[error("cannot read the scheduled delivery index: {0}")]
     Read(io::Error),
-    #[error("the index of due times can't be written: {0}")]
+    #[error("cannot write the scheduled delivery index: {0}")]
     Write(io::Error),
 }
 

@@ -162,7 +162,7 @@ fn group(rest: &mut Peekable<Chars<'_>>, text: &mut String) -> Result<(), String
     match (rest.next(), rest.peek()) {
         (Some(':'), _) => text.push_str("?:"),
         (Some('<'), Some(name)) if name.is_ascii_alphabetic() => text.push_str("?<"),
-        (Some('<' | '=' | '!'), _) => return Err("looking ahead or behind is not supported".to_owned()),
+        (Some('<' | '=' | '!'), _) => return Err("lookahead and lookbehind are not supported".to_owned()),
         _ => {
             return Err(
                 "only (?: and (?<name> are supported of the groups with (?; for (?i), write [Cc][Nn]"

@@ -28,7 +28,7 @@ impl<'a> Bearer<'a> {
         let pairs = rest
             .strip_prefix(SEPARATOR)
             .and_then(|rest| rest.strip_suffix("\x01\x01"))
-            .ok_or(MalformedMessage("its pairs do not begin and end as they should"))?;
+            .ok_or(MalformedMessage("its key-value pairs are not delimited correctly"))?;
         let mut token = None;
         for pair in pairs.split(SEPARATOR) {
             let (key, value) =
@@ -52,7 +52,7 @@ impl<'a> Bearer<'a> {
 fn bearer_token(value: &str) -> Result<&str, MalformedMessage> {
     match value.split_once(' ') {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Ok(token.trim_start_matches(' ')),
-        _ => Err(MalformedMessage("its authorisation is not a bearer's token")),
+        _ => Err(MalformedMessage("its auth value is not a Bearer token")),
     }
 }
 

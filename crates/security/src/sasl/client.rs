@@ -35,10 +35,10 @@ pub enum InvalidCredentials {
     #[error("a user name must have 1 to {most} bytes, none of them zero", most = MAX_NAME)]
     Name,
     /// Empty, too long, or with a zero byte.
-    #[error("a password has 1 to {most} bytes, none of them zero", most = MAX_PASSWORD)]
+    #[error("a password must have 1 to {most} bytes, none of them zero", most = MAX_PASSWORD)]
     Password,
     /// Empty, or with characters that no token has.
-    #[error("a token is not empty and has neither spaces nor control characters")]
+    #[error("a token must not be empty or contain spaces or control characters")]
     Token,
 }
 
@@ -115,16 +115,16 @@ pub enum ClientStep {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ClientError {
     /// The server's message is invalid for the mechanism.
-    #[error("malformed response to a login: {0}")]
+    #[error("malformed SASL response: {0}")]
     Malformed(#[from] MalformedMessage),
     /// The server has refused the login, with this message.
-    #[error("the server refuses the login: {0:?}")]
+    #[error("the server rejected the authentication: {0:?}")]
     Refused(String),
     /// With so few iterations, a listener could guess the password.
     #[error("the server asks for {0} iterations, which is too few to be safe or more than any server needs")]
     Iterations(u32),
     /// The server does not know the user's credential, so it is not the real one.
-    #[error("the server has not proven that it knows the user")]
+    #[error("the server's SCRAM signature could not be verified")]
     Impostor,
 }
 

@@ -81,13 +81,13 @@ pub enum LoginFailure {
     #[error("user {name:?} asked to act as {wanted:?}")]
     OtherIdentity { name: String, wanted: String },
     /// The server has no keys to verify tokens.
-    #[error("tokens are not accepted: no keys to check them with")]
+    #[error("tokens are not accepted: no signing keys (JWKS) are available")]
     NoTokens,
     #[error("token refused: {0}")]
     Token(#[from] TokenError),
     /// The server does not know its users yet, or is checking too many passwords. The client may try again
     /// later.
-    #[error("the server could not check it at that moment")]
+    #[error("the server was temporarily unable to verify the credentials")]
     Busy,
 }
 

@@ -69,7 +69,7 @@ pub enum TokenError {
     #[error("signed by {0:?}: accepted are RS256, RS384, RS512, PS256, PS384, PS512, ES256 and ES384")]
     Algorithm(String),
     /// The issuer may have new keys: the caller should read them again, though not for every such token.
-    #[error("there is no key for it: id {id:?}, algorithm {algorithm}")]
+    #[error("no signing key matches it: id {id:?}, algorithm {algorithm}")]
     UnknownKey { id: Option<String>, algorithm: String },
     /// The token was created or changed by somebody else.
     #[error("its signature is wrong")]
@@ -86,7 +86,7 @@ pub enum TokenError {
     },
     #[error("it is issued by {0:?}")]
     Issuer(Option<String>),
-    #[error("it is for {0:?}, none of which is expected")]
+    #[error("its audience {0:?} includes no expected audience")]
     Audience(Vec<String>),
     #[error("its claim {0:?} is not a valid user name")]
     Subject(String),
@@ -109,7 +109,7 @@ impl TokenVerifier {
             parts.ok_or(TokenError::Malformed("it does not have three parts"))?;
         let header: Header = json(header)?;
         if header.crit.is_some() {
-            return Err(TokenError::Malformed("it has extensions that must be understood"));
+            return Err(TokenError::Malformed("it has unsupported critical header extensions"));
         }
         self.keys.verify(&header.alg, header.kid.as_deref(), signed.as_bytes(), &decode(signature)?)?;
         self.rules.accept(&json(claims)?, now)

@@ -59,7 +59,7 @@ pub(super) async fn accept(
     let (error, stream) = match timeout(HANDSHAKE_TIMEOUT, handshake(&tls, stream)).await {
         Ok(Ok(accepted)) => return Ok(accepted),
         Ok(Err((error, stream))) => (explain(error), stream),
-        Err(_) => (io::Error::new(io::ErrorKind::TimedOut, "its TLS handshake takes too long"), None),
+        Err(_) => (io::Error::new(io::ErrorKind::TimedOut, "its TLS handshake timed out"), None),
     };
     match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::TimedOut => client_log::refused(peer, &error),

@@ -114,8 +114,9 @@ impl ClientTls {
         let connector = TlsConnector::from(self.config());
         let connector = connector.with_alpn(protocols.iter().map(|protocol| protocol.to_vec()).collect());
         let stream: Box<dyn ByteStream> = Box::new(ReadAhead::new(&[], stream));
-        let failed =
-            |error: io::Error| io::Error::new(error.kind(), format!("no TLS with {address}: {error}"));
+        let failed = |error: io::Error| {
+            io::Error::new(error.kind(), format!("the TLS handshake with {address} failed: {error}"))
+        };
         match timeout(HANDSHAKE_TIMEOUT, connector.connect(server_name(address)?, stream)).await {
             Ok(Ok(stream)) => Ok(Box::new(stream)),
             Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {

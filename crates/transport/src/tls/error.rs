@@ -50,7 +50,7 @@ pub(super) enum Problem {
          -destkeystore STORE.p12`"
     )]
     SeveralKeyEntries(usize),
-    #[error("what stands between a BEGIN and its END is cut off or damaged: copy it again")]
+    #[error("a PEM block is truncated or corrupted: copy the file again")]
     Damaged,
     #[error(
         "it has no private key, only: {0}. The private key and its certificates belong together, in any order: `cat KEY.pem \
@@ -71,13 +71,13 @@ pub(super) enum Problem {
     OtherKey,
     #[error("certificate {number} in it cannot be read: {cause}")]
     BadCertificate { number: usize, cause: String },
-    #[error("its certificate for {subject} expired at {end}: put a new one there")]
+    #[error("its certificate for {subject} expired at {end}: replace it")]
     Expired { subject: Arc<str>, end: String },
     #[error("its certificate for {subject} is valid from {start} only: check this machine's clock, or wait")]
     NotYetValid { subject: Arc<str>, start: String },
     #[error(
-        "there is none, and certificates of clients cannot be checked without: name the authorities that issue them \
-         (ssl.truststore.location), or ask clients for no certificate (ssl.client.auth=none)"
+        "none is configured, but client certificates cannot be verified without one: set \
+         ssl.truststore.location, or disable client authentication with ssl.client.auth=none"
     )]
     NoTruststore,
     #[error("none can be read{0}: install the system's authorities (ca-certificates), or name a truststore")]
@@ -98,10 +98,12 @@ pub(super) fn cause_of(error: &Error) -> String {
             "the other side speaks no TLS".to_owned()
         }
         Error::NoCertificatesPresented => {
-            "it shows no certificate, and one is required (ssl.client.auth=required)".to_owned()
+            "it presented no certificate, and one is required (ssl.client.auth=required)".to_owned()
         }
         Error::PeerIncompatible(cause) => {
-            format!("it supports nothing that this side does, which is TLS 1.2 and 1.3 ({cause:?})")
+            format!(
+                "it has no TLS version or algorithm in common with this side, which supports TLS 1.2 and 1.3 ({cause:?})"
+            )
         }
         Error::AlertReceived(alert) => format!("the other side ended the handshake: {}", meaning(*alert)),
         Error::InvalidCertificate(error) => format!("its certificate is refused: {}", fault(error)),
@@ -114,8 +116,8 @@ fn meaning(alert: AlertDescription) -> String {
         AlertDescription::UnknownCA
         | AlertDescription::CertificateUnknown
         | AlertDescription::BadCertificate => {
-            "it does not accept the certificate of this side. Its truststore may lack the authority that issued it, or the certificate \
-             the name by which this side was called"
+            "it does not accept the certificate of this side. Its truststore may lack the authority that \
+             issued it, or the certificate may lack the host name that it connected to"
         }
         AlertDescription::DecryptError => {
             "it found a wrong signature. Its truststore may have another authority of the same name, from an earlier setup"
@@ -133,10 +135,10 @@ fn meaning(alert: AlertDescription) -> String {
 pub(super) fn fault(error: &CertificateError) -> String {
     let fault = match error {
         CertificateError::UnknownIssuer => {
-            "no authority of the truststore has issued it, or the certificate of an authority between is missing in its keystore"
+            "no authority of the truststore has issued it, or an intermediate certificate is missing from its keystore"
         }
         CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
-            "it names no host (subjectAltName), and has to name the one that was called"
+            "it names no host (subjectAltName), and must include the host name that clients connect to"
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
             let presented = presented.iter().map(|name| bare(name)).collect::<Vec<_>>().join(", ");
@@ -149,7 +151,7 @@ pub(super) fn fault(error: &CertificateError) -> String {
             "it is for clients only, and is shown by a server: its extended key usage needs serverAuth, too"
         }
         CertificateError::BadSignature => {
-            "the truststore has another authority of the name that has issued it. One of them may be from an earlier setup"
+            "the truststore has another authority with the same name as its issuer. One of them may be from an earlier setup"
         }
         CertificateError::ExpiredContext { not_after, .. } => {
             return format!("it expired at {}", date(not_after.as_secs()));

@@ -109,7 +109,7 @@ mod tests {
         let keystore = own.serialize_pem() + &params.signed_by(&own, &between).unwrap().pem();
         assert_eq!(call(&authority, format!("{keystore}{certificate}"), "localhost:1"), Ok(()));
         let refused = call(&authority, keystore, "localhost:1").unwrap_err().to_string();
-        assert!(refused.contains("an authority between"), "{refused}");
+        assert!(refused.contains("an intermediate certificate"), "{refused}");
     }
 
     #[test]

@@ -235,7 +235,7 @@ async fn a_client_that_speaks_the_wrong_one_of_tls_and_plain_is_refused_and_the_
     let mut connection = incoming.next().await.unwrap().unwrap();
     let error = connection.read(&mut [0; 10]).await.unwrap_err().to_string();
     assert!(error.contains("speaks TLS"), "{error}");
-    assert!(requesting.await.unwrap().unwrap_err().to_string().contains("no TLS with"));
+    assert!(requesting.await.unwrap().unwrap_err().to_string().contains("the TLS handshake with"));
 }
 
 #[tokio::test]

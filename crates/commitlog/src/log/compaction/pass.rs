@@ -83,7 +83,7 @@ pub enum CompactError {
     #[error("the log has changed")]
     Changed,
     /// There is no disk space for the next segment: see [`Compactor::limit_space`].
-    #[error("there is no room for another segment")]
+    #[error("not enough disk space for another segment")]
     NoSpace,
     /// The new segment could not be written.
     #[error("writing a compacted segment: {0}")]

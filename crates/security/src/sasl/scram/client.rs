@@ -86,7 +86,7 @@ impl AwaitingChallenge {
         let challenge = text(challenge)?;
         let ServerFirst { nonce, salt, iterations } = ServerFirst::parse(challenge)?;
         if nonce.strip_prefix(self.nonce.as_str()).is_none_or(str::is_empty) {
-            return Err(MalformedMessage("the nonce does not continue ours").into());
+            return Err(MalformedMessage("the server's nonce does not start with the client's nonce").into());
         }
         if !ACCEPTED.contains(&iterations.get()) {
             return Err(ClientError::Iterations(iterations.get()));
