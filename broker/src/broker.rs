@@ -16,7 +16,7 @@ use vltava_broker_core::directories::{Directories, OpenError, OpenInput};
 use vltava_broker_core::options::{BrokerOptions, FatalReason};
 use vltava_broker_core::quorum::reconcile::{FEED_QUEUE, Reconciler};
 use vltava_broker_core::quorum::session::{self, SessionControl};
-use vltava_broker_core::quorum::{damage, deleted_topics, isr};
+use vltava_broker_core::quorum::{damage, deleted_topics, isr, repair_sources};
 use vltava_broker_core::requests::disks::{self, Directory};
 use vltava_broker_core::scrubber;
 use vltava_broker_core::shard::command::Command;
@@ -112,6 +112,7 @@ impl Broker {
         spawn(Box::pin(isolation::run(state.clone())));
         spawn(Box::pin(suspects::run(state.clone())));
         spawn(Box::pin(damage::run(state.clone())));
+        spawn(Box::pin(repair_sources::run(state.clone())));
         spawn(Box::pin(deleted_topics::run(state.clone())));
         let services = Services::new(state.clone());
         spawn(Box::pin(maintain(services.groups.clone(), shards.clone())));

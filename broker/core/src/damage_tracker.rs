@@ -2,7 +2,7 @@
 //! the replica was recreated empty.
 //!
 //! A damaged replica is not served. The controller gets a report, and takes the replica out of the ISR and
-//! ELR. Once that is recorded and another replica leads, the files are deleted, the log starts empty, and the
+//! ELR. Once that is recorded and another replica serves, the files are deleted, the log starts empty, and the
 //! controller gets a second report. Until then the metadata keep the replica out of every ISR, so that a
 //! crash at any point repeats one step at most.
 //!
@@ -47,6 +47,8 @@ struct DamageRecord {
     what: Arc<str>,
     stage: RepairStage,
     is_advice_logged: bool,
+    /// The leader epoch whose leader has confirmed that its own replica is open.
+    confirmed_in: Option<LeaderEpoch>,
 }
 
 /// What may be done with a replica now.
@@ -58,6 +60,8 @@ pub enum RepairAction {
     Recreate,
     /// Damaged, and the controller has not recorded that yet.
     Unrecorded,
+    /// Damaged, and the leader has not confirmed that it serves the partition.
+    AwaitingLeader,
     /// Damaged, and the partition has no leader: this may be the only complete replica.
     Leaderless,
     /// Written by a later release: it is neither served nor modified.
@@ -77,6 +81,7 @@ pub struct DamageReport {
 pub struct DamageTracker {
     records: Mutex<BTreeMap<TopicPartition, DamageRecord>>,
     changed: Notify,
+    detected: Notify,
 }
 
 impl DamageTracker {
@@ -98,17 +103,22 @@ impl DamageTracker {
                 what: what.into(),
                 stage: RepairStage::Detected { above, cause },
                 is_advice_logged: false,
+                confirmed_in: None,
             };
             records.insert(partition, record);
         }
         drop(records);
         self.changed.notify_one();
+        self.detected.notify_one();
         !is_known
     }
 
     /// What may be done with `node`'s replica, according to committed metadata.
     pub fn action(&self, partition: TopicPartition, node: NodeId, image: &PartitionImage) -> RepairAction {
-        let recorded = match lock(&self.records).get(&partition).map(|record| record.stage) {
+        let records = lock(&self.records);
+        let record = records.get(&partition);
+        let is_confirmed = record.is_some_and(|record| record.confirmed_in == Some(image.leader_epoch));
+        let recorded = match record.map(|record| record.stage) {
             Some(RepairStage::Detected { cause: Cause::NewerFormat, .. }) => {
                 return RepairAction::NewerFormat;
             }
@@ -122,8 +132,16 @@ impl DamageTracker {
         };
         match image.leader {
             _ if !recorded => RepairAction::Unrecorded,
-            Some(leader) if leader != node => RepairAction::Recreate,
+            Some(leader) if leader != node && is_confirmed => RepairAction::Recreate,
+            Some(leader) if leader != node => RepairAction::AwaitingLeader,
             Some(_) | None => RepairAction::Leaderless,
+        }
+    }
+
+    /// Records that the leader of `epoch` serves the partition.
+    pub fn confirm_leader(&self, partition: TopicPartition, epoch: LeaderEpoch) {
+        if let Some(record) = lock(&self.records).get_mut(&partition) {
+            record.confirmed_in = Some(epoch);
         }
     }
 
@@ -140,7 +158,7 @@ impl DamageTracker {
     fn advance(&self, partition: TopicPartition, stage: RepairStage) {
         let mut records = lock(&self.records);
         let what = records.remove(&partition).map_or_else(|| "".into(), |record| record.what);
-        records.insert(partition, DamageRecord { what, stage, is_advice_logged: false });
+        records.insert(partition, DamageRecord { what, stage, is_advice_logged: false, confirmed_in: None });
         drop(records);
         self.changed.notify_one();
     }
@@ -168,6 +186,18 @@ impl DamageTracker {
     pub fn count(&self) -> usize {
         let records = lock(&self.records);
         records.values().filter(|record| matches!(record.stage, RepairStage::Detected { .. })).count()
+    }
+
+    /// The replicas whose repair has not finished, in order.
+    pub fn partitions(&self) -> Vec<TopicPartition> {
+        lock(&self.records).keys().copied().collect()
+    }
+
+    /// Waits until at least one replica is offline for damage.
+    pub async fn wait_for_damage(&self) {
+        while self.count() == 0 {
+            self.detected.notified().await;
+        }
     }
 
     /// The reports that committed metadata do not reflect yet. Drops finished repairs.

@@ -8,12 +8,16 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
-use vltava_metadata::Image;
+use vltava_metadata::{Image, TopicImage};
 use vltava_model::{ErrorCode, NodeId, Refusal};
 use vltava_proto::status;
+use vltava_proto::v1::log_client::LogClient;
+use vltava_proto::v1::{ListOffsetsRequest, OffsetAnswer, OffsetQuery};
 use vltava_transport::Dialer;
 
 use crate::channel;
+
+const LIST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Peers {
     dialer: Dialer,
@@ -63,6 +67,20 @@ impl Peers {
             Ok(Err(status)) => Err(refusal_of(node, &status)),
             Err(_) => Err(unavailable(node, "the request timed out")),
         }
+    }
+
+    /// Asks another broker for offsets of partitions that it leads. Returns one result per query, in order.
+    pub async fn list_offsets(
+        &self,
+        leader: NodeId,
+        topic: &TopicImage,
+        partitions: Vec<OffsetQuery>,
+    ) -> Result<Vec<OffsetAnswer>, Refusal> {
+        let topic_id = topic.id.to_bytes().to_vec().into();
+        let request =
+            ListOffsetsRequest { topic: topic.name.to_string(), partitions, topic_id, ..Default::default() };
+        let call = async |channel| LogClient::new(channel).list_offsets(request).await;
+        Ok(self.request(leader, LIST_OFFSETS_TIMEOUT, call).await?.partitions)
     }
 }
 

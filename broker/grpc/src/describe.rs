@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::task::JoinSet;
 use vltava_broker_core::admission::AdmissionPhase;
@@ -12,17 +11,12 @@ use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::tiering;
 use vltava_metadata::{ConfigTarget, DamagedReplica, Image, TopicImage};
 use vltava_model::{NodeId, Offset, PartitionIndex, Refusal, TopicPartition};
-use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeTopicsRequest, DescribeTopicsResponse,
-    ListOffsetsRequest, OffsetAnswer, OffsetQuery, PartitionDescription, RemoteLog, TopicDescription,
-    offset_query,
+    OffsetQuery, PartitionDescription, RemoteLog, TopicDescription, offset_query,
 };
 
 use super::metadata;
-
-/// How long to wait for one leader's offsets; the description is sent without them.
-const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Of the partitions whose leaders responded.
 type LogBounds = BTreeMap<TopicPartition, Bounds>;
@@ -152,7 +146,7 @@ async fn remote_offsets(
 ) -> Option<LogBounds> {
     let earliest = indexes.iter().map(|index| offset_query(index, offset_query::At::Earliest(true)));
     let latest = indexes.iter().map(|index| offset_query(index, offset_query::At::Latest(true)));
-    let results = list_leader_offsets(state, leader, topic, earliest.chain(latest).collect()).await.ok()?;
+    let results = state.peers.list_offsets(leader, topic, earliest.chain(latest).collect()).await.ok()?;
     let (earliest, latest) = results.split_at_checked(indexes.len())?;
     let pairs = earliest.iter().zip(latest).filter_map(|(earliest, latest)| {
         let key = topic.topic_partition(PartitionIndex::new(earliest.partition));
@@ -170,20 +164,6 @@ async fn remote_offsets(
 
 fn offset_query(index: &PartitionIndex, at: offset_query::At) -> OffsetQuery {
     OffsetQuery { partition: index.get(), at: Some(at) }
-}
-
-/// Asks another broker for offsets of partitions that it leads: one result per query, in order.
-pub async fn list_leader_offsets(
-    state: &BrokerState,
-    leader: NodeId,
-    topic: &TopicImage,
-    partitions: Vec<OffsetQuery>,
-) -> Result<Vec<OffsetAnswer>, Refusal> {
-    let topic_id = topic.id.to_bytes().to_vec().into();
-    let request =
-        ListOffsetsRequest { topic: topic.name.to_string(), partitions, topic_id, ..Default::default() };
-    let call = async |channel| LogClient::new(channel).list_offsets(request).await;
-    Ok(state.peers.request(leader, PEER_TIMEOUT, call).await?.partitions)
 }
 
 /// Fails if the image is not current.

@@ -282,3 +282,26 @@ fn the_only_replica_resumes_without_its_first_segment_once_the_loss_is_accepted(
     assert_eq!(resumed.out.lines().next(), lines.lines().nth(start as usize), "{}", resumed.err);
     assert!(resumed.err.contains(&format!("skipped offsets 1 to {},", start - 1)), "{}", resumed.err);
 }
+
+/// Each broker is elected before the controller learns of its damage, which must not make the others delete theirs.
+#[test]
+fn no_replica_is_deleted_when_all_are_damaged() {
+    let nodes = vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker];
+    let mut cluster = Cluster::with(ClusterOptions { nodes, ..ClusterOptions::default() });
+    fill(&cluster, 3, &["segment.bytes=12000000", "min.insync.replicas=3"]);
+    let dirs = [2, 3, 4].map(|id| replica_dir(&cluster, id));
+    for (id, dir) in (2..).zip(&dirs) {
+        assert_eq!(cluster.terminate(id), Some(0), "{}", cluster.logs());
+        fs::remove_file(&files(dir, "log")[0]).unwrap();
+    }
+    let segments = || dirs.each_ref().map(|dir| files(dir, "log"));
+    let before = segments();
+    for id in [2, 3, 4] {
+        cluster.spawn(id);
+        cluster.wait_ready_node(id);
+    }
+    cluster.wait_partition(TOPIC, 0, "three corrupted replicas", |partition| {
+        (partition["damaged"].as_array()?.len() == 3).then_some(())
+    });
+    assert_eq!(segments(), before);
+}

@@ -59,6 +59,7 @@ fn nothing_is_deleted_before_a_newer_epoch_names_it_and_another_leads() {
         "already known"
     );
     assert_eq!(damages.description(of()).as_deref(), Some("a bit"));
+    damages.confirm_leader(of(), LeaderEpoch::new(6));
     let cases = [
         (partition(Some(2), 5, 9, false), RepairAction::Unrecorded),
         // Earlier damage, recorded in the epoch in which this log was followed.
@@ -66,6 +67,7 @@ fn nothing_is_deleted_before_a_newer_epoch_names_it_and_another_leads() {
         (partition(Some(2), 6, 10, false), RepairAction::Unrecorded),
         (partition(None, 6, 10, true), RepairAction::Leaderless),
         (partition(Some(2), 6, 10, true), RepairAction::Recreate),
+        (partition(Some(3), 7, 11, true), RepairAction::AwaitingLeader),
     ];
     for (state, expected) in cases {
         assert_eq!(damages.action(of(), ME, &state), expected, "{state:?}");
@@ -90,7 +92,7 @@ fn a_replica_of_a_later_release_is_reported_and_not_modified() {
 #[test]
 fn a_new_process_trusts_the_damage_in_metadata() {
     let damages = DamageTracker::default();
-    assert_eq!(damages.action(of(), ME, &partition(Some(2), 6, 10, true)), RepairAction::Recreate);
+    assert_eq!(damages.action(of(), ME, &partition(Some(2), 6, 10, true)), RepairAction::AwaitingLeader);
     assert_eq!(damages.action(of(), ME, &partition(None, 6, 10, true)), RepairAction::Leaderless);
 }
 

@@ -8,6 +8,7 @@ pub mod deleted_topics;
 pub mod isr;
 pub mod locate;
 pub mod reconcile;
+pub mod repair_sources;
 mod round_trips;
 pub mod session;
 pub mod survey;

@@ -24,7 +24,7 @@ use vltava_proto::v1::{
 };
 
 use super::{query_existing, saved_states, unknown};
-use crate::{describe, offsets};
+use crate::offsets;
 
 /// Commits offsets for an empty group that this broker coordinates: for all partitions or none.
 pub async fn alter(
@@ -158,7 +158,7 @@ async fn list_offsets(
     partitions: Vec<OffsetQuery>,
 ) -> Result<Vec<OffsetAnswer>, Refusal> {
     if leader != state.node_id {
-        return describe::list_leader_offsets(state, leader, topic, partitions).await;
+        return state.peers.list_offsets(leader, topic, partitions).await;
     }
     let topic_id = topic.id.to_bytes().to_vec().into();
     let request =

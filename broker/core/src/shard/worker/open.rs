@@ -1,8 +1,8 @@
 //! Opens replicas, takes damaged ones out of service, and replaces them by empty ones when another replica
 //! has their records.
 //!
-//! Nothing is deleted before committed metadata show that the replica does not count and that another one
-//! leads.
+//! Nothing is deleted before committed metadata show that the replica does not count, and another one
+//! has confirmed that it leads.
 
 use std::collections::BTreeMap;
 
@@ -67,6 +67,10 @@ impl Worker {
             RepairAction::Open => self.open(assign, directory, ScanMode::Needed),
             RepairAction::Recreate => self.recreate(assign, directory),
             RepairAction::Unrecorded | RepairAction::NewerFormat => self.keep_offline(assign),
+            RepairAction::AwaitingLeader => {
+                self.track_recorded_damage(&assign);
+                self.keep_offline(assign);
+            }
             RepairAction::Leaderless if !was_offline && self.may_be_restored(&assign, directory) => {
                 tracing::info!(
                     partition = assign.shared.name(),
@@ -299,21 +303,26 @@ impl Worker {
         }
     }
 
+    /// After a restart, the damage is known only from the metadata.
+    fn track_recorded_damage(&self, assign: &Assign) {
+        let known = assign.image.damaged.iter().find(|damaged| damaged.node == self.state.node_id);
+        let what = known.map_or("", |damaged| &damaged.what);
+        self.state.damages.record_damage(assign.partition, None, Cause::Damage, what);
+    }
+
     /// Logs once what an operator can do.
     fn log_advice(&self, assign: &Assign, directory: DirectoryId) {
         let partition = assign.partition;
         let topic = &assign.topic_name;
-        let known = assign.image.damaged.iter().find(|damaged| damaged.node == self.state.node_id);
-        let what = known.map_or("", |damaged| &damaged.what);
-        // After a restart the damage is known only from metadata.
-        self.state.damages.record_damage(partition, None, Cause::Damage, what);
+        self.track_recorded_damage(assign);
         let Some(what) = self.state.damages.advise_once(partition) else { return };
         let mark = self.state.directories.damage_mark_path(directory, partition);
         tracing::error!(
             partition = assign.shared.name(),
             %what,
             "the replica is corrupted and the partition has no leader: it stays offline. Start a broker \
-             that has an intact replica; or stop this one, restore the file, remove {} and start it; or \
+             that has an intact replica; or stop this one, restore the file, remove {} and start it (to give \
+             up oldest segments that are missing, rename that marker to accept-lost-start instead); or \
              accept the loss of records that only this replica has: vltava topics elect-leaders {topic} \
              --partition {} --election-type unclean",
             mark.display(),
