@@ -129,7 +129,12 @@ fn is_behind(shared: &PartitionShared, epoch_start: Offset) -> bool {
 pub fn reported_end(shared: &PartitionShared, isolation: Isolation) -> Offset {
     match *shared.role() {
         _ if seeded(SeededBug::ReportsStaleWatermark) => shared.readable_end(isolation),
-        ReplicaRole::Leading { epoch_start, .. } if is_behind(shared, epoch_start) => epoch_start,
+        ReplicaRole::Leading { epoch_start, stable_at_start, .. } if is_behind(shared, epoch_start) => {
+            match isolation {
+                Isolation::ReadUncommitted => epoch_start,
+                Isolation::ReadCommitted => stable_at_start.max(shared.last_stable()),
+            }
+        }
         ReplicaRole::Leading { .. } => shared.readable_end(isolation),
         // Leadership has moved during the request.
         ReplicaRole::Following { .. } | ReplicaRole::Offline => shared.log_end(),

@@ -253,6 +253,10 @@ pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) 
                 "{what} lost in-sync replicas while the batch was replicated: it may or may not be committed"
             )
         }
+        ErrorCode::OffsetNotAvailable => format!(
+            "{what} has a new leader that does not know its end yet: retry, and start the partition's other \
+             brokers if they are down"
+        ),
         ErrorCode::RequestTimedOut => {
             format!("{what} was not replicated in time: the batch may or may not be committed")
         }

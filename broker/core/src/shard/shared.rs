@@ -61,6 +61,8 @@ pub enum ReplicaRole {
         /// The log end at the election. Until the high watermark reaches it, the end that clients may see is
         /// unknown.
         epoch_start: Offset,
+        /// The last stable offset that the log has once it is committed up to `epoch_start`.
+        stable_at_start: Offset,
         reader: LogReader,
     },
     Following {
@@ -388,7 +390,7 @@ impl PartitionShared {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         match &**self.role.load() {
-            ReplicaRole::Leading { epoch, epoch_start, reader } => match expected {
+            ReplicaRole::Leading { epoch, epoch_start, reader, .. } => match expected {
                 Some(asked) if asked < *epoch => Err(ErrorCode::FencedLeaderEpoch),
                 Some(asked) if asked > *epoch => Err(ErrorCode::UnknownLeaderEpoch),
                 _ => Ok((*epoch, *epoch_start, reader.clone())),

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::requests::offsets::reported_end;
+use vltava_broker_core::requests::read::Isolation;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, inspect, may, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_commitlog::log::Log;
@@ -196,8 +198,8 @@ async fn describe_partition(
         inspect::log(state, &handle, move |log| open_transactions(log, producer_id, now_ms)).await?;
     let shared = handle.shared();
     // In this order, so that the last stable offset is never above the high watermark.
-    let last_stable_offset = shared.last_stable().get();
-    let high_watermark = shared.high_watermark().get();
+    let last_stable_offset = reported_end(shared, Isolation::ReadCommitted).get();
+    let high_watermark = reported_end(shared, Isolation::ReadUncommitted).get();
     Ok(PartitionTransactions { error: None, last_stable_offset, high_watermark, transactions })
 }
 

@@ -354,7 +354,13 @@ impl Host {
         let published = match role {
             MachineRole::Leading { epoch, epoch_start } => {
                 turn.state.metrics.promotions.add(1);
-                ReplicaRole::Leading { epoch, epoch_start, reader }
+                let first_open = self.log.producers().first_open().unwrap_or(epoch_start);
+                ReplicaRole::Leading {
+                    epoch,
+                    epoch_start,
+                    stable_at_start: first_open.min(epoch_start),
+                    reader,
+                }
             }
             MachineRole::Following { leader, epoch } => {
                 ReplicaRole::Following { epoch, leader: Some(leader), is_readable: false, reader }

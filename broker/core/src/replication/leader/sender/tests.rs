@@ -31,7 +31,12 @@ fn led(tail_bytes: usize) -> (Log, Arc<PartitionShared>) {
     let batch = Batch::parse(builder.build()).unwrap().with_position(Offset::ZERO, EPOCH);
     log.append(&batch, 1).unwrap();
     let shared = Arc::new(PartitionShared::new(partition, "t".into(), Box::new(|_, _, _, _| ())));
-    shared.set_role(ReplicaRole::Leading { epoch: EPOCH, epoch_start: Offset::ZERO, reader: log.reader() });
+    shared.set_role(ReplicaRole::Leading {
+        epoch: EPOCH,
+        epoch_start: Offset::ZERO,
+        stable_at_start: Offset::ZERO,
+        reader: log.reader(),
+    });
     shared.set_offsets(Offset::ZERO, Offset::ZERO, log.log_end());
     (log, shared)
 }
