@@ -4,6 +4,7 @@ mod ack_timer;
 mod effects;
 mod flush;
 mod follower_reads;
+mod handover;
 mod maintenance;
 mod marker_fence;
 mod mirror_guard;
@@ -28,6 +29,7 @@ use vltava_partition::{
 use self::ack_timer::AckTimer;
 use self::flush::{EpochSaveState, FlushState};
 use self::follower_reads::FollowerReads;
+use self::handover::Handover;
 use self::marker_fence::MarkerAttempt;
 use super::command::{
     Assign, DeletionOrigin, LeaderResponse, LeaderStart, ProduceAck, ProduceFailure, Subscribe,
@@ -129,6 +131,7 @@ pub struct Host {
     follower_starts: BTreeMap<NodeId, Offset>,
     /// The latest marker request for each producer in this leader epoch.
     marker_attempts: BTreeMap<ProducerId, MarkerAttempt>,
+    handover: Option<Handover>,
 }
 
 impl Host {
@@ -163,6 +166,7 @@ impl Host {
             deletions: Vec::new(),
             follower_starts: BTreeMap::new(),
             marker_attempts: BTreeMap::new(),
+            handover: None,
         }
     }
 

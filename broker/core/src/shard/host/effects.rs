@@ -9,6 +9,7 @@ use vltava_model::batch::Batch;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset};
 use vltava_partition::{Effect, Event, ReplicaRole as MachineRole, RequestToken, SubscribeReply};
 
+use super::handover::Handover;
 use super::{
     DELETION_TIMEOUT, Deletion, FlushState, Host, Payload, PendingRequest, StepStatus, Subscriber, respond,
 };
@@ -372,6 +373,11 @@ impl Host {
         };
         self.configure_log();
         self.marker_attempts.clear();
+        if !self.is_leader() {
+            self.handover = None;
+        } else if matches!(*self.shared.role(), ReplicaRole::Following { .. }) {
+            self.handover = Some(Handover::new(turn.now.since_start()));
+        }
         // Offsets first: a reader that sees the new role must not read the old role's watermarks.
         let offsets = self.machine.offsets();
         self.shared.set_durable_end(offsets.durable_end);

@@ -112,8 +112,19 @@ impl Host {
             {
                 return refuse(reply, ErrorCode::NotEnoughReplicas);
             }
-            ProducerCheck::OutOfOrder { .. } => return refuse(reply, ErrorCode::OutOfOrderSequenceNumber),
-            ProducerCheck::Unknown => return refuse(reply, ErrorCode::UnknownProducerId),
+            ProducerCheck::OutOfOrder { .. } | ProducerCheck::Unknown => {
+                let mut code = match check {
+                    ProducerCheck::Unknown => ErrorCode::UnknownProducerId,
+                    _ => ErrorCode::OutOfOrderSequenceNumber,
+                };
+                if let Some(handover) = &mut self.handover
+                    && let Some(producer) = batch.header().producer()
+                    && matches!(request.origin, AppendOrigin::Client { .. })
+                {
+                    code = handover.resolve(producer.id, code, turn.now.since_start());
+                }
+                return refuse(reply, code);
+            }
             ProducerCheck::Fenced { .. } => return refuse(reply, ErrorCode::InvalidProducerEpoch),
             ProducerCheck::WrongTransaction => return refuse(reply, ErrorCode::InvalidTxnState),
             ProducerCheck::CoordinatorFenced => {
