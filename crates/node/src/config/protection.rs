@@ -20,10 +20,12 @@ const CLIENT_PREFIXES: &[&str] = &[
     "sasl.oauthbearer.client.",
     "sasl.oauthbearer.token.",
     "sasl.password",
+    "sasl.plain.",
     "sasl.user",
     "ssl.ca",
     "ssl.cert",
     "ssl.key.location",
+    "ssl.verify",
 ];
 
 pub(super) struct MissingProtection<'a> {
@@ -55,7 +57,9 @@ fn missing_access_control(config: &Config, variable: &RawVariable<'_>) -> Option
             let requested = super_users(variable.text).unwrap_or_default();
             (!security.super_users.is_subset(&requested)).then_some("fewer super users")
         }
-        "principal.builder.class" if !variable.text.contains("DefaultKafkaPrincipalBuilder") => {
+        name if name.ends_with("principal.builder.class")
+            && !variable.text.contains("DefaultKafkaPrincipalBuilder") =>
+        {
             Some("a custom mapping of principals")
         }
         "create.topic.policy.class.name" | "alter.config.policy.class.name" => {
@@ -91,7 +95,7 @@ fn missing_tls(config: &Config, variable: &RawVariable<'_>) -> Option<&'static s
             let is_unchecked = config.security.dialing.as_ref().is_some_and(|tls| !tls.check_name);
             is_unchecked.then_some("host name verification")
         }
-        _ if variable.has_value("none") || variable.has_value("false") => None,
+        _ if is_switched_off(variable) => None,
         _ if encrypted.peek().is_none() => Some("TLS"),
         "client.auth" if !variable.has_value("requested") => {
             // As in Kafka, the general property does not apply to SASL_SSL.
@@ -121,10 +125,13 @@ fn missing_authentication(config: &Config, variable: &RawVariable<'_>) -> Option
     match name_in("sasl", variable)? {
         // Only clients have these two.
         "mechanism" | "mechanisms" => None,
-        _ if variable.has_value("false") => None,
+        _ if is_switched_off(variable) => None,
         // A controller has no SASL listener, and nodes authenticate with certificates instead.
         _ if !config.roles.broker() => None,
         _ if !has_sasl => Some("SASL authentication"),
+        "server.callback.handler.class" if !variable.text.trim().starts_with("org.apache.kafka.") => {
+            Some("a custom check of credentials")
+        }
         "enabled.mechanisms" => {
             let requested = variable.text.to_ascii_uppercase();
             let mut enabled = listeners.iter().flat_map(|listener| &listener.mechanisms);
@@ -143,6 +150,10 @@ fn missing_authentication(config: &Config, variable: &RawVariable<'_>) -> Option
             (!is_met).then_some("a stricter check of tokens")
         }
     }
+}
+
+fn is_switched_off(variable: &RawVariable<'_>) -> bool {
+    ["false", "none", "no", "off", "0"].iter().any(|word| variable.has_value(word))
 }
 
 /// What follows `ssl.` or `sasl.` in the name of a broker's property, which may be that of one listener.

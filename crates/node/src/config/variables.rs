@@ -38,6 +38,11 @@ impl RawVariable<'_> {
 
     fn parse(&self) -> Result<Variable, String> {
         let Self { property, text, .. } = self;
+        // A missing dash in a Compose file joins two lines. Other errors would quote the password.
+        if text.split_whitespace().skip(1).any(|word| word.starts_with(PREFIX) && word.contains("PASSWORD="))
+        {
+            return Err("its value contains another variable; put each on its own line".to_owned());
+        }
         let (found, value) = match table::find(property) {
             Some(found) => (Some(found), Setting::from_text(text)),
             None => (in_millis(property, table::find), in_other_unit(property, text)),
@@ -223,6 +228,7 @@ fn in_other_unit(property: &str, text: &str) -> Setting {
 fn is_service_link(name: &str, value: &str) -> bool {
     name.ends_with("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
+        || name.ends_with("_NAME") && value.starts_with('/')
         || name.ends_with("_PORT") && value.contains("://")
         || name.split("_PORT_").skip(1).any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
 }

@@ -6,6 +6,7 @@ use crate::config::variables::RawVariable;
 use crate::config::{Address, Config, Listener, SecurityProtocol};
 
 const PROTOCOLS: &str = "listener.security.protocol.map";
+const SEPARATORS: [char; 3] = [',', ';', '\n'];
 
 struct RequestedListener<'a> {
     variable: &'a RawVariable<'a>,
@@ -51,7 +52,10 @@ impl RequestedListener<'_> {
 
 pub(super) fn missing<'a>(config: &Config, variables: &'a [RawVariable<'a>]) -> Vec<MissingProtection<'a>> {
     let protocols = RequestedProtocols::new(config, variables);
-    let requested: Vec<_> = variables.iter().flat_map(|it| requested_by(it, config, &protocols)).collect();
+    let has_listeners =
+        variables.iter().any(|it| matches!(&*it.property, "listeners" | "advertised.listeners"));
+    let requested: Vec<_> =
+        variables.iter().flat_map(|it| requested_by(it, config, &protocols, has_listeners)).collect();
     let mut missing = Vec::new();
     for wanted in &requested {
         let exists = config.listeners.iter().any(|listener| wanted.has_name_of(listener));
@@ -75,6 +79,17 @@ pub(super) fn missing<'a>(config: &Config, variables: &'a [RawVariable<'a>]) -> 
             missing.push(MissingProtection { variable, request: "secured connections between nodes".into() });
         }
     }
+    for variable in variables.iter().filter(|variable| variable.property == PROTOCOLS) {
+        let mut malformed = variable.text.split(SEPARATORS).filter(|item| entries(item).next().is_none());
+        if let Some(protocol) =
+            malformed.find_map(|item| Some(protocol_in(item)).filter(|it| *it != SecurityProtocol::Plaintext))
+        {
+            missing.push(MissingProtection {
+                variable,
+                request: format!("{} on a listener", protocol.as_str()),
+            });
+        }
+    }
     missing
 }
 
@@ -82,6 +97,7 @@ fn requested_by<'a>(
     variable: &'a RawVariable<'a>,
     config: &Config,
     protocols: &RequestedProtocols,
+    has_listeners: bool,
 ) -> Vec<RequestedListener<'a>> {
     let all = entries(variable.text);
     match variable.property.as_str() {
@@ -92,9 +108,13 @@ fn requested_by<'a>(
                 RequestedListener { variable, protocol: protocols.of(&name), name, address }
             })
             .collect(),
-        // Kafka's default map has an entry for every protocol, so an entry alone asks for no listener.
+        // Kafka's default map has an entry for every protocol, so an entry alone asks for no listener, except
+        // for Kafka's default one.
         PROTOCOLS => all
-            .filter(|entry| config.listeners.iter().any(|listener| listener.name.as_str() == entry.name))
+            .filter(|entry| {
+                (!has_listeners && entry.name == "PLAINTEXT")
+                    || config.listeners.iter().any(|listener| listener.name.as_str() == entry.name)
+            })
             .map(|Entry { name, value }| RequestedListener {
                 variable,
                 name,
@@ -132,7 +152,7 @@ struct Entry {
 }
 
 fn entries(list: &str) -> impl Iterator<Item = Entry> {
-    list.split([',', ';', '\n']).filter_map(|item| {
+    list.split(SEPARATORS).filter_map(|item| {
         let (name, value) = item.trim_matches([' ', '"', '\'', '[', ']']).split_once([':', '='])?;
         Some(Entry { name: name.trim().to_ascii_uppercase(), value: value.trim().to_owned() })
     })
