@@ -33,6 +33,7 @@ pub mod access;
 pub mod address;
 mod backoff;
 pub mod batch;
+#[doc(hidden)]
 pub mod branches;
 pub mod configs;
 pub mod durations;
@@ -52,6 +53,7 @@ pub mod seeded;
 mod send_and_sync;
 pub mod store_url;
 pub mod text;
+#[doc(hidden)]
 pub mod thresholds;
 pub mod tier;
 pub mod time;
