@@ -68,7 +68,8 @@ pub struct Directories {
     all: BTreeMap<DirectoryId, Directory>,
     configured: usize,
     placed: Mutex<Placement>,
-    frames: Mutex<BTreeMap<TopicPartition, StoredFrames>>,
+    /// Also by directory, because a replica's former directory may still have its deletion in the journal.
+    frames: Mutex<BTreeMap<(DirectoryId, TopicPartition), StoredFrames>>,
     failed: watch::Sender<BTreeSet<DirectoryId>>,
     tails: TailBudget,
     indexes: IndexCache,

@@ -82,7 +82,7 @@ impl Directories {
     pub fn recreate_replica(&self, id: DirectoryId, partition: TopicPartition) -> Result<(), RecreateError> {
         let journal = self.journal(id).ok_or(RecreateError::Journal)?;
         journal_deletion(&journal, &[partition]).map_err(|_| RecreateError::Journal)?;
-        lock(&self.frames).remove(&partition);
+        lock(&self.frames).remove(&(id, partition));
         self.forget_synced(partition);
         let directory = self.get(id);
         lock(&directory.handle).delete_partition(partition)?;

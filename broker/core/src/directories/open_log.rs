@@ -60,7 +60,7 @@ impl Directories {
         settings: (LogConfig, ScanMode),
         now_ms: i64,
     ) -> Result<Log, OpenLogError> {
-        let stored = lock(&self.frames).remove(&partition).unwrap_or_default();
+        let stored = lock(&self.frames).remove(&(id, partition)).unwrap_or_default();
         // The journal was intact a moment ago, so the disk is at fault, and the directory goes offline.
         let frames = stored.load().map_err(|error| OpenLogError::Io(std::io::Error::other(error)))?;
         let opened = self.open_with(id, partition, topic_name, settings, &frames, now_ms);

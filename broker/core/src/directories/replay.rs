@@ -33,14 +33,14 @@ impl Directories {
                 journal.replay_done();
             }
         }
-        lock(&self.frames).retain(|partition, _| waiting.contains(partition));
+        lock(&self.frames).retain(|(_, partition), _| waiting.contains(partition));
     }
 
     /// Keeps the frames of a log that could not be opened until there is disk space.
     pub(super) fn postpone(&self, id: DirectoryId, partition: TopicPartition, frames: StoredFrames) {
         if !frames.is_empty() {
             lock(&self.get(id).replay).waiting.insert(partition);
-            lock(&self.frames).insert(partition, frames);
+            lock(&self.frames).insert((id, partition), frames);
         }
     }
 
@@ -52,7 +52,7 @@ impl Directories {
         if !replay.waiting.remove(&partition) {
             return;
         }
-        lock(&self.frames).remove(&partition);
+        lock(&self.frames).remove(&(id, partition));
         if replay.is_done
             && replay.waiting.is_empty()
             && let Some(journal) = &*lock(&directory.journal)

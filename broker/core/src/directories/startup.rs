@@ -132,7 +132,7 @@ impl Directories {
         };
         partitions.into_iter().for_each(|partition| placed.insert(partition, id));
         drop(placed);
-        lock(&self.frames).extend(frames);
+        lock(&self.frames).extend(frames.into_iter().map(|(partition, frames)| ((id, partition), frames)));
         let directory = Directory {
             points: SharedRecoveryPoints::new(match handle.last_shutdown() {
                 LastShutdown::Damaged => RecoveryPoints::lost(),

@@ -24,9 +24,13 @@ fn partition(index: u32) -> TopicPartition {
 }
 
 fn open(storage: &MemoryStorage) -> Directories {
+    open_all(storage, &[DIR.into()])
+}
+
+fn open_all(storage: &MemoryStorage, paths: &[PathBuf]) -> Directories {
     let input = OpenInput {
         files: FilePool::new(Arc::new(storage.clone()), 100, std::thread::sleep),
-        paths: &[DIR.into()],
+        paths,
         node: NodeId::new(1),
         cluster: Some(ClusterId::new(5)),
         journal_file_bytes: 1 << 16,
@@ -84,6 +88,23 @@ impl Directories {
     /// The unused part of the tail cache's budget.
     pub(crate) fn tail_bytes_left(&self) -> usize {
         self.tails.left()
+    }
+}
+
+#[test]
+fn a_replica_that_returns_to_another_directory_survives_a_crash() {
+    let paths = [DIR.into(), "/other".into()];
+    let storage = MemoryStorage::new();
+    let directories = open_all(&storage, &paths);
+    directories.replay_done();
+    for id in directories.all.keys() {
+        directories.free(directories.delete(&[partition(0)]));
+        assert_eq!(directories.place(partition(0), Some(*id)), Some(*id));
+        append(&directories, &mut open_log(&directories, 0).unwrap(), 0, 3);
+    }
+    for paths in [paths.clone(), [paths[1].clone(), paths[0].clone()]] {
+        let again = open_all(&survivor(&storage, 1, CrashMode::LoseUnsynced), &paths);
+        assert_eq!(open_log(&again, 0).unwrap().log_end(), Offset::new(3), "{paths:?}");
     }
 }
 
