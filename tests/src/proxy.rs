@@ -10,11 +10,31 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::socket_owner;
 
 /// The read buffer's size.
 const CHUNK_BYTES: usize = 16 * 1024;
+
+/// How long a connection that is about to break still accepts bytes, so that a request is complete.
+const CAPTURE_TIME: Duration = Duration::from_millis(50);
+const CAPTURE_BYTES_MAX: u64 = 1 << 20;
+/// How long the connection stays open after a late delivery, because servers cancel the requests of a closed one.
+const LINGER_TIME: Duration = Duration::from_secs(1);
+
+/// A connection breaks for its caller, but the server still gets the last bytes.
+pub struct LateDelivery {
+    /// Until the caller's end is closed.
+    pub silence: Duration,
+    /// From then until the delivery.
+    pub delay: Duration,
+}
+
+struct LateBytes {
+    bytes: Vec<u8>,
+    delivery: LateDelivery,
+}
 
 /// The process id of each node.
 pub type Processes = Arc<Mutex<BTreeMap<u32, u32>>>;
@@ -41,6 +61,11 @@ pub trait Rules: Send + Sync + 'static {
     fn delay(&self, _from: Peer, _to: Peer, _bytes: usize) -> Duration {
         Duration::ZERO
     }
+
+    /// Whether the chunk that `caller` sends to `port`, `idle` after the previous one, breaks the connection.
+    fn late_delivery(&self, _caller: Peer, _port: u16, _idle: Duration) -> Option<LateDelivery> {
+        None
+    }
 }
 
 /// Accepts connections and forwards them to node `to`, which listens on the local `port`.
@@ -62,7 +87,7 @@ pub async fn accept_loop<R: Rules>(
 }
 
 async fn serve<R: Rules>(
-    near: TcpStream,
+    mut near: TcpStream,
     peer: SocketAddr,
     (to, port): (u32, u16),
     processes: Processes,
@@ -82,44 +107,68 @@ async fn serve<R: Rules>(
         return;
     }
     // If the node is not listening, closing the connection tells the client.
-    let Ok(far) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await else { return };
+    let Ok(mut far) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await else { return };
     if near.set_nodelay(true).and_then(|()| far.set_nodelay(true)).is_err() {
         return;
     }
-    let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
+    let ((near_read, near_write), (far_read, far_write)) = (near.split(), far.split());
     let is_port_open = move |rules: &R| rules.is_port_open(from, port);
-    let upstream = pump(near_read, far_write, (from, to), is_port_open, rules.clone());
-    let downstream = pump(far_read, near_write, (to, from), is_port_open, rules.clone());
+    let late_delivery = move |rules: &R, idle| rules.late_delivery(from, port, idle);
+    let upstream = pump(near_read, far_write, (from, to), is_port_open, late_delivery, rules.clone());
+    let downstream = pump(far_read, near_write, (to, from), is_port_open, |_: &R, _| None, rules.clone());
     let resets = rules.borrow().resets(from);
-    tokio::select! {
-        _ = async { tokio::join!(upstream, downstream) } => {}
-        _ = rules.wait_for(|rules| rules.resets(from) != resets) => {}
+    let late = tokio::select! {
+        ended = async { tokio::try_join!(upstream, downstream) } => ended.err(),
+        _ = rules.wait_for(|rules| rules.resets(from) != resets) => None,
+    };
+    if let Some(late) = late {
+        deliver_late(near, far, late).await;
     }
 }
 
-/// Forwards bytes in one direction until the sender closes. The close is held back like data.
+/// Either end may have closed the connection meanwhile, so errors are expected.
+async fn deliver_late(near: TcpStream, mut far: TcpStream, LateBytes { mut bytes, delivery }: LateBytes) {
+    let mut near = near.take(CAPTURE_BYTES_MAX);
+    let _ = timeout(CAPTURE_TIME, near.read_to_end(&mut bytes)).await;
+    sleep(delivery.silence).await;
+    drop(near);
+    sleep(delivery.delay).await;
+    if far.write_all(&bytes).await.is_ok() {
+        sleep(LINGER_TIME).await;
+    }
+}
+
+/// Forwards bytes in one direction until the sender closes, or returns those that are to arrive late. The close
+/// is held back like data.
 async fn pump<R: Rules>(
     mut read: impl AsyncRead + Unpin,
     mut write: impl AsyncWrite + Unpin,
     (from, to): (Peer, Peer),
     is_port_open: impl Fn(&R) -> bool,
+    late_delivery: impl Fn(&R, Duration) -> Option<LateDelivery>,
     mut rules: watch::Receiver<R>,
-) {
+) -> Result<(), LateBytes> {
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
+        let idle_since = Instant::now();
         // A read error counts as the end of the stream.
         let length = read.read(&mut chunk).await.unwrap_or(0);
         let delay = match rules.wait_for(|rules| rules.is_open(from, to) && is_port_open(rules)).await {
             Ok(rules) => rules.delay(from, to, length),
-            Err(_) => return,
+            Err(_) => return Ok(()),
         };
+        if length > 0
+            && let Some(delivery) = late_delivery(&rules.borrow(), idle_since.elapsed())
+        {
+            return Err(LateBytes { bytes: chunk[..length].to_vec(), delivery });
+        }
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
         if length == 0 || write.write_all(&chunk[..length]).await.is_err() {
             // Pass the close on; this fails if the receiver is gone too.
             let _ = write.shutdown().await;
-            return;
+            return Ok(());
         }
     }
 }

@@ -18,8 +18,18 @@ checks. A failure does not end the search; the commands that repeat the failures
   --from SEED   the first seed (default: random)
   --jobs N      concurrent simulations (default: one for each CPU)";
 
-const CHAOS_MODES: [&str; 5] =
-    ["--bit-flips", "--backups", "--tiers", "--secured", "--zones --zone-delay-ms 0"];
+const CHAOS_MODES: [&str; 10] = [
+    "--bit-flips",
+    "--backups",
+    "--clients --combined --extra-faults --network proxy",
+    "--tiers",
+    "--clients librdkafka --extra-faults --network proxy",
+    "--secured",
+    "--clients --combined --extra-faults",
+    "--zones --zone-delay-ms 0",
+    "--clients java,franz-go --extra-faults --rate 1000",
+    "--combined --extra-faults",
+];
 const CHAOS_MINUTES_MIN: f64 = 0.5;
 const CHAOS_MINUTES_MAX: f64 = 5.0;
 /// Enough that the CPUs rarely idle while a batch waits for its slowest seed.

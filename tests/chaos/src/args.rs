@@ -4,10 +4,13 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use clap::{Parser, ValueEnum};
 
+use crate::clients::Library;
+use crate::cluster::Role;
 use crate::disk::DiskKind;
-use crate::faults::ZONE_FAULTS;
+use crate::faults::{CLIENT_PROXY_FAULT, EXTRA_FAULTS, PROXY_FAULTS, ZONE_FAULTS};
 use crate::plan::PlanOptions;
 
 /// How nodes are connected.
@@ -35,6 +38,7 @@ Examples:
   cargo xtask chaos --tiers                         with tiered storage
   cargo xtask chaos --zones                         in three zones, with follower reads
   cargo xtask chaos --backups                       with backups and restores
+  cargo xtask chaos --clients --combined --extra-faults --network proxy
   cargo xtask chaos --seed 7 --plan                 only print the plan of faults";
 
 /// Injects faults into a cluster of real processes, and checks that every guarantee holds
@@ -47,7 +51,8 @@ pub struct Args {
     /// The seed of all random choices; random by default
     #[arg(long)]
     pub seed: Option<u64>,
-    /// The mean time from one fault to the next, in seconds
+    /// The mean time from one fault to the next, in seconds; 6 by default with --combined
+    #[arg(default_value_if("combined", "true", "6"))]
     #[arg(long, default_value_t = 3.0, value_parser = positive)]
     pub every: f64,
     /// Only these kinds of faults, comma-separated; `none` for none
@@ -56,6 +61,16 @@ pub struct Args {
     /// Also flip bits in synced data
     #[arg(long)]
     pub bit_flips: bool,
+    /// Also keep partitions below the minimum ISR, lose and truncate files, and with --network proxy deliver data late
+    #[arg(long)]
+    pub extra_faults: bool,
+    /// Run these Kafka client libraries instead of the built-in clients; all of them if none is named
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "LIBRARY,..", num_args = 0..=1)]
+    #[arg(default_missing_values = ["librdkafka", "java", "franz-go"], conflicts_with_all = ["secured", "zones"])]
+    pub clients: Vec<Library>,
+    /// Run the controllers in the processes of the first brokers
+    #[arg(long)]
+    pub combined: bool,
     /// How nodes are connected
     #[arg(long, value_enum, default_value = "auto")]
     pub network: NetworkKind,
@@ -89,14 +104,16 @@ pub struct Args {
     /// How many nodes are controllers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=5))]
     pub controllers: u32,
-    /// How many nodes are brokers; 6 by default with --zones
-    #[arg(default_value_if("zones", "true", "6"))]
+    /// How many nodes are brokers; 6 by default with --zones, and 4 with --combined
+    #[arg(default_value_if("zones", "true", "6"), default_value_if("combined", "true", "4"))]
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(3..=9))]
     pub brokers: u32,
-    /// Records per second, of all producers together
+    /// Records per second, of all producers together; 120 by default with --clients
+    #[arg(default_value_if("clients", ArgPredicate::IsPresent, "120"))]
     #[arg(long, default_value_t = 2_000)]
     pub rate: u32,
-    /// Partitions of each long-lived topic
+    /// Partitions of each long-lived topic; 4 by default with --clients
+    #[arg(default_value_if("clients", ArgPredicate::IsPresent, "4"))]
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub partitions: u32,
     /// How long the cluster may take to recover after the last fault, in seconds
@@ -142,6 +159,13 @@ impl Args {
         if self.zones {
             also.extend(ZONE_FAULTS.map(str::to_owned));
         }
+        if self.extra_faults {
+            also.extend(EXTRA_FAULTS.map(str::to_owned));
+            if self.network == NetworkKind::Proxy {
+                also.extend(PROXY_FAULTS.map(str::to_owned));
+                also.extend((!self.clients.is_empty()).then(|| CLIENT_PROXY_FAULT.to_owned()));
+            }
+        }
         PlanOptions {
             seed,
             span: self.span(),
@@ -150,6 +174,35 @@ impl Args {
             also,
             has_lossy_disks,
         }
+    }
+
+    /// The role of each node, with the controllers first.
+    pub fn roles(&self) -> Vec<Role> {
+        let both = if self.combined { self.controllers.min(self.brokers) } else { 0 };
+        let counts = [
+            (Role::Controller, self.controllers - both),
+            (Role::Both, both),
+            (Role::Broker, self.brokers - both),
+        ];
+        counts.into_iter().flat_map(|(role, count)| std::iter::repeat_n(role, count as usize)).collect()
+    }
+
+    /// The properties that this kind of run needs, followed by those of `--override`.
+    pub fn node_overrides(&self) -> Vec<String> {
+        let mut needed = Vec::new();
+        if self.combined {
+            // The last nodes to stop have no quorum, and wait this long for one.
+            needed.push("controlled.shutdown.timeout.ms=5000");
+        }
+        if !self.clients.is_empty() {
+            // Faults that pick a partition should mostly hit one that is in use.
+            needed.extend(["offsets.topic.num.partitions=4", "transaction.state.log.num.partitions=4"]);
+        }
+        if self.extra_faults || self.faults.iter().any(|name| EXTRA_FAULTS.contains(&name.as_str())) {
+            // Only the scrubber finds damage in a segment that nobody reads.
+            needed.push("log.scrubber.interval.ms=10000");
+        }
+        needed.into_iter().map(str::to_owned).chain(self.overrides.iter().cloned()).collect()
     }
 
     /// How long faults are injected.
@@ -171,6 +224,18 @@ impl Args {
         }
         if self.bit_flips {
             line.push_str(" --bit-flips");
+        }
+        if self.extra_faults {
+            line.push_str(" --extra-faults");
+        }
+        if self.combined {
+            line.push_str(" --combined");
+        }
+        if self.network == NetworkKind::Proxy {
+            line.push_str(" --network proxy");
+        }
+        for library in &self.clients {
+            let _ = write!(line, " --clients {}", library.name());
         }
         if self.cloud_disk {
             line.push_str(" --cloud-disk");

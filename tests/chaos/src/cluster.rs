@@ -23,10 +23,16 @@ pub struct Node {
     is_paused: bool,
 }
 
+impl Node {
+    pub fn has_role(&self, role: Role) -> bool {
+        self.role == role || self.role == Role::Both
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
-    pub controllers: u32,
-    pub brokers: u32,
+    /// Of the nodes, whose ids count from 1.
+    pub roles: Vec<Role>,
     pub binary: PathBuf,
     pub disks: DiskKind,
     /// Whether fsyncs have the latency and the IOPS limit of a cloud volume.
@@ -89,8 +95,7 @@ impl Cluster {
     /// Creates disks and config files in `dir`, and starts nothing. Warns if it falls back to plain disks.
     pub fn prepare(dir: &Path, options: &ClusterOptions, backend: Box<dyn NetworkBackend>) -> Fallible<Self> {
         let mut nodes = Vec::new();
-        for id in 1..=options.controllers + options.brokers {
-            let role = if id <= options.controllers { Role::Controller } else { Role::Broker };
+        for (id, &role) in (1..).zip(&options.roles) {
             let disk = create_disk(dir, id, options.disks)?;
             nodes.push(Node { id, role, disk, is_paused: false });
         }
@@ -134,10 +139,13 @@ impl Cluster {
     fn config(&self, node: &Node) -> String {
         let addresses = self.net.addresses(node.id);
         let listener = |name, (address, advertised)| Listener { name, address, advertised: Some(advertised) };
-        let mut listeners = match node.role {
-            Role::Controller => vec![listener("CONTROLLER", addresses.controller)],
-            _ => vec![listener("GRPC", addresses.grpc), listener("KAFKA", addresses.kafka)],
-        };
+        let mut listeners = Vec::new();
+        if node.has_role(Role::Controller) {
+            listeners.push(listener("CONTROLLER", addresses.controller));
+        }
+        if node.has_role(Role::Broker) {
+            listeners.extend([listener("GRPC", addresses.grpc), listener("KAFKA", addresses.kafka)]);
+        }
         listeners.push(Listener { name: "HTTP", address: addresses.http, advertised: None });
         let controllers = self.ids(Role::Controller).into_iter();
         let config = NodeConfig {
@@ -180,7 +188,7 @@ impl Cluster {
     }
 
     pub fn ids(&self, role: Role) -> Vec<u32> {
-        self.nodes.iter().filter(|node| node.role == role).map(|node| node.id).collect()
+        self.nodes.iter().filter(|node| node.has_role(role)).map(|node| node.id).collect()
     }
 
     pub fn node(&self, id: u32) -> &Node {

@@ -161,13 +161,13 @@ pub fn verify(
     let exits = testbed.cluster.exits()?;
     testbed.record_exits(exits);
     std::mem::take(&mut testbed.unexpected_exits).iter().for_each(|exit| run_log.violation(exit));
-    for role in [Role::Broker, Role::Controller] {
-        for node in testbed.cluster.ids(role) {
-            match testbed.cluster.terminate(node, SHUTDOWN_TIMEOUT) {
-                Ok(None | Some(0)) => {}
-                Ok(code) => run_log.violation(&format!("node {node} exited with {code:?} after SIGTERM")),
-                Err(error) => run_log.violation(&error.to_string()),
-            }
+    // The controllers have the lowest ids, and brokers need them to shut down.
+    let nodes: Vec<u32> = testbed.cluster.nodes().iter().rev().map(|node| node.id).collect();
+    for node in nodes {
+        match testbed.cluster.terminate(node, SHUTDOWN_TIMEOUT) {
+            Ok(None | Some(0)) => {}
+            Ok(code) => run_log.violation(&format!("node {node} exited with {code:?} after SIGTERM")),
+            Err(error) => run_log.violation(&error.to_string()),
         }
     }
     for (node, line) in testbed.cluster.panics() {

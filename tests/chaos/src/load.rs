@@ -21,6 +21,7 @@ use vltava_load::workload::{BurstOptions, grpc, kafka};
 use vltava_load::{Endpoints, Harness, Run};
 
 use crate::Fallible;
+use crate::clients::{self, ClientTopics, Driver};
 use crate::cluster::Servers;
 use crate::run_log::RunLog;
 use crate::security::Security;
@@ -55,8 +56,10 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// How long clients may take to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct LoadOptions {
+    /// If there are any, their libraries replace the built-in clients.
+    pub drivers: Arc<[Driver]>,
     pub servers: Servers,
     pub security: Security,
     /// The credentials of a super user.
@@ -111,6 +114,8 @@ pub struct Load {
     run: Run,
     tasks: JoinSet<()>,
     pub moves: Option<Moves>,
+    /// The names of the clients that use third-party libraries.
+    library_clients: Vec<String>,
 }
 
 impl Load {
@@ -122,6 +127,29 @@ impl Load {
         let mut tasks = JoinSet::new();
         let tiering = if options.has_tiers { &store::TOPIC_CONFIGS[..] } else { &[] };
         let tiering: Vec<_> = tiering.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
+        tasks.spawn(log_progress(run.clone()));
+        if !options.drivers.is_empty() {
+            let create = |name| administrator.create_topic(name, options.partitions, &tiering);
+            let [payments, receipts] = TRANSACTION_TOPICS;
+            let topics = ClientTopics {
+                orders: create(UNTRIMMED_TOPIC).await?,
+                payments: create(payments).await?,
+                receipts: create(receipts).await?,
+            };
+            let library_clients = clients::spawn(
+                &run,
+                &options.drivers,
+                &options.servers.kafka,
+                &topics,
+                options.rate,
+                &mut tasks,
+            )
+            .await?;
+            // The groups read only the newest records.
+            tasks.spawn(grpc::sample(run.clone(), "sampler".to_owned(), 60, true));
+            let moves = options.moved_within.map(|timeout| Moves::start(&run, &options, timeout, &mut tasks));
+            return Ok(Self { run, tasks, moves, library_clients });
+        }
         let in_rack = |number: u32| run.in_rack(options.has_zones.then(|| rack_of(number)));
         for (index, (name, producers, segment_bytes)) in (0..).zip(TOPICS) {
             let mut configs = tiering.clone();
@@ -183,9 +211,17 @@ impl Load {
             let name = format!("cashier {version:?}");
             tasks.spawn(kafka::process(run.clone(), name, version, bursts.delivery_timeout));
         }
-        tasks.spawn(log_progress(run.clone()));
         let moves = options.moved_within.map(|timeout| Moves::start(&run, &options, timeout, &mut tasks));
-        Ok(Self { run, tasks, moves })
+        Ok(Self { run, tasks, moves, library_clients: Vec::new() })
+    }
+
+    /// Prints each idempotent producer's acknowledged records, and the commits of the other clients.
+    pub fn print_library_progress(&self) {
+        for names in self.library_clients.chunks(4) {
+            let counts: Vec<_> =
+                names.iter().map(|name| format!("{name} {}", self.run.commits(name))).collect();
+            println!("completed: {}", counts.join(", "));
+        }
     }
 
     /// Describes the partitions without an ack, and the clients without a commit, after `since`.
@@ -274,6 +310,8 @@ pub async fn read_everything(
     let deadline = Instant::now() + timeout;
     grpc::read_to_end(&run, topics, Duration::from_secs(5), deadline).await;
     kafka::read_transactions_to_end(&run, topics, deadline).await;
-    queues::finish(&run, topics, &options.queues, Instant::now() + timeout).await;
-    schedules::finish(&run, &options.schedules, Instant::now() + timeout).await;
+    if options.drivers.is_empty() {
+        queues::finish(&run, topics, &options.queues, Instant::now() + timeout).await;
+        schedules::finish(&run, &options.schedules, Instant::now() + timeout).await;
+    }
 }

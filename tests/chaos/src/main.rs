@@ -16,12 +16,14 @@
 //! | `plan`, `nemesis` | the schedule of faults, drawn from a seed, and its execution |
 //! | `unavailability`, `isr_watcher` | when faults made a partition unwritable; its ISR over time |
 //! | `load` | clients |
+//! | `clients` | librdkafka, the Java client and franz-go as the load |
 //! | `backups` | backups during the faults, and their restores |
 //! | `final_checks` | healing, recovery, the final read, comparing the disks |
 //! | `run_log`, `summary` | the history, the log and the violations; the final report |
 
 mod args;
 mod backups;
+mod clients;
 mod cluster;
 mod cluster_view;
 mod disk;
@@ -59,6 +61,7 @@ use vltava_tests::cargo;
 
 use args::{Args, NetworkKind};
 use backups::{BackupLoad, ClusterCli};
+use clients::Driver;
 use cluster::{Cluster, ClusterOptions, Servers};
 use cluster_view::ClusterView;
 use faults::{KINDS, Testbed};
@@ -88,6 +91,12 @@ fn main() -> ExitCode {
         std::process::abort();
     }));
     let mut args = Args::parse();
+    args.clients.sort();
+    args.clients.dedup();
+    if !args.clients.is_empty() && args.partitions < 2 {
+        eprintln!("--clients needs at least 2 partitions, one for each member of a group");
+        return ExitCode::from(2);
+    }
     let kinds: Vec<&str> = KINDS.iter().map(|kind| kind.name).collect();
     if let Some(unknown) = args.faults.iter().find(|name| *name != "none" && !kinds.contains(&name.as_str()))
     {
@@ -120,6 +129,7 @@ fn start(args: &Args, seed: u64) -> Fallible<RunOutcome> {
         return run(args, seed);
     }
     let binary = binary(args)?;
+    args.clients.iter().copied().try_for_each(clients::install)?;
     if sandbox::is_allowed() {
         return Err(sandbox::enter(seed, &binary));
     }
@@ -179,19 +189,18 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
     runtime.spawn(watch_for_interrupts(stop.clone()));
 
     let cluster_options = ClusterOptions {
-        controllers: args.controllers,
-        brokers: args.brokers,
+        roles: args.roles(),
         binary: args.bin.clone().ok_or("the binary was not found outside the sandbox")?,
         disks: args.disk,
         has_cloud_disks: args.cloud_disk,
         retention: args.span() + FINAL_CHECKS_MAX,
-        overrides: args.overrides.clone(),
+        overrides: args.node_overrides(),
         is_secured: args.secured,
         has_tiers: args.tiers,
         has_zones: args.zones,
         s3_server: args.s3_server.clone(),
     };
-    let mut backend = network_backend(args, (1..=args.controllers + args.brokers).collect(), &runtime)?;
+    let mut backend = network_backend(args, (1..=cluster_options.roles.len() as u32).collect(), &runtime)?;
     let mut network = backend.describe();
     if args.zones {
         if args.zone_delay_ms > 0 {
@@ -203,8 +212,9 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
     let has_lossy_disks = cluster.nodes().iter().all(|node| node.disk.is_lossy());
     let plan = plan::draw(&args.plan_options(seed, has_lossy_disks));
     let title = format!(
-        "chaos: {} controllers, {} brokers{}{}, {:.1} minutes, seed {seed}; network: {network}; disks: {}",
+        "chaos: {} controllers{} {} brokers{}{}, {:.1} minutes, seed {seed}; network: {network}; disks: {}",
         args.controllers,
+        if args.combined { " combined with" } else { "," },
         args.brokers,
         if args.secured { " with TLS, logins and access control lists" } else { "" },
         if args.tiers { ", tiered storage" } else { "" },
@@ -298,7 +308,10 @@ impl Run<'_> {
     ) -> Fallible<RunOutcome> {
         final_checks::wait_ready(testbed, START_TIMEOUT)?;
         let timeout = Duration::from_secs(self.args.whole_within);
+        let dir = history.with_file_name("");
+        let drivers = self.args.clients.iter().map(|library| Driver::start(*library, &dir));
         let options = LoadOptions {
+            drivers: drivers.collect::<Fallible<_>>()?,
             servers,
             security: testbed.cluster.create_client_user()?,
             administrator: testbed.cluster.administrator()?,
@@ -330,6 +343,7 @@ impl Run<'_> {
                 records => println!("read from followers by the Kafka protocol: {records}"),
             }
         }
+        load.print_library_progress();
         let backups = backup_load.map(|load| load.finish(&self.run_log));
         let comparison = final_checks::verify(testbed, load, &options, &self.run_log, self.runtime)?;
         if let Some(backups) = backups {
@@ -363,6 +377,7 @@ impl Run<'_> {
         let violations = self.run_log.violations();
         let summary = Summary {
             verdict,
+            has_built_in_clients: self.args.clients.is_empty(),
             queues: &self.queues,
             schedules: &self.schedules,
             stats,

@@ -16,6 +16,8 @@ use crate::nemesis::FaultStats;
 
 pub struct Summary<'a> {
     pub verdict: &'a Verdict,
+    /// Only they use queues and schedules.
+    pub has_built_in_clients: bool,
     pub queues: &'a Queues,
     pub schedules: &'a Schedules,
     pub stats: &'a FaultStats,
@@ -171,7 +173,9 @@ impl Summary<'_> {
             counts.read_during_load, counts.read_after_load, counts.commits, counts.admin
         );
         let _ = writeln!(text, "transactions committed {}, aborted {}", counts.committed, counts.aborted);
-        let _ = writeln!(text, "{}\n{}", self.queues.summary(), self.schedules.summary());
+        if self.has_built_in_clients {
+            let _ = writeln!(text, "{}\n{}", self.queues.summary(), self.schedules.summary());
+        }
         let _ = writeln!(
             text,
             "faults {}: kills {}, network cuts {}, power cuts {} of one and {} of all; skipped {}",

@@ -77,6 +77,16 @@ pub fn compare(dirs: &[(u32, PathBuf)], partition: &str) -> Result<Agreement, St
     Ok(Agreement { records, replicas: replicas.len() })
 }
 
+/// The first offset in a replica's directory, or 0 if it has no batch. Fails if there is a gap after it.
+pub fn contiguous_start(dir: &Path) -> Result<Offset, String> {
+    let mut ranges = Vec::new();
+    for_each_batch(dir, |batch| ranges.push(batch.header().base_offset..batch.header().end_offset()))?;
+    match ranges.windows(2).find(|pair| pair[0].end != pair[1].start) {
+        Some(pair) => Err(format!("{}: offset {} is missing", dir.display(), pair[0].end)),
+        None => Ok(ranges.first().map_or(Offset::ZERO, |first| first.start)),
+    }
+}
+
 impl StoredBatch {
     fn of(batch: &Batch) -> Self {
         let header = batch.header();

@@ -304,11 +304,11 @@ impl Run {
     }
 
     /// From now on [`Self::stalled_since`] expects commits of this group or transactional id.
-    pub(crate) fn expect_commits(&self, id: &str) {
+    pub fn expect_commits(&self, id: &str) {
         lock(&self.state.progress).commits.entry(id.to_owned()).or_default();
     }
 
-    pub(crate) fn note_commit(&self, id: &str) {
+    pub fn note_commit(&self, id: &str) {
         if let Some((last, count)) = lock(&self.state.progress).commits.get_mut(id) {
             *last = self.now();
             *count += 1;
@@ -332,7 +332,7 @@ impl Run {
         self.recorder().record(Event::Produce(produce));
     }
 
-    pub(crate) fn record_kafka_produce(&self, produce: Produce) {
+    pub fn record_kafka_produce(&self, produce: Produce) {
         if let Outcome::Ok(_) = produce.outcome {
             lock(&self.state.progress).acked_by_kafka += u64::from(produce.count);
         }
@@ -370,7 +370,7 @@ impl Run {
     }
 
     /// A poll that completes now, without records or offsets.
-    pub(crate) fn empty_poll(&self, consumer: ClientRef, partition: PartitionRef, reading: Reading) -> Poll {
+    pub fn empty_poll(&self, consumer: ClientRef, partition: PartitionRef, reading: Reading) -> Poll {
         Poll {
             consumer,
             partition,
@@ -384,7 +384,7 @@ impl Run {
     }
 
     /// Records a poll with its records, each given as offset, key and value.
-    pub(crate) fn record_poll<'a>(
+    pub fn record_poll<'a>(
         &self,
         mut poll: Poll,
         records: impl Iterator<Item = (Offset, Option<&'a [u8]>, Option<&'a [u8]>)>,

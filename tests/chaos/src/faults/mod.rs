@@ -2,11 +2,14 @@
 //!
 //! To add a fault, implement [`Fault`] and add a line to [`KINDS`].
 
+mod below_min_isr;
 mod clean_stop;
 mod clock;
 mod disk;
+mod files;
 mod half_open;
 mod kill;
+mod late_data;
 mod partition;
 mod pause;
 mod power;
@@ -22,13 +25,17 @@ use rand::rngs::StdRng;
 
 pub use self::clock::UNNOTICED_CLOCK_STEP;
 use self::disk::{DiskFault, DiskFaultKind};
+use self::files::{DamagedReplica, FileDamage, FileFault};
 use self::kill::{Kill, KillTarget};
+pub use self::late_data::CLIENT_SILENCE;
+use self::late_data::LateDataFault;
 use self::partition::{Partition, PartitionKind};
 use self::power::{PowerCut, PowerCutScope};
 use crate::Fallible;
-use crate::cluster::{Cluster, NodeExit, Role};
+use crate::cluster::{Cluster, Node, NodeExit, Role};
 use crate::cluster_view::{ClusterView, PartitionView};
 use crate::disk::{FlippedBit, pick};
+use crate::net::Traffic;
 use crate::unavailability::FaultState;
 
 /// What a fault did, for the log and the history.
@@ -91,6 +98,17 @@ const fn zone_kind(name: &'static str, make: fn() -> Box<dyn Fault>) -> FaultKin
     FaultKind { is_on_demand: true, ..kind(name, 15, (3_000, 12_000), make) }
 }
 
+const fn on_demand(kind: FaultKind) -> FaultKind {
+    FaultKind { is_on_demand: true, ..kind }
+}
+
+/// The kinds that `--extra-faults` adds.
+pub const EXTRA_FAULTS: [&str; 4] = ["below-min-isr", "lose-segment", "lose-file", "truncate-file"];
+/// The kinds that it also adds with `--network proxy`.
+pub const PROXY_FAULTS: [&str; 2] = ["late-peer-data", "late-controller-data"];
+/// Only the workloads of `--clients` allow for their own late requests.
+pub const CLIENT_PROXY_FAULT: &str = "late-client-data";
+
 /// The kinds that `--zones` adds.
 pub const ZONE_FAULTS: [&str; 4] = ["zone-loss", "isolate-zone", "cut-zones", "isolate-broker"];
 
@@ -126,6 +144,24 @@ pub const KINDS: &[FaultKind] = &[
     zone_kind("isolate-zone", || Box::new(Partition::new(PartitionKind::Zone))),
     zone_kind("cut-zones", || Box::new(Partition::new(PartitionKind::ZonePair))),
     zone_kind("isolate-broker", || Box::new(Partition::new(PartitionKind::Broker))),
+    on_demand(kind(
+        "below-min-isr",
+        12,
+        (10_000, 45_000),
+        || Box::new(below_min_isr::BelowMinIsr::default()),
+    )),
+    on_demand(kind("lose-segment", 10, (10, 2_000), || Box::new(FileFault::new(FileDamage::LostSegment)))),
+    on_demand(kind("lose-file", 6, (10, 2_000), || Box::new(FileFault::new(FileDamage::LostFile)))),
+    on_demand(kind("truncate-file", 6, (10, 2_000), || Box::new(FileFault::new(FileDamage::TruncatedFile)))),
+    on_demand(kind("late-peer-data", 16, (8_000, 25_000), || {
+        Box::new(LateDataFault(Traffic::BetweenBrokers))
+    })),
+    on_demand(kind("late-controller-data", 4, (2_000, 8_000), || {
+        Box::new(LateDataFault(Traffic::ToControllers))
+    })),
+    on_demand(kind("late-client-data", 8, (3_000, 12_000), || {
+        Box::new(LateDataFault(Traffic::KafkaClients))
+    })),
 ];
 
 /// Data that a node has lost and the cluster has not yet restored. The guarantees cover one such loss per
@@ -141,6 +177,8 @@ pub enum DataLoss {
     /// A bit on a broker's disk was flipped. Until that is detected and repaired, no broker may lose other
     /// data.
     FlippedBit { node: u32, flipped_bit: FlippedBit },
+    /// Files of a replica were lost or truncated.
+    Files(DamagedReplica),
     /// A controller's disk, and with it its vote, is lost.
     Controller {
         node: u32,
@@ -203,7 +241,9 @@ impl Testbed {
 
     pub fn has_data_loss(&self, role: Role) -> bool {
         self.data_losses.iter().any(|loss| match loss {
-            DataLoss::Broker { .. } | DataLoss::FlippedBit { .. } => role == Role::Broker,
+            DataLoss::Broker { .. } | DataLoss::FlippedBit { .. } | DataLoss::Files(_) => {
+                role == Role::Broker
+            }
             DataLoss::Controller { .. } => role == Role::Controller,
         })
     }
@@ -214,16 +254,17 @@ impl Testbed {
         FaultState { unavailable: unavailable.collect(), cuts: self.cluster.net.cuts().collect() }
     }
 
-    /// The active, unclaimed nodes (of `role`, if given) whose role is below its limit of claims.
+    /// The active, unclaimed nodes (of `role`, if given) whose roles are below their limits of claims.
     pub fn free_nodes(&self, role: Option<Role>) -> Vec<u32> {
         let claimed =
-            |role: Role| self.claimed.keys().filter(|id| self.cluster.node(**id).role == role).count();
-        let is_below_limit =
-            |role: Role| CLAIMED_MAX.iter().any(|(of, most)| *of == role && claimed(role) < *most);
-        let nodes = self.cluster.nodes().iter().filter(|node| role.is_none_or(|role| node.role == role));
+            |role: Role| self.claimed.keys().filter(|id| self.cluster.node(**id).has_role(role)).count();
+        let is_below_limit = |node: &Node| {
+            CLAIMED_MAX.iter().all(|(role, most)| !node.has_role(*role) || claimed(*role) < *most)
+        };
+        let nodes = self.cluster.nodes().iter().filter(|node| role.is_none_or(|role| node.has_role(role)));
         nodes
             .filter(|node| {
-                is_below_limit(node.role)
+                is_below_limit(node)
                     && !self.claimed.contains_key(&node.id)
                     && self.cluster.is_active(node.id)
             })
@@ -277,6 +318,11 @@ impl Testbed {
                     || !partitions
                         .as_ref()
                         .is_ok_and(|all| all.iter().all(PartitionView::is_fully_replicated))
+            }
+            DataLoss::Files(replica) => {
+                let is_in_sync =
+                    partitions.as_ref().is_ok_and(|all| all.iter().all(PartitionView::is_fully_replicated));
+                !(is_in_sync && replica.is_repaired())
             }
             DataLoss::Controller { is_replaced, .. } => {
                 let is_caught_up = quorum.as_ref().is_ok_and(|quorum| {

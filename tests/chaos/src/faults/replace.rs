@@ -24,9 +24,17 @@ impl Fault for WipeBroker {
         let Some(node) = testbed.claim(Some(Role::Broker), "wipe", rng) else { return Ok(None) };
         self.node = Some(node);
         testbed.cluster.kill(node)?;
-        let lost = testbed.cluster.node(node).disk.used();
-        testbed.cluster.node_mut(node).disk.wipe()?;
+        let used = testbed.cluster.node(node).disk.used();
+        if testbed.cluster.node(node).role == Role::Both {
+            // The metadata survives as if it had a disk of its own. `ReplaceController` loses both.
+            let disk = testbed.cluster.node(node).disk.path();
+            std::fs::remove_dir_all(disk.join("log"))?;
+            std::fs::File::open(disk)?.sync_all()?;
+        } else {
+            testbed.cluster.node_mut(node).disk.wipe()?;
+        }
         testbed.data_losses.push(DataLoss::Broker { node, has_left_isr: false });
+        let lost = used.saturating_sub(testbed.cluster.node(node).disk.used());
         Ok(Some(Injection::new(vec![node], format!("{} KiB lost", lost / 1024))))
     }
 
@@ -51,7 +59,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(700);
 impl Fault for ReplaceController {
     fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>> {
         let Ok(quorum) = testbed.view.quorum() else { return Ok(None) };
+        let is_combined = !testbed.cluster.ids(Role::Both).is_empty();
         if testbed.has_data_loss(Role::Controller)
+            || (is_combined && testbed.has_data_loss(Role::Broker))
             || quorum.voters.len() != testbed.cluster.ids(Role::Controller).len()
         {
             return Ok(None);
@@ -67,6 +77,9 @@ impl Fault for ReplaceController {
         testbed
             .data_losses
             .push(DataLoss::Controller { node, is_replaced: Arc::new(AtomicBool::new(false)) });
+        if is_combined {
+            testbed.data_losses.push(DataLoss::Broker { node, has_left_isr: false });
+        }
         let active = if quorum.leader_id == Some(node) { "it was active" } else { "" };
         Ok(Some(Injection::new(vec![node], active)))
     }

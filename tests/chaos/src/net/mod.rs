@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use crate::Fallible;
 pub use netns::Namespaces;
@@ -38,6 +39,24 @@ pub struct Throttle {
     pub bytes_per_second: u32,
     /// Added to each chunk by proxies. With namespaces, the only delay is queueing at the limited rate.
     pub delay_ms: u32,
+}
+
+/// A class of connections.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Traffic {
+    BetweenBrokers,
+    ToControllers,
+    KafkaClients,
+}
+
+/// How connections break and deliver their last data late.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LateData {
+    /// How long a connection lasts on average.
+    pub mean_interval: Duration,
+    /// How long the sender waits in vain before its connection is closed.
+    pub silence: Duration,
+    pub delay_max: Duration,
 }
 
 /// Each pair is the address that a listener binds and the one that it advertises.
@@ -69,6 +88,10 @@ pub trait NetworkBackend: Send {
     fn delay_zones(&mut self, delay_ms: u32, dir: &Path) -> Fallible<()>;
     /// `None` removes the limits.
     fn throttle(&mut self, node: u32, throttle: Option<Throttle>) -> Fallible<()>;
+    /// Returns whether anything has changed. Only proxies can hold the data of a closed connection.
+    fn set_late_data(&mut self, _traffic: Traffic, _late: Option<LateData>) -> bool {
+        false
+    }
 }
 
 pub struct Net {

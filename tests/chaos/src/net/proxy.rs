@@ -13,9 +13,9 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use vltava_cluster::free_port;
-use vltava_tests::proxy::{self, Peer, Processes, Rules};
+use vltava_tests::proxy::{self, LateDelivery, Peer, Processes, Rules};
 
-use super::{Addresses, Endpoint, NetworkBackend, Throttle};
+use super::{Addresses, Endpoint, LateData, NetworkBackend, Throttle, Traffic};
 use crate::Fallible;
 use crate::zones::rack_of;
 
@@ -25,6 +25,9 @@ struct LinkRules {
     cut: BTreeSet<(Endpoint, Endpoint)>,
     throttles: BTreeMap<Endpoint, Throttle>,
     uplink_delay: Duration,
+    /// By the port that a listener binds.
+    traffic: BTreeMap<u16, Traffic>,
+    late_data: BTreeMap<Traffic, LateData>,
 }
 
 fn endpoint(end: Peer) -> Endpoint {
@@ -34,6 +37,19 @@ fn endpoint(end: Peer) -> Endpoint {
 impl Rules for LinkRules {
     fn is_open(&self, from: Peer, to: Peer) -> bool {
         !self.cut.contains(&(endpoint(from), endpoint(to)))
+    }
+
+    fn late_delivery(&self, caller: Peer, port: u16, idle: Duration) -> Option<LateDelivery> {
+        // Clients share the gRPC listener with the other brokers.
+        let traffic = self
+            .traffic
+            .get(&port)
+            .filter(|traffic| caller.is_some() || **traffic == Traffic::KafkaClients)?;
+        let late = self.late_data.get(traffic)?;
+        // Going by time rather than by chunks, busy connections break no more often than quiet ones.
+        let is_broken = rand::random::<f64>() < idle.div_duration_f64(late.mean_interval);
+        is_broken
+            .then(|| LateDelivery { silence: late.silence, delay: late.delay_max.mul_f64(rand::random()) })
     }
 
     fn delay(&self, from: Peer, to: Peer, bytes: usize) -> Duration {
@@ -71,11 +87,12 @@ impl Proxies {
         let processes = Processes::default();
         let mut addresses = BTreeMap::new();
         for node in nodes {
-            let pair = || -> Fallible<(String, String)> {
+            let pair = |traffic| -> Fallible<(String, String)> {
                 let listener = StdListener::bind((Ipv4Addr::LOCALHOST, 0))?;
                 listener.set_nonblocking(true)?;
                 let advertised = listener.local_addr()?.port();
                 let bound = free_port();
+                rules.send_modify(|rules| rules.traffic.extend([(bound, traffic)]));
                 let _guard = runtime.enter();
                 let listener = TcpListener::from_std(listener)?;
                 runtime.spawn(proxy::accept_loop(
@@ -86,8 +103,12 @@ impl Proxies {
                 ));
                 Ok((local(bound), local(advertised)))
             };
-            let addresses_of =
-                Addresses { grpc: pair()?, kafka: pair()?, controller: pair()?, http: local(free_port()) };
+            let addresses_of = Addresses {
+                grpc: pair(Traffic::BetweenBrokers)?,
+                kafka: pair(Traffic::KafkaClients)?,
+                controller: pair(Traffic::ToControllers)?,
+                http: local(free_port()),
+            };
             addresses.insert(node, addresses_of);
         }
         Ok(Self { addresses, rules, processes })
@@ -128,6 +149,13 @@ impl NetworkBackend for Proxies {
     fn delay_zones(&mut self, delay_ms: u32, _: &Path) -> Fallible<()> {
         self.rules.send_modify(|rules| rules.uplink_delay = Duration::from_millis(delay_ms.into()));
         Ok(())
+    }
+
+    fn set_late_data(&mut self, traffic: Traffic, late: Option<LateData>) -> bool {
+        self.rules.send_if_modified(|rules| match late {
+            Some(late) => rules.late_data.insert(traffic, late) != Some(late),
+            None => rules.late_data.remove(&traffic).is_some(),
+        })
     }
 
     fn throttle(&mut self, node: u32, throttle: Option<Throttle>) -> Fallible<()> {
@@ -172,6 +200,22 @@ mod tests {
         proxies.set_link(one, two, true).unwrap();
         served.read_exact(&mut byte).await.unwrap();
         assert_eq!(&byte, b"b");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn late_data_arrives_although_its_sender_saw_the_connection_close() {
+        let mut proxies = Proxies::new(vec![1], Handle::current()).unwrap();
+        let (bound, advertised) = proxies.addresses(1).kafka;
+        let server = TcpListener::bind(&bound).await.unwrap();
+        let late =
+            LateData { mean_interval: Duration::ZERO, silence: Duration::ZERO, delay_max: Duration::ZERO };
+        assert!(proxies.set_late_data(Traffic::KafkaClients, Some(late)));
+        let mut client = TcpStream::connect(&advertised).await.unwrap();
+        client.write_all(b"a").await.unwrap();
+        let (mut served, _) = server.accept().await.unwrap();
+        assert_eq!(served.read_u8().await.unwrap(), b'a');
+        served.write_all(b"b").await.unwrap();
+        assert!(client.read_u8().await.is_err(), "the sender got a response");
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,152 @@
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.io.PrintWriter;
+import java.io.UncheckedIOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.time.Duration;
+import java.util.Base64;
+import java.util.Collection;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.stream.Collectors;
+import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.RetriableException;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
+
+/** Calls the Java client on behalf of the chaos tool. tests/chaos/src/clients/session.rs defines the protocol. */
+public class Driver implements ConsumerRebalanceListener {
+    private static final Duration POLL_TIMEOUT = Duration.ofMillis(200);
+
+    private final ConcurrentLinkedQueue<String> lines = new ConcurrentLinkedQueue<>();
+    private String topic;
+    private KafkaProducer<byte[], byte[]> producer;
+    private KafkaConsumer<byte[], byte[]> consumer;
+
+    public static void main(String[] args) throws IOException {
+        var server = new ServerSocket(0, 64, InetAddress.getByName("127.0.0.1"));
+        new Thread(() -> accept(server)).start();
+        System.out.println(server.getLocalPort());
+        System.in.readAllBytes();
+        System.exit(0);
+    }
+
+    private static void accept(ServerSocket server) {
+        try (server) {
+            while (true) {
+                var socket = server.accept();
+                new Thread(() -> new Driver().serve(socket)).start();
+            }
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
+    }
+
+    private void serve(Socket socket) {
+        try (socket) {
+            socket.setTcpNoDelay(true);
+            var output = new PrintWriter(socket.getOutputStream());
+            new BufferedReader(new InputStreamReader(socket.getInputStream())).lines().forEach(line -> {
+                var words = List.of(line.split(" "));
+                try {
+                    execute(words.get(0), words.subList(1, words.size()));
+                    lines.add("ok");
+                } catch (RetriableException error) {
+                    lines.add("retriable " + error);
+                } catch (KafkaException | IllegalStateException error) {
+                    lines.add("failed " + error + (error.getCause() == null ? "" : ": " + error.getCause()));
+                }
+                while (!lines.isEmpty()) output.println(lines.remove().replace('\n', ' '));
+                output.flush();
+            });
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        } finally {
+            if (producer != null) producer.close(Duration.ZERO);
+            if (consumer != null) consumer.close();
+        }
+    }
+
+    private void execute(String command, List<String> args) {
+        switch (command) {
+            case "open" -> open(args);
+            case "send" -> send(args);
+            case "flush" -> producer.flush();
+            case "init" -> producer.initTransactions();
+            case "begin" -> producer.beginTransaction();
+            case "send-offsets" -> producer.sendOffsetsToTransaction(offsets(args), consumer.groupMetadata());
+            case "commit" -> producer.commitTransaction();
+            case "abort" -> producer.abortTransaction();
+            case "poll" -> consumer.poll(POLL_TIMEOUT).forEach(record -> lines.add(
+                "record " + record.partition() + " " + record.offset() + " " + Base64.getEncoder().encodeToString(record.value())));
+            case "commit-offsets" -> consumer.commitSync(offsets(args));
+            case "fetch-offsets" -> {
+                var partitions = args.stream().map(this::partition).collect(Collectors.toSet());
+                var committed = consumer.committed(partitions);
+                for (var partition : partitions) {
+                    var found = committed.get(partition);
+                    lines.add("offset " + partition.partition() + " " + (found == null ? -1 : found.offset()));
+                }
+            }
+            case "rewind" -> {
+                var partitions = consumer.assignment();
+                var committed = consumer.committed(partitions);
+                for (var partition : partitions) {
+                    var found = committed.get(partition);
+                    consumer.seek(partition, found == null ? 0 : found.offset());
+                }
+            }
+            default -> throw new IllegalArgumentException("unknown command: " + command);
+        }
+    }
+
+    private void open(List<String> args) {
+        topic = args.get(0);
+        var config = new HashMap<String, Object>();
+        args.stream().skip(1).map(pair -> pair.split("=", 2)).forEach(pair -> config.put(pair[0], pair[1]));
+        if (config.containsKey("enable.idempotence")) {
+            producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
+        }
+        if (config.containsKey("group.id")) {
+            consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+            consumer.subscribe(List.of(topic), this);
+        }
+    }
+
+    private void send(List<String> args) {
+        var number = args.get(0);
+        var value = Base64.getDecoder().decode(args.get(3));
+        producer.send(new ProducerRecord<>(args.get(1), Integer.valueOf(args.get(2)), null, value), (metadata, error) ->
+            lines.add(error == null ? "delivered " + number + " " + metadata.offset() : "undelivered " + number + " " + error));
+    }
+
+    private TopicPartition partition(String index) {
+        return new TopicPartition(topic, Integer.parseInt(index));
+    }
+
+    private Map<TopicPartition, OffsetAndMetadata> offsets(List<String> args) {
+        return args.stream().map(pair -> pair.split("="))
+            .collect(Collectors.toMap(pair -> partition(pair[0]), pair -> new OffsetAndMetadata(Long.parseLong(pair[1]))));
+    }
+
+    @Override
+    public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
+        partitions.forEach(partition -> lines.add("rebalanced " + partition.partition()));
+    }
+
+    @Override
+    public void onPartitionsRevoked(Collection<TopicPartition> partitions) {
+        onPartitionsAssigned(partitions);
+    }
+}
