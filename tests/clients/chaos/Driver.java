@@ -22,6 +22,8 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.RetriableException;
+import org.apache.kafka.common.errors.StaleMemberEpochException;
+import org.apache.kafka.common.errors.UnknownMemberIdException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
@@ -88,8 +90,7 @@ public class Driver implements ConsumerRebalanceListener {
             case "send-offsets" -> producer.sendOffsetsToTransaction(offsets(args), consumer.groupMetadata());
             case "commit" -> producer.commitTransaction();
             case "abort" -> producer.abortTransaction();
-            case "poll" -> consumer.poll(POLL_TIMEOUT).forEach(record -> lines.add(
-                "record " + record.partition() + " " + record.offset() + " " + Base64.getEncoder().encodeToString(record.value())));
+            case "poll" -> poll();
             case "commit-offsets" -> consumer.commitSync(offsets(args));
             case "fetch-offsets" -> {
                 var partitions = args.stream().map(this::partition).collect(Collectors.toSet());
@@ -121,6 +122,17 @@ public class Driver implements ConsumerRebalanceListener {
         if (config.containsKey("group.id")) {
             consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
             consumer.subscribe(List.of(topic), this);
+        }
+    }
+
+    private void poll() {
+        try {
+            for (var record : consumer.poll(POLL_TIMEOUT)) {
+                lines.add("record " + record.partition() + " " + record.offset() + " " + Base64.getEncoder().encodeToString(record.value()));
+            }
+        } catch (UnknownMemberIdException | StaleMemberEpochException error) {
+            // As with Kafka, a KIP-848 member throws these if it is fenced while it fetches its offsets. It then rejoins.
+            System.err.println("poll: " + error);
         }
     }
 

@@ -65,7 +65,7 @@ impl ClientConfig {
     /// An idempotent producer must not give up on a record earlier than this.
     pub fn delivery_timeout(&self) -> Duration {
         match self.timeouts {
-            Timeouts::Short if self.library != Library::Librdkafka => SHORT_DELIVERY_TIMEOUT,
+            Timeouts::Short if self.library == Library::FranzGo => SHORT_DELIVERY_TIMEOUT,
             _ => DEFAULT_DELIVERY_TIMEOUT,
         }
     }
@@ -97,15 +97,16 @@ impl ClientConfig {
             let ms = SHORT_DELIVERY_TIMEOUT.as_millis();
             all.push("request.timeout.ms=2000".to_owned());
             all.push(match self.library {
-                // When a record expires, librdkafka bumps its epoch and resends the unacknowledged records of all
-                // partitions, which no broker can deduplicate. So its records expire only in transactions.
+                // After a record has expired, librdkafka and Java bump their epoch and resend unacknowledged
+                // records, which no broker can deduplicate. So their records expire only in transactions.
                 Library::Librdkafka => "socket.timeout.ms=3000".to_owned(),
+                Library::Java if self.workload == Workload::Idempotent => String::new(),
                 Library::Java => {
                     format!("delivery.timeout.ms={ms} max.block.ms={ms} default.api.timeout.ms={ms}")
                 }
                 Library::FranzGo => format!("delivery.timeout.ms={ms}"),
             });
         }
-        all.join(" ")
+        all.join(" ").trim_end().to_owned()
     }
 }
