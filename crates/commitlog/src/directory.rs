@@ -11,12 +11,15 @@
 //! | `reserve/` | space reserved for making space on a full disk |
 //! | `<topic id>-<partition>/` | a partition, by the 32 digits of its topic's id |
 //! | `<topic id>-<partition>/damaged` | a checkpoint that marks a damaged replica and describes the damage |
+//! | `<topic id>-<partition>.damaged/` | the files of a damaged replica that is being rebuilt |
 //! | `<topic id>-<partition>.deleted/` | a partition being deleted |
 //!
 //! Knows nothing of the files in a partition's directory.
 
 mod identity;
+mod quarantine;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -49,7 +52,7 @@ const DAMAGED_VERSION: u16 = 1;
 /// Whether a name in a log directory is one that a broker gives (see the module's table). Others are left
 /// alone.
 pub fn is_own_name(name: &str) -> bool {
-    let partition = name.strip_suffix(DELETED).unwrap_or(name);
+    let partition = name.strip_suffix(DELETED).or(name.strip_suffix(quarantine::SUFFIX)).unwrap_or(name);
     [LOCK, identity::META, CLEAN, JOURNAL, JOURNAL_ASIDE, RESERVE].contains(&name)
         || name.ends_with("-checkpoint")
         || parse_partition(partition).is_some()
@@ -75,6 +78,7 @@ pub struct LogDirectory {
     identity: DirectoryIdentity,
     last_shutdown: LastShutdown,
     offline: OnceLock<String>,
+    quarantined: BTreeSet<TopicPartition>,
     _lock: Box<dyn StorageLock>,
 }
 
@@ -98,7 +102,9 @@ impl LogDirectory {
         };
         let identity = identity::load_or_create(&*storage, path, node, cluster, fresh)?;
         let last_shutdown = take_clean_mark(&*storage, path).map_err(disk("read"))?;
+        let mut quarantined = BTreeSet::new();
         for name in storage.list(path).map_err(disk("list"))? {
+            quarantined.extend(name.strip_suffix(quarantine::SUFFIX).and_then(parse_partition));
             if name.strip_suffix(DELETED).and_then(parse_partition).is_some() {
                 remove_if_exists(&*storage, &path.join(name)).map_err(disk("finish a deletion in"))?;
             }
@@ -106,8 +112,15 @@ impl LogDirectory {
         // An earlier process may have created names that it did not sync.
         storage.sync_dir(path).map_err(disk("sync"))?;
         let path = path.to_owned();
-        let directory =
-            Self { path, storage, identity, last_shutdown, offline: OnceLock::new(), _lock: lock };
+        let directory = Self {
+            path,
+            storage,
+            identity,
+            last_shutdown,
+            offline: OnceLock::new(),
+            quarantined,
+            _lock: lock,
+        };
         directory.create_reserve().map_err(disk("set room aside in"))?;
         Ok(directory)
     }
@@ -237,7 +250,7 @@ impl LogDirectory {
         let mut paths = Vec::new();
         let mut done = Ok(());
         for partition in partitions {
-            match self.rename_for_deletion(*partition) {
+            match self.rename_for_deletion(*partition, self.partition_path(*partition)) {
                 Ok(aside) => paths.extend(aside),
                 Err(error) => done = Err(error),
             }
@@ -251,8 +264,7 @@ impl LogDirectory {
     }
 
     /// Renames a partition's directory, if it exists, so that the next start finishes the deletion.
-    fn rename_for_deletion(&self, partition: TopicPartition) -> io::Result<Option<PathBuf>> {
-        let path = self.partition_path(partition);
+    fn rename_for_deletion(&self, partition: TopicPartition, path: PathBuf) -> io::Result<Option<PathBuf>> {
         if !self.storage.exists(&path)? {
             return Ok(None);
         }

@@ -33,6 +33,13 @@ fn the_scrubber_finds_damage_in_unread_records() {
         wait_repaired(&cluster, victim, 1, 3);
     }
     assert_intact(&cluster, &lines, "after the repairs");
+    let quarantined = replica_dir(&cluster, follower).with_extension("damaged");
+    wait::until("the deletion of the corrupted files", RECOVERY, || {
+        let is_deleted =
+            cluster.log(follower).contains("deleting the files of a corrupted") && !quarantined.exists();
+        is_deleted.then_some(()).ok_or_else(|| cluster.log(follower))
+    })
+    .unwrap();
     // The last in-sync replica reports its damage and keeps serving the rest.
     let left = cluster.leader(TOPIC, 0);
     [2, 3, 4].into_iter().filter(|id| *id != left).for_each(|id| cluster.kill(id));

@@ -77,7 +77,7 @@ impl Directories {
         Ok(())
     }
 
-    /// Durably deletes a damaged replica with its journal frames and its recovery point, so that it can be
+    /// Quarantines a damaged replica and durably deletes its journal frames and recovery point, so that it can be
     /// opened empty. None of its writes may be in flight.
     pub fn recreate_replica(&self, id: DirectoryId, partition: TopicPartition) -> Result<(), RecreateError> {
         let journal = self.journal(id).ok_or(RecreateError::Journal)?;
@@ -85,7 +85,7 @@ impl Directories {
         lock(&self.frames).remove(&(id, partition));
         self.forget_synced(partition);
         let directory = self.get(id);
-        lock(&directory.handle).delete_partition(partition)?;
+        lock(&directory.handle).quarantine(partition)?;
         self.finish_recovery(id, partition);
         // A recovery point of the deleted log would make the next start report lost records.
         let mut points = directory.points.lock();

@@ -19,6 +19,9 @@ use super::{Directories, Directory};
 /// How many deletions are awaited together: far fewer than the journal's queue holds.
 const DELETIONS_PER_WAIT: usize = 512;
 
+/// The space that a rebuild may write between two checks of the quarantined replicas.
+const REBUILD_HEADROOM_BYTES: u64 = 2 << 30;
+
 /// The files of deleted partitions, by directory: see [`Directories::free`].
 #[must_use]
 pub struct DeletedFiles {
@@ -56,6 +59,30 @@ impl Directories {
         let DeletedFiles { by_directory, freeing } = remains;
         by_directory.into_iter().for_each(|(id, deleted)| self.handle_deletion_result(id, deleted.free()));
         drop(freeing);
+    }
+
+    /// Deletes the quarantined replicas that were rebuilt or removed, or whose space a rebuild needs. `image` must
+    /// return metadata that are caught up.
+    pub fn expire_quarantined(&self, node: NodeId, image: impl Fn() -> Arc<Image>) {
+        for id in self.working() {
+            let handle = &self.get(id).handle;
+            let quarantined = lock(handle).quarantined();
+            for partition in quarantined {
+                // An image from before the listing could still have the damaged replica in the ISR.
+                let is_needed = image().partition(partition).is_some_and(|state| {
+                    let has_room =
+                        self.spare_bytes(id) > self.min_free_bytes.saturating_add(REBUILD_HEADROOM_BYTES);
+                    state.has_replica(node)
+                        && !state.isr.contains(&node)
+                        && (has_room || state.leader.is_none())
+                });
+                if !is_needed {
+                    tracing::info!(%partition, "deleting the files of a corrupted replica");
+                    let deleted = lock(handle).delete_quarantined(partition);
+                    self.handle_deletion_result(id, deleted.and_then(DeletedPartitions::free));
+                }
+            }
+        }
     }
 
     /// Whether deleted partitions still take up space that is about to be free.

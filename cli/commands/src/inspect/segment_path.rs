@@ -22,7 +22,8 @@ fn partition(path: &Path) -> Option<TopicPartition> {
     let path = std::path::absolute(path).ok()?;
     let dir = path.parent()?.file_name()?.to_str()?;
     // The directory of a partition that is being deleted has this suffix.
-    let (topic, partition) = dir.strip_suffix(".deleted").unwrap_or(dir).rsplit_once('-')?;
+    let (topic, partition) =
+        dir.strip_suffix(".deleted").or(dir.strip_suffix(".damaged")).unwrap_or(dir).rsplit_once('-')?;
     Some(TopicPartition::new(topic.parse().ok()?, PartitionIndex::new(partition.parse().ok()?)))
 }
 

@@ -237,3 +237,21 @@ fn the_first_failure_is_the_reason() {
     drop(directory);
     assert_eq!(open(&storage).unwrap().clean_shutdown_epoch(), None);
 }
+
+#[test]
+fn a_quarantined_replica_outlives_restarts_and_unfinished_rebuilds() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = vltava_storage::RealStorage::shared();
+    let reopen = || LogDirectory::open(storage.clone(), dir.path(), NODE, None, DirectoryId::new(5)).unwrap();
+    let id = partition(1, 0);
+    for content in ["original", "rebuild"] {
+        let mut directory = reopen();
+        std::fs::write(directory.create_partition(id).unwrap().join("file"), content).unwrap();
+        directory.quarantine(id).unwrap();
+        assert_eq!((directory.partitions().unwrap(), directory.quarantined()), (vec![], vec![id]));
+    }
+    let kept = dir.path().join(format!("{id}.damaged/file"));
+    assert_eq!(std::fs::read_to_string(&kept).unwrap(), "original");
+    reopen().delete_quarantined(id).unwrap().free().unwrap();
+    assert!(!kept.exists());
+}

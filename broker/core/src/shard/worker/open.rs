@@ -284,7 +284,7 @@ impl Worker {
         self.points.retain(|(_, of, _)| *of != partition);
         match self.state.directories.recreate_replica(directory, partition) {
             Ok(()) => {
-                tracing::info!(partition = assign.shared.name(), leader = ?assign.image.leader, "deleted the corrupted replica: rebuilding it from its leader");
+                tracing::info!(partition = assign.shared.name(), leader = ?assign.image.leader, "set the corrupted replica aside: rebuilding it from its leader");
                 self.state.metrics.recreated.add(1);
                 self.state.damages.recreated(partition, assign.image.partition_epoch);
                 self.open(assign, directory, ScanMode::Needed);
