@@ -6,7 +6,6 @@ use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{ErrorCode, ProducerEpoch, ProducerId, Sequence};
 use vltava_proto::v1::{self, produce_request::Payload};
 use vltava_tests::fixtures::api::{Api, append};
-use vltava_tests::fixtures::support::create;
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
@@ -24,9 +23,9 @@ fn batch(producer: u64, sequence: u32) -> Bytes {
 }
 
 /// Returns a function that sends one batch by each protocol, and returns both errors.
-fn connect(cluster: &Cluster) -> impl FnMut(u32) -> [Option<ErrorCode>; 2] {
-    let mut connection = Connection::open(cluster.node(1).kafka[0]).expect("it listens");
-    let api = Api::new(cluster.node(1).grpc_listens);
+fn connect(cluster: &Cluster, node: u32) -> impl FnMut(u32) -> [Option<ErrorCode>; 2] + use<> {
+    let mut connection = Connection::open(cluster.node(node).kafka[0]).expect("it listens");
+    let api = Api::new(cluster.node(node).grpc_listens);
     move |sequence| {
         let partition_data = vec![PartitionProduceData { index: 0, records: Some(batch(1, sequence)) }];
         let topic_data =
@@ -42,14 +41,25 @@ fn connect(cluster: &Cluster) -> impl FnMut(u32) -> [Option<ErrorCode>; 2] {
 
 #[test]
 fn a_retriable_refusal_is_not_followed_by_a_sequence_error() {
-    let cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
-    let mut abandoned = connect(&cluster);
-    let mut produce = connect(&cluster);
+    let mut cluster =
+        Cluster::with(ClusterOptions { nodes: vec![Role::Both, Role::Broker], ..ClusterOptions::default() });
+    let mut abandoned = connect(&cluster, 2);
+    let mut produce = connect(&cluster, 2);
     let unknown_topic = [Some(ErrorCode::UnknownTopicOrPartition); 2];
     assert_eq!([abandoned(0), produce(0)], [unknown_topic; 2]);
-    create(&cluster, TOPIC, 1, 1, &[]);
+    cluster
+        .cli(&["topics", "create", TOPIC, "--replica-assignment", "2:1", "--config", "min.insync.replicas=1"])
+        .ok();
+    cluster.wait_for_propagation();
     assert_eq!([1, 2].map(&mut produce), [unknown_topic; 2]);
     assert_eq!(abandoned(1)[0], unknown_topic[0], "each Kafka connection has its own pipeline");
     assert_eq!([0, 1, 2].map(&mut produce), [[None; 2]; 3]);
     assert_eq!(produce(9), [Some(ErrorCode::OutOfOrderSequenceNumber); 2]);
+
+    // The next leader cannot know what this one has refused.
+    drop((abandoned, produce));
+    assert_eq!(cluster.terminate(2), Some(0));
+    cluster.wait_isr(TOPIC, 0, 1);
+    let expected = [ErrorCode::NotLeaderOrFollower, ErrorCode::OutOfOrderSequenceNumber];
+    assert_eq!([9, 9].map(connect(&cluster, 1)), expected.map(|code| [Some(code); 2]));
 }

@@ -331,6 +331,11 @@ impl Producers {
         }
     }
 
+    /// Whether [`Self::expire`] may have forgotten a producer. It leaves the maximum of idle ones when it does.
+    pub fn may_have_forgotten(&self) -> bool {
+        self.by_id.len() >= IDLE_PRODUCERS_MAX
+    }
+
     /// Lets no batch count as appended before `at_ms`.
     pub fn restamp(&mut self, at_ms: i64) {
         for state in self.by_id.values_mut() {

@@ -376,7 +376,7 @@ impl Host {
         if !self.is_leader() {
             self.handover = None;
         } else if matches!(*self.shared.role(), ReplicaRole::Following { .. }) {
-            self.handover = Some(Handover::new(turn.now.since_start()));
+            self.handover = Some(Handover::default());
         }
         // Offsets first: a reader that sees the new role must not read the old role's watermarks.
         let offsets = self.machine.offsets();

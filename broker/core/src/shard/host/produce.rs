@@ -104,6 +104,10 @@ impl Host {
                 let again = AwaitCommitted { token, base_offset, end_offset, acks, deadline };
                 (Some(base_offset), Event::AwaitCommitted(again))
             }
+            // librdkafka recovers from its expiration only if it learns of it on the batch's first attempt.
+            ProducerCheck::Unknown if self.log.producers().may_have_forgotten() => {
+                return refuse(reply, ErrorCode::UnknownProducerId);
+            }
             // The gap may be due to a batch that was refused for the same reason, even by another leader.
             ProducerCheck::OutOfOrder { .. } | ProducerCheck::Unknown
                 if acks == Acks::All
@@ -113,17 +117,17 @@ impl Host {
                 return refuse(reply, ErrorCode::NotEnoughReplicas);
             }
             ProducerCheck::OutOfOrder { .. } | ProducerCheck::Unknown => {
-                let mut code = match check {
-                    ProducerCheck::Unknown => ErrorCode::UnknownProducerId,
-                    _ => ErrorCode::OutOfOrderSequenceNumber,
-                };
                 if let Some(handover) = &mut self.handover
                     && let Some(producer) = batch.header().producer()
                     && matches!(request.origin, AppendOrigin::Client { .. })
+                    && handover.grant_retry(producer.id)
                 {
-                    code = handover.resolve(producer.id, code, turn.now.since_start());
+                    return refuse(reply, ErrorCode::NotLeaderOrFollower);
                 }
-                return refuse(reply, code);
+                return match check {
+                    ProducerCheck::Unknown => refuse(reply, ErrorCode::UnknownProducerId),
+                    _ => refuse(reply, ErrorCode::OutOfOrderSequenceNumber),
+                };
             }
             ProducerCheck::Fenced { .. } => return refuse(reply, ErrorCode::InvalidProducerEpoch),
             ProducerCheck::WrongTransaction => return refuse(reply, ErrorCode::InvalidTxnState),
