@@ -1,5 +1,5 @@
 //! The scheduler of all simulated processes' threads. They are coroutines on the main thread, because switching
-//! between threads of the operating system would take much of a run's time.
+//! between threads of the operating system is slower.
 //!
 //! A thread runs until it blocks in `vltava_threads` or ends. A parked thread leaves a closure that tells whether
 //! it can continue, so none is resumed in vain. The order of runnable threads, and whether one is delayed, is
