@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::tools;
+use crate::{sim, tools};
 
 const HELP: &str = "\
 cargo xtask soak --minutes N [--only sim|chaos] [--from SEED] [--jobs N]
@@ -150,12 +150,12 @@ pub fn run(root: &Path, args: impl Iterator<Item = String>) -> Vec<String> {
     }
 }
 
-/// Returns the folder with the binaries.
+/// Returns the folder with the binaries for chaos. The simulator's is next to it.
 fn build(root: &Path, only: Option<Tool>) -> Result<PathBuf, String> {
     let profile = tools::profile();
-    eprintln!("soak: building with the profile `{profile}`");
+    eprintln!("soak: building");
     if only != Some(Tool::Chaos) {
-        tools::binary(root, &profile, "vltava-sim")?;
+        sim::binary(root, sim::SEARCH_PROFILE)?;
     }
     if only != Some(Tool::Sim) {
         tools::library(root, "vltava-chaos-clock")?;
@@ -170,7 +170,10 @@ fn run_rounds(mut search: Search, folder: &Path) -> Vec<String> {
     let mut failures = Vec::new();
     let mut passed = 0;
     while let Some(Round { tool, args }) = search.next_round() {
-        let mut command = Command::new(folder.join(format!("vltava-{}", tool.name())));
+        let mut command = Command::new(match tool {
+            Tool::Sim => folder.with_file_name(sim::SEARCH_PROFILE).join("vltava-sim"),
+            Tool::Chaos => folder.join("vltava-chaos"),
+        });
         command.args(args.split(' '));
         let mut replay = format!("cargo xtask {} {args}", tool.name());
         if tool == Tool::Chaos {
