@@ -46,6 +46,9 @@ const POLL_INTERVAL: Millis = 50;
 /// How long the cluster is left idle before logs must be equal to their ends.
 const IDLE_TIME: Millis = 3_000;
 
+/// How long logs may take to become equal, and brokers to delete the corrupted copies of repaired replicas.
+const SETTLE_TIMEOUT: Millis = 12_000;
+
 /// A `delete.retention.ms` that is shorter than most faults, and longer than the final read of a topic.
 const SHORT_DELETE_RETENTION: Millis = 5_000;
 
@@ -307,7 +310,7 @@ fn run_phases(
         |_, _| "time does not advance".to_owned(),
     )?;
     // Coordinators keep writing: they expire members and offsets.
-    let equal_by = began + 2 * IDLE_TIME;
+    let equal_by = began + SETTLE_TIMEOUT;
     loop {
         let compared = world.invariants.compare_logs(&world.machines, LogAgreement::Whole);
         let settled = compared
