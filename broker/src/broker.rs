@@ -118,7 +118,7 @@ impl Broker {
         spawn(Box::pin(maintain(services.groups.clone(), shards.clone())));
         spawn(Box::pin(watch_directories(state.clone(), shards.clone())));
         spawn(Box::pin(save_watermarks(state.clone())));
-        spawn(Box::pin(expire_quarantined(state.clone())));
+        spawn(Box::pin(clean_up_replicas(state.clone())));
         spawn(Box::pin(disks::watch(state.clone())));
         spawn(Box::pin(scrubber::run(state.clone())));
         for task in services.background_tasks() {
@@ -261,14 +261,17 @@ async fn save_watermarks(state: Arc<BrokerState>) {
     }
 }
 
-async fn expire_quarantined(state: Arc<BrokerState>) {
+async fn clean_up_replicas(state: Arc<BrokerState>) {
     loop {
         tokio::time::sleep(MAINTENANCE_INTERVAL).await;
         // Only an unfenced broker has caught up with the metadata.
         let is_unfenced = *state.activity().borrow();
         if is_unfenced {
             let state = state.clone();
-            let expire = move || state.directories.expire_quarantined(state.node_id, || state.image());
+            let expire = move || {
+                state.directories.forget_removed(|| state.image());
+                state.directories.expire_quarantined(state.node_id, || state.image());
+            };
             vltava_threads::joined(vltava_threads::offload_waiting(expire)).await;
         }
     }

@@ -70,6 +70,8 @@ pub struct Directories {
     placed: Mutex<Placement>,
     /// Also by directory, because a replica's former directory may still have its deletion in the journal.
     frames: Mutex<BTreeMap<(DirectoryId, TopicPartition), StoredFrames>>,
+    /// The removed replicas whose last journal frame may be their deletion.
+    removed: Mutex<BTreeSet<(DirectoryId, TopicPartition)>>,
     failed: watch::Sender<BTreeSet<DirectoryId>>,
     tails: TailBudget,
     indexes: IndexCache,

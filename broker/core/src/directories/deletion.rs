@@ -40,6 +40,7 @@ impl Directories {
         }
         for (id, partitions) in &placed {
             self.try_journal_deletion(partitions, *id);
+            lock(&self.removed).extend(partitions.iter().map(|partition| (*id, *partition)));
         }
         for partition in partitions {
             lock(&self.placed).remove(*partition);
@@ -83,6 +84,13 @@ impl Directories {
                 }
             }
         }
+    }
+
+    /// Forgets the removed replicas that cannot return, because their topic is gone.
+    pub fn forget_removed(&self, image: impl Fn() -> Arc<Image>) {
+        let mut removed = lock(&self.removed);
+        let image = image();
+        removed.retain(|(_, partition)| image.partition(*partition).is_some());
     }
 
     /// Whether deleted partitions still take up space that is about to be free.
@@ -171,7 +179,11 @@ impl Directories {
         let entry = JournalEntry { partition, leader_epoch: LeaderEpoch::ZERO, body };
         // A failure takes the directory offline by itself.
         let submitted = journal.submit(vec![entry], Box::new(|_| ()));
-        submitted.map_err(|refused| std::io::Error::other(refused.error))
+        submitted.map_err(|refused| match refused.error {
+            // The caller then retries, instead of taking the directory offline.
+            SubmitError::Full => io::Error::new(io::ErrorKind::StorageFull, refused.error),
+            error => io::Error::other(error),
+        })
     }
 }
 

@@ -116,10 +116,11 @@ impl Directories {
         // This comes first: once the journal no longer shows the deletion, a stale recovery point would look
         // like lost records.
         self.correct_recovery_point(id, partition, &log)?;
-        if let Some(RecoveredBody::Delete | RecoveredBody::Empty { .. }) =
-            frames.last().map(|frame| &frame.body)
-        {
+        let has_returned = lock(&self.removed).contains(&(id, partition));
+        let last = frames.last().map(|frame| &frame.body);
+        if has_returned || matches!(last, Some(RecoveredBody::Delete | RecoveredBody::Empty { .. })) {
             self.journal_recreation(partition, id, log.log_start())?;
+            lock(&self.removed).remove(&(id, partition));
         }
         Ok(log)
     }

@@ -33,7 +33,9 @@ impl Directories {
                 journal.replay_done();
             }
         }
-        lock(&self.frames).retain(|(_, partition), _| waiting.contains(partition));
+        let mut frames = lock(&self.frames);
+        lock(&self.removed).extend(frames.keys().filter(|(_, partition)| !waiting.contains(partition)));
+        frames.retain(|(_, partition), _| waiting.contains(partition));
     }
 
     /// Keeps the frames of a log that could not be opened until there is disk space.

@@ -58,6 +58,7 @@ impl Directories {
             configured: input.paths.len(),
             placed: Mutex::default(),
             frames: Mutex::default(),
+            removed: Mutex::default(),
             failed,
             tails: TailBudget::new(input.tail_bytes),
             indexes: IndexCache::new(input.index_cache_bytes),

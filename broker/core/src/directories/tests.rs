@@ -109,6 +109,21 @@ fn a_replica_that_returns_to_another_directory_survives_a_crash() {
 }
 
 #[test]
+fn a_replica_that_returns_keeps_appends_that_bypass_the_journal() {
+    let storage = MemoryStorage::new();
+    let directories = open(&storage);
+    directories.replay_done();
+    drop(open_log(&directories, 0).unwrap());
+    directories.free(directories.delete(&[partition(0)]));
+    let mut log = open_log(&directories, 0).unwrap();
+    append_unjournaled(&mut log);
+    // Once this entry is durable, all earlier ones are.
+    append(&directories, &mut open_log(&directories, 1).unwrap(), 1, 1);
+    let again = open(&survivor(&storage, 1, CrashMode::Kill));
+    assert_eq!(open_log(&again, 0).unwrap().log_end(), Offset::new(1));
+}
+
+#[test]
 fn a_crash_at_any_point_of_recreation_leaves_nothing_of_the_old_log() {
     let storage = MemoryStorage::recording();
     let directories = open(&storage);
