@@ -323,7 +323,8 @@ impl Worker {
             "the replica is corrupted and the partition has no leader: it stays offline. Start a broker \
              that has an intact replica; or stop this one, restore the file, remove {} and start it (to give \
              up oldest segments that are missing, rename that marker to accept-lost-start instead); or \
-             accept the loss of records that only this replica has: vltava topics elect-leaders {topic} \
+             accept the loss of all records that no intact replica has, which may be the whole partition: \
+             vltava topics elect-leaders {topic} \
              --partition {} --election-type unclean",
             mark.display(),
             partition.partition,
