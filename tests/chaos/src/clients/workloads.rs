@@ -105,12 +105,11 @@ impl<'a> Application<'a> {
     }
 
     async fn transact(&mut self, mut client: RecordingClient<'a>) -> Result<(), CallError> {
-        if let Some(mut zombie) = self.zombie.take() {
-            match zombie.end(true).await {
-                Err(violation @ CallError::Violation(_)) => return Err(violation),
-                // It is fenced, and the checker reports a commit that succeeds without its records.
-                Ok(()) | Err(_) => {}
-            }
+        // A zombie's other errors mean that it is fenced. The checker reports a commit that succeeds without its records.
+        if let Some(mut zombie) = self.zombie.take()
+            && let Err(violation @ CallError::Violation(_)) = zombie.end(true).await
+        {
+            return Err(violation);
         }
         let topic = &self.topics.payments;
         while !self.run.is_stopped() {
