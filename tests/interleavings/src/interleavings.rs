@@ -6,6 +6,8 @@
 //! | `shard` | a shard's two threads and queues, with that journal | shuttle |
 //! | `offsets` | the offsets that a shard publishes, with weak memory ordering | loom |
 
+#![allow(clippy::unwrap_used, reason = "all of this is test code")]
+
 mod clock;
 mod journal;
 mod mutants;

@@ -303,7 +303,7 @@ fn mistakes_and_damage_are_named_and_cost_no_other_topic() {
     }
     failure("restore", &url, &[], 4, "since the cluster has orders, payments");
     failure("restore", &url, &["--backup", "3"], 3, "has no backup 3");
-    failure("restore", &url, &["--topic", "order"], 3, "but: orders, payments");
+    failure("restore", &url, &["--topic", "order"], 3, "its topics are: orders, payments");
     failure(
         "restore",
         &url,
