@@ -34,13 +34,16 @@ pub struct Recipient {
 }
 
 /// The partitions that `key` may have meant when the transaction began, other than the one it means now.
+/// `now_ms` is `None` while the brokers do not agree on the time.
 pub fn former_recipients(
     image: &Image,
     key: &OffsetKey,
     times: TransactionTimes,
-    now_ms: i64,
+    now_ms: Option<i64>,
 ) -> Vec<Recipient> {
-    let is_patient = now_ms.saturating_sub(times.decided_ms) < PATIENCE_MS;
+    let is_patient = now_ms.is_none_or(|now_ms| now_ms.saturating_sub(times.decided_ms) < PATIENCE_MS);
+    // A coordinator whose clock is ahead makes the transaction seem to have begun long after the deletion.
+    let started_ms = times.started_ms.filter(|started_ms| now_ms.is_some_and(|now_ms| *started_ms <= now_ms));
     let mut recipients = Vec::new();
     for topic in image.topics_once_named(&key.topic) {
         if !topic.is_deleted() && topic.name == key.topic {
@@ -49,7 +52,7 @@ pub fn former_recipients(
         let Some(state) = topic.partition(key.partition) else { continue };
         // How long after the loss of the name the transaction began; an unknown time counts as before.
         let delay_ms = |(_, until_ms): (_, Option<i64>)| {
-            times.started_ms.zip(until_ms).map_or(0, |(started, until)| started.saturating_sub(until))
+            started_ms.zip(until_ms).map_or(0, |(started, until)| started.saturating_sub(until))
         };
         let delay_ms = topic.lost_names().filter(|(name, _)| **name == key.topic).map(delay_ms).min();
         if let Some(delay_ms) = delay_ms.filter(|delay_ms| *delay_ms <= LAG_MAX_MS) {
@@ -96,8 +99,10 @@ mod tests {
         };
         let key = OffsetKey { topic: "orders".into(), partition: old.partition };
         let is_required = |image: &Image, delay_ms: i64, waited_ms: i64| {
-            let times = TransactionTimes { started_ms: Some(DELETED_MS + delay_ms), decided_ms: 0 };
-            let recipients = former_recipients(image, &key, times, waited_ms);
+            let times =
+                TransactionTimes { started_ms: Some(DELETED_MS + delay_ms), decided_ms: 2 * DELETED_MS };
+            let recipients =
+                former_recipients(image, &key, times, Some(times.decided_ms.saturating_add(waited_ms)));
             assert!(recipients.iter().all(|recipient| recipient.partition == old));
             recipients.first().map(|recipient| recipient.is_required)
         };
@@ -107,6 +112,7 @@ mod tests {
             assert_eq!(is_required(image, 5, 0), Some(true));
             assert_eq!(is_required(image, 5, PATIENCE_MS), Some(false));
             assert_eq!(is_required(image, LAG_MAX_MS + 1, 0), None);
+            assert_eq!(is_required(image, 9 * DELETED_MS, PATIENCE_MS), Some(true), "a start in the future");
         }
         assert_eq!(is_required(&restored("orders", &[]), -5, 0), None, "it is found by its name");
     }

@@ -110,7 +110,7 @@ pub fn write(
     let mut known = Vec::new();
     let mut by_leader: BTreeMap<NodeId, (Vec<OffsetKey>, Vec<MarkerTarget>)> = BTreeMap::new();
     let mut ambiguous = Vec::new();
-    let now_ms = state.clock.now_ms();
+    let now_ms = state.clock.certain_ms().ok();
     for key in partitions {
         let mut recipients = former_recipients(&image, &key, times, now_ms);
         match destination(&image, is_current, &key) {
