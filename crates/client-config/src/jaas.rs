@@ -115,7 +115,7 @@ mod tests {
             ("", "begin with a login module"),
             (r#"username="alice" password="secret";"#, "begin with a login module"),
             (r#"PlainLoginModule required password="secret""#, "end with `;`"),
-            (r#"PlainLoginModule required password="secret;"#, "has no end"),
+            (r#"PlainLoginModule required password="secret;"#, "has no closing quote"),
             (r#"PlainLoginModule required password "secret";"#, "of the form"),
             (r#"PlainLoginModule required password=secret; B required;"#, "follows the first"),
             (r#"PlainLoginModule required password="\1secret";"#, "written as two"),

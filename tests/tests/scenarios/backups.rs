@@ -339,7 +339,7 @@ fn mistakes_and_damage_are_named_and_cost_no_other_topic() {
     let segment = files(&dir.path().join(format!("backups/topics/{id}")), "segment").remove(0);
     let whole = std::fs::read(&segment).expect("it is there");
     std::fs::write(&segment, [b"?", &whole[1..]].concat()).expect("it is ours");
-    let damaged = format!("{} is damaged", segment.display());
+    let damaged = format!("{} is corrupted", segment.display());
     failure("verify", &url, &[], 1, &damaged);
     cluster.cli(&["topics", "delete", ORDERS, "payments", "--yes"]).ok();
     failure("restore", &url, &[], 1, &damaged);
