@@ -92,7 +92,7 @@ async fn a_damaged_or_missing_segment_is_named_and_not_asked_for_again_at_once()
         let error = read_all(&reader(&store), &manifest).await.unwrap_err();
         assert_eq!(
             error.to_string(),
-            format!("memory:/{name} is damaged: a checksum does not match"),
+            format!("memory:/{name} is corrupted: a checksum does not match"),
             "{place}"
         );
     }
