@@ -2,7 +2,7 @@
 //! the replica was recreated empty.
 //!
 //! A damaged replica is not served. The controller gets a report, and takes the replica out of the ISR and
-//! ELR. Once that is recorded and another replica serves, the files are deleted, the log starts empty, and the
+//! ELR. Once that is recorded and another replica serves, the files are set aside, the log starts empty, and the
 //! controller gets a second report. Until then the metadata keep the replica out of every ISR, so that a
 //! crash at any point repeats one step at most.
 //!
