@@ -288,9 +288,6 @@ impl Nemesis {
         let mut fault = (kind.make)();
         let mut context = FaultContext { preferred, ..self.context(world, duration) };
         let Some(injection) = fault.inject(&mut context) else { return };
-        if kind.name == faults::LATE_DATA {
-            load.queues.expect_late_requests(&load.run);
-        }
         *self.counts.entry(kind.name).or_default() += 1;
         let numbers: Vec<u64> = injection.hosts.iter().map(|host| host.0).chain([duration]).collect();
         let names: Vec<String> = injection.hosts.iter().map(ToString::to_string).collect();

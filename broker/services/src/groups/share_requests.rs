@@ -68,17 +68,30 @@ pub async fn load_state(
     partition: TopicPartition,
     leader_epoch: LeaderEpoch,
 ) -> Result<LoadedShareState, Refusal> {
-    let request =
-        LoadShareStateRequest { key: Some(key(group, partition)), leader_epoch: leader_epoch.get() };
     let state = &groups.state;
-    let LoadShareStateResponse { owner, progress } = match remote_coordinator(state, group).await? {
-        None => load_state_here(groups, &Caller::node(), request).await?,
-        Some(node) => {
-            let call = async |channel| GroupPeerClient::new(channel).load_share_state(request).await;
-            state.peers.request(node, state.options.groups.commit_timeout, call).await?
+    let mut replaced_owner = 0;
+    // A second load in one epoch needs two requests, because the first only learns the owner.
+    for _ in 0..2 {
+        let request = LoadShareStateRequest {
+            key: Some(key(group, partition)),
+            leader_epoch: leader_epoch.get(),
+            replaced_owner: Some(replaced_owner),
+        };
+        let response = match remote_coordinator(state, group).await? {
+            None => load_state_here(groups, &Caller::node(), request).await?,
+            Some(node) => {
+                let call = async |channel| GroupPeerClient::new(channel).load_share_state(request).await;
+                state.peers.request(node, state.options.groups.commit_timeout, call).await?
+            }
+        };
+        if !response.has_other_owner {
+            let progress = response.progress.map(progress_from_proto);
+            return Ok(LoadedShareState { owner: parse_owner(response.owner)?, progress });
         }
-    };
-    Ok(LoadedShareState { owner: parse_owner(owner)?, progress: progress.map(progress_from_proto) })
+        replaced_owner = response.owner;
+    }
+    let message = format!("an earlier request has loaded the state of share group '{group}' meanwhile");
+    Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, message))
 }
 
 /// Has it store that state. Returns when every in-sync replica has it.
@@ -118,13 +131,20 @@ pub async fn load_state_here(
 ) -> Result<LoadShareStateResponse, Refusal> {
     authorise(caller, Operation::ClusterAction, &Resource::Cluster)?;
     let (group, partition) = parse_key(request.key)?;
-    let (id, leader, node) =
-        (group.clone(), (partition, LeaderEpoch::new(request.leader_epoch)), Caller::node());
-    let loaded = requests::ask(groups, &node, Operation::Read, &group, move |turn| {
-        turn.groups.load_share_state(&mut turn.context, &id, leader, turn.output)
+    let id = group.clone();
+    let epoch = LeaderEpoch::new(request.leader_epoch);
+    let node = Caller::node();
+    let response = requests::ask(groups, &node, Operation::Read, &group, move |turn| {
+        if let Some(owner) = turn.groups.share_state_owner(&id, partition, epoch)
+            && request.replaced_owner.is_some_and(|replaced| replaced != owner.get())
+        {
+            return Ok(LoadShareStateResponse { owner: owner.get(), progress: None, has_other_owner: true });
+        }
+        let loaded = turn.groups.load_share_state(&mut turn.context, &id, (partition, epoch), turn.output)?;
+        let progress = loaded.progress.as_ref().map(progress_to_proto);
+        Ok(LoadShareStateResponse { owner: loaded.owner.get(), progress, has_other_owner: false })
     });
-    let LoadedShareState { owner, progress } = loaded.await??;
-    Ok(LoadShareStateResponse { owner: owner.get(), progress: progress.as_ref().map(progress_to_proto) })
+    response.await?
 }
 
 /// [`store_state`] at the coordinator.

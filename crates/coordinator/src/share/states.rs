@@ -67,6 +67,17 @@ impl ShareGroup {
 }
 
 impl Coordinator {
+    /// The owner of a partition's state, if it has loaded the state in `leader_epoch`.
+    pub fn share_state_owner(
+        &self,
+        id: &GroupId,
+        partition: TopicPartition,
+        leader_epoch: LeaderEpoch,
+    ) -> Option<Owner> {
+        let fence = self.shares.groups.get(id)?.states.get(&partition)?.fence;
+        fence.owner.filter(|_| fence.leader_epoch == leader_epoch)
+    }
+
     /// Hands a partition's state to its leader, and refuses every write of those who loaded it before.
     ///
     /// # Errors

@@ -61,7 +61,7 @@ impl QueueHistory {
                 self.check_unseen_attempts(record, config, is_finished, &mut spend),
                 record.check_end(config).filter(|_| is_finished),
                 record.is_delivered_after_end().then_some(QueueRule::DeliveredAfterEnd),
-                record.is_counted_too_low(self.late_requests_from).then_some(QueueRule::CountTooLow),
+                record.is_counted_too_low().then_some(QueueRule::CountTooLow),
                 record.has_false_dead_letter(config).then_some(QueueRule::FalseDeadLetter),
                 (offset == self.start && offset < self.log_end).then_some(QueueRule::Unfinished),
             ];
@@ -176,26 +176,12 @@ impl RecordHistory<'_> {
     }
 
     /// A leader stores each attempt before it begins the next, so its successors repeat only its last count.
-    fn is_counted_too_low(&self, late_requests_from: Option<At>) -> bool {
-        let may_be_reloaded = |earlier: &Delivery, later: &Delivery| {
-            let confirms_attempt = |ack: &&Acknowledgement| {
-                ack.kind != AcknowledgeType::Renew
-                    && ack.outcome == Outcome::Ok(())
-                    && ack.member == earlier.member
-                    && earlier.completed <= ack.invoked
-                    && ack.completed <= later.invoked
-            };
-            later.count == earlier.count
-                && late_requests_from.is_some_and(|from| from < later.completed)
-                && !self.acknowledgements.iter().any(confirms_attempt)
-        };
+    fn is_counted_too_low(&self) -> bool {
         let mut pairs =
             self.deliveries.iter().flat_map(|one| self.deliveries.iter().map(move |other| (*one, *other)));
         pairs.any(|(earlier, later)| match (earlier.epoch, later.epoch) {
             (Some(one), Some(other)) if one == other => {
-                earlier.completed < later.invoked
-                    && later.count <= earlier.count
-                    && !may_be_reloaded(earlier, later)
+                earlier.completed < later.invoked && later.count <= earlier.count
             }
             (Some(one), Some(other)) => one < other && later.count < earlier.count,
             _ => false,

@@ -38,9 +38,6 @@ pub struct QueueHistory {
     pub start: Offset,
     /// The log end, after all producers have ended.
     pub log_end: Offset,
-    /// When requests between brokers first began to arrive after their retries. A late load of the group's state fences
-    /// the leader's current one, so that the leader loads it again, as a successor would.
-    pub late_requests_from: Option<At>,
 }
 
 /// A member received a record.

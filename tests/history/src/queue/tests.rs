@@ -158,16 +158,6 @@ fn only_a_change_of_leader_takes_an_attempt_back_and_only_one() {
 }
 
 #[test]
-fn after_late_requests_a_leader_may_repeat_only_its_last_unconfirmed_attempt() {
-    let mut twice = finished(1).deliver(0, 1).deliver(0, 2);
-    twice.history.late_requests_from = Some(At::nanos(0));
-    assert_eq!(twice.clone().deliver_and_accept(0, 2).broken(), []);
-    assert_eq!(twice.clone().deliver_and_accept(0, 1).broken(), [(0, CountTooLow)]);
-    let released = twice.answer(0, AcknowledgeType::Release, Outcome::Ok(()));
-    assert_eq!(released.deliver_and_accept(0, 2).broken(), [(0, CountTooLow)]);
-}
-
-#[test]
 fn a_record_that_is_given_up_has_at_least_one_dead_letter() {
     let rejected = finished(1).deliver(0, 1).answer(0, Reject, CONFIRMED);
     assert_eq!(rejected.broken(), [(0, MissingDeadLetter)]);

@@ -102,16 +102,6 @@ impl Queues {
         action(lock(&self.0).entry((group.id, index)).or_default())
     }
 
-    /// From now on, requests between brokers may arrive after their retries.
-    pub fn expect_late_requests(&self, run: &Run) {
-        let Some(topic) = run.topic(JOBS) else { return };
-        for group in GROUPS {
-            for index in 0..topic.partitions.len() {
-                self.with(group, index, |history| _ = history.late_requests_from.get_or_insert(run.now()));
-            }
-        }
-    }
-
     /// How much has happened, for the report of a run.
     pub fn summary(&self) -> String {
         let histories = lock(&self.0);
