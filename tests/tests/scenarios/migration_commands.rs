@@ -8,6 +8,7 @@ use serde_json::Value;
 use vltava_client::{Admin, Client, ClientOptions};
 use vltava_proto::v1::{Acl, AclOperation, AclPattern, AclPermission, AclResource};
 use vltava_tests::fixtures::migration_commands::{PASSWORD, expect, run};
+use vltava_tests::fixtures::mirror_cutover::Sites;
 use vltava_tests::fixtures::mirror_records::Fixture;
 use vltava_tests::fixtures::scheduled_delivery::single;
 use vltava_tests::fixtures::support::RECOVERY;
@@ -26,7 +27,82 @@ fn check_finds_overrides_that_conflict_with_the_configs_of_a_topic() {
     let file = target.scratch().join("old.properties");
     fs::write(&file, format!("bootstrap.servers=127.0.0.1:{}", source.node(1).kafka[0])).unwrap();
     let check = format!("mirror check {} --target --config remote.storage.enable=true", file.display());
-    expect(&target, &check, 1, &["needs cleanup.policy=delete"]);
+    expect(&target, &check, 0, &["NOTE: not tiered", "- prices"]);
+    expect(&target, &format!("{check} --config pri.*:cleanup.policy=delete"), 0, &["removes compaction"]);
+}
+
+#[test]
+fn verify_finds_work_that_a_failover_would_skip_or_repeat() {
+    let Sites { east, west, sources } = &Sites::start(1);
+    for command in [
+        "topics create jobs --partitions 1",
+        "topics create later --partitions 1 --config deliver.to=jobs",
+        "produce jobs",
+        "consume jobs --share-group rewound --from-beginning --max-messages 3",
+        "consume jobs --group billing --from-beginning --max-messages 1",
+    ] {
+        run(east, command).ok();
+    }
+    run(west, "mirror create east --topics .*").ok();
+    let verify = format!("mirror verify {}/east.properties --wait 0s", sources.path().display());
+    let strict = format!("{verify} --strict");
+    expect(west, &strict, 0, &["QUEUE", "rewound", "SCHEDULE", "The mirror matches the source."]);
+
+    run(west, "mirror pause east").ok();
+    run(east, "configs alter --group unstarted --add-config share.auto.offset.reset=earliest").ok();
+    expect(
+        west,
+        &verify,
+        0,
+        &["Warning: group unstarted: share.auto.offset.reset", "except for the warnings"],
+    );
+    expect(west, &strict, 1, &["found 1 warning"]);
+    for command in [
+        "groups reset-offsets rewound --topic jobs --to-offset 1",
+        "configs alter --group rewound --add-config share.delivery.count.limit=7",
+        "produce later --header deliver-after=1ms",
+        "consume jobs --share-group new --from-beginning --max-messages 6",
+    ] {
+        run(east, command).ok();
+    }
+    let findings = [
+        "Different: queue rewound in jobs-0: a failover would skip 2 jobs",
+        "Different: group rewound: share.delivery.count.limit",
+        "Different: queue new in jobs-0: the mirror has no state",
+        "Not compared: schedule later-0",
+    ];
+    expect(west, &verify, 1, &findings);
+    run(west, "mirror resume east").ok();
+    expect(west, &strict, 0, &["unstarted"]);
+
+    run(west, "consume jobs --group billing --max-messages 5").ok();
+    expect(west, &strict, 0, &["group billing has moved"]);
+    run(east, "consume jobs --group billing --max-messages 1").ok();
+    expect(west, &verify, 1, &["Different: jobs: group billing"]);
+}
+
+#[test]
+fn verify_compares_schemas_that_are_not_mirrored() {
+    let options = ClusterOptions { nodes: vec![Role::Both], has_registry: true, ..ClusterOptions::default() };
+    let source = Cluster::with(options.clone());
+    let extra = format!("mirror.sources.dir = {:?}", source.scratch());
+    let target = Cluster::with(ClusterOptions { extra, ..options });
+    let file = source.scratch().join("old.properties");
+    fs::write(&file, format!("bootstrap.servers=127.0.0.1:{}", source.node(1).kafka[0])).unwrap();
+    run(&source, "topics create orders --partitions 1").ok();
+    run(&target, "mirror create old --topics orders").ok();
+    let strict = format!("mirror verify {} --strict", file.display());
+    register(&source, "orders-value", "\"int\"");
+    expect(&target, &strict, 1, &["schema 1 (version 1 of orders-value) is missing here"]);
+    register(&target, "orders-value", "\"int\"");
+    expect(&target, &strict, 0, &["schemas"]);
+    register(&source, "orders-key", "\"long\"");
+    register(&target, "orders-key", "\"string\"");
+    expect(&target, &strict, 1, &["schema 2 (version 1 of orders-key) differs"]);
+}
+
+fn register(cluster: &Cluster, subject: &str, schema: &str) {
+    cluster.cli_with(&["schemas", "register", subject, "-", "--type", "avro"], schema.as_bytes()).ok();
 }
 
 #[test]
@@ -168,6 +244,7 @@ fn a_secured_source_is_checked_and_its_access_is_copied_without_leaking_secrets(
 
     run(&target, "mirror create primary --topics orders").ok();
     expect(&target, &format!("mirror verify {file}"), 0, &["billing", "matches the source"]);
+    expect(&target, &format!("mirror verify {file} --strict"), 1, &["User:eve", "is missing here"]);
     run(&source, "consume orders --group hidden --from-beginning --max-messages 1").ok();
     run(&source, "acls add --deny mirror --operation describe --group hidden").ok();
     expect(&target, &format!("mirror verify {file}"), 1, &["billing", "group hidden", "grant Describe"]);
@@ -220,6 +297,7 @@ fn copy_access(source: &Cluster, target: &Cluster, file: &str) {
     expect(target, &format!("{sync} --prune"), 2, &["--yes"]);
     assert_eq!(access(target), before);
     expect(target, &sync, 0, &["Copied these ACLs", "`vltava users create`: mirror"]);
+    expect(target, &sync, 0, &["does not have these ACLs", "User:surplus", "does not have these quotas"]);
     let merged = access(target);
     assert!(["User:eve", "surplus", "1000", "600"].iter().all(|part| merged.contains(part)), "{merged}");
     expect(target, &format!("{sync} --prune --yes --with-passwords"), 0, &["Copied these users: mirror"]);

@@ -1,38 +1,26 @@
 //! Reads a source's ACLs, quotas and users. `None` means that the source cannot list them, which differs from
 //! having none.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use prost::Message;
+use vltava_client::Admin;
 use vltava_kafka::messages::describe_acls_request::DescribeAclsRequest;
 use vltava_kafka::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
 use vltava_kafka::messages::describe_client_quotas_response::EntityData;
 use vltava_kafka::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
-use vltava_kafka::messages::vltava_export_request::VltavaExportRequest;
 use vltava_kafka_client::{Cluster, Error};
-use vltava_metadata::access::quota_from_proto;
+use vltava_metadata::access::{acl_from_proto, quota_from_proto};
+use vltava_migration::access::{SourceAcls, SourceQuotas};
 use vltava_model::ErrorCode;
-use vltava_model::access::{QuotaEntity, QuotaKey};
+use vltava_model::access::{Acl, QuotaEntity, QuotaKey};
 use vltava_proto::v1::mirror_export_request::Subject;
-use vltava_proto::v1::{
-    self, ExportCatalogRequest, MirrorExportRequest, MirrorExportResponse, QuotaName, QuotaRecord,
-    ScramRecord,
-};
+use vltava_proto::v1::{self, ExportCatalogRequest, QuotaName, QuotaRecord, ScramRecord};
 
-use super::acl_plan::SourceAcls;
+use super::source::{export, if_supported};
 use crate::exit::{CliError, CliResult};
 
 /// The wildcard of every enum in an ACL filter.
 const ANY: i8 = 1;
-
-pub type Quotas = BTreeMap<(QuotaEntity, QuotaKey), f64>;
-
-#[derive(Default)]
-pub struct SourceQuotas {
-    pub supported: Quotas,
-    /// Describes each entry that has no equivalent in Vltava.
-    pub unsupported: Vec<String>,
-}
 
 /// `None` if the source has no authorizer.
 pub async fn acls(cluster: &Cluster) -> Result<Option<SourceAcls>, Error> {
@@ -66,6 +54,11 @@ pub async fn acls(cluster: &Cluster) -> Result<Option<SourceAcls>, Error> {
         }
     }
     Ok(Some(listing))
+}
+
+pub async fn local_acls(admin: &Admin) -> CliResult<BTreeSet<Acl>> {
+    let acls = admin.describe_acls(v1::AclFilter::default()).await?;
+    acls.iter().map(acl_from_proto).collect::<Result<_, _>>().map_err(CliError::failed)
 }
 
 /// `None` before Kafka 2.6.
@@ -117,23 +110,11 @@ pub async fn users(cluster: &Cluster) -> Result<Option<BTreeSet<String>>, Error>
 /// The password hashes of a Vltava source.
 pub async fn credentials(cluster: &Cluster) -> CliResult<Vec<ScramRecord>> {
     let subject = Subject::Catalog(ExportCatalogRequest { topics: Vec::new(), with_passwords: true });
-    let body = MirrorExportRequest { subject: Some(subject) }.encode_to_vec().into();
-    let response = if_supported(cluster.call_any(&VltavaExportRequest { body }).await)?.ok_or_else(|| {
+    let response = if_supported(export(cluster, None, subject).await)?.ok_or_else(|| {
         CliError::usage("only Vltava 0.4 or later exports passwords: omit --with-passwords, and run `vltava users create`")
     })?;
-    Error::check(
-        response.error_code,
-        format_args!("its passwords: {}", response.error_message.unwrap_or_default()),
-    )?;
-    let catalog = MirrorExportResponse::decode(response.body).ok().and_then(|export| export.catalog);
-    Ok(catalog
+    Ok(response
+        .catalog
         .ok_or_else(|| CliError::failed("the source sent a malformed export of its users"))?
         .credentials)
-}
-
-fn if_supported<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result {
-        Err(Error::Unsupported { .. }) => Ok(None),
-        other => other.map(Some),
-    }
 }

@@ -2,7 +2,6 @@
 //! with the caller's credentials, so that nobody gains access to it through the brokers' files.
 
 mod access;
-mod acl_plan;
 mod check;
 mod rollback_plan;
 mod source;

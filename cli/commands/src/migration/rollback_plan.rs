@@ -1,17 +1,13 @@
 //! `vltava mirror rollback-plan`: describes the way back to Kafka. It changes nothing.
 
 use clap::Args;
-use serde::Serialize;
-use serde_json::{Value, json};
-use vltava_proto::v1::{MirrorState, MirrorTopicStatus};
+use serde_json::Value;
+use vltava_migration::rollback::{ConnectorOptions, Plan, plan};
 
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
 use crate::text::{one_line, shell_word};
 use crate::{client, output};
-
-const SOURCE_ALIAS: &str = "vltava";
-const CONVERTER: &str = "org.apache.kafka.connect.converters.ByteArrayConverter";
 
 /// Print the steps that return a mirror's topics to Kafka
 #[derive(Args, Debug)]
@@ -38,18 +34,6 @@ pub struct RollbackPlanArgs {
     dry_run: bool,
 }
 
-#[derive(Serialize, Default)]
-struct Plan {
-    unpromoted_topics: Vec<String>,
-    promoted_topics: Vec<String>,
-    /// The promoted topics of which Kafka may have records that this cluster lacks.
-    failed_over_topics: Vec<String>,
-    /// The body of `POST /connectors`.
-    connector: Option<Value>,
-    /// The body of `PATCH /connectors/NAME/offsets`, which refuses an empty list.
-    offsets: Option<Value>,
-}
-
 pub async fn run(args: RollbackPlanArgs, context: &Context) -> CliResult {
     let mirrors = client::admin(context)?.list_mirrors().await?;
     let mirror =
@@ -62,66 +46,15 @@ pub async fn run(args: RollbackPlanArgs, context: &Context) -> CliResult {
         return Err(CliError::new(Failure::NotFound, format!("the mirror has no topic {}", one_line(name))));
     }
     topics.retain(|topic| args.topic.is_empty() || args.topic.contains(&topic.name));
-    output::print(context.format, &plan(&args, topics), |plan| render(plan, &args))
+    let options = ConnectorOptions {
+        name: format!("{}-rollback", args.name),
+        vltava_bootstrap: args.vltava_bootstrap,
+        kafka_bootstrap: args.kafka_bootstrap,
+    };
+    output::print(context.format, &plan(&options, topics), |plan| render(plan, &options.name))
 }
 
-fn plan(args: &RollbackPlanArgs, topics: Vec<MirrorTopicStatus>) -> Plan {
-    let mut plan = Plan::default();
-    let mut offsets = Vec::new();
-    for topic in topics {
-        let Some(record) = topic.record.filter(|record| record.state() == MirrorState::Promoted) else {
-            plan.unpromoted_topics.push(topic.name);
-            continue;
-        };
-        // MirrorMaker stores the last offset that it copied, and starts at the beginning without one.
-        for (partition, end) in record.ends.iter().enumerate().filter(|(_, end)| **end > 0) {
-            offsets.push(json!({
-                "partition": { "cluster": SOURCE_ALIAS, "topic": topic.name, "partition": partition },
-                "offset": { "offset": end - 1 },
-            }));
-        }
-        if record.failover {
-            plan.failed_over_topics.push(topic.name.clone());
-        }
-        plan.promoted_topics.push(topic.name);
-    }
-    plan.offsets = (!offsets.is_empty()).then(|| json!({ "offsets": offsets }));
-    plan.connector = (!plan.promoted_topics.is_empty()).then(|| connector(args, &plan.promoted_topics));
-    plan
-}
-
-fn connector_name(args: &RollbackPlanArgs) -> String {
-    format!("{}-rollback", args.name)
-}
-
-fn connector(args: &RollbackPlanArgs, topics: &[String]) -> Value {
-    json!({
-        "name": connector_name(args),
-        "initial_state": "STOPPED",
-        "config": {
-            "connector.class": "org.apache.kafka.connect.mirror.MirrorSourceConnector",
-            "source.cluster.alias": SOURCE_ALIAS,
-            "source.cluster.bootstrap.servers": args.vltava_bootstrap,
-            "source.consumer.isolation.level": "read_committed",
-            "target.cluster.alias": "kafka",
-            "target.cluster.bootstrap.servers": args.kafka_bootstrap,
-            "topics": topics.join(",").replace('.', "[.]"),
-            "topics.exclude": "",
-            "replication.policy.class": "org.apache.kafka.connect.mirror.IdentityReplicationPolicy",
-            "key.converter": CONVERTER,
-            "value.converter": CONVERTER,
-            "header.converter": CONVERTER,
-            "offset-syncs.topic.location": "target",
-            "offset-syncs.topic.replication.factor": "-1",
-            "replication.factor": "-1",
-            "sync.topic.acls.enabled": "false",
-            "sync.topic.configs.enabled": "false",
-            "tasks.max": "4",
-        },
-    })
-}
-
-fn render(plan: &Plan, args: &RollbackPlanArgs) -> String {
+fn render(plan: &Plan, connector_name: &str) -> String {
     let mut text = String::new();
     if !plan.unpromoted_topics.is_empty() {
         text += &format!(
@@ -151,7 +84,7 @@ fn render(plan: &Plan, args: &RollbackPlanArgs) -> String {
          set -eu\n",
         plan.promoted_topics.join(", ")
     );
-    let path = format!("/connectors/{}", connector_name(args));
+    let path = format!("/connectors/{connector_name}");
     text += &request("POST", "/connectors", Some(connector));
     if let Some(offsets) = &plan.offsets {
         text += &request("PATCH", &format!("{path}/offsets"), Some(offsets));

@@ -3,9 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
+use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
+use vltava_kafka::messages::vltava_export_request::VltavaExportRequest;
 use vltava_kafka_client::{Cluster, Error, Metadata, Source};
 use vltava_model::Backoff;
+use vltava_proto::v1::mirror_export_request::Subject;
+use vltava_proto::v1::{MirrorExportRequest, MirrorExportResponse};
 
 use crate::context::Context;
 use crate::exit::{CliError, Failure};
@@ -38,6 +42,35 @@ impl SourceCluster {
 
     pub async fn retry<T>(&self, attempt: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
         retry(self.retry_timeout, Error::is_retriable, attempt).await
+    }
+}
+
+/// Reads what the Kafka protocol lacks from a Vltava source. Other sources fail with [`Error::Unsupported`].
+pub async fn export(
+    cluster: &Cluster,
+    broker: Option<&str>,
+    subject: Subject,
+) -> Result<MirrorExportResponse, Error> {
+    let request =
+        VltavaExportRequest { body: MirrorExportRequest { subject: Some(subject) }.encode_to_vec().into() };
+    let response = match broker {
+        Some(address) => cluster.call(address, &request).await?,
+        None => cluster.call_any(&request).await?,
+    };
+    Error::check(
+        response.error_code,
+        format_args!("an export: {}", response.error_message.unwrap_or_default()),
+    )?;
+    MirrorExportResponse::decode(response.body).map_err(|error| Error::Malformed {
+        address: broker.unwrap_or("of bootstrap.servers").to_owned(),
+        reason: error.to_string(),
+    })
+}
+
+pub fn if_supported<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(Error::Unsupported { .. }) => Ok(None),
+        other => other.map(Some),
     }
 }
 

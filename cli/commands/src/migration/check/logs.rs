@@ -5,17 +5,15 @@ use std::time::{Duration, Instant};
 
 use vltava_kafka::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use vltava_kafka_client::{Error, FetchLimits, FetchPosition, FetchSession, OffsetKind, TopicPartition};
+use vltava_migration::check::Report;
+use vltava_migration::check::Severity::Blocker;
+use vltava_migration::check::topics::{OLD_FORMAT_REMEDY, check_transaction};
 use vltava_mirror::{OFFSET_MAX, split_batches};
 use vltava_model::{ErrorCode, Offset};
 
 use super::Progress;
-use super::report::Report;
-use super::report::Severity::{Blocker, Note, Warning};
-use super::topics::OLD_FORMAT_REMEDY;
 use crate::migration::source::SourceCluster;
 
-/// Kafka's default `transaction.max.timeout.ms`. A coordinator would have aborted an older transaction.
-const HANGING_AFTER_MS: i64 = 15 * 60 * 1000;
 /// An application that reprocesses old events writes old timestamps too, but its transactions end.
 const TRANSACTION_WAIT: Duration = Duration::from_secs(5);
 const PARTITIONS_PER_FETCH: usize = 200;
@@ -55,7 +53,7 @@ pub async fn check(source: &SourceCluster, report: &mut Report, progress: &mut P
     }
     for (leader, partition, stable) in open_transactions {
         let last_write = last_transactional_write(source, leader, &partition, stable).await;
-        report_transaction(&partition, stable, last_write, report);
+        check_transaction(&partition, stable, last_write, chrono::Utc::now().timestamp_millis(), report);
     }
     let mut done = 0;
     for (leader, led) in by_leader {
@@ -88,32 +86,6 @@ async fn last_transactional_write(
         .iter()
         .filter(|it| (0..=stable.to_wire()).contains(&it.current_txn_start_offset));
     Ok(open.map(|producer| producer.last_timestamp).min())
-}
-
-fn report_transaction(
-    partition: &TopicPartition,
-    stable: Offset,
-    last_write: Result<Option<i64>, Error>,
-    report: &mut Report,
-) {
-    let detail = format!("{partition} at offset {stable}");
-    match last_write {
-        Ok(None) => {}
-        Ok(Some(time)) if chrono::Utc::now().timestamp_millis().saturating_sub(time) > HANGING_AFTER_MS => {
-            let remedy = "Nothing after this offset can be copied. Confirm with `kafka-transactions.sh find-hanging`, and abort it.";
-            report.add(Blocker, "hanging_transactions", detail, remedy);
-        }
-        Ok(Some(_)) => report.add(
-            Note,
-            "open_transactions",
-            detail,
-            "A transaction is copied when it ends. No action is needed.",
-        ),
-        Err(error) => {
-            let remedy = "Check again in 15 minutes. If the offset is the same, the transaction hangs, and blocks the copy.";
-            report.add(Warning, "open_transactions", format!("{detail}, of unknown age: {error}"), remedy);
-        }
-    }
 }
 
 /// Takes several fetches, because each returns at most one batch that exceeds the limits.

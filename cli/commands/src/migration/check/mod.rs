@@ -13,9 +13,10 @@ use clap::Args;
 use futures_util::{StreamExt, stream};
 use vltava_kafka::ApiKey;
 use vltava_kafka_client::Error;
-use vltava_mirror::Selection;
+use vltava_migration::check::topics::select;
+use vltava_migration::check::{Report, Severity};
+use vltava_mirror::{Overrides, Selection};
 
-use self::report::{Report, Severity};
 use super::source::SourceCluster;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
@@ -45,13 +46,13 @@ pub struct CheckArgs {
     /// Check the groups that match; repeatable
     #[arg(long, value_name = "PATTERN", default_value = ".*")]
     groups: Vec<String>,
-    /// A topic config that the mirror will override; repeatable
-    #[arg(long, value_name = "KEY=VALUE", value_parser = text::config)]
+    /// A topic config that the mirror will override, on all topics or on those that match; repeatable
+    #[arg(long, value_name = "[REGEX:]NAME=VALUE", value_parser = text::config)]
     config: Vec<(String, String)>,
-    /// Also check the Vltava cluster of --server or the context for name clashes and disk space
+    /// Also check the Vltava cluster of --server or the context for name clashes, replicas and disk space
     #[arg(long)]
     target: bool,
-    /// The replication factor for the disk space estimate [default: the target's default]
+    /// The replication factor of the copies [default: the target's default]
     #[arg(long, value_name = "N", requires = "target", value_parser = clap::value_parser!(u32).range(1..))]
     replication_factor: Option<u32>,
 }
@@ -70,7 +71,7 @@ impl Progress {
 pub async fn run(args: CheckArgs, context: &Context) -> CliResult {
     let mut report = assess(&args, context).await?;
     report.sort();
-    output::print(context.format, &report, Report::render)?;
+    output::print(context.format, &report, report::render)?;
     match report.blockers() {
         0 => Ok(()),
         count => Err(CliError::failed(format!("found {}", counted(count as u64, "blocker")))),
@@ -80,6 +81,8 @@ pub async fn run(args: CheckArgs, context: &Context) -> CliResult {
 async fn assess(args: &CheckArgs, context: &Context) -> CliResult<Report> {
     let topics = Selection::new(&args.topics, &args.exclude).map_err(CliError::usage)?;
     let groups = Selection::new(&args.groups, &[]).map_err(CliError::usage)?;
+    let overrides =
+        Overrides::new(args.config.iter().map(|(key, value)| (key, value))).map_err(CliError::usage)?;
     let mut report = Report::default();
     let mut progress = Progress { line: ProgressLine::new(), start: Instant::now() };
     progress.show("connecting to the source's brokers");
@@ -93,8 +96,8 @@ async fn assess(args: &CheckArgs, context: &Context) -> CliResult<Report> {
     check_brokers(&mut source, &mut report).await;
 
     progress.show("checking topics");
-    topics::select(&source, &topics, &mut report);
-    topics::check_configs(&source, &args.config, &mut report).await;
+    select(&source.metadata, &topics, &mut report);
+    topics::check_configs(&source, &overrides, &mut report).await;
     topics::measure(&source, &mut report).await;
     logs::check(&source, &mut report, &mut progress).await;
     progress.show("checking groups, ACLs and users");
@@ -109,7 +112,12 @@ async fn assess(args: &CheckArgs, context: &Context) -> CliResult<Report> {
         }
     } else {
         let remedy = "Add --target once the Vltava cluster is running.";
-        report.add(Severity::Note, "target", "name clashes and disk space were not checked", remedy);
+        report.add(
+            Severity::Note,
+            "target",
+            "name clashes, replicas and disk space were not checked",
+            remedy,
+        );
     }
     Ok(report)
 }

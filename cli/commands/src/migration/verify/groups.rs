@@ -1,43 +1,31 @@
-//! Compares committed offsets. The source's are read before and after the mirror copies them, so a group that
-//! commits in the meantime causes no false difference.
+//! Reads the committed offsets of consumer groups from both clusters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_kafka_client::{CommittedOffset, Error, GroupKind, TopicPartition};
+use vltava_kafka_client::{Error, Group, GroupKind};
+use vltava_migration::verify::Report;
+use vltava_migration::verify::groups::{self, GroupReadings, Offsets};
 use vltava_mirror::Selection;
 use vltava_model::ErrorCode;
-use vltava_proto::v1::{DescribeMirrorRequest, GroupPartition, MirrorGroupState, MirrorRecord};
+use vltava_proto::v1::{MirrorGroupState, MirrorRecord};
 
 use super::reader::Clusters;
-use super::report::{Findings, Report};
-use crate::exit::{CliError, CliResult};
+use crate::exit::CliResult;
 use crate::migration::source::SourceCluster;
-
-type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
-type SourceEnds = BTreeMap<TopicPartition, u64>;
 
 pub async fn compare(
     clusters: &Clusters,
     mirror: &MirrorRecord,
-    topics: &[&str],
+    selection: &Selection,
+    topics: &BTreeSet<&str>,
     report: &mut Report,
 ) -> CliResult {
     let Clusters { source, admin, .. } = clusters;
-    let selection = Selection::new(&mirror.groups, &mirror.exclude_groups).map_err(CliError::failed)?;
-    let before = source.retry(async || source_offsets(source, &selection, topics).await).await?;
-    let request =
-        DescribeMirrorRequest { name: mirror.name.clone(), refresh_groups: true, refresh_ends: true };
-    let description = admin.describe_mirror(request).await?;
-    let mut source_ends = SourceEnds::new();
-    for topic in &description.topics {
-        for status in &topic.partitions {
-            let partition =
-                TopicPartition { topic: topic.name.clone(), partition: status.partition.cast_signed() };
-            source_ends.extend(status.source_end_offset.map(|end| (partition, end)));
-        }
-    }
-    let statuses = description.groups;
-    let states: BTreeMap<_, _> = statuses.iter().map(|group| (&group.group_id, group.state())).collect();
+    let before = source.retry(async || source_offsets(source, selection, topics).await).await?;
+    let description = clusters.refresh(mirror).await?;
+    groups::add_problems(&description.problems, topics, report);
+    let source_ends = groups::status_offsets(&description, |partition| partition.source_end_offset);
+    let statuses: BTreeMap<_, _> = description.groups.iter().map(|group| (&group.group_id, group)).collect();
     let mut copies = Vec::new();
     for group in before.keys() {
         copies.push(match admin.describe_group(group).await {
@@ -45,36 +33,35 @@ pub async fn compare(
             result => result.map(|group| group.partitions).map_err(|error| error.to_string()),
         });
     }
-    let after = source.retry(async || source_offsets(source, &selection, topics).await).await?;
-    for ((group, original), copy) in before.iter().zip(copies) {
-        let state = states.get(group).copied();
-        if state == Some(MirrorGroupState::Moved) {
-            report.notes.push(format!("group {group} has moved, so its offsets are no longer copied"));
+    let mut after = source.retry(async || source_offsets(source, selection, topics).await).await?;
+    for ((group, before), copy) in before.iter().zip(copies) {
+        if let Some(status) = statuses.get(group).filter(|status| status.state() == MirrorGroupState::Moved) {
+            let separator = if status.reason.is_empty() { "" } else { ": " };
+            report.notes.push(format!(
+                "group {group} has moved, so its offsets are no longer copied{separator}{}",
+                status.reason
+            ));
             continue;
         }
-        let (offsets, copy) = match (original.as_ref().map_err(explain), copy) {
-            (Ok(offsets), Ok(copy)) => (offsets, copy),
-            (Err(reason), _) | (_, Err(reason)) => {
-                report
-                    .groups
-                    .entry(group.clone())
-                    .or_default()
-                    .not_compared
-                    .push(format!("group {group}: {reason}"));
-                continue;
+        let after = after.remove(group).unwrap_or_else(|| Ok(Offsets::new()));
+        match (before.as_ref().map_err(explain), copy, after.as_ref().map_err(explain)) {
+            (Ok(before), Ok(local), Ok(after)) => {
+                groups::compare(group, &GroupReadings { before, local: &local, after }, &source_ends, report);
             }
-        };
-        let findings = compare_offsets(group, offsets, &copy, &source_ends);
-        let is_committing = after.get(group) != Some(original) && after.get(group).is_none_or(Result::is_ok);
-        if is_committing && findings.records < offsets.len() as u64 {
-            report
-                .notes
-                .push(format!("group {group} is committing at the source; stop it to compare its offsets"));
-        } else {
-            report.groups.entry(group.clone()).or_default().merge(findings);
+            (Err(reason), ..) | (_, Err(reason), _) | (.., Err(reason)) => {
+                report.groups.entry(group).not_compared.push(format!("group {group}: {reason}"));
+            }
         }
     }
     Ok(())
+}
+
+/// The selected groups with their current coordinators.
+pub async fn list(source: &SourceCluster, selection: &Selection) -> Result<Vec<Group>, Error> {
+    let metadata = source.cluster.metadata(Some(&[])).await?;
+    let mut groups = source.cluster.list_groups(&metadata).await?;
+    groups.retain(|group| selection.matches(&group.id));
+    Ok(groups)
 }
 
 fn explain(error: &Error) -> String {
@@ -91,12 +78,11 @@ fn explain(error: &Error) -> String {
 async fn source_offsets(
     source: &SourceCluster,
     selection: &Selection,
-    topics: &[&str],
+    topics: &BTreeSet<&str>,
 ) -> Result<BTreeMap<String, Result<Offsets, Error>>, Error> {
-    let metadata = source.cluster.metadata(Some(&[])).await?;
     let mut groups = BTreeMap::new();
-    for group in source.cluster.list_groups(&metadata).await? {
-        if group.kind != GroupKind::Share && selection.matches(&group.id) {
+    for group in list(source, selection).await? {
+        if group.kind != GroupKind::Share {
             match source.cluster.group_offsets(&group, false).await {
                 Ok(mut offsets) => {
                     offsets.retain(|partition, _| topics.contains(&partition.topic.as_str()));
@@ -110,66 +96,4 @@ async fn source_offsets(
         }
     }
     Ok(groups)
-}
-
-fn compare_offsets(
-    group: &str,
-    source: &Offsets,
-    copy: &[GroupPartition],
-    source_ends: &SourceEnds,
-) -> Findings {
-    let copy: BTreeMap<_, _> =
-        copy.iter().map(|it| ((it.topic.as_str(), it.partition.cast_signed()), it)).collect();
-    let mut findings = Findings::default();
-    for (partition, committed) in source {
-        let offset = committed.offset.get();
-        let subject = format!("group {group} is at offset {offset} of {partition} in the source");
-        let local = copy.get(&(partition.topic.as_str(), partition.partition));
-        // Kafka accepts commits beyond the end of the log, and the mirror stores them as that end.
-        let expected = source_ends.get(partition).map_or(offset, |end| offset.min(*end));
-        match local.and_then(|local| Some((local.committed_offset?, local))) {
-            Some((found, local)) if found == expected && local.metadata == committed.metadata => {
-                findings.records += 1
-            }
-            Some((found, _)) if found == expected => {
-                findings.differences.push(format!("{subject}, with different metadata"))
-            }
-            Some((_, local)) if local.log_end_offset.is_some_and(|end| end < offset) => {
-                findings.not_compared.push(format!("{subject}, which the mirror has not reached"));
-            }
-            Some((found, _)) => findings.differences.push(format!("{subject}, and at {found} in the mirror")),
-            None => findings.differences.push(format!("{subject}, and has no offset in the mirror")),
-        }
-    }
-    findings
-}
-
-#[cfg(test)]
-mod tests {
-    use vltava_kafka_client::Reservation;
-    use vltava_model::Offset;
-
-    use super::*;
-
-    #[test]
-    fn a_commit_beyond_the_end_of_the_source_matches_that_end() {
-        let partition = TopicPartition { topic: "t".to_owned(), partition: 0 };
-        let committed = CommittedOffset {
-            offset: Offset::new(500),
-            metadata: String::new(),
-            memory: Reservation::default(),
-        };
-        let source = Offsets::from([(partition.clone(), committed)]);
-        let copy = [GroupPartition {
-            topic: "t".to_owned(),
-            committed_offset: Some(20),
-            log_end_offset: Some(20),
-            ..GroupPartition::default()
-        }];
-        for (source_end, identical, not_compared) in [(20, 1, 0), (600, 0, 1)] {
-            let source_ends = SourceEnds::from([(partition.clone(), source_end)]);
-            let findings = compare_offsets("g", &source, &copy, &source_ends);
-            assert_eq!((findings.records, findings.not_compared.len()), (identical, not_compared));
-        }
-    }
 }

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use vltava_kafka_client::OffsetKind;
+use vltava_migration::verify::Findings;
+use vltava_migration::verify::partition::LogBounds;
+use vltava_migration::verify::records::{Cleanup, Comparison, Outcome};
+use vltava_migration::verify::schedules::{Deliveries, MissingRecords};
 use vltava_model::Offset;
 
-use super::comparison::{Cleanup, Comparison, Outcome};
 use super::reader::{Logs, ReadError, Side};
-use super::report::Findings;
-use crate::output::counted;
+use super::schedules;
 
 /// How often the comparison restarts after retention has overtaken it.
 const RESTARTS_MAX: usize = 5;
@@ -22,6 +24,8 @@ pub struct PartitionCheck<'a> {
     pub cleanup: Cleanup,
     /// Where the topic was promoted. The logs are independent from there on.
     pub promoted_at: Option<Offset>,
+    /// What the source had delivered before the comparison, if the topic is scheduled and not promoted.
+    pub delivered: Option<&'a Deliveries>,
     pub is_following: bool,
     /// How long to wait for the mirror. All partitions share it, so a mirror that is far behind costs it once.
     pub wait: &'a Cell<Duration>,
@@ -44,39 +48,17 @@ impl PartitionCheck<'_> {
     }
 
     async fn attempt(&self) -> Result<Findings, ReadError> {
-        let name = &self.logs.partition;
-        let source_end = self.logs.source_offset(OffsetKind::LastStable).await?;
-        let local = self.wait_for(source_end).await?;
-        // These are read after the local offsets, which can therefore not be ahead of them.
-        let source_start = self.logs.source_offset(OffsetKind::LogStart).await?;
-        let high_watermark = self.logs.source_offset(OffsetKind::HighWatermark).await?;
-        let copied_end = self.promoted_at.unwrap_or(local.end);
-        let end = source_end.min(copied_end).min(local.end);
-        let local_start = source_start.max(local.start);
-        // After the promotion, local retention may be ahead of the source's.
-        let start = if self.promoted_at.is_some() { local_start } else { source_start };
-        let outcome = self.compare(start..end, local_start).await?;
-
-        let mut findings = Findings { records: outcome.records, ..Findings::default() };
-        if let Some((offset, description)) = outcome.first {
-            let count = counted(outcome.differences, "difference");
-            findings
-                .differences
-                .push(format!("{name}: {count}, the first at offset {offset}: {description}"));
-        }
-        if copied_end > high_watermark {
-            findings.differences.push(format!("{name}: the mirror has copied up to offset {copied_end}, but the source ends at {high_watermark}"));
-        }
-        if let Some(record) = self.logs.read(Side::Source, end.max(source_start)..source_end).next().await? {
-            let offsets = format!("offsets {} to {}", record.offset, source_end.get() - 1);
-            match self.promoted_at {
-                Some(_) => findings
-                    .differences
-                    .push(format!("{name}: the source's {offsets} were not copied before the promotion")),
-                None => findings.not_compared.push(format!("{name}: {offsets} are not copied yet")),
-            }
-        }
-        Ok(findings)
+        let source_stable = self.logs.source_offset(OffsetKind::LastStable).await?;
+        let bounds = LogBounds {
+            promoted_at: self.promoted_at,
+            source_stable,
+            local: self.wait_for(source_stable).await?,
+            source_start: self.logs.source_offset(OffsetKind::LogStart).await?,
+            source_high_watermark: self.logs.source_offset(OffsetKind::HighWatermark).await?,
+        };
+        let outcome = self.compare(&bounds).await?;
+        let uncopied = self.logs.read(Side::Source, bounds.uncopied_range()).next().await?;
+        Ok(bounds.findings(&self.logs.partition, &outcome, uncopied.map(|record| record.offset)))
     }
 
     /// The local range, once it reaches `end` or the wait is over.
@@ -95,33 +77,49 @@ impl PartitionCheck<'_> {
         }
     }
 
-    async fn compare(&self, range: Range<Offset>, local_start: Offset) -> Result<Outcome, ReadError> {
+    async fn compare(&self, bounds: &LogBounds) -> Result<Outcome, ReadError> {
         let mut comparison = Comparison::new(self.cleanup);
+        let mut missing = MissingRecords::default();
         loop {
-            self.read_both(range.clone(), local_start, &mut comparison).await?;
+            self.read_both(bounds, &mut comparison, &mut missing).await?;
             for side in [Side::Source, Side::Local] {
-                if comparison.has_unequal_keys() {
+                if comparison.has_unequal_keys() || !missing.is_empty() {
                     let log = self.logs.range(side).await?;
-                    let mut later = self.logs.read(side, range.end.max(log.start)..log.end);
+                    let mut later = self.logs.read(side, bounds.local_range().end.max(log.start)..log.end);
                     while let Some(record) = later.next().await? {
                         comparison.supersede(&record);
+                        if let Some(timing) = later.timing(&record) {
+                            missing.supersede(&record, timing);
+                        }
                     }
                 }
             }
             if comparison.finish_pass() {
-                return Ok(comparison.outcome);
+                break;
             }
         }
+        if !missing.is_empty() {
+            let partition = &self.logs.partition;
+            let all = schedules::read(self.logs.clusters, Side::Source, &partition.topic).await?;
+            let delivered = all.into_iter().nth(partition.partition as usize).unwrap_or_default();
+            missing.report(&delivered, &mut comparison.outcome);
+        }
+        if missing.has_overflowed && comparison.outcome.differences == 0 {
+            return Err(ReadError::fatal(
+                "the mirror has dropped too many records that the source still has: repeat the command later",
+            ));
+        }
+        Ok(comparison.outcome)
     }
 
     async fn read_both(
         &self,
-        range: Range<Offset>,
-        local_start: Offset,
+        bounds: &LogBounds,
         comparison: &mut Comparison,
+        missing: &mut MissingRecords,
     ) -> Result<(), ReadError> {
-        let mut local = self.logs.read(Side::Local, local_start..range.end);
-        let mut source = self.logs.read(Side::Source, range);
+        let mut local = self.logs.read(Side::Local, bounds.local_range());
+        let mut source = self.logs.read(Side::Source, bounds.source_range());
         let mut next_source = source.next().await?;
         let mut next_local = local.next().await?;
         while let Some(offset) = next_source.iter().chain(&next_local).map(|record| record.offset).min() {
@@ -129,7 +127,13 @@ impl PartitionCheck<'_> {
             let local_record = next_local.take_if(|record| record.offset == offset);
             comparison.add(source_record.as_ref(), local_record.as_ref());
             self.records_read.set(self.records_read.get() + 1);
-            if source_record.is_some() {
+            if let Some(record) = &source_record {
+                if let Some((delivered, timing)) = self.delivered.zip(source.timing(record)) {
+                    missing.supersede(record, timing);
+                    if local_record.is_none() {
+                        missing.add(record, timing, delivered);
+                    }
+                }
                 next_source = source.next().await?;
             }
             if local_record.is_some() {

@@ -1,7 +1,7 @@
 //! Reads the committed records of a partition from either cluster, one batch at a time.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::ops::Range;
 use std::slice;
@@ -10,10 +10,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use vltava_client::{Admin, ClientError};
 use vltava_kafka_client::{Error, FetchLimits, FetchPosition, FetchSession, OffsetKind, TopicPartition};
+use vltava_migration::is_denial;
+use vltava_migration::verify::Findings;
 use vltava_mirror::{AbortedFilter, AbortedStart, split_batches};
 use vltava_model::batch::{Batch, Record, Records};
 use vltava_model::{ErrorCode, Offset};
-use vltava_proto::v1::ExportBatchesRequest;
+use vltava_proto::status;
+use vltava_proto::v1::{
+    DescribeMirrorRequest, ErrorDetail, ExportBatchesRequest, MirrorDescription, MirrorRecord,
+};
+use vltava_schedule::Timing;
 
 use crate::migration::source::{SourceCluster, retry};
 
@@ -24,22 +30,32 @@ const LIMITS: FetchLimits = FetchLimits {
     partition_max_bytes: FETCH_BYTES,
 };
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ReadError {
     pub message: String,
     /// Retention has deleted the records at the read position.
     pub is_out_of_range: bool,
-    is_retriable: bool,
+    pub is_denied: bool,
+    pub is_retriable: bool,
 }
 
 impl ReadError {
     fn new(message: impl Display, code: Option<ErrorCode>, is_retriable: bool) -> Self {
         let is_out_of_range = code == Some(ErrorCode::OffsetOutOfRange);
-        Self { message: message.to_string(), is_out_of_range, is_retriable: is_retriable && !is_out_of_range }
+        Self {
+            message: message.to_string(),
+            is_out_of_range,
+            is_denied: code.is_some_and(is_denial),
+            is_retriable: is_retriable && !is_out_of_range,
+        }
     }
 
-    fn fatal(message: impl Display) -> Self {
+    pub fn fatal(message: impl Display) -> Self {
         Self::new(message, None, false)
+    }
+
+    pub fn findings(&self, subject: &str) -> Findings {
+        Findings::unreadable(subject, &self.message, self.is_denied)
     }
 }
 
@@ -55,11 +71,32 @@ impl From<ClientError> for ReadError {
     }
 }
 
+impl From<ErrorDetail> for ReadError {
+    fn from(error: ErrorDetail) -> Self {
+        Self::new(&error.message, Some(status::code_of(&error)), false)
+    }
+}
+
 pub struct Clusters {
     pub source: SourceCluster,
     pub admin: Admin,
     /// Idle fetch sessions by broker. Partitions share them, because a connection costs two handshakes.
     pub sessions: RefCell<BTreeMap<String, Vec<FetchSession>>>,
+    /// The topics that any mirror copies from this source, whether or not they are compared.
+    pub mirrored_topics: BTreeSet<String>,
+}
+
+impl Clusters {
+    pub async fn retry<T>(&self, attempt: impl AsyncFnMut() -> Result<T, ReadError>) -> Result<T, ReadError> {
+        retry(self.source.retry_timeout, |error: &ReadError| error.is_retriable, attempt).await
+    }
+
+    /// Makes the mirror copy the state of groups and schedules now.
+    pub async fn refresh(&self, mirror: &MirrorRecord) -> Result<MirrorDescription, ClientError> {
+        let request =
+            DescribeMirrorRequest { name: mirror.name.clone(), refresh_groups: true, refresh_ends: true };
+        self.admin.describe_mirror(request).await
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,6 +125,7 @@ impl Logs<'_> {
                 ..self.source_offset(OffsetKind::LastStable).await?);
         }
         let bounds = self
+            .clusters
             .retry(async || Ok(self.clusters.admin.export_batches(self.local_request(None)).await?))
             .await?;
         Ok(Offset::new(bounds.log_start_offset)..Offset::new(bounds.last_stable_offset))
@@ -99,11 +137,12 @@ impl Logs<'_> {
         if let Ok(offset) = cluster.list_offsets(metadata, partitions, kind).await[&self.partition] {
             return Ok(offset);
         }
-        self.retry(async || {
-            let metadata = cluster.metadata(Some(slice::from_ref(&self.partition.topic))).await?;
-            Ok(cluster.list_offsets(&metadata, partitions, kind).await[&self.partition].clone()?)
-        })
-        .await
+        self.clusters
+            .retry(async || {
+                let metadata = cluster.metadata(Some(slice::from_ref(&self.partition.topic))).await?;
+                Ok(cluster.list_offsets(&metadata, partitions, kind).await[&self.partition].clone()?)
+            })
+            .await
     }
 
     pub fn read(&self, side: Side, range: Range<Offset>) -> Reader<'_> {
@@ -117,11 +156,8 @@ impl Logs<'_> {
             range,
             batches: VecDeque::new(),
             records: None,
+            timings: BTreeMap::new(),
         }
-    }
-
-    async fn retry<T>(&self, attempt: impl AsyncFnMut() -> Result<T, ReadError>) -> Result<T, ReadError> {
-        retry(self.clusters.source.retry_timeout, |error: &ReadError| error.is_retriable, attempt).await
     }
 
     fn local_request(&self, offset: Option<Offset>) -> ExportBatchesRequest {
@@ -144,9 +180,16 @@ pub struct Reader<'a> {
     fetch_offset: Offset,
     batches: VecDeque<Batch>,
     records: Option<Records>,
+    /// Of the current batch, if it is scheduled.
+    timings: BTreeMap<Offset, Timing>,
 }
 
 impl Reader<'_> {
+    /// When the record that was returned last is due.
+    pub fn timing(&self, record: &Record) -> Option<Timing> {
+        self.timings.get(&record.offset).copied()
+    }
+
     pub async fn next(&mut self) -> Result<Option<Record>, ReadError> {
         loop {
             if let Some(record) = self.records.as_mut().and_then(Iterator::next) {
@@ -156,11 +199,20 @@ impl Reader<'_> {
                     return Ok(Some(record));
                 }
             } else if let Some(batch) = self.batches.pop_front() {
+                self.timings.clear();
+                if batch.header().is_scheduled && self.side == Side::Source {
+                    let visited = batch.visit(|record| {
+                        self.timings.extend(
+                            Timing::of(batch.header(), &record).map(|timing| (record.offset, timing)),
+                        );
+                    });
+                    visited.map_err(ReadError::fatal)?;
+                }
                 self.records = Some(batch.records().map_err(ReadError::fatal)?);
             } else if self.fetch_offset < self.range.end {
                 let logs = self.logs;
                 // Boxed, so that the future of each record stays small.
-                Box::pin(logs.retry(async || self.fetch().await)).await?;
+                Box::pin(logs.clusters.retry(async || self.fetch().await)).await?;
             } else {
                 return Ok(None);
             }

@@ -1,98 +1,52 @@
-//! The result of `mirror verify`. It never quotes a key or a value.
+//! Prints the result of `mirror verify`.
 
-use std::collections::BTreeMap;
+use vltava_migration::verify::{Mismatch, Report};
 
-use serde::Serialize;
-
-use crate::exit::{CliError, CliResult};
-use crate::output::{Rows, counted, grouped};
+use crate::output::{Rows, grouped};
 use crate::text::one_line;
 
-#[derive(Serialize, Default)]
-pub struct Findings {
-    /// The identical records; for a group, its identical committed offsets.
-    #[serde(rename = "identical")]
-    pub records: u64,
-    pub differences: Vec<String>,
-    pub not_compared: Vec<String>,
+const WARNINGS_SHOWN: usize = 10;
+
+pub fn render(report: &Report, is_strict: bool) -> String {
+    let mut sections = Vec::new();
+    for (subject, unit, section) in [
+        ("topic", "identical records", &report.topics),
+        ("group", "identical offsets", &report.groups),
+        ("queue", "identical partitions", &report.queues),
+        ("schedule", "identical partitions", &report.schedules),
+        ("configs of group", "identical configs", &report.group_configs),
+        ("cluster", "identical entries", &report.cluster),
+    ] {
+        let mut rows = Rows::new(&[subject, unit, "result"]);
+        for (name, findings) in &section.0 {
+            rows.add([name.clone(), grouped(findings.identical), findings.result().to_owned()]);
+        }
+        if !section.0.is_empty() {
+            sections.push(rows.render());
+        }
+    }
+    let mut details = String::new();
+    for findings in report.findings() {
+        details.extend(lines("Different", &findings.differences));
+        details.extend(lines("Not compared", &findings.not_compared));
+        details.extend(lines("Warning", &findings.warnings).take(WARNINGS_SHOWN));
+        if findings.warnings.len() > WARNINGS_SHOWN {
+            let more = findings.warnings.len() - WARNINGS_SHOWN;
+            details += &format!("Warning: and {more} more, which --output json lists\n");
+        }
+    }
+    details.extend(lines("Note", &report.notes));
+    details += match report.result(true) {
+        Ok(()) => "The mirror matches the source.\n",
+        Err(Mismatch::Warnings(_)) if !is_strict => {
+            "The mirror matches the source, except for the warnings. With --strict, they fail the command.\n"
+        }
+        Err(_) => "",
+    };
+    sections.push(details);
+    sections.join("\n")
 }
 
-impl Findings {
-    pub fn merge(&mut self, other: Self) {
-        self.records += other.records;
-        self.differences.extend(other.differences);
-        self.not_compared.extend(other.not_compared);
-    }
-
-    fn result(&self) -> &'static str {
-        match (self.differences.is_empty(), self.not_compared.is_empty()) {
-            (false, _) => "different",
-            (true, false) => "incomplete",
-            (true, true) => "equal",
-        }
-    }
-}
-
-#[derive(Serialize, Default)]
-pub struct Report {
-    pub topics: BTreeMap<String, Findings>,
-    pub groups: BTreeMap<String, Findings>,
-    pub notes: Vec<String>,
-}
-
-impl Report {
-    pub fn topic(&mut self, name: &str) -> &mut Findings {
-        self.topics.entry(name.to_owned()).or_default()
-    }
-
-    fn findings(&self) -> impl Iterator<Item = &Findings> {
-        self.topics.values().chain(self.groups.values())
-    }
-
-    pub fn result(&self) -> CliResult {
-        let differences: usize = self.findings().map(|findings| findings.differences.len()).sum();
-        if differences > 0 {
-            let count = counted(differences as u64, "difference");
-            return Err(CliError::failed(format!(
-                "found {count}: see `vltava mirror status` for the cause. To copy a following topic again, \
-                 delete it here and run `vltava mirror resync --topic`"
-            )));
-        }
-        if self.findings().any(|findings| !findings.not_compared.is_empty()) {
-            return Err(CliError::failed(
-                "the comparison is incomplete: fix the causes listed above and repeat it; --wait allows more time for records that are not copied yet",
-            ));
-        }
-        Ok(())
-    }
-
-    pub fn render(&self) -> String {
-        let mut sections = Vec::new();
-        for (headings, items) in [
-            (["topic", "identical records", "result"], &self.topics),
-            (["group", "identical offsets", "result"], &self.groups),
-        ] {
-            let mut rows = Rows::new(&headings);
-            for (name, findings) in items {
-                rows.add([name.clone(), grouped(findings.records), findings.result().to_owned()]);
-            }
-            if !items.is_empty() {
-                sections.push(rows.render());
-            }
-        }
-        let mut details = String::new();
-        for findings in self.findings() {
-            details
-                .extend(findings.differences.iter().map(|text| format!("Different: {}\n", one_line(text))));
-            details.extend(
-                findings.not_compared.iter().map(|text| format!("Not compared: {}\n", one_line(text))),
-            );
-        }
-        details.extend(self.notes.iter().map(|text| format!("Note: {}\n", one_line(text))));
-        if self.result().is_ok() {
-            details += "The mirror matches the source.\n";
-        }
-        sections.push(details);
-        sections.join("\n")
-    }
+fn lines(label: &str, texts: &[String]) -> impl Iterator<Item = String> {
+    texts.iter().map(move |text| format!("{label}: {}\n", one_line(text)))
 }

@@ -33,7 +33,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    fn add_difference(&mut self, offset: Offset, description: &'static str) {
+    pub(super) fn add_difference(&mut self, offset: Offset, description: &'static str) {
         self.differences += 1;
         if self.first.is_none_or(|(first, _)| offset < first) {
             self.first = Some((offset, description));

@@ -7,6 +7,8 @@ use vltava_model::access::acl::ANY;
 use vltava_model::access::{Acl, AclOperation, PatternType, Permission};
 use vltava_proto::v1;
 
+use crate::verify::Findings;
+
 const USER_PREFIX: &str = "User:";
 const EVERYBODY: &str = "User:*";
 
@@ -86,6 +88,22 @@ impl SourceAcls {
         plan
     }
 
+    pub fn compare(&self, local: &BTreeSet<Acl>) -> Findings {
+        let missing = self
+            .supported
+            .difference(local)
+            .map(|acl| format!("ACL {acl} is missing here: run `vltava mirror sync-access`"));
+        let surplus = local
+            .difference(&self.supported)
+            .map(|acl| format!("ACL {acl} exists only here: `vltava mirror sync-access --prune` removes it"));
+        Findings {
+            identical: self.supported.intersection(local).count() as u64,
+            differences: missing.chain(surplus).collect(),
+            not_compared: self.unsupported.clone(),
+            ..Findings::default()
+        }
+    }
+
     fn overlaps_unenforced_denial(&self, acl: &Acl) -> bool {
         self.unenforced_denials.iter().any(|denial| overlaps(denial, acl))
     }
@@ -123,14 +141,14 @@ fn covers_resources(wide: &Acl, narrow: &Acl) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use vltava_metadata::access::acl_to_proto;
     use vltava_model::access::Permission::{Allow, Deny};
     use vltava_model::access::ResourceType;
 
     use super::*;
 
-    fn acl(permission: Permission, principal: &str, prefix: &str) -> Acl {
+    pub fn acl(permission: Permission, principal: &str, prefix: &str) -> Acl {
         Acl {
             resource: ResourceType::Topic,
             pattern: PatternType::Prefixed,
@@ -161,6 +179,15 @@ mod tests {
             let plan = source.plan(&BTreeSet::from([acl(Deny, "User:eve", "pay")]), true, false);
             assert_eq!((plan.added, plan.removed, plan.withheld.len()), (vec![unrelated.clone()], vec![], 3));
         }
+    }
+
+    #[test]
+    fn missing_and_revoked_acls_are_differences() {
+        let mut source = SourceAcls::default();
+        source.supported.extend([acl(Allow, "User:alice", "pay"), acl(Deny, "User:eve", "pay")]);
+        source.insert(acl_to_proto(&acl(Deny, "Group:guests", "pay")));
+        let findings = source.compare(&[acl(Allow, "User:alice", "pay"), acl(Allow, "User:bob", "p")].into());
+        assert_eq!((findings.identical, findings.differences.len(), findings.not_compared.len()), (1, 2, 1));
     }
 
     #[test]
