@@ -70,4 +70,30 @@ macro_rules! with_apis {
     };
 }
 
-pub(super) use with_apis;
+/// A pattern for the requests that have a schema but no handler. Matches use it instead of a wildcard, so that they
+/// do not compile until they cover a newly supported API.
+macro_rules! unsupported_request {
+    () => {
+        Request::AlterReplicaLogDirs(_)
+            | Request::CreateDelegationToken(_)
+            | Request::RenewDelegationToken(_)
+            | Request::ExpireDelegationToken(_)
+            | Request::DescribeDelegationToken(_)
+            | Request::UpdateFeatures(_)
+            | Request::GetTelemetrySubscriptions(_)
+            | Request::PushTelemetry(_)
+            | Request::AddRaftVoter(_)
+            | Request::RemoveRaftVoter(_)
+            | Request::InitializeShareGroupState(_)
+            | Request::ReadShareGroupState(_)
+            | Request::WriteShareGroupState(_)
+            | Request::DeleteShareGroupState(_)
+            | Request::ReadShareGroupStateSummary(_)
+            | Request::StreamsGroupHeartbeat(_)
+            | Request::StreamsGroupDescribe(_)
+            | Request::StreamsGroupTopologyDescriptionUpdate(_)
+            | Request::UnregisterController(_)
+    };
+}
+
+pub(super) use {unsupported_request, with_apis};

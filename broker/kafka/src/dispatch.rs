@@ -3,7 +3,7 @@
 use vltava_kafka::Request;
 use vltava_model::{ErrorCode, Refusal};
 
-use super::apis::with_apis;
+use super::apis::{unsupported_request, with_apis};
 use super::context::{Context, PendingReply, Reply};
 use super::groups::{admin, commits, consumers, members, offsets as group_offsets};
 use super::throttle::timed;
@@ -28,14 +28,15 @@ macro_rules! dispatch {
     ($($api:ident => $handler:path,)*) => {
         /// Starts a request other than Produce. Its handler runs once the responses before it have been
         /// written.
+        #[deny(unreachable_patterns)]
         pub fn begin(context: Context, request: Request) -> PendingReply {
             match request {
-                $(Request::$api(request) => respond!(context, request, $handler),)*
                 // Only advertised versions are decoded, and Produce has its own path.
-                _ => Box::pin(async move {
+                Request::Produce(_) | unsupported_request!() => Box::pin(async move {
                     let message = format!("{} has no handler", context.key.name());
                     Reply::Close(Refusal::new(ErrorCode::UnsupportedVersion, message))
                 }),
+                $(Request::$api(request) => respond!(context, request, $handler),)*
             }
         }
     };

@@ -5,6 +5,8 @@ use vltava_kafka::Request;
 use vltava_metadata::Image;
 use vltava_model::{PartitionIndex, TopicId};
 
+use super::apis::unsupported_request;
+
 /// The config resource type of topics.
 const TOPIC: i8 = 2;
 
@@ -63,6 +65,58 @@ pub fn are_known(image: &Image, caller: &Caller, request: &Request) -> bool {
             let mut topics = request.resources.iter().filter(|resource| resource.resource_type == TOPIC);
             topics.all(|topic| is_known(&topic.resource_name, &[0; 16], None))
         }
-        _ => true,
+        // The controller checks these, or their handlers wait for the metadata.
+        Request::CreateTopics(_)
+        | Request::DeleteTopics(_)
+        | Request::AlterConfigs(_)
+        | Request::CreatePartitions(_)
+        | Request::ElectLeaders(_)
+        | Request::IncrementalAlterConfigs(_)
+        | Request::AlterPartitionReassignments(_)
+        | Request::ListPartitionReassignments(_)
+        | Request::AddPartitionsToTxn(_)
+        | Request::VltavaExport(_) => true,
+        // These name no topics, or are answered from the metadata that this broker already has.
+        Request::OffsetCommit(_)
+        | Request::OffsetFetch(_)
+        | Request::FindCoordinator(_)
+        | Request::JoinGroup(_)
+        | Request::Heartbeat(_)
+        | Request::LeaveGroup(_)
+        | Request::SyncGroup(_)
+        | Request::DescribeGroups(_)
+        | Request::ListGroups(_)
+        | Request::SaslHandshake(_)
+        | Request::ApiVersions(_)
+        | Request::InitProducerId(_)
+        | Request::AddOffsetsToTxn(_)
+        | Request::EndTxn(_)
+        | Request::WriteTxnMarkers(_)
+        | Request::TxnOffsetCommit(_)
+        | Request::DescribeAcls(_)
+        | Request::CreateAcls(_)
+        | Request::DeleteAcls(_)
+        | Request::DescribeLogDirs(_)
+        | Request::SaslAuthenticate(_)
+        | Request::DeleteGroups(_)
+        | Request::OffsetDelete(_)
+        | Request::DescribeClientQuotas(_)
+        | Request::AlterClientQuotas(_)
+        | Request::DescribeUserScramCredentials(_)
+        | Request::AlterUserScramCredentials(_)
+        | Request::DescribeQuorum(_)
+        | Request::DescribeCluster(_)
+        | Request::UnregisterBroker(_)
+        | Request::DescribeTransactions(_)
+        | Request::ListTransactions(_)
+        | Request::ConsumerGroupHeartbeat(_)
+        | Request::ConsumerGroupDescribe(_)
+        | Request::ListConfigResources(_)
+        | Request::ShareGroupHeartbeat(_)
+        | Request::ShareGroupDescribe(_)
+        | Request::ShareAcknowledge(_)
+        | Request::DescribeShareGroupOffsets(_)
+        | Request::DeleteShareGroupOffsets(_)
+        | unsupported_request!() => true,
     }
 }
