@@ -36,6 +36,11 @@ pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> To
         // The config file may ask for compaction, but no other node would know.
         config.cleanup = CleanupPolicy::DELETE;
     }
+    if image.level() < Level::UNSAFE_CONFIGS {
+        // A refusal must not apply before the config that overrides it can be set.
+        config.allows_unsafe_growth = true;
+        config.allows_unsafe_redrive = true;
+    }
     config.mirror = image.mirrors().state(topic.id);
     if config.is_read_only_mirror() {
         // The log start follows the source's. The limits of tiered storage on local segments still apply.
@@ -386,6 +391,22 @@ mod tests {
             assert_eq!(config.retention_ms, Some(retention_ms));
             assert_eq!((config.cleanup.compact, config.cleanup.delete), (applies, false));
             assert_eq!(may_expire_offsets(&image, &options), applies);
+        }
+    }
+
+    #[test]
+    fn refusals_apply_only_when_they_can_be_overridden() {
+        let options = testing::options(&MemoryStorage::new());
+        let partition = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
+        for (level, is_allowed) in [(Level::SHARE_GROUPS, true), (Level::UNSAFE_CONFIGS, false)] {
+            let records = [
+                record::level(level),
+                record::partition(partition, &testing::single_replica()),
+                record::topic(partition.topic, "orders"),
+            ];
+            let image = Image::empty().replayed(MetadataOffset::ZERO, &records).unwrap();
+            let config = resolve(&image, &options, image.topic_named("orders").unwrap());
+            assert_eq!([config.allows_unsafe_growth, config.allows_unsafe_redrive], [is_allowed; 2]);
         }
     }
 }
