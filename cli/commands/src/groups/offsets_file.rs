@@ -37,7 +37,7 @@ pub fn parse(text: &str, group: &str) -> Result<Offsets, String> {
         let wrong = |why: String| format!("line {number}: {why}");
         let layout: &Layout = match &layout {
             Some(layout) => layout,
-            None => match &*layout.insert(Layout::of(line).map_err(wrong)?) {
+            None => match &*layout.insert(Layout::of(line, &text, group).map_err(wrong)?) {
                 Layout { has_heading: true, .. } => continue,
                 layout => layout,
             },
@@ -79,16 +79,23 @@ struct Layout {
 }
 
 impl Layout {
-    fn of(line: &str) -> Result<Self, String> {
+    fn of(line: &str, text: &str, group: &str) -> Result<Self, String> {
         let separators = [',', ';', '\t'];
         let separator = separators.into_iter().find(|it| fields(line, *it).len() >= 3).unwrap_or(',');
         let fields = fields(line, separator);
-        let columns = fields.len();
         let find = |name: &str| fields.iter().position(|field| field.eq_ignore_ascii_case(name));
         if let [Some(topic), Some(partition), Some(offset)] = ["topic", "partition", "offset"].map(find) {
             let group = find("group");
+            let columns = fields.len();
             return Ok(Self { separator, has_heading: true, columns, group, topic, partition, offset });
         }
+        let names_group = || text.split(['\n', '\r']).any(|line| self::fields(line, separator)[0] == group);
+        let columns = match fields.iter().rposition(|field| !field.is_empty()) {
+            Some(last @ 3..) => last + 1,
+            // `orders,0,3,` ends in an empty column, but `billing,orders,0,` and `billing,2026,0,` in an empty offset.
+            _ if fields.len() > 3 && fields[1].parse::<u32>().is_ok() && !names_group() => 3,
+            _ => fields.len().min(4),
+        };
         if !matches!(columns, 3 | 4) {
             return Err(format!("`{}` is not of the form topic,partition,offset", excerpt(line)));
         }
@@ -99,7 +106,7 @@ impl Layout {
 
     fn read(&self, line: &str) -> Result<Line, String> {
         let fields = fields(line, self.separator);
-        if fields.len() != self.columns {
+        if fields.get(self.columns..).is_none_or(|extra| extra.iter().any(|field| !field.is_empty())) {
             let (found, columns) = (fields.len(), self.columns);
             return Err(format!("`{}` has {found} fields, and the first line has {columns}", excerpt(line)));
         }
@@ -170,6 +177,9 @@ mod tests {
             "\"orders\",0,1500\r\n\r\n,,\r\n\"orders\",\"1\",\"\"",
             "# before the reset\rorders, 0, 1500 \rorders, 1, -\rorders,0,1500",
             "sep=;\nTopic;Partition;Offset\norders;0;1500\norders;1;\n",
+            "orders,0,1500,\norders,1,,\n",
+            "orders,1,,,\norders,0,1500\n",
+            "\"a,\"\"b\",orders,1,,\n\"a,\"\"b\",orders,0,1500,\n",
             "orders\t0\t1500\norders\t1\t\n",
             "offset,note,partition,topic\n1500,x,0,orders\n,,1,orders\n",
             "\"a,\"\"b\",orders,0,1500\nother,orders,0,7\n\"a,\"\"b\",orders,1,\n",
@@ -192,11 +202,18 @@ mod tests {
             ("orders,0,-1", "`-1`, is not a valid offset"),
             ("orders,,1", "is not a valid partition number"),
             (",0,1", "is not a valid topic"),
-            ("orders,1,,", "four fields are group,topic,partition,offset"),
+            ("g,orders,,", "four fields are group,topic,partition,offset"),
             ("orders,0,1\n\norders,0,2", "line 3: orders-0 has another offset"),
         ] {
             let error = parse(text, "g").unwrap_err();
             assert!(error.contains(why), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_numeric_topic_name_is_not_taken_for_a_partition() {
+        for text in ["g,2026,0,", "other,2026,0,\ng,2026,0,"] {
+            assert_eq!(parse(text, "g"), Ok([(("2026".to_owned(), 0), None)].into()), "{text}");
         }
     }
 }

@@ -99,6 +99,9 @@ impl CreateArgs {
             None => password::ask(&self.name)?,
         };
         self.keys = self.keys_of(&password)?;
+        if let Some(warning) = password::whitespace_warning(&password) {
+            eprintln!("vltava: warning: {warning}");
+        }
         self.generated = self.generate.then_some(password);
         Ok(self)
     }

@@ -21,11 +21,19 @@ pub fn generate() -> Zeroizing<String> {
 
 pub fn from_file(path: &Path) -> CliResult<Zeroizing<String>> {
     let text = Zeroizing::new(files::read(path)?);
-    let password = first_line(&text);
-    match text.trim_end_matches(['\r', '\n']) == password {
+    let password = first_line(&text).trim_end_matches('\r');
+    match text.lines().skip(1).all(|line| line.trim().is_empty()) {
         true => Ok(Zeroizing::new(password.to_owned())),
         false => Err(CliError::usage(format!("{}: it has more than one line", path.display()))),
     }
+}
+
+/// Surrounding whitespace is kept, because it may be intended.
+pub fn whitespace_warning(password: &str) -> Option<&'static str> {
+    (password.trim() != password).then_some(
+        "the password begins or ends with whitespace, which clients must send too; if that is a mistake, remove it \
+         and set the password again",
+    )
 }
 
 /// Asks on a terminal without echo; else reads the first line of standard input.
@@ -89,6 +97,7 @@ mod tests {
         };
         assert_eq!(read("secret").as_deref(), Ok("secret"));
         assert_eq!(read(" se cret \r\n").as_deref(), Ok(" se cret "));
+        assert_eq!(read("secret\n  \n\t\n").as_deref(), Ok("secret"));
         assert!(read("secret\nother\n").unwrap_err().contains("more than one line"));
     }
 
@@ -96,5 +105,13 @@ mod tests {
     fn generated_passwords_differ() {
         assert_eq!(generate().len(), LENGTH);
         assert_ne!(generate(), generate());
+    }
+
+    #[test]
+    fn only_surrounding_whitespace_causes_a_warning() {
+        for password in ["secret ", "\tsecret", "secret\u{a0}"] {
+            assert!(whitespace_warning(password).is_some(), "{password:?}");
+        }
+        assert_eq!(whitespace_warning("se cret"), None);
     }
 }

@@ -287,7 +287,7 @@ impl PropertyKind {
     ) -> Result<Value, ValueError> {
         let number = match setting {
             Setting::Integer(value) => *value,
-            Setting::Text(text) => match (unit(text), text.trim().parse::<i64>()) {
+            Setting::Text(text) => match (unit(text), text.trim_ascii().parse::<i64>()) {
                 (Some(value), _) => value,
                 (None, Ok(value)) => {
                     return Err(ValueError::new("is text", format!("write {value} without quotes")));

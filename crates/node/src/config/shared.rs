@@ -37,7 +37,7 @@ pub(super) fn check(key: &'static ConfigKey, setting: &Setting) -> Result<Value,
         Setting::Boolean(value) if key.kind == ConfigKind::Boolean => value.to_string(),
         Setting::Text(text) if number => match with_unit(key, text) {
             Some(value) => value.to_string(),
-            None if text.trim().parse::<i64>().is_ok() => {
+            None if text.trim_ascii().parse::<i64>().is_ok() => {
                 return Err(ValueError::new("is text", format!("write {} without quotes", text.trim())));
             }
             None => return Err(mismatch(key, setting)),

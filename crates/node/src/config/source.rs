@@ -96,6 +96,9 @@ pub(crate) fn parse(origin: &str, text: &str) -> (Vec<RawProperty>, Vec<ConfigEr
 }
 
 fn syntax_error(origin: &str, text: &str, error: &toml::de::Error) -> ConfigError {
+    let line = error.span().map(|span| line_of(text, span.start));
+    let faulty = line.and_then(|line| text.lines().nth(line - 1)).unwrap_or_default();
+    let invisible = faulty.chars().find(|c| is_invisible(*c));
     let duplicate = error.message().contains("duplicate key");
     let advice = match duplicate {
         true => "keep one of the two",
@@ -107,11 +110,23 @@ fn syntax_error(origin: &str, text: &str, error: &toml::de::Error) -> ConfigErro
     };
     ConfigError {
         origin: origin.into(),
-        line: error.span().map(|span| line_of(text, span.start)),
+        line,
         key: None,
         problem: format!("not valid TOML: {}", error.message().trim().replace('\n', ", ")),
-        advice: advice.into(),
+        advice: match invisible {
+            Some(c) => {
+                format!("remove the invisible character U+{:04X} from this line, and {advice}", u32::from(c))
+            }
+            None => advice.into(),
+        },
     }
+}
+
+/// Whether a character looks like a space or like nothing, but is not ASCII. Text that is copied from a web page
+/// often has such characters.
+fn is_invisible(c: char) -> bool {
+    !c.is_ascii()
+        && (c.is_whitespace() || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}'))
 }
 
 fn flatten(text: &str, prefix: &str, table: &DeTable<'_>, entries: &mut Vec<RawProperty>) {

@@ -325,6 +325,18 @@ fn random_text_never_panics() {
 }
 
 #[test]
+fn an_invisible_character_is_named() {
+    for (line, expected) in [
+        ("num.partitions =\u{a0}1", "U+00A0"),
+        ("num.partitions\u{a0}= 1", "U+00A0"),
+        ("num.partitions = 1\u{200b}", "U+200B"),
+    ] {
+        let message = error_text(&format!("{MINIMAL}{line}\n"));
+        assert!(message.contains(expected) && !message.contains("without quotes"), "{line}: {message}");
+    }
+}
+
+#[test]
 fn the_printed_reference_is_up_to_date() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
     let printed = std::fs::read_to_string(path).unwrap_or_default();
