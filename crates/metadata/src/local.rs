@@ -19,13 +19,6 @@ pub struct LocalPartition {
     pub after: Arc<PartitionImage>,
 }
 
-impl LocalPartition {
-    /// Whether the broker led the partition before.
-    pub fn was_led_by(&self, node: NodeId) -> bool {
-        self.before.as_ref().is_some_and(|before| before.leader == Some(node))
-    }
-}
-
 /// A replica that was moved away from the broker; its topic still exists.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClosedPartition {

@@ -12,9 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub use distribution::{Distribution, DistributionSnapshot};
 use prometheus::core::Collector;
 use prometheus::{Encoder, HistogramOpts, Opts, Registry, TextEncoder};
-pub use prometheus::{
-    Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, exponential_buckets,
-};
+pub use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, exponential_buckets};
 
 /// A node's metrics. Clones share them.
 #[derive(Clone, Debug)]
@@ -170,11 +168,6 @@ impl Metrics {
     pub fn histogram(&self, name: &str, help: &str, buckets: Vec<f64>) -> Histogram {
         let options = HistogramOpts::new(name, help).buckets(buckets);
         self.add(name, "histogram", &[], help, Histogram::with_opts(options))
-    }
-
-    pub fn histograms(&self, name: &str, help: &str, labels: &[&str], buckets: Vec<f64>) -> HistogramVec {
-        let options = HistogramOpts::new(name, help).buckets(buckets);
-        self.add(name, "histogram", labels, help, HistogramVec::new(options, labels))
     }
 
     /// Adds metrics that `source` returns whenever the page is requested. It has to be quick, and must not
