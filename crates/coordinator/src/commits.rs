@@ -119,6 +119,7 @@ impl Coordinator {
                 expires_ms: expires,
                 topic_id: new.topic_id,
                 is_mirrored: false,
+                source: group.offsets.in_topic(&new.key, topic).and_then(|previous| previous.source),
             });
             let group_id = id.clone();
             let key = new.key.clone();

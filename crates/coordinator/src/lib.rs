@@ -79,8 +79,8 @@ pub use describe::{
 pub use expression::Expression;
 pub use ids::{GroupId, InstanceId, MemberId, TransactionalId};
 pub use leader_fence::{LeaderFence, Owner, WriteVerdict};
-pub use mirrored_offsets::MirroredOffsets;
-pub use offsets::{OffsetAndMetadata, OffsetKey};
+pub use mirrored_offsets::MovedOffset;
+pub use offsets::{OffsetAndMetadata, OffsetKey, SourceOffset};
 pub use open_transactions::VerificationGuard;
 pub use output::{
     ConsumerHeartbeatResult, JoinError, JoinResult, JoinResultMember, Output, Reply, SyncResult, Token,

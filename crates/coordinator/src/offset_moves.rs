@@ -112,6 +112,7 @@ mod tests {
             expires_ms: None,
             topic_id: Some(TopicId::new(topic)),
             is_mirrored: false,
+            source: None,
         }
     }
 

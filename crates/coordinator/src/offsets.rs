@@ -32,6 +32,16 @@ pub struct OffsetAndMetadata {
     pub topic_id: Option<TopicId>,
     /// Whether a mirror copied it from its source. Such an offset does not expire, and the mirror may replace it.
     pub is_mirrored: bool,
+    /// Commits inherit it, so that a mirror can tell whether the group has also continued at the source.
+    pub source: Option<SourceOffset>,
+}
+
+/// A group's offset at a mirror's source when the two clusters last agreed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SourceOffset {
+    pub offset: Offset,
+    /// Whether the feature level allows it in the log. Otherwise it lasts only as long as this coordinator.
+    pub is_durable: bool,
 }
 
 /// The committed and pending offsets of a group.
@@ -52,6 +62,11 @@ impl Offsets {
 
     pub fn committed(&self) -> &OrdMap<OffsetKey, OffsetAndMetadata> {
         &self.committed
+    }
+
+    /// The committed offset, unless it belongs to a deleted topic of the same name.
+    pub fn in_topic(&self, key: &OffsetKey, topic: Option<TopicId>) -> Option<&OffsetAndMetadata> {
+        self.committed.get(key).filter(|it| it.topic_id.is_none() || it.topic_id == topic)
     }
 
     pub fn pending(&self) -> impl Iterator<Item = (&OffsetKey, &(Producer, OffsetAndMetadata))> {

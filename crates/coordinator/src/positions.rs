@@ -31,6 +31,7 @@ impl Coordinator {
                 expires_ms: None,
                 topic_id: Some(partition.topic),
                 is_mirrored: false,
+                source: None,
             };
             Some((key, Position { committed, finished: progress.records.finished() }))
         };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use vltava_kafka::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use vltava_kafka::messages::describe_configs_response::DescribeConfigsResult;
+use vltava_kafka::messages::list_config_resources_request::ListConfigResourcesRequest;
 
 use crate::budget::entry_bytes;
 use crate::{Cluster, Error, Reservation};
@@ -42,6 +43,15 @@ impl Cluster {
     /// The result has an entry for each group. Kafka has group configs from 4.0.
     pub async fn group_configs(&self, groups: &[String]) -> Result<ConfigsByName, Error> {
         self.configs(GROUP, groups).await
+    }
+
+    /// The groups that have configs, including those that have never had members. It needs DescribeConfigs on the
+    /// cluster, and fails with [`Error::Unsupported`] before Kafka 4.1.
+    pub async fn configured_groups(&self) -> Result<Vec<String>, Error> {
+        let request = ListConfigResourcesRequest { resource_types: vec![GROUP.resource_type] };
+        let response = self.call_any(&request).await?;
+        Error::check(response.error_code, "the list of groups with configs")?;
+        Ok(response.config_resources.into_iter().map(|resource| resource.resource_name).collect())
     }
 
     async fn configs(&self, kind: ResourceKind, names: &[String]) -> Result<ConfigsByName, Error> {

@@ -51,6 +51,7 @@ fn usable_versions(key: ApiKey) -> RangeInclusive<i16> {
         ApiKey::ListOffsets => 2..=7,
         ApiKey::OffsetFetch => 2..=7,
         ApiKey::DescribeConfigs => 1..=4,
+        ApiKey::ListConfigResources => 1..=1,
         ApiKey::SaslHandshake => 1..=1,
         _ => key.versions(),
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vltava_model::Offset;
 
-/// The states of one share group or schedule. `P` names a partition.
+/// The states of one share group or schedule, or one topic's log starts. `P` names a partition.
 pub struct Deferred<P, S> {
     /// The oldest state that waits. Under constant writes, the newest one would wait forever.
     pending: Option<Snapshot<P, S>>,
@@ -31,6 +31,12 @@ impl<P, S> Default for Deferred<P, S> {
 }
 
 impl<P: Ord, S> Snapshot<P, S> {
+    /// Whether it waits for offsets that may never come, as when a topic was promoted or replaced meanwhile.
+    fn is_superseded_by(&self, latest: &Self) -> bool {
+        let ends: BTreeMap<_, _> = latest.ends.iter().map(|(partition, end)| (partition, end)).collect();
+        self.ends.iter().any(|(partition, end)| ends.get(partition).is_none_or(|now| *now < end))
+    }
+
     fn is_covered(&self, local: &BTreeMap<P, Offset>) -> bool {
         self.ends.iter().all(|(partition, end)| local.get(partition).is_some_and(|local| local >= end))
     }
@@ -50,6 +56,8 @@ impl<P: Ord, S> Deferred<P, S> {
             return Release { state: Some(latest.state), is_latest: true };
         }
         let earlier = self.pending.take_if(|pending| pending.is_covered(local));
+        self.pending
+            .take_if(|pending| latest.as_ref().is_some_and(|latest| pending.is_superseded_by(latest)));
         self.pending = self.pending.take().or(latest);
         Release { state: earlier.map(|earlier| earlier.state), is_latest: false }
     }
@@ -101,6 +109,14 @@ mod tests {
         assert_eq!(offer(&mut deferred, 10, Some(5)), None);
         assert_eq!(offer(&mut deferred, 20, Some(20)), Some(20));
         assert_eq!(offer(&mut deferred, 30, Some(25)), None);
+    }
+
+    #[test]
+    fn a_state_that_waits_for_a_replaced_log_does_not_hold_up_later_ones() {
+        let mut deferred = Deferred::default();
+        assert_eq!(offer(&mut deferred, 1_000, Some(0)), None);
+        assert_eq!(offer(&mut deferred, 10, Some(5)), None);
+        assert_eq!(offer(&mut deferred, 20, Some(15)), Some(10));
     }
 
     #[test]

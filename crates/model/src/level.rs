@@ -80,10 +80,28 @@ impl Level {
     /// Metadata snapshots in several messages. They are not stored, so they are sent to any broker that can read this
     /// level, whatever the cluster's.
     pub const SNAPSHOT_PARTS: Self = Self(5);
+    /// Truncation of a former primary: replicas of earlier releases would keep the removed records.
+    pub const LOG_CUTS: Self = Self(5);
     /// The checkpoint of high watermarks, which earlier releases do not maintain.
     pub const STORED_WATERMARKS: Self = Self(5);
     /// The fields of `__transaction_state` that identify retried requests, which earlier releases do not know.
     pub const TRANSACTION_RETRIES: Self = Self(5);
+    /// An enforced `validateFields` in `_schemas`, and the configs of `RegistryConfig`: earlier releases ignore them.
+    pub const SCHEMA_GOVERNANCE: Self = Self(5);
+    /// A leader epoch that rises by more than one.
+    pub const EPOCH_JUMPS: Self = Self(5);
+    /// `errors.deadletterqueue.max.rounds`: brokers of earlier releases would ignore it.
+    pub const DEAD_LETTER_ROUNDS: Self = Self(5);
+    /// The source's offset in a group's commits, and mirrors that remove deleted groups: earlier releases would drop
+    /// both fields.
+    pub const MIRRORED_GROUPS: Self = Self(5);
+    /// The record that a mirrored topic may lack tombstones, which earlier releases would drop.
+    pub const MIRROR_LOSSES: Self = Self(5);
+    /// A topic's empty `cleanup.policy`: earlier releases would fall back to the defaults, and delete its records.
+    pub const EMPTY_CLEANUP_POLICY: Self = Self(5);
+    /// A mirror's overrides that name topics, and the source ids of its deleted topics, which earlier releases do not
+    /// know.
+    pub const MIRROR_TOPIC_SETTINGS: Self = Self(5);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

@@ -345,6 +345,7 @@ mod tests {
             expires_ms: None,
             topic_id: None,
             is_mirrored: false,
+            source: None,
         };
         let mut groups = Coordinator::new(Arc::default());
         groups.replay(Record::PendingOffset {

@@ -124,6 +124,7 @@ pub async fn import(
             expires_ms: None,
             topic_id: Some(topic.id),
             is_mirrored: false,
+            source: None,
         };
         offsets.push((OffsetKey { topic: topic.name.clone(), partition: partition.partition }, value));
         states.extend(position.records.map(|records| (partition, records_from_proto(records))));

@@ -108,6 +108,7 @@ mod tests {
                 expires_ms: None,
                 topic_id: Some(id),
                 is_mirrored: false,
+                source: None,
             };
             let key = OffsetKey { topic: "orders".into(), partition: of.partition };
             self.groups.replay(Record::Offset { group: "g".into(), key, value: Some(value) });

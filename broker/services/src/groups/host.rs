@@ -392,6 +392,7 @@ mod tests {
                 expires_ms: None,
                 topic_id: None,
                 is_mirrored: false,
+                source: None,
             });
             let key = OffsetKey { topic: "t".into(), partition: PartitionIndex::new(0) };
             Record::Offset { group: "g".into(), key, value }

@@ -353,6 +353,7 @@ mod tests {
             expires_ms: None,
             topic_id: None,
             is_mirrored: false,
+            source: None,
         };
         let total = MAX_SERIES as u32 + 5;
         for partition in 0..total {

@@ -2,7 +2,9 @@
 //! directly, and know no other format.
 
 use bytes::Bytes;
-use vltava_coordinator::{GroupId, GroupRecord, MemberRecord, OffsetAndMetadata, OffsetKey, Record};
+use vltava_coordinator::{
+    GroupId, GroupRecord, MemberRecord, OffsetAndMetadata, OffsetKey, Record, SourceOffset,
+};
 use vltava_kafka::messages::group_metadata_key::GroupMetadataKey;
 use vltava_kafka::messages::group_metadata_value::{GroupMetadataValue, MemberMetadata};
 use vltava_kafka::messages::offset_commit_key::OffsetCommitKey;
@@ -53,6 +55,7 @@ fn offset_value(committed: OffsetAndMetadata) -> Bytes {
         expire_timestamp: committed.expires_ms.unwrap_or(-1),
         topic_id: committed.topic_id.map(TopicId::to_bytes).unwrap_or_default(),
         is_mirrored: committed.is_mirrored,
+        source_offset: committed.source.filter(|it| it.is_durable).map_or(-1, |it| it.offset.get() as i64),
     };
     value.to_bytes(version)
 }
@@ -123,6 +126,8 @@ fn read_offset(value: Bytes) -> Result<OffsetAndMetadata, DecodeError> {
         expires_ms: (value.expire_timestamp >= 0).then_some(value.expire_timestamp),
         topic_id: Some(value.topic_id).filter(|id| *id != [0; 16]).and_then(|id| TopicId::from_slice(&id)),
         is_mirrored: value.is_mirrored,
+        source: Offset::from_wire(value.source_offset)
+            .map(|offset| SourceOffset { offset, is_durable: true }),
     })
 }
 
@@ -168,6 +173,7 @@ mod tests {
             expires_ms: None,
             topic_id: Some(TopicId::new(9)),
             is_mirrored: false,
+            source: None,
         }
     }
 

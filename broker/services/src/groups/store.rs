@@ -119,6 +119,7 @@ mod tests {
             expires_ms: None,
             topic_id: None,
             is_mirrored: false,
+            source: None,
         };
         Record::PendingOffset { group: "g".into(), key: key(partition), producer, value }
     }

@@ -5,12 +5,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_broker_core::state::BrokerState;
 use vltava_kafka_client::Cluster;
 use vltava_metadata::Mirror;
 use vltava_model::Refusal;
 use vltava_threads::lock;
 
 use super::budget::Budget;
+use super::config_checker::ConfigChecker;
+use super::log_start_moves::LogStartMoves;
 use super::router::Router;
 use super::throttle::Throttle;
 
@@ -20,6 +23,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct SourceClient {
     pub cluster: Cluster,
     pub router: Router,
+    pub configs: ConfigChecker,
 }
 
 pub(super) struct Link {
@@ -33,15 +37,25 @@ pub(super) struct Link {
     pub copied_bytes: AtomicU64,
     pub copied_records: AtomicU64,
     pub missed_offsets: AtomicU64,
+    pub log_start_moves: LogStartMoves,
     warned_at: Mutex<Option<Instant>>,
 }
 
 impl Link {
-    pub fn new(mirror: &Mirror, cluster: Result<Cluster, Refusal>, budget: Arc<Budget>) -> Self {
+    pub fn new(
+        state: &Arc<BrokerState>,
+        mirror: &Mirror,
+        cluster: Result<Cluster, Refusal>,
+        budget: Arc<Budget>,
+    ) -> Self {
         let throttle = Arc::new(Throttle::default());
         let client = cluster.map(|cluster| {
             let cluster = cluster.expecting_cluster_id(&mirror.source_cluster_id);
-            SourceClient { router: Router::start(cluster.clone(), budget.clone(), throttle.clone()), cluster }
+            SourceClient {
+                router: Router::start(cluster.clone(), budget.clone(), throttle.clone()),
+                configs: ConfigChecker::start(state.clone(), cluster.clone(), mirror.name.clone()),
+                cluster,
+            }
         });
         Self {
             name: mirror.name.clone(),
@@ -53,6 +67,7 @@ impl Link {
             copied_bytes: AtomicU64::new(0),
             copied_records: AtomicU64::new(0),
             missed_offsets: AtomicU64::new(0),
+            log_start_moves: LogStartMoves::default(),
             warned_at: Mutex::new(None),
         }
     }

@@ -11,7 +11,7 @@ use vltava_broker_core::requests::{import, offsets};
 use vltava_broker_core::shard::command::{AppendOrigin, Command};
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::state::BrokerState;
-use vltava_mirror::{LocalTail, fillers};
+use vltava_mirror::{BATCH_OFFSETS_MAX, LocalTail, fillers};
 use vltava_model::batch::Batch;
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal};
 use vltava_threads::{joined, offload};
@@ -23,7 +23,6 @@ const BATCHES_PER_APPEND: usize = 4096;
 /// Fetching pauses this far above `log.dir.free.bytes.min`, so that other topics still accept writes.
 const DISK_HEADROOM_BYTES: u64 = 256 << 20;
 const STABLE_TIMEOUT: Duration = Duration::from_secs(5);
-const LOG_START_RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct LocalLog {
     state: Arc<BrokerState>,
@@ -32,9 +31,6 @@ pub(super) struct LocalLog {
     pub epoch: LeaderEpoch,
     /// Each waits for replication, and holds its part of the budget until then.
     appends: JoinSet<Result<(), Refusal>>,
-    /// At most one task. It may wait for the remote store, which must not hold up the copy.
-    log_start_move: JoinSet<()>,
-    requested_log_start: Offset,
     /// Saves reading the log at every retry during an outage.
     tail: Option<LocalTail>,
 }
@@ -46,16 +42,7 @@ impl LocalLog {
         handle: PartitionHandle,
         epoch: LeaderEpoch,
     ) -> Self {
-        Self {
-            state,
-            link,
-            handle,
-            epoch,
-            appends: JoinSet::new(),
-            log_start_move: JoinSet::new(),
-            requested_log_start: Offset::ZERO,
-            tail: None,
-        }
+        Self { state, link, handle, epoch, appends: JoinSet::new(), tail: None }
     }
 
     /// Waits until the whole log is committed, and returns its end.
@@ -95,7 +82,7 @@ impl LocalLog {
     }
 
     /// Queues the batches. [`Self::failure`] reports if they are not replicated.
-    pub async fn append(&mut self, batches: Vec<Batch>, memory: [Arc<OwnedSemaphorePermit>; 2]) {
+    pub async fn append(&mut self, batches: Vec<Batch>, memory: Vec<Arc<OwnedSemaphorePermit>>) {
         let mut rest = batches.into_iter();
         while !rest.as_slice().is_empty() {
             let batches: Vec<_> = rest.by_ref().take(BATCHES_PER_APPEND).collect();
@@ -132,44 +119,29 @@ impl LocalLog {
         std::future::pending().await
     }
 
-    /// Moves the log's end and start past offsets that the source no longer has. Each empty batch needs a segment, so
-    /// it is deleted before the next one is appended.
+    /// Moves the log's end past offsets that the source no longer has.
+    ///
+    /// Earlier records stay until [`Self::follow_log_start`] takes effect. The exception is a gap of several empty
+    /// batches: each needs a segment, so it is deleted before the next one is appended.
     pub async fn skip(&self, skipped: Range<Offset>) -> Result<(), Refusal> {
+        let is_keeping_records = self.handle.shared().log_start() < skipped.start
+            && skipped.end.since(skipped.start) <= BATCH_OFFSETS_MAX;
         for filler in fillers(skipped) {
             let end = filler.header().end_offset();
             import::begin(&self.handle, AppendOrigin::Mirror, Some(self.epoch), vec![filler])
                 .await
                 .wait(&self.state)
                 .await?;
-            offsets::follow_log_start(&self.state, &self.handle, self.epoch, end).await?;
+            if !is_keeping_records {
+                offsets::follow_log_start(&self.state, &self.handle, self.epoch, end).await?;
+            }
         }
         Ok(())
     }
 
-    /// Moves the log start in the background, once the queued appends have reached it.
-    pub fn follow_log_start(&mut self, start: Offset) {
-        if start <= self.requested_log_start.max(self.handle.shared().log_start()) {
-            return;
-        }
-        self.requested_log_start = start;
-        let state = self.state.clone();
-        let link = self.link.clone();
-        let handle = self.handle.clone();
-        let epoch = self.epoch;
-        self.log_start_move = JoinSet::new();
-        self.log_start_move.spawn(async move {
-            wait_until_stable(&handle, start).await;
-            while let Err(refusal) = offsets::follow_log_start(&state, &handle, epoch, start).await {
-                tokio::time::sleep(LOG_START_RETRY).await;
-                link.warn(
-                    &handle.shared().name(),
-                    &format!(
-                        "cannot advance the log start offset of a mirrored partition: {}",
-                        refusal.message
-                    ),
-                );
-            }
-        });
+    /// Requests a move of the log start. It takes effect once this cluster has the results of the deleted records.
+    pub fn follow_log_start(&self, start: Offset) {
+        self.link.log_start_moves.request(&self.handle, self.epoch, start);
     }
 }
 

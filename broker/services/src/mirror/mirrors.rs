@@ -12,6 +12,7 @@ use vltava_threads::lock;
 
 use super::budget::Budget;
 use super::link::Link;
+use super::log_start_moves::LogStartMove;
 use super::progress::{PartitionProgress, PartitionStatus};
 
 /// The source's operators can set a quota for it.
@@ -57,12 +58,18 @@ impl Mirrors {
         Some(lock(&status).progress(high_watermark, self.state.clock.now_ms()))
     }
 
+    /// The deletions at the source that the partitions led by this broker have yet to follow.
+    pub fn pending_log_starts(&self, mirror: &str) -> Vec<LogStartMove> {
+        let link = lock(&self.links).get(mirror).cloned();
+        link.map(|link| link.log_start_moves.pending()).unwrap_or_default()
+    }
+
     pub(super) fn link(&self, mirror: &Mirror) -> Arc<Link> {
         let mut links = lock(&self.links);
         if let Some(link) = links.get(&mirror.name).filter(|link| link.has_source_of(mirror)) {
             return link.clone();
         }
-        let link = Arc::new(Link::new(mirror, self.source(&mirror.source), self.budget.clone()));
+        let link = Arc::new(Link::new(&self.state, mirror, self.source(&mirror.source), self.budget.clone()));
         links.insert(mirror.name.clone(), link.clone());
         link
     }

@@ -3,6 +3,7 @@
 //! ```text
 //! partition task --lookup--> router    one per mirror: Metadata and ListOffsets
 //!        |       --fetch---> fetcher   one per source broker: a fetch session
+//!        |       --check---> checker   one per mirror: copies configs before the records that depend on them
 //!        +-------append----> shard
 //! ```
 //! A partition's task drives a [`vltava_mirror::Copier`]. It fetches again while its appends replicate, and after any
@@ -10,11 +11,14 @@
 
 mod budget;
 mod changes;
+mod config_checker;
+mod config_update;
 mod fetcher;
 mod interruption;
 mod link;
 mod local_log;
 mod local_tail;
+mod log_start_moves;
 mod metrics;
 mod mirrors;
 mod partition;
@@ -24,6 +28,8 @@ mod tasks;
 mod throttle;
 
 pub use changes::change;
+pub use config_update::ConfigUpdate;
+pub use log_start_moves::LogStartMove;
 pub use metrics::samples;
 pub use mirrors::Mirrors;
 pub use progress::PartitionProgress;

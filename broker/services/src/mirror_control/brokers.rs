@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::{BrokerState as RegistrationState, TopicImage};
-use vltava_model::{NodeId, PartitionIndex, Refusal, TopicId, TopicPartition};
+use vltava_model::{LeaderEpoch, NodeId, PartitionIndex, Refusal, TopicId, TopicPartition};
 use vltava_proto::v1::mirror_peer_client::MirrorPeerClient;
 use vltava_proto::v1::{
     CheckMirrorSourceRequest, MirrorGroupStatus, MirrorPartitionStatus, MirrorProblem, MirrorTask,
@@ -73,6 +73,12 @@ impl Reports {
         self.ends(topic)
     }
 
+    pub fn may_lack_tombstones(&self, topic: &TopicImage) -> bool {
+        let mut statuses =
+            topic.partitions().filter_map(|(index, _)| self.partitions.get(&topic.topic_partition(index)));
+        statuses.any(|status| status.may_lack_tombstones)
+    }
+
     /// The log start offsets of all partitions.
     pub fn starts(&self, topic: &TopicImage) -> Result<Vec<u64>, Refusal> {
         let starts = topic.partitions().map(|(index, _)| {
@@ -111,12 +117,42 @@ pub(super) async fn run(
     task: MirrorTask,
     topics: &[Arc<TopicImage>],
 ) -> Reports {
-    let request = MirrorTaskRequest {
+    run_everywhere(state, task_request(state, mirror, task, topics)).await
+}
+
+/// Succeeds once all groups have been copied in rounds that began after this call, or are reported as problems.
+pub(super) async fn sync_states(state: &BrokerState, mirror: &str) -> Result<Reports, Refusal> {
+    let before = coordinator_epochs(state);
+    let request =
+        MirrorTaskRequest { states_only: true, ..task_request(state, mirror, MirrorTask::Sync, &[]) };
+    let mut reports = run_everywhere(state, request).await;
+    if before.is_none() || before != coordinator_epochs(state) {
+        return Err(blocked("some groups have no coordinator here: see `vltava cluster health`"));
+    }
+    reports.errors.pop().map_or(Ok(reports), Err)
+}
+
+/// `None` unless every group has a coordinator.
+fn coordinator_epochs(state: &BrokerState) -> Option<Vec<LeaderEpoch>> {
+    OFFSETS.find(&state.image())?.partitions().map(|(_, it)| it.leader.map(|_| it.leader_epoch)).collect()
+}
+
+fn task_request(
+    state: &BrokerState,
+    mirror: &str,
+    task: MirrorTask,
+    topics: &[Arc<TopicImage>],
+) -> MirrorTaskRequest {
+    MirrorTaskRequest {
         name: mirror.to_owned(),
         task: task.into(),
         topic_ids: topics.iter().map(|topic| id_bytes(topic.id)).collect(),
         metadata_offset: state.image().offset().get(),
-    };
+        states_only: false,
+    }
+}
+
+async fn run_everywhere(state: &BrokerState, request: MirrorTaskRequest) -> Reports {
     let calls: Vec<_> =
         live_brokers(state).into_iter().map(|node| run_at(state, node, request.clone())).collect();
     let mut reports = Reports::default();
@@ -134,7 +170,10 @@ async fn run_at(
     node: NodeId,
     request: MirrorTaskRequest,
 ) -> Result<MirrorTaskResponse, Refusal> {
-    let is_local = matches!(request.task(), MirrorTask::ReadPartitions | MirrorTask::Report);
+    let is_local = matches!(
+        request.task(),
+        MirrorTask::ReadPartitions | MirrorTask::Report | MirrorTask::HoldTransactions
+    );
     let call = async |channel| {
         MirrorPeerClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)

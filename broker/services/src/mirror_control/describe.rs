@@ -12,7 +12,7 @@ use vltava_proto::v1::{
 
 use super::source::SourceEnds;
 use super::view::{LocalTopic, MirrorView, blocked, id_bytes, names};
-use super::{MirrorControl, brokers, local_status, rounds};
+use super::{MirrorControl, brokers, local_status, state_rounds};
 
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -106,7 +106,7 @@ pub async fn describe(
         }
     }
     if is_silent {
-        rounds::set_unknown(&mut description.groups, SILENT);
+        state_rounds::set_unknown(&mut description.groups, SILENT);
     }
     let mut problems = reports.problems;
     problems.extend(

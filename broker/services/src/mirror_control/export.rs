@@ -6,11 +6,12 @@ use bytes::Bytes;
 use prost::Message;
 use vltava_broker_core::requests::{Caller, Operation, Resource, may};
 use vltava_coordinator::GroupId;
+use vltava_metadata::ConfigTarget;
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::mirror_export_request::Subject;
 use vltava_proto::v1::{
-    CatalogGroup, MirrorDescription, MirrorExportRequest, MirrorExportResponse, MirrorRecord,
-    MirrorTopicStatus,
+    CatalogGroup, ConfiguredGroups, MirrorDescription, MirrorExportRequest, MirrorExportResponse,
+    MirrorRecord, MirrorTopicStatus,
 };
 
 use super::MirrorControl;
@@ -35,6 +36,9 @@ pub async fn export(control: &MirrorControl, caller: &Caller, body: Bytes) -> Re
         Some(Subject::ShareGroup(id)) => {
             response.share_group = Some(share_group(control, caller, id.into()).await?)
         }
+        Some(Subject::ConfiguredGroups(_)) => {
+            response.configured_groups = Some(configured_groups(control, caller).await?);
+        }
         None => response.mirrors = mirrored_topics(control, caller).await?,
     }
     Ok(response.encode_to_vec().into())
@@ -53,6 +57,22 @@ async fn share_group(control: &MirrorControl, caller: &Caller, id: GroupId) -> R
         })
     })
     .await
+}
+
+async fn configured_groups(control: &MirrorControl, caller: &Caller) -> Result<ConfiguredGroups, Refusal> {
+    let state = &control.state;
+    state.read_index.catch_up_once().await;
+    let image = state.image();
+    state.check_metadata(&image)?;
+    let mut group_ids = Vec::new();
+    for target in image.configs().targets() {
+        if let ConfigTarget::Group(id) = target
+            && may(caller, Operation::Describe, &Resource::Group(id))
+        {
+            group_ids.push(id.to_string());
+        }
+    }
+    Ok(ConfiguredGroups { group_ids })
 }
 
 async fn mirrored_topics(

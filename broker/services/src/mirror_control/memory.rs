@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use vltava_kafka_client::TopicPartition as SourcePartition;
 use vltava_mirror::deferred::Deferred;
-use vltava_model::{TopicId, TopicPartition};
+use vltava_model::{Refusal, TopicId, TopicPartition};
 use vltava_proto::v1::{CatalogPartition, GroupPosition, MirrorGroupStatus, MirrorProblem};
 
 /// For the deferred states of all mirrors. It is apart from the budget of the responses that release them.
@@ -28,6 +28,8 @@ pub(super) struct Memory {
     /// Rounds take turns, so that an older state never overwrites a newer one.
     pub state_turn: Semaphore,
     pub topic_turn: Semaphore,
+    /// A hash of each group's configs at the source when they were last copied. It outlasts a pause.
+    pub group_configs: Mutex<BTreeMap<String, u64>>,
     contents: Mutex<Contents>,
 }
 
@@ -38,8 +40,30 @@ pub(super) struct Contents {
     pub topic_problems: Vec<MirrorProblem>,
     pub paused_ends: BTreeMap<TopicPartition, SourceEnd>,
     pub last_commits: BTreeMap<String, LastCommit>,
-    pub share_groups: BTreeMap<String, Deferred<SourcePartition, Vec<GroupPosition>>>,
+    pub share_groups: BTreeMap<String, DeferredQueue>,
+    pub last_round: Option<StateRound>,
+    pub log_start_holds: BTreeMap<TopicId, LogStartHold>,
     pub schedules: BTreeMap<TopicId, Deferred<SourcePartition, Vec<CatalogPartition>>>,
+}
+
+#[derive(Default)]
+pub(super) struct DeferredQueue {
+    pub jobs: Deferred<SourcePartition, Vec<GroupPosition>>,
+    pub done_dead_letters: Deferred<SourcePartition, Vec<GroupPosition>>,
+}
+
+#[derive(Clone)]
+pub(super) struct StateRound {
+    pub started_at: Instant,
+    pub ended_at: Instant,
+    /// Set if the round has to be retried.
+    pub error: Option<Refusal>,
+}
+
+/// Why a topic keeps records that the source has deleted.
+pub(super) struct LogStartHold {
+    pub since: Instant,
+    pub cause: String,
 }
 
 /// When a group's offsets at the source were first seen as they are now.
@@ -74,6 +98,7 @@ impl Memory {
         Arc::new(Self {
             state_turn: Semaphore::new(1),
             topic_turn: Semaphore::new(1),
+            group_configs: Mutex::default(),
             contents: Mutex::default(),
         })
     }

@@ -6,13 +6,15 @@
 //! | [`describe`] | collects a mirror's status from all brokers |
 //! | [`promotion`] | `promote` and `failover` |
 //! | [`demotion`], [`resync`] | turn a primary's topics into a mirror's |
+//! | [`undo`] | reopens a primary whose reversal was not completed |
 //! | [`export`], `export_limits` | what a Vltava source tells its mirror, and how much of it a mirror accepts |
 //! | [`rounds`], [`peer_tasks`] | the periodic rounds, and the tasks that other brokers request |
 //! | `topic_sync` | copies topics, partitions and configs |
+//! | `exclusions` | releases excluded topics, and forgets deleted ones |
 //! | `late_writes` | finds and records writes at the source after a promotion |
 //! | `log_starts` | finds copies that lack the oldest records of their source |
 //! | `paused_ends` | how far paused topics are behind |
-//! | `state_sync` | copies the state of consumer groups, share groups and schedules |
+//! | `state_rounds`, `state_sync` | copy the state of groups and schedules, and then follow the log starts |
 //! | [`local_status`] | this broker's partitions and problems |
 //! | `transitions`, `brokers`, `source` | requests to the controller, to all local brokers, and to the source |
 //! | [`view`] | a mirror and its topics in one metadata image |
@@ -21,6 +23,7 @@
 mod brokers;
 pub mod demotion;
 pub mod describe;
+mod exclusions;
 pub mod export;
 mod export_limits;
 mod late_writes;
@@ -34,9 +37,11 @@ pub mod resync;
 pub mod rounds;
 pub mod settings;
 mod source;
+mod state_rounds;
 mod state_sync;
 mod topic_sync;
 mod transitions;
+pub mod undo;
 pub mod view;
 
 use std::sync::Arc;
@@ -47,11 +52,13 @@ use self::memory::Memories;
 use crate::groups::GroupCoordinators;
 use crate::mirror::Mirrors;
 use crate::schedules::Schedules;
+use crate::transactions::TransactionCoordinators;
 
 vltava_model::send_and_sync! {
     pub struct MirrorControl {
         state: Arc<BrokerState>,
         groups: Arc<GroupCoordinators>,
+        transactions: Arc<TransactionCoordinators>,
         schedules: Arc<Schedules>,
         mirrors: Arc<Mirrors>,
         memories: Memories,
@@ -59,7 +66,19 @@ vltava_model::send_and_sync! {
 }
 
 impl MirrorControl {
-    pub fn new(groups: Arc<GroupCoordinators>, schedules: Arc<Schedules>, mirrors: Arc<Mirrors>) -> Self {
-        Self { state: groups.state.clone(), groups, schedules, mirrors, memories: Memories::default() }
+    pub fn new(
+        groups: Arc<GroupCoordinators>,
+        transactions: Arc<TransactionCoordinators>,
+        schedules: Arc<Schedules>,
+        mirrors: Arc<Mirrors>,
+    ) -> Self {
+        Self {
+            state: groups.state.clone(),
+            groups,
+            transactions,
+            schedules,
+            mirrors,
+            memories: Memories::default(),
+        }
     }
 }

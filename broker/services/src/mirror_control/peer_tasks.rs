@@ -10,7 +10,8 @@ use vltava_proto::v1::{
     CheckMirrorSourceRequest, CheckMirrorSourceResponse, MirrorTask, MirrorTaskRequest, MirrorTaskResponse,
 };
 
-use super::rounds::{set_unknown, sync_states, sync_topics};
+use super::rounds::sync_topics;
+use super::state_rounds::{next_round, set_unknown, sync_states};
 use super::state_sync::{self, RoundKind};
 use super::view::{MirrorView, blocked};
 use super::{MirrorControl, local_status, paused_ends};
@@ -54,6 +55,11 @@ pub async fn run_task(
             Ok(MirrorTaskResponse { partitions, ..MirrorTaskResponse::default() })
         }
         MirrorTask::Report => Ok(report(control, &view)),
+        MirrorTask::Sync if request.states_only => {
+            let mut groups = next_round(control, name).await?;
+            groups.retain(|group| !group.queue_topics.is_empty());
+            Ok(MirrorTaskResponse { groups, ..MirrorTaskResponse::default() })
+        }
         MirrorTask::Sync => {
             let rounds =
                 async { tokio::join!(biased; sync_topics(control, name), sync_states(control, name)) };
@@ -65,6 +71,7 @@ pub async fn run_task(
             Ok(response)
         }
         MirrorTask::FinalSync => final_sync(control, name, &topics).await,
+        MirrorTask::HoldTransactions => Ok(super::demotion::hold_transactions(control, &view, &topics).await),
         MirrorTask::MarkOffsets => Ok(mark_offsets(control, &view, &topics).await),
     }
 }

@@ -6,18 +6,16 @@ use std::time::Duration;
 
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
-use vltava_model::{MirrorState, Refusal};
-use vltava_proto::v1::{MirrorGroupState, MirrorGroupStatus, MirrorProblem, MirrorProblemKind as Kind};
+use vltava_model::Refusal;
+use vltava_proto::v1::{MirrorProblem, MirrorProblemKind as Kind};
 
-use super::memory::Contents;
-use super::state_sync::{self, RoundKind};
+use super::state_rounds::{self, STATE_INTERVAL, replace_problems};
 use super::topic_sync::TopicSync;
 use super::view::MirrorView;
-use super::{MirrorControl, late_writes, paused_ends};
+use super::{MirrorControl, exclusions, late_writes};
 use crate::groups::topic::OFFSETS;
 use crate::supervisor::Tasks;
 
-const STATE_INTERVAL: Duration = Duration::from_secs(5);
 const TOPIC_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Runs the rounds of all mirrors, for as long as metadata is published.
@@ -51,14 +49,7 @@ pub async fn run(control: Arc<MirrorControl>) {
 }
 
 async fn run_mirror(control: Arc<MirrorControl>, name: Arc<str>) {
-    let states = async {
-        loop {
-            if control.state.is_active() {
-                sync_states(&control, &name).await;
-            }
-            tokio::time::sleep(STATE_INTERVAL).await;
-        }
-    };
+    let states = state_rounds::run(&control, &name);
     let topics = async {
         let mut due_at = Instant::now();
         loop {
@@ -104,68 +95,11 @@ pub(super) async fn sync_topics(control: &MirrorControl, name: &Arc<str>) -> boo
 
 async fn copy_topics(control: &MirrorControl, view: &MirrorView) -> Result<Vec<MirrorProblem>, Refusal> {
     let source = control.mirrors.cluster(&view.mirror)?;
+    let changed = exclusions::forget_deleted(&control.state, view, &source).await?;
+    let view = changed.as_ref().unwrap_or(view);
     let mut sync = TopicSync::begin(control, view, &source).await?;
     sync.copy_all().await?;
     let late_writes = late_writes::find(control, view, &source, &sync).await?;
     sync.problems.extend(late_writes);
     Ok(sync.problems)
-}
-
-pub(super) async fn sync_states(control: &MirrorControl, name: &Arc<str>) {
-    let memory = control.memories.of(name);
-    let _turn = memory.state_turn.acquire().await;
-    let Ok(view) = MirrorView::find(&control.state, name) else { return };
-    if let Err(refusal) = Box::pin(paused_ends::read(control, &view)).await {
-        // The round of topics reports an unavailable source.
-        tracing::debug!(mirror = %name, error = refusal.message, "the lag of paused topics is unknown");
-    }
-    let topics = view.filter(|topic| topic.record.state == MirrorState::Following);
-    if topics.is_empty() {
-        let mut contents = memory.contents();
-        *contents = Contents {
-            topic_problems: std::mem::take(&mut contents.topic_problems),
-            paused_ends: std::mem::take(&mut contents.paused_ends),
-            ..Contents::default()
-        };
-        return;
-    }
-    let result = Box::pin(state_sync::run(control, &view, topics, RoundKind::Periodic)).await;
-    let mut contents = memory.contents();
-    match result {
-        Ok(outcome) => {
-            contents.groups = outcome.groups;
-            replace_problems(&mut contents.state_problems, outcome.problems);
-        }
-        Err(refusal) => {
-            set_unknown(&mut contents.groups, &refusal.message);
-            replace_problems(
-                &mut contents.state_problems,
-                vec![view.problem(Kind::Stalled, "", refusal.message)],
-            );
-        }
-    }
-}
-
-/// A group must never appear ready on the strength of an earlier round.
-pub(super) fn set_unknown(groups: &mut [MirrorGroupStatus], reason: &str) {
-    for group in groups {
-        group.set_state(MirrorGroupState::Unspecified);
-        reason.clone_into(&mut group.reason);
-    }
-}
-
-/// Logs only when the number of problems grows, since rounds repeat.
-fn replace_problems(stored: &mut Vec<MirrorProblem>, problems: Vec<MirrorProblem>) {
-    if problems.len() > stored.len()
-        && let Some(new) = problems.iter().find(|problem| !stored.contains(problem))
-    {
-        tracing::warn!(
-            mirror = new.mirror,
-            topic = ?new.topic,
-            group = ?new.group_id,
-            cause = ?new.cause,
-            "a mirror needs attention: see `vltava mirror status`"
-        );
-    }
-    *stored = problems;
 }

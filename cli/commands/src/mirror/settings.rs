@@ -7,16 +7,17 @@ use indicatif::BinaryBytes;
 use serde::Serialize;
 use vltava_health::mirrors::state_of;
 use vltava_health::shell::CommandLine;
+use vltava_mirror::Selection;
 use vltava_proto::v1::{DeleteMirrorRequest, KeptConfig, MirrorDescription, MirrorRecord, PutMirrorRequest};
 
 use super::Session;
-use super::report::Report;
+use super::report::{Report, confirm};
 use super::selection::TopicArgs;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
 use crate::table::Rows;
 use crate::text::{self, one_line};
-use crate::{backup, output};
+use crate::{backup, confirmation, output};
 
 #[derive(Args, Debug)]
 pub struct SettingsArgs {
@@ -34,11 +35,14 @@ pub struct SettingsArgs {
     /// Groups to leave out; can be repeated
     #[arg(long, value_name = "REGEX")]
     exclude_groups: Vec<String>,
+    /// Remove the copied progress of groups that the source has deleted [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    prune_groups: Option<bool>,
     /// Maximum bytes per second for all brokers together, such as 50MiB [default: unlimited]
     #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     rate: Option<Rate>,
-    /// A topic config that takes precedence over the source's; can be repeated
-    #[arg(long = "config", value_name = "NAME=VALUE", value_parser = text::config)]
+    /// A topic config that takes precedence over the source's, on all topics or those that match; can be repeated
+    #[arg(long = "config", value_name = "[REGEX:]NAME=VALUE", value_parser = text::config)]
     configs: Vec<(String, String)>,
     /// Replicas of new topics [default: the cluster's]
     #[arg(long, value_name = "N")]
@@ -49,6 +53,9 @@ pub struct SettingsArgs {
     /// Show which topics would be copied, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Do not ask before an override changes the cleanup policy of topics
+    #[arg(long, short)]
+    yes: bool,
 }
 
 #[derive(Args, Debug)]
@@ -56,8 +63,11 @@ pub struct AlterArgs {
     #[command(flatten)]
     settings: SettingsArgs,
     /// Remove a --config override; can be repeated
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "[REGEX:]NAME")]
     delete_config: Vec<String>,
+    /// Stop copying the topics that the patterns no longer select, and make them writable here
+    #[arg(long)]
+    release_excluded: bool,
 }
 
 /// Bytes per second; `None` is unlimited.
@@ -72,6 +82,14 @@ fn parse_rate(text: &str) -> Result<Rate, String> {
 }
 
 impl SettingsArgs {
+    fn request(&self, old: MirrorRecord) -> PutMirrorRequest {
+        PutMirrorRequest {
+            settings: Some(self.applied_to(old)),
+            dry_run: self.dry_run,
+            release_excluded: false,
+        }
+    }
+
     fn applied_to(&self, old: MirrorRecord) -> MirrorRecord {
         let mut configs = configs_of(&old);
         configs.extend(self.configs.iter().cloned());
@@ -81,6 +99,7 @@ impl SettingsArgs {
             exclude_topics: replaced(old.exclude_topics, &self.exclude),
             groups: replaced(old.groups, &self.groups),
             exclude_groups: replaced(old.exclude_groups, &self.exclude_groups),
+            prune_groups: self.prune_groups.unwrap_or(old.prune_groups),
             rate_bytes_per_second: self.rate.map_or(old.rate_bytes_per_second, |rate| rate.0),
             configs: configs.into_iter().map(|(name, value)| KeptConfig { name, value }).collect(),
             replication_factor: self.replication_factor.unwrap_or(old.replication_factor),
@@ -110,19 +129,62 @@ pub async fn create(args: SettingsArgs, context: &Context) -> CliResult {
         groups: vec![".*".to_owned()],
         ..MirrorRecord::default()
     };
-    put(&session, &args, defaults, context).await
+    put(&session, &args, args.request(defaults), context).await
 }
 
 pub async fn alter(args: AlterArgs, context: &Context) -> CliResult {
     let session = Session::open(context).await?;
     let mut old = session.settings(&args.settings.name)?;
+    for key in args.delete_config.iter().filter(|key| old.configs.iter().all(|config| config.name != **key)) {
+        eprintln!(
+            "vltava: warning: the mirror has no override {key:?}: see `vltava mirror list --output json`"
+        );
+    }
     old.configs.retain(|config| !args.delete_config.contains(&config.name));
-    put(&session, &args.settings, old, context).await
+    let request = PutMirrorRequest { release_excluded: args.release_excluded, ..args.settings.request(old) };
+    put(&session, &args.settings, request, context).await
 }
 
-async fn put(session: &Session, args: &SettingsArgs, old: MirrorRecord, context: &Context) -> CliResult {
-    let request = PutMirrorRequest { settings: Some(args.applied_to(old)), dry_run: args.dry_run };
+/// Brokers of release 0.4.0 ignore `release_excluded`.
+async fn check_released(session: &Session, name: &str) -> CliResult {
+    for mirror in session.admin.list_mirrors().await? {
+        let Some(settings) = mirror.settings.filter(|settings| settings.name == name) else { continue };
+        let selection = Selection::new(&settings.topics, &settings.exclude_topics)
+            .map_err(|refusal| CliError::failed(refusal.message))?;
+        let mut copies = mirror.topics.iter().filter(|topic| state_of(topic).is_read_only());
+        if let Some(topic) = copies.find(|topic| !selection.matches_topic(&topic.name)) {
+            return Err(CliError::failed(format!(
+                "topic {} was not released: finish its cutover, or upgrade all brokers, and repeat the command",
+                topic.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+async fn put(
+    session: &Session,
+    args: &SettingsArgs,
+    request: PutMirrorRequest,
+    context: &Context,
+) -> CliResult {
+    // Scripts are not asked, and get the same warnings with the result.
+    let overrides_cleanup =
+        request.settings.iter().flat_map(|it| &it.configs).any(|it| it.name.ends_with("cleanup.policy"));
+    if overrides_cleanup && !args.dry_run && !args.yes && confirmation::is_possible() {
+        let preview = session.admin.put_mirror(PutMirrorRequest { dry_run: true, ..request.clone() }).await?;
+        if !preview.cleanup_changes.is_empty() {
+            let topics = output::counted(preview.cleanup_changes.len() as u64, "topic");
+            let hint =
+                "An override applies to all topics, unless it names some: --config TOPIC:NAME=VALUE.\n";
+            confirm(hint, &preview.warnings, &format!("Change the cleanup policy of {topics}?")).await?;
+        }
+    }
+    let is_release = request.release_excluded && !args.dry_run;
     let mut change = session.admin.put_mirror(request).await?;
+    if is_release {
+        check_released(session, &args.name).await?;
+    }
     if change.topics.is_empty() && change.blockers.is_empty() {
         let warning = "no topic matches yet: patterns match whole names, and the source's user needs Describe on its topics";
         change.warnings.push(warning.to_owned());
@@ -145,6 +207,7 @@ pub(super) struct MirrorView {
     exclude: Vec<String>,
     groups: Vec<String>,
     exclude_groups: Vec<String>,
+    prune_groups: bool,
     deleted_topics: Vec<String>,
     rate: Option<u64>,
     configs: BTreeMap<String, String>,
@@ -170,6 +233,7 @@ impl MirrorView {
             exclude: settings.exclude_topics,
             groups: settings.groups,
             exclude_groups: settings.exclude_groups,
+            prune_groups: settings.prune_groups,
             deleted_topics: settings.deleted_topics,
             rate: settings.rate_bytes_per_second,
             replication_factor: Some(settings.replication_factor).filter(|factor| *factor > 0),

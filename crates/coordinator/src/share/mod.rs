@@ -18,12 +18,13 @@ mod assignor;
 mod dead_letters;
 mod membership;
 mod records;
+mod rewind;
 mod states;
 
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use vltava_model::{ErrorCode, Refusal, Time, TopicPartition};
+use vltava_model::{ErrorCode, Refusal, Time, TopicId, TopicPartition};
 
 pub(crate) use self::assignor::NAME as ASSIGNOR;
 pub use self::dead_letters::{DeadLetterChange, DeadLetterState, RedriveProducer, RedriveStep};
@@ -136,6 +137,25 @@ impl ShareGroups {
         self.schedule(id, None);
         self.groups.remove(id);
         Ok(())
+    }
+
+    /// Deletes the states that a group without members has in these topics, and the group if it has no others.
+    pub fn forget_topics(
+        &mut self,
+        id: &GroupId,
+        is_selected: impl Fn(TopicId) -> bool,
+        output: &mut Output,
+    ) -> Result<(), ErrorCode> {
+        let group = self.empty_group(id)?;
+        let partitions = group.states.keys().chain(group.dead_letters.keys()).copied();
+        for partition in Vec::from_iter(partitions.filter(|it| is_selected(it.topic))) {
+            group.forget_partition(id, partition, output);
+        }
+        if group.states.is_empty() && group.dead_letters.is_empty() {
+            self.delete(id, output)
+        } else {
+            Ok(())
+        }
     }
 
     fn schedule(&mut self, id: &GroupId, due: Option<Time>) {

@@ -59,6 +59,13 @@ impl ShareGroup {
         self.put(id, partition, state, output);
     }
 
+    pub(super) fn forget_partition(&mut self, id: &GroupId, partition: TopicPartition, output: &mut Output) {
+        self.delete_state(id, partition, output);
+        if self.dead_letters.remove(&partition).is_some() {
+            emit(output, id, ShareGroupFact::DeadLetters(partition, None));
+        }
+    }
+
     pub(super) fn delete_state(&mut self, id: &GroupId, partition: TopicPartition, output: &mut Output) {
         if self.states.remove(&partition).is_some() {
             emit(output, id, ShareGroupFact::State(partition, None));
@@ -219,11 +226,7 @@ impl Coordinator {
             obsolete.extend(partitions.filter(|it| is_gone(**it)).map(|it| (id.clone(), *it)));
         }
         for (id, partition) in obsolete {
-            let group = &mut self.shares.groups[&id];
-            group.delete_state(&id, partition, output);
-            if group.dead_letters.remove(&partition).is_some() {
-                emit(output, &id, ShareGroupFact::DeadLetters(partition, None));
-            }
+            self.shares.groups[&id].forget_partition(&id, partition, output);
         }
     }
 

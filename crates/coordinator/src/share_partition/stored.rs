@@ -66,6 +66,16 @@ impl StoredState {
         self.end.since(self.start()).saturating_sub(self.unfinished_count())
     }
 
+    /// Forgets the offsets from `end` on.
+    pub fn truncate(&mut self, end: Offset) {
+        self.end = self.end.min(end);
+        self.unfinished.retain(|run| run.first < end);
+        if let Some(run) = self.unfinished.last_mut() {
+            run.count = run.count.min(u32::try_from(end.since(run.first)).unwrap_or(u32::MAX));
+        }
+        self.reasons.retain(|offset, _| *offset < end);
+    }
+
     fn unfinished_count(&self) -> u64 {
         self.unfinished.iter().map(|run| u64::from(run.count)).sum()
     }

@@ -18,6 +18,7 @@ fn kept_offsets_do_not_expire() {
             expires_ms: None,
             topic_id: None,
             is_mirrored: false,
+            source: None,
         };
         groups.replay(Record::Offset { group: group.into(), key: key(topic), value: Some(value) });
     }

@@ -9,8 +9,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use vltava_coordinator::transactions::Producer;
 use vltava_coordinator::{
-    Commit, CommitOffset, Context, Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Output, Record,
-    Settings, VerificationGuard,
+    Commit, CommitOffset, Context, Coordinator, GroupId, MovedOffset, OffsetAndMetadata, OffsetKey, Output,
+    Record, Settings, SourceOffset, VerificationGuard,
 };
 use vltava_model::{ErrorCode, Offset, PartitionIndex, ProducerEpoch, ProducerId, Time};
 
@@ -307,21 +307,52 @@ fn any_order_of_commits_and_markers_replays_to_the_same_offsets() {
     }
 }
 
-#[test]
-fn a_mirror_replaces_only_its_own_offsets_and_they_do_not_expire() {
-    let mut fixture = Fixture::new();
-    let mirror = |fixture: &mut Fixture, offset| {
+impl Fixture {
+    /// Copies the same offset to three partitions.
+    fn mirror(&mut self, offset: u64, is_durable: bool) -> Vec<MovedOffset> {
+        let offset = Offset::new(offset);
         let value = OffsetAndMetadata {
-            offset: Offset::new(offset),
+            offset,
             leader_epoch: None,
             metadata: "".into(),
             at_ms: 0,
             expires_ms: None,
             topic_id: None,
             is_mirrored: true,
+            source: Some(SourceOffset { offset, is_durable }),
         };
         let offsets = (0..3).map(|partition| (key(partition), value.clone())).collect();
-        fixture.run(|groups, _, output| groups.mirror_offsets(&group(), offsets, output)).unwrap().moved
+        self.run(|groups, _, output| groups.mirror_offsets(&group(), offsets, output))
+            .expect("it is a consumer group")
+    }
+}
+
+#[test]
+fn a_mirror_notices_commits_at_the_source_after_a_group_has_moved() {
+    let mut fixture = Fixture::new();
+    fixture.mirror(10, true);
+    fixture.commit(None, 0, 50).unwrap();
+    fixture.commit_in(producer(1, 0), 0, 100);
+    fixture.end(1, true);
+    let changes = [10, 30, 30, 100].map(|source| fixture.mirror(source, true)[0].has_source_changed);
+    assert_eq!(changes, [false, true, true, false]);
+}
+
+#[test]
+fn an_offset_of_unknown_origin_is_trusted_only_before_the_upgrade_is_finalized() {
+    let mut fixture = Fixture::new();
+    fixture.commit(None, 0, 100).unwrap();
+    assert!(fixture.mirror(10, true)[0].has_source_changed);
+    assert!(!fixture.mirror(10, false)[0].has_source_changed);
+    assert!(!fixture.mirror(10, true)[0].has_source_changed, "the finalization keeps what is known");
+    assert!(fixture.mirror(30, true)[0].has_source_changed);
+}
+
+#[test]
+fn a_mirror_replaces_only_its_own_offsets_and_they_do_not_expire() {
+    let mut fixture = Fixture::new();
+    let mirror = |fixture: &mut Fixture, offset| {
+        Vec::from_iter(fixture.mirror(offset, true).into_iter().map(|it| it.key))
     };
     assert_eq!(mirror(&mut fixture, 5), []);
     mirror(&mut fixture, 5);

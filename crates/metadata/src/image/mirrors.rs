@@ -9,6 +9,7 @@ use vltava_model::{MirrorState, Offset, PartitionIndex, TopicId};
 use vltava_proto::v1::{self, KeptConfig, MirrorRecord, MirroredTopicRecord, MissedOffsets};
 
 use super::convert::{identity, offset};
+use super::log_cuts::LogCuts;
 use crate::error::RecordError;
 
 /// A mirror's settings. [`MirrorRecord`] describes the fields.
@@ -22,10 +23,13 @@ pub struct Mirror {
     pub groups: Vec<String>,
     pub exclude_groups: Vec<String>,
     pub deleted_topics: BTreeSet<String>,
+    /// The source's topic ids, for some of `deleted_topics`. Other entries are not recorded.
+    pub deleted_copies: BTreeMap<String, TopicId>,
     pub rate_bytes_per_second: Option<u64>,
     pub configs: BTreeMap<String, String>,
     pub replication_factor: u32,
     pub is_paused: bool,
+    pub is_pruning_groups: bool,
     pub version: u64,
 }
 
@@ -44,8 +48,10 @@ pub struct MirroredTopic {
     pub is_demoted: bool,
     pub missed: Vec<MissedRange>,
     pub late_writes: String,
+    pub may_lack_tombstones: bool,
     pub time_ms: Option<i64>,
     pub version: u64,
+    pub cuts: LogCuts,
 }
 
 /// Offsets that the source deleted before they were copied. The end is exclusive.
@@ -129,6 +135,13 @@ impl MirrorsImage {
 
 impl Mirror {
     pub fn from_record(record: &MirrorRecord) -> Self {
+        let deleted_topics: BTreeSet<_> = record.deleted_topics.iter().cloned().collect();
+        let deleted_copies = record
+            .deleted_copies
+            .iter()
+            .filter(|copy| deleted_topics.contains(&copy.name))
+            .filter_map(|copy| Some((copy.name.clone(), TopicId::from_slice(&copy.source_topic_id)?)))
+            .collect();
         Self {
             name: record.name.as_str().into(),
             source: record.source.as_str().into(),
@@ -137,7 +150,8 @@ impl Mirror {
             exclude_topics: record.exclude_topics.clone(),
             groups: record.groups.clone(),
             exclude_groups: record.exclude_groups.clone(),
-            deleted_topics: record.deleted_topics.iter().cloned().collect(),
+            deleted_topics,
+            deleted_copies,
             rate_bytes_per_second: record.rate_bytes_per_second,
             configs: record
                 .configs
@@ -146,6 +160,7 @@ impl Mirror {
                 .collect(),
             replication_factor: record.replication_factor,
             is_paused: record.paused,
+            is_pruning_groups: record.prune_groups,
             version: record.version,
         }
     }
@@ -160,6 +175,12 @@ impl Mirror {
             groups: self.groups.clone(),
             exclude_groups: self.exclude_groups.clone(),
             deleted_topics: self.deleted_topics.iter().cloned().collect(),
+            deleted_copies: self
+                .deleted_copies
+                .iter()
+                .filter(|(name, _)| self.deleted_topics.contains(*name))
+                .map(|(name, id)| v1::DeletedCopy { name: name.clone(), source_topic_id: id_bytes(*id) })
+                .collect(),
             rate_bytes_per_second: self.rate_bytes_per_second,
             configs: self
                 .configs
@@ -169,6 +190,7 @@ impl Mirror {
                 .collect(),
             replication_factor: self.replication_factor,
             paused: self.is_paused,
+            prune_groups: self.is_pruning_groups,
             version: self.version,
         }
     }
@@ -200,8 +222,10 @@ impl MirroredTopic {
             reason: record.reason.clone(),
             ends: record.ends.iter().copied().map(offset).collect::<Result<_, _>>()?,
             is_failover: record.failover,
+            cuts: LogCuts::from_proto(&record.cuts)?,
             is_demoted: record.demoted,
             late_writes: record.late_writes.clone(),
+            may_lack_tombstones: record.may_lack_tombstones,
             time_ms: record.time_ms,
             missed: record.missed.iter().map(MissedRange::from_proto).collect::<Result<_, _>>()?,
             version: record.version,
@@ -218,8 +242,10 @@ impl MirroredTopic {
             reason: self.reason.clone(),
             ends: self.ends.iter().map(|end| end.get()).collect(),
             failover: self.is_failover,
+            cuts: self.cuts.to_proto(),
             demoted: self.is_demoted,
             late_writes: self.late_writes.clone(),
+            may_lack_tombstones: self.may_lack_tombstones,
             time_ms: self.time_ms,
             missed: self.missed.iter().map(|range| range.to_proto()).collect(),
             version: self.version,

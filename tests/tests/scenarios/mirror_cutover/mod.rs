@@ -2,6 +2,10 @@
 //!
 //! The source is `east` and the standby is `west`. Each mirror is named for the cluster that it copies from.
 
+mod configs;
+mod group_state;
 mod migration;
 mod safeguards;
 mod standby;
+mod truncation;
+mod undo;

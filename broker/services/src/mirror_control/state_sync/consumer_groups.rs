@@ -1,26 +1,23 @@
-//! Copies the committed offsets of consumer groups, and decides which groups can move.
+//! Copies the committed offsets of consumer groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
 use vltava_broker_core::requests::{Caller, Operation};
-use vltava_coordinator::{GroupId, OffsetAndMetadata, OffsetKey};
+use vltava_coordinator::{GroupId, MovedOffset, OffsetAndMetadata, OffsetKey, SourceOffset};
 use vltava_kafka_client::{CommittedOffset, Group, TopicPartition as SourcePartition};
-use vltava_model::{Offset, PartitionIndex, Refusal};
-use vltava_proto::v1::{MirrorGroupState as State, MirrorProblem, MirrorProblemKind};
+use vltava_mirror::consumer_groups::{GroupComparison, PartitionComparison, QUIET_PERIOD};
+use vltava_model::{ErrorCode, Level, PartitionIndex, Refusal};
+use vltava_proto::v1::{MirrorProblem, MirrorProblemKind};
 
-use super::{CONCURRENT_REQUESTS, LogEnds, Outcome, Round, RoundKind, Verdict, check_current, group_error};
+use super::{CONCURRENT_REQUESTS, LogEnds, Outcome, Round, RoundKind, check_current, group_error};
 use crate::groups::requests;
 use crate::mirror_control::memory::LastCommit;
 use crate::mirror_control::source::source_partition;
 use crate::mirror_control::view::blocked;
 
-/// A consumer that assigns its own partitions is not a member, so only its commits show that it runs. Clients commit
-/// every five seconds by default.
-const QUIET_PERIOD: Duration = Duration::from_secs(6);
 /// The offsets that have been read are stored once there are this many, which bounds their memory.
 const OFFSETS_PER_STEP: usize = 50_000;
 
@@ -31,9 +28,6 @@ struct SourceGroup<'a> {
     offsets: Offsets,
     is_quiet: bool,
 }
-
-/// The partitions in which a group has moved here, each with its local offset if it has one.
-type MovedOffsets = BTreeMap<SourcePartition, Option<Offset>>;
 
 pub(super) async fn copy(round: &Round<'_>, groups: &[Group], outcome: &mut Outcome) -> Result<(), Refusal> {
     let mut step = Vec::new();
@@ -71,7 +65,16 @@ async fn read(round: &Round<'_>, group: &Group) -> Result<Offsets, Refusal> {
             return Ok(offsets);
         }
     }
-    round.source.group_offsets(group, true).await.map_err(group_error)
+    match round.source.group_offsets(group, true).await {
+        // So does one that assigns its own partitions. Its committed offsets are copied, but it is not quiet.
+        Err(error)
+            if round.kind == RoundKind::Periodic && error.code() == Some(ErrorCode::UnstableOffsetCommit) =>
+        {
+            round.memory.contents().last_commits.remove(&group.id);
+            round.source.group_offsets(group, false).await.map_err(group_error)
+        }
+        result => result.map_err(group_error),
+    }
 }
 
 fn is_quiet(round: &Round<'_>, group: &Group, offsets: &Offsets) -> bool {
@@ -104,17 +107,26 @@ async fn store_all(
         let writes: Vec<_> = groups.iter().map(|group| store(round, group, &ends)).collect();
         let results = join_all(writes).await;
         for (source, result) in groups.iter().zip(results) {
-            if let Ok(moved) = &result {
-                outcome.problems.extend(divergence_warnings(round, source, moved, &ends));
+            let result = result.map(|moved| compare(round, source, moved, &ends));
+            let id = &source.group.id;
+            for (topic, divergence) in result.iter().flat_map(GroupComparison::divergences) {
+                // A planned cutover recognizes a divergence as a warning with both a topic and a group.
+                let problem = round.view.problem(MirrorProblemKind::Warning, topic, divergence.explain(id));
+                outcome.problems.push(MirrorProblem { group_id: id.clone(), ..problem });
             }
-            round.report(outcome, source.group, result.map(|moved| judge(round, source, &moved, &ends)));
+            round.report(outcome, source.group, result.map(|comparison| comparison.verdict()));
         }
     }
     Ok(())
 }
 
-async fn store(round: &Round<'_>, source: &SourceGroup<'_>, ends: &LogEnds) -> Result<MovedOffsets, Refusal> {
+async fn store(
+    round: &Round<'_>,
+    source: &SourceGroup<'_>,
+    ends: &LogEnds,
+) -> Result<Vec<MovedOffset>, Refusal> {
     let state = round.control.state.clone();
+    let is_durable = round.view.image.level() >= Level::MIRRORED_GROUPS;
     let mut offsets = Vec::new();
     let mut topics = BTreeMap::new();
     for (partition, committed) in &source.offsets {
@@ -137,6 +149,7 @@ async fn store(round: &Round<'_>, source: &SourceGroup<'_>, ends: &LogEnds) -> R
             expires_ms: None,
             topic_id: Some(topic.image.id),
             is_mirrored: true,
+            source: Some(SourceOffset { offset: committed.offset, is_durable }),
         };
         offsets.push((OffsetKey { topic: topic.image.name.clone(), partition: index }, value));
         topics.insert(topic.image.id, topic.clone());
@@ -145,79 +158,37 @@ async fn store(round: &Round<'_>, source: &SourceGroup<'_>, ends: &LogEnds) -> R
     let group = id.clone();
     requests::ask_any(&round.control.groups, &Caller::node(), Operation::Read, &id, move |turn| {
         check_current(&state, &topics)?;
-        let stored = turn.groups.mirror_offsets(&group, offsets, turn.output)?;
-        let mut moved = MovedOffsets::new();
-        if !stored.moved.is_empty() {
-            let local: BTreeMap<_, _> = turn.groups.all_committed(&group).collect();
-            for key in &stored.moved {
-                moved.insert(
-                    source_partition(&key.topic, key.partition.get()),
-                    local.get(key).map(|it| it.offset),
-                );
-            }
-        }
-        Ok::<_, Refusal>(moved)
+        turn.groups.mirror_offsets(&group, offsets, turn.output)
     })
     .await?
 }
 
-/// One stray consumer on a standby ends the copy of its group's offsets, while the group goes on at the source. Returns
-/// a warning for each topic in which the source is ahead.
-fn divergence_warnings(
+fn compare(
     round: &Round<'_>,
     source: &SourceGroup<'_>,
-    moved: &MovedOffsets,
+    moved: Vec<MovedOffset>,
     ends: &LogEnds,
-) -> Vec<MirrorProblem> {
-    let mut topics = BTreeSet::new();
-    for (partition, local) in moved {
-        if let Some(committed) = source.offsets.get(partition)
-            && let Some(end) = ends.local.get(partition)
-            && local.unwrap_or(Offset::ZERO) < committed.offset.min(*end)
-        {
-            topics.insert(partition.topic.as_str());
-        }
-    }
-    let id = &source.group.id;
-    let warnings = topics.into_iter().map(|topic| {
-        let cause = format!(
-            "group {id} is further ahead at the source, but its offsets are not copied because it has also consumed \
-             here: stop it here and run `vltava groups delete-offsets`, or keep its offsets with `vltava mirror alter \
-             --exclude-groups`"
-        );
-        MirrorProblem { group_id: id.clone(), ..round.view.problem(MirrorProblemKind::Warning, topic, cause) }
-    });
-    warnings.collect()
-}
-
-fn judge(round: &Round<'_>, source: &SourceGroup<'_>, moved: &MovedOffsets, ends: &LogEnds) -> Verdict {
-    if !moved.is_empty() {
-        let reason = if source.group.has_members { "it also has members at the source" } else { "" };
-        return Verdict::new(State::Moved, reason);
-    }
-    if source.group.has_members {
-        return Verdict::new(State::Active, "it has members at the source");
-    }
-    let mut has_other_topics = false;
+) -> GroupComparison {
+    let mut moved: BTreeMap<_, _> =
+        moved.into_iter().map(|it| (source_partition(&it.key.topic, it.key.partition.get()), it)).collect();
+    let mut comparison = GroupComparison {
+        has_source_members: source.group.has_members,
+        is_quiet: source.is_quiet,
+        has_other_topics: false,
+        partitions: Vec::new(),
+    };
     for (partition, committed) in &source.offsets {
         if !round.awaits(&partition.topic) {
-            has_other_topics = true;
+            comparison.has_other_topics = true;
         } else if !ends.source.is_absent(&partition.topic) {
-            if !round.topics.contains_key(&partition.topic) {
-                return Verdict::new(State::Behind, "one of its topics is not following the source");
-            }
-            // Kafka accepts commits beyond the end of the log.
-            let needed = ends.source.get(partition).map_or(committed.offset, |end| end.min(committed.offset));
-            if ends.local.get(partition).is_none_or(|end| *end < needed) {
-                return Verdict::new(State::Behind, "it has consumed records that are not copied yet");
-            }
+            comparison.partitions.push(PartitionComparison {
+                source_offset: committed.offset,
+                source_end: ends.source.get(partition),
+                local_end: ends.local.get(partition).copied(),
+                is_following: round.topics.contains_key(&partition.topic),
+                moved: moved.remove(partition),
+            });
         }
     }
-    if !source.is_quiet {
-        let seconds = QUIET_PERIOD.as_secs();
-        return Verdict::new(State::Active, format!("its offsets must stay unchanged for {seconds} s"));
-    }
-    let note =
-        if has_other_topics { "its offsets in promoted or unselected topics are not copied" } else { "" };
-    Verdict::new(State::Ready, note)
+    comparison
 }

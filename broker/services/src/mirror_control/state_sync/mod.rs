@@ -4,15 +4,19 @@
 //! the state refers to, and every result of the work that it calls done.
 
 mod consumer_groups;
-mod hidden_groups;
+mod group_configs;
+pub(super) mod log_start_moves;
 mod schedules;
 mod share_groups;
+mod unlisted_groups;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use vltava_broker_core::state::BrokerState;
 use vltava_kafka_client::{Cluster, Group, GroupKind, OffsetKind, TopicPartition as SourcePartition};
 use vltava_mirror::Selection;
+use vltava_mirror::consumer_groups::Verdict;
 use vltava_model::{ErrorClass, ErrorCode, Offset, Refusal, TopicId};
 use vltava_proto::v1::{MirrorGroupState, MirrorGroupStatus, MirrorProblem, MirrorProblemKind, MirrorTask};
 
@@ -36,12 +40,14 @@ pub(super) enum RoundKind {
 pub(super) struct Outcome {
     pub groups: Vec<MirrorGroupStatus>,
     pub problems: Vec<MirrorProblem>,
+    /// An error that is not reported as a problem, because the next round may not have it.
+    pub transient_error: Option<Refusal>,
 }
 
 struct Round<'a> {
     control: &'a MirrorControl,
     view: &'a MirrorView,
-    memory: &'a Memory,
+    memory: Arc<Memory>,
     kind: RoundKind,
     source: Cluster,
     filter: TopicFilter,
@@ -62,11 +68,8 @@ pub(super) async fn run(
     topics: Vec<LocalTopic>,
     kind: RoundKind,
 ) -> Result<Outcome, Refusal> {
-    let source = control.mirrors.cluster(&view.mirror)?;
-    let metadata = source.metadata(Some(&names(&topics))).await.map_err(source_error)?;
-    let memory = control.memories.of(&view.mirror.name);
-    let filter = TopicFilter::of(&view.mirror)?;
-    let mut round = Round { control, view, memory: &memory, kind, source, filter, topics: BTreeMap::new() };
+    let mut round = Round::new(control, view, kind)?;
+    let metadata = round.source.metadata(Some(&names(&topics))).await.map_err(source_error)?;
     for topic in topics {
         if metadata.topic(topic.name()).is_ok_and(|source| topic.has_source(source)) {
             round.topics.insert(topic.name().to_owned(), topic);
@@ -81,13 +84,18 @@ pub(super) async fn run(
     }
     let selection = Selection::new(&view.mirror.groups, &view.mirror.exclude_groups)?;
     let mut groups = round.source.list_groups(&metadata).await.map_err(source_error)?;
-    hidden_groups::report(&round, &selection, &groups, &mut outcome).await?;
+    unlisted_groups::check(&round, &metadata, &selection, &groups, &mut outcome).await?;
     let node = Some(control.state.node_id);
-    groups
-        .retain(|group| OFFSETS.coordinator(&view.image, &group.id) == node && selection.matches(&group.id));
+    let is_own = |id: &str| OFFSETS.coordinator(&view.image, id) == node && selection.matches(id);
+    groups.retain(|group| is_own(&group.id));
+    if let Err(refusal) = Box::pin(group_configs::copy(&round, &groups, is_own, &mut outcome)).await {
+        // Offsets are still worth copying.
+        let cause = format!("the configs of groups are not copied: {}", refusal.message);
+        outcome.problems.push(view.problem(MirrorProblemKind::Stalled, "", cause));
+    }
     if kind == RoundKind::Periodic {
         let ids: BTreeSet<&String> = groups.iter().map(|group| &group.id).collect();
-        let mut contents = memory.contents();
+        let mut contents = round.memory.contents();
         contents.last_commits.retain(|id, _| ids.contains(id));
         contents.share_groups.retain(|id, _| ids.contains(id));
     }
@@ -98,7 +106,19 @@ pub(super) async fn run(
     Ok(outcome)
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
+    fn new(control: &'a MirrorControl, view: &'a MirrorView, kind: RoundKind) -> Result<Self, Refusal> {
+        Ok(Self {
+            control,
+            view,
+            memory: control.memories.of(&view.mirror.name),
+            kind,
+            source: control.mirrors.cluster(&view.mirror)?,
+            filter: TopicFilter::of(&view.mirror)?,
+            topics: BTreeMap::new(),
+        })
+    }
+
     /// Whether the mirror copies this topic, or is going to.
     fn awaits(&self, topic: &str) -> bool {
         match self.view.topics.get(topic) {
@@ -140,13 +160,19 @@ impl Round<'_> {
         Some(required)
     }
 
-    /// Records a group's result. An error that the next round may not have is a problem only in the final one.
+    /// An error that the next round may not have is a problem only in the final one.
+    fn report_error(&self, outcome: &mut Outcome, group: &str, refusal: &Refusal) {
+        if self.kind == RoundKind::Final || refusal.code.class() == ErrorClass::GiveUp {
+            let problem = self.view.problem(MirrorProblemKind::NotCopied, "", &refusal.message);
+            outcome.problems.push(MirrorProblem { group_id: group.to_owned(), ..problem });
+        } else {
+            outcome.transient_error = Some(refusal.clone());
+        }
+    }
+
     fn report(&self, outcome: &mut Outcome, group: &Group, result: Result<Verdict, Refusal>) {
         let verdict = result.unwrap_or_else(|refusal| {
-            if self.kind == RoundKind::Final || refusal.code.class() == ErrorClass::GiveUp {
-                let problem = self.view.problem(MirrorProblemKind::NotCopied, "", &refusal.message);
-                outcome.problems.push(MirrorProblem { group_id: group.id.clone(), ..problem });
-            }
+            self.report_error(outcome, &group.id, &refusal);
             Verdict::new(MirrorGroupState::Unspecified, refusal.message)
         });
         outcome.groups.push(MirrorGroupStatus {
@@ -156,18 +182,6 @@ impl Round<'_> {
             has_source_members: group.has_members,
             ..MirrorGroupStatus::default()
         });
-    }
-}
-
-/// Whether a group can move.
-struct Verdict {
-    state: MirrorGroupState,
-    reason: String,
-}
-
-impl Verdict {
-    fn new(state: MirrorGroupState, reason: impl Into<String>) -> Self {
-        Self { state, reason: reason.into() }
     }
 }
 
