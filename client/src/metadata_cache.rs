@@ -27,6 +27,8 @@ pub(crate) struct MetadataCache {
     pub(crate) racks: BTreeMap<NodeId, String>,
     pub(crate) topics: BTreeMap<String, CachedTopic>,
     pub(crate) metadata_offset: u64,
+    /// The cluster that `metadata_offset` belongs to.
+    pub(crate) cluster_id: bytes::Bytes,
 }
 
 pub(crate) struct CachedTopic {
@@ -73,6 +75,7 @@ impl MetadataCache {
             // The response lists all registered brokers: a missing one has left permanently.
             self.brokers = listed.collect();
             self.racks = racks.collect();
+            self.cluster_id = bytes::Bytes::copy_from_slice(&response.cluster_id);
         }
         let mut changed = false;
         for topic in &response.topics {

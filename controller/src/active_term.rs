@@ -96,6 +96,12 @@ impl ActiveTerm {
         self.wall_clocks().estimate(self.started_at.elapsed(), |broker| image.broker(broker).is_some())
     }
 
+    pub(crate) fn median_wall_ms(&self, image: &Image) -> Option<i64> {
+        let mut times: Vec<_> = self.wall_clocks_of(image).iter().filter_map(|it| it.wall_clock_ms).collect();
+        times.sort_unstable();
+        times.get(times.len() / 2).copied()
+    }
+
     fn wall_clocks(&self) -> MutexGuard<'_, BrokerClocks> {
         self.wall_clocks.lock().unwrap_or_else(PoisonError::into_inner)
     }

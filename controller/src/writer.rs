@@ -187,7 +187,8 @@ impl Writer {
 
     fn view<'a>(&'a self, image: &'a Image, liveness: &'a Liveness, active_term: &ActiveTerm) -> View<'a> {
         let seed = rand::rng().random();
-        View { image, settings: &self.settings, liveness, now: active_term.now(), seed }
+        let wall_ms = active_term.median_wall_ms(image);
+        View { image, settings: &self.settings, liveness, now: active_term.now(), wall_ms, seed }
     }
 
     fn decide_round(&mut self, first: Box<dyn Job>, active_term: &ActiveTerm) -> Round {

@@ -84,6 +84,7 @@ async fn describe(
         {
             backlog.topic.clear();
         }
+        broker.unlimited_retry_groups.retain(|group| may_describe(Resource::Group(group)));
         broker.unwritten_dead_letters.retain(|it| may_describe(Resource::Group(&it.group_id)));
         broker
             .overdue_transactions
@@ -150,6 +151,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
         throttled_clients: state.access().throttled_clients().into_iter().map(throttled_client).collect(),
         unwritten_dead_letters: status::unwritten_dead_letters(&services.queues),
         expiring_dead_letters: services.groups.open_dead_letters.load().expiring(state),
+        unlimited_retry_groups: services.groups.open_dead_letters.load().unlimited_retry_groups(state),
         delivery_problems: schedules::status::problems(&services.schedules),
         mirror_problems: local_status::all_problems(&services.mirror_control),
         read_only_partitions: local_status::read_only_partitions(&state.image()),

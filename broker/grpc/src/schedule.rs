@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
+use vltava_broker_core::requests::append::Scheduling;
 use vltava_broker_core::requests::{self, Caller, Operation, Resource, TopicRef, authorise};
 use vltava_broker_services::idempotent_append;
 use vltava_broker_services::schedules::{Schedules, state_requests, status};
@@ -104,6 +105,7 @@ async fn append(
     if let Some(internal) = schedules.state.image().topic(partition.topic).filter(|topic| topic.is_internal) {
         return Err(Refusal::internal_topic(&internal.name));
     }
-    idempotent_append::append_here(&schedules.state, partition, request.batch).await?;
+    let scheduling = if request.is_unscheduled { Scheduling::Skip } else { Scheduling::Apply };
+    idempotent_append::append_here(&schedules.state, partition, request.batch, scheduling).await?;
     Ok(AppendCopiesResponse {})
 }

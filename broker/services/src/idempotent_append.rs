@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use vltava_broker_core::requests::append::{self, Append};
+use vltava_broker_core::requests::append::{self, Append, Scheduling};
 use vltava_broker_core::requests::{TopicRef, target};
 use vltava_broker_core::shard::command::Acks;
 use vltava_broker_core::state::BrokerState;
@@ -28,13 +28,16 @@ pub async fn append(
     state: &Arc<BrokerState>,
     partition: TopicPartition,
     batch: Bytes,
+    scheduling: Scheduling,
 ) -> Result<(), Refusal> {
     let leader = target::leader(state, partition)?;
     if leader == state.node_id {
-        return append_here(state, partition, batch).await;
+        return append_here(state, partition, batch, scheduling).await;
     }
     let topic_id = partition.topic.to_bytes().to_vec().into();
-    let request = AppendCopiesRequest { topic_id, partition: partition.partition.get(), batch };
+    let is_unscheduled = scheduling == Scheduling::Skip;
+    let request =
+        AppendCopiesRequest { topic_id, partition: partition.partition.get(), batch, is_unscheduled };
     let call = async |channel| SchedulePeerClient::new(channel).append_copies(request).await;
     tokio::select! {
         biased;
@@ -57,6 +60,7 @@ pub async fn append_here(
     state: &Arc<BrokerState>,
     partition: TopicPartition,
     batch: Bytes,
+    scheduling: Scheduling,
 ) -> Result<(), Refusal> {
     vltava_broker_core::requests::remote::check_not_ahead(state, partition)?;
     let append = Append {
@@ -67,7 +71,7 @@ pub async fn append_here(
         expected_epoch: None,
         transaction: None,
     };
-    match append::begin_copies(state, &append, batch).await.wait(state).await {
+    match append::begin_copies(state, &append, batch, scheduling).await.wait(state).await {
         // A later step has come, so this one has ended.
         Err(refusal) if refusal.code == ErrorCode::InvalidProducerEpoch => Ok(()),
         // The log has the batch as it was sent first, with records that were deleted or replaced since. It counts once

@@ -31,6 +31,7 @@ pub(super) enum RequestTarget {
 /// A metadata response, indexed by topic name.
 #[derive(Debug)]
 pub(super) struct TopicsResponse {
+    pub(super) cluster_id: bytes::Bytes,
     pub(super) metadata_offset: u64,
     topics: BTreeMap<String, TopicMetadata>,
 }
@@ -38,7 +39,7 @@ pub(super) struct TopicsResponse {
 impl From<MetadataResponse> for TopicsResponse {
     fn from(response: MetadataResponse) -> Self {
         let topics = response.topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect();
-        Self { metadata_offset: response.metadata_offset, topics }
+        Self { cluster_id: response.cluster_id, metadata_offset: response.metadata_offset, topics }
     }
 }
 

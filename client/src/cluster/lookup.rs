@@ -72,16 +72,28 @@ impl Client {
     /// callers share one request.
     ///
     /// # Errors
-    /// When the topic was certainly deleted.
+    /// When the topic was certainly deleted, or only another cluster responds.
     pub(crate) async fn refresh_guarded(&self, guard: &mut TopicIdGuard) -> Result<(), ClientError> {
         let mut responses = self.request_metadata(RequestTarget::AnyBroker, guard.name());
         while responses.changed().await.is_ok() {
             let response = responses.borrow_and_update().clone();
             if let Some(response) = response {
+                self.check_cluster(&response.cluster_id)?;
                 guard.check(response.metadata_offset, response.topic(guard.name()))?;
             }
         }
         Ok(())
+    }
+
+    /// The metadata of a younger cluster would otherwise be ignored as stale forever.
+    fn check_cluster(&self, id: &[u8]) -> Result<(), ClientError> {
+        let known = &self.cache().cluster_id;
+        if known.is_empty() || known == id {
+            return Ok(());
+        }
+        let message =
+            "the address now leads to another cluster, as after a failover or a restore: restart the client";
+        Err(ClientError::new(ErrorCode::InconsistentClusterId, message))
     }
 
     /// Fetches the metadata of some topics (of all, when none is named) from the first broker that responds.

@@ -13,7 +13,9 @@ use vltava_model::{ErrorCode, Level, NodeId};
 use vltava_proto::v1::{AlterConfigsRequest, AlterConfigsResponse, ConfigResource, MetadataRecord};
 
 use super::topic_rules::TopicRules;
-use super::{Decision, Refusal, View, dead_letter_rules, delivery_rules, rack_rules, tiering_rules};
+use super::{
+    Decision, Refusal, View, dead_letter_rules, delivery_rules, rack_rules, takeover, tiering_rules,
+};
 use crate::elections::UncleanElection;
 
 /// The longest group id, in bytes: the longest string of Kafka's protocol.
@@ -99,6 +101,14 @@ fn alter(
     let mut records = Vec::new();
     if !request.validate_only && !changes.is_empty() {
         records = records_for(view, &target, &changes);
+        if let ConfigTarget::Topic(name) = &target
+            && let Some(topic) = view.image.topic_named(name)
+            && changes.get(table::RESTORE_IN_PROGRESS.name()) == Some(&None)
+            // Other records have used the next partition epochs. No request of a restore causes any.
+            && records.len() == changes.len()
+        {
+            records.extend(takeover::leader_epochs(view, topic));
+        }
     }
     Ok(records)
 }
@@ -168,7 +178,7 @@ fn check_consistency(view: &View, changes: &BTreeMap<&str, Option<&str>>) -> Res
 /// Checks a name and a value that are to be recorded.
 pub(super) fn check_value(view: &View, scope: ConfigScope, name: &str, value: &str) -> Result<(), Refusal> {
     let key = configs::find(scope, name).map_err(|error| invalid(error.to_string()))?;
-    key.parse(value).map_err(|error| invalid(error.to_string()))?;
+    key.parse_on(scope, value).map_err(|error| invalid(error.to_string()))?;
     let max_bytes = key.kind.max_bytes();
     if value.trim().len() > max_bytes {
         return Err(invalid(format!("the value of {name} is longer than {max_bytes} bytes")));
@@ -185,6 +195,7 @@ pub(super) fn check_value(view: &View, scope: ConfigScope, name: &str, value: &s
     if GATED_CONFIGS.iter().any(is_unreadable)
         || ((is_limit || has_exponent) && view.image.level() < Level::DYNAMIC_LIMITS)
     {
+        let value = if value.is_empty() { "an empty value" } else { value };
         let what = format!(
             "{name} can't be set to {value} until the upgrade is finalized: run `vltava upgrade \
                  finalize`"
@@ -234,10 +245,18 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     gated(&table::VALUE_SUBJECT_NAME_STRATEGY, Level::SCHEMA_REGISTRY),
     gated(&table::SCHEMA_REGISTRY_OWNER, Level::SCHEMA_REGISTRY),
     gated(&table::SCHEMA_REGISTRY_RESERVED_IDS, Level::SCHEMA_REGISTRY),
+    gated(&table::SCHEMA_REGISTRY_REGISTER_REQUIRES_ALTER, Level::SCHEMA_GOVERNANCE),
+    gated(&table::SCHEMA_REGISTRY_WARN_FROM_OFFSET, Level::SCHEMA_GOVERNANCE),
     gated(&table::UNSAFE_PARTITION_GROWTH_ENABLE, Level::UNSAFE_CONFIGS),
     gated(&table::UNSAFE_REDRIVE_ENABLE, Level::UNSAFE_CONFIGS),
     gated(&table::FOLLOWER_REBUILD_THROTTLED_RATE, Level::DYNAMIC_LIMITS),
     gated(&vltava_model::configs::share::ACQUIRE_POLICY, Level::ACQUIRE_POLICY),
+    gated(&vltava_model::configs::share::DEAD_LETTER_MAX_ROUNDS, Level::DEAD_LETTER_ROUNDS),
+    GatedConfig {
+        key: &table::CLEANUP_POLICY,
+        level: Level::EMPTY_CLEANUP_POLICY,
+        is_readable: |_, value| !value.is_empty(),
+    },
     GatedConfig {
         key: &table::REMOTE_STORAGE_ENABLE,
         level: Level::TIERED_STORAGE,

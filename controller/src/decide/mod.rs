@@ -66,6 +66,7 @@ pub mod register_broker;
 pub mod report_replicas;
 mod schema_topic_rules;
 pub mod shut_down_broker;
+mod takeover;
 pub mod undelete_topic;
 pub mod unfence_broker;
 pub mod unreachable_leaders;

@@ -12,7 +12,7 @@ use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View, offset_after};
 use crate::elections::{ElectionRules, UncleanElection};
 
-/// A leader epoch rises by one per record. This allows 10,000 partitions that are each 50 elections behind the store.
+/// Below [`Level::EPOCH_JUMPS`], a leader epoch rises by one per record. This allows 10,000 partitions that are each 50 elections behind the store.
 const RECORDS_MAX: usize = 500_000;
 
 /// Applies the whole request or nothing.
@@ -50,7 +50,7 @@ pub fn decide(view: &View, request: &RecordStoreRequest) -> Result<Decision<Reco
             TierAdoption::ResumeAtEnd { .. } => with_sole_leader(view, topic, tier, partition)?,
             TierAdoption::Continue | TierAdoption::Supersede { .. } => PartitionImage::clone(partition),
         };
-        raise_epoch(tier, partition, after, &mut records)?;
+        raise_epoch(view.image.level(), tier, partition, after, &mut records)?;
     }
     if tiers.store() != Some(&store) {
         records.push(record::remote_store(&store));
@@ -88,19 +88,22 @@ fn with_sole_leader(
 
 /// The new epoch fences the leader's requests from before the adoption, and exceeds every epoch in the manifest.
 fn raise_epoch(
+    level: Level,
     tier: RecordedTier,
     before: &PartitionImage,
     mut after: PartitionImage,
     records: &mut Vec<MetadataRecord>,
 ) -> Result<(), Refusal> {
-    let behind = tier.progress.manifest.leader_epoch.get().saturating_sub(before.leader_epoch.get());
+    let stored = tier.progress.manifest.leader_epoch;
+    let can_jump = level >= Level::EPOCH_JUMPS && stored.get() < i32::MAX.cast_unsigned();
+    after.leader_epoch = if can_jump { before.leader_epoch.max(stored) } else { before.leader_epoch };
+    let behind = stored.get().saturating_sub(after.leader_epoch.get());
     if records.len().saturating_add(behind as usize) > RECORDS_MAX {
         return Err(invalid(format!(
             "the store is more than {RECORDS_MAX} leader elections ahead of this cluster: restore it into a new cluster \
              with `vltava backup restore`"
         )));
     }
-    after.leader_epoch = before.leader_epoch;
     after.partition_epoch = before.partition_epoch;
     for _ in 0..=behind {
         after.leader_epoch = after.leader_epoch.next();

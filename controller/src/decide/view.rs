@@ -56,6 +56,8 @@ pub struct View<'a> {
     pub liveness: &'a Liveness,
     /// The time of the liveness table.
     pub now: Duration,
+    /// The median of the brokers' wall clocks, once one of them has sent a heartbeat.
+    pub wall_ms: Option<i64>,
     /// A fresh random seed for each decision.
     pub seed: [u8; 32],
 }

@@ -57,6 +57,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(abandoned_groups(&snapshot.conditions));
     warnings.extend(unwritten_dead_letters(&snapshot.conditions));
     warnings.extend(expiring_dead_letters(&snapshot.conditions));
+    warnings.extend(unlimited_retries(&snapshot.conditions));
     warnings.extend(held_deliveries(&snapshot.conditions));
     warnings.extend(refused_deliveries(&snapshot.conditions));
     warnings.extend(tiering_problems(&snapshot.conditions));
@@ -354,6 +355,19 @@ fn expiring_dead_letters(conditions: &[BrokerCondition]) -> Option<Problem> {
     Some(Problem::new("dead-letters-expiring", what, remedy))
 }
 
+fn unlimited_retries(conditions: &[BrokerCondition]) -> Option<Problem> {
+    let groups: Vec<_> = conditions.iter().flat_map(|broker| broker.unlimited_retry_groups.clone()).collect();
+    let remedy = format!(
+        "set a limit: `{} --add-config errors.deadletterqueue.max.rounds=3`",
+        CommandLine::new("configs alter").option("--group", groups.first()?)
+    );
+    let what = format!(
+        "groups can retry a failed job forever, because their dead-letter topic has deliver.to: {}",
+        some_of(&groups)
+    );
+    Some(Problem::new("dead-letter-rounds", what, remedy))
+}
+
 fn tiering_problems(conditions: &[BrokerCondition]) -> impl Iterator<Item = Problem> {
     [false, true].into_iter().filter_map(|is_read| {
         let all = conditions.iter().flat_map(|broker| broker.tiering_problems.iter().map(|it| (broker.broker_id, it)));
@@ -393,7 +407,7 @@ fn impaired_schema_registry(conditions: &[BrokerCondition]) -> Option<Problem> {
     Some(Problem::new(
         "schema-registry",
         what,
-        "fix the cause: until then, producers with a new schema can fail",
+        "fix the cause: until then, the registry can refuse new schemas or give unexpected answers",
     ))
 }
 

@@ -207,6 +207,9 @@ impl fmt::Display for TopicPartition {
 }
 
 impl LeaderEpoch {
+    /// The lowest epoch of a partition that has taken over from another cluster, by a promotion or a restore.
+    pub const FIRST_TAKEOVER: Self = Self::new(1 << 24);
+
     /// The largest epoch that Kafka's signed field can carry.
     pub const MAX: Self = Self(i32::MAX as u32);
 
@@ -247,6 +250,11 @@ impl Sequence {
     pub const fn advance(self, records: u32) -> Self {
         Self(((self.0 as u64 + records as u64) & i32::MAX as u64) as u32)
     }
+}
+
+impl ProducerId {
+    /// Lower ids come from Kafka or from releases up to 0.4.0. Those count from 0, so two clusters assign the same ids.
+    pub const FIRST_RANDOM: Self = Self::new(1 << 40);
 }
 
 #[cfg(test)]

@@ -43,4 +43,6 @@ pub use log::{CommittedBatches, ScheduleLog};
 pub use progress::{Mark, Position, Progress};
 pub use schedule::{LeaderLog, Schedule, ScheduleError, StepBatches, Summary};
 pub use state::{Route, ScheduleState, Step};
-pub use timing::{Effect, Timing, TimingError, implausible_header_warning, is_replacement};
+pub use timing::{
+    Effect, Timing, TimingError, ignore_unsafe_headers, implausible_header_warning, is_replacement,
+};

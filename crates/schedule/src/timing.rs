@@ -2,6 +2,7 @@
 //! finds the same. What was accepted once must be read alike for ever.
 
 use chrono::{DateTime, Datelike};
+use vltava_model::Level;
 use vltava_model::batch::{BatchHeader, RecordHeader, RecordView};
 use vltava_model::durations::{DurationError, parse_duration_ms};
 use vltava_model::seeded::{SeededBug, seeded};
@@ -115,6 +116,26 @@ pub fn is_replacement(headers: &[RecordHeader]) -> bool {
     header.is_some_and(|it| {
         !it.value.as_deref().unwrap_or_default().trim_ascii().eq_ignore_ascii_case(b"false")
     })
+}
+
+/// Prepares the headers of a record that was not written for a scheduled topic, such as a dead letter. Renames those for
+/// which the topic would refuse it, and those by which it would cancel other records.
+pub fn ignore_unsafe_headers(headers: &mut [RecordHeader], append_ms: i64, level: Level) {
+    let reads_iso = level >= Level::ISO_SCHEDULE_HEADERS;
+    for header in headers {
+        let value = header.value.as_deref().unwrap_or_default().trim_ascii();
+        let is_safe = match header.key.as_str() {
+            DELIVER_AT => date(value).is_ok() && (reads_iso || number(value).is_some() || is_rfc_3339(value)),
+            DELIVER_AFTER => {
+                duration(value).is_ok_and(|ms| ms.saturating_add(append_ms) <= DUE_MAX_MS)
+                    && (reads_iso || has_level_3_units(value))
+            }
+            name => name != DELIVER_REPLACE,
+        };
+        if !is_safe {
+            header.key.insert_str(0, "ignored-");
+        }
+    }
 }
 
 /// Whether a copy keeps the headers of this name. A consumer that passes all headers on to a retry topic must not pass
@@ -256,6 +277,26 @@ mod tests {
         }
         assert_eq!(due(&[(DELIVER_AT, "1800000000")]), Err(TimingError::Seconds(1_800_000_000)));
         assert_eq!(due(&[(DELIVER_AT, &"9".repeat(30))]), Err(TimingError::TooLate(DELIVER_AT)));
+    }
+
+    #[test]
+    fn only_unsafe_headers_are_ignored() {
+        for (name, value, level, is_kept) in [
+            (DELIVER_AT, "tomorrow", Level::HIGHEST, false),
+            (DELIVER_AT, "2027-01-15T08:00Z", Level::HIGHEST, true),
+            (DELIVER_AT, "2027-01-15T08:00Z", Level::SCHEDULED_DELIVERY, false),
+            (DELIVER_AFTER, "", Level::HIGHEST, false),
+            (DELIVER_AFTER, "2930000d", Level::HIGHEST, false),
+            (DELIVER_AFTER, "PT5M", Level::SCHEDULED_DELIVERY, false),
+            (DELIVER_AFTER, "5m", Level::SCHEDULED_DELIVERY, true),
+            (DELIVER_REPLACE, "true", Level::HIGHEST, false),
+            ("other", "", Level::HIGHEST, true),
+        ] {
+            let mut headers = [RecordHeader::new(name, Some(value.into()))];
+            ignore_unsafe_headers(&mut headers, APPENDED, level);
+            assert_eq!(headers[0].key == name, is_kept, "{name}={value}");
+            assert!(due(&[(&headers[0].key, value)]).is_ok(), "{name}={value}");
+        }
     }
 
     #[test]

@@ -83,6 +83,8 @@ public class Driver implements ConsumerRebalanceListener {
     private void execute(String command, List<String> args) {
         switch (command) {
             case "open" -> open(args);
+            case "assign" -> assign(args);
+            case "strict" -> { } // This client throws every error that an application has to handle.
             case "send" -> send(args);
             case "flush" -> producer.flush();
             case "init" -> producer.initTransactions();
@@ -112,10 +114,22 @@ public class Driver implements ConsumerRebalanceListener {
         }
     }
 
-    private void open(List<String> args) {
-        topic = args.get(0);
+    private static Map<String, Object> config(List<String> args) {
         var config = new HashMap<String, Object>();
         args.stream().skip(1).map(pair -> pair.split("=", 2)).forEach(pair -> config.put(pair[0], pair[1]));
+        return config;
+    }
+
+    private void assign(List<String> args) {
+        var first = new TopicPartition(args.get(0), 0);
+        consumer = new KafkaConsumer<>(config(args), new ByteArrayDeserializer(), new ByteArrayDeserializer());
+        consumer.assign(List.of(first));
+        consumer.seek(first, 0);
+    }
+
+    private void open(List<String> args) {
+        topic = args.get(0);
+        var config = config(args);
         if (config.containsKey("enable.idempotence")) {
             producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
         }

@@ -20,6 +20,7 @@ class Session(socketserver.StreamRequestHandler):
     topic: str
     producer: Producer
     consumer: Consumer
+    is_strict = False
 
     def handle(self) -> None:
         self.lines: list[str] = []
@@ -52,6 +53,12 @@ class Session(socketserver.StreamRequestHandler):
             case ["open", topic, *properties]:
                 self.topic = topic
                 self.open(dict(pair.split("=", 1) for pair in properties))
+            case ["assign", topic, *properties]:
+                properties += ["group.id=unused", "enable.auto.commit=false"]
+                self.consumer = Consumer(dict(pair.split("=", 1) for pair in properties))
+                self.consumer.assign([TopicPartition(topic, 0, 0)])
+            case ["strict"]:
+                self.is_strict = True
             case ["send", number, topic, partition, value]:
                 on_delivery = partial(self.on_delivery, number)
                 self.producer.produce(topic, b64decode(value), partition=int(partition), on_delivery=on_delivery)
@@ -118,7 +125,7 @@ class Session(socketserver.StreamRequestHandler):
             error = message.error()
             if error is None:
                 self.emit("record", message.partition(), message.offset(), b64encode(message.value() or b"").decode())
-            elif error.fatal() or error.code() == KafkaError._FATAL:
+            elif self.is_strict or error.fatal() or error.code() == KafkaError._FATAL:
                 raise KafkaException(error)
             else:
                 print("poll:", error, file=sys.stderr)

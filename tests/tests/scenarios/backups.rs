@@ -316,7 +316,7 @@ fn mistakes_and_damage_are_named_and_cost_no_other_topic() {
         &cluster,
         "restore",
         &url,
-        &["--topic", ORDERS, "--as", "early", "--until", "4", "--with-groups"],
+        &["--topic", ORDERS, "--as", "early", "--until", "4", "--with-groups", "--keep-positions"],
     )
     .ok();
     assert!(early.contains("billing in early-0: 7 -> 4"), "{early}");

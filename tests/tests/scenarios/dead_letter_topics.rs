@@ -5,7 +5,7 @@ use vltava_tests::Cluster;
 use vltava_tests::fixtures::dead_letters::{
     COPY, FAILED, TOPIC_NAME, create_dead_letter_topic, produce, read, reject, run, wait_count,
 };
-use vltava_tests::fixtures::scheduled_delivery::eventually;
+use vltava_tests::fixtures::scheduled_delivery::{eventually, wait_waiting};
 use vltava_tests::fixtures::share_consumers::Worker;
 use vltava_tests::fixtures::share_groups::{JOBS, WORKERS, configure, single, wait_position};
 use vltava_tests::fixtures::support::{create, three};
@@ -161,4 +161,28 @@ fn the_remedy_for_a_deleted_topic_is_to_undelete_it() {
     assert!(health.contains("vltava topics undelete failed"), "{health}");
     cluster.cli(&["topics", "undelete", FAILED]).ok();
     wait_count(&cluster, 1);
+}
+
+#[test]
+fn a_forwarding_topic_stops_after_the_last_round_whatever_headers_a_job_has() {
+    let cluster = three("offsets.topic.num.partitions = 1");
+    // With different leaders, the dead letters cross the network.
+    for (topic, broker) in [(JOBS, "1"), (FAILED, "2")] {
+        cluster.cli(&["topics", "create", topic, "--replica-assignment", broker]).ok();
+    }
+    for config in ["errors.deadletterqueue.group.enable=true", &format!("deliver.to={JOBS}")] {
+        cluster.cli(&["topics", "alter", FAILED, "--config", config]).ok();
+    }
+    configure(&cluster, WORKERS, &[TOPIC_NAME, COPY]);
+    wait_warned(&cluster, "dead-letter-rounds", "deliver.to: workers");
+    configure(&cluster, WORKERS, &["errors.deadletterqueue.max.rounds=2"]);
+    wait_cleared(&cluster, "dead-letter-rounds");
+    for header in ["deliver-at=tomorrow", "deliver-replace=true"] {
+        cluster.cli_with(&["produce", JOBS, "--header", header], b"job").ok();
+    }
+    reject(&cluster, WORKERS, 6);
+    wait_position(&cluster, WORKERS, (6, 0));
+    wait_waiting(&cluster, FAILED, 0);
+    assert_eq!(run(&cluster, "redrive", &["--reason", "no rounds left"])["done"], 2);
+    wait_position(&cluster, WORKERS, (6, 2));
 }

@@ -1,7 +1,9 @@
 //! `vltava backup restore --until` gives the state at that time, or says what is missing.
 
 use serde_json::json;
-use vltava_tests::fixtures::backups::{assert_fails, backup, directory, numbered, produce, records, report};
+use vltava_tests::fixtures::backups::{
+    assert_fails, backup, directory, numbered, positions, produce, records, report,
+};
 use vltava_tests::fixtures::dead_letters::{self, TOPIC_NAME, create_dead_letter_topic, reject, wait_count};
 use vltava_tests::fixtures::scheduled_delivery::{ORDERS, eventually, now_ms, single};
 use vltava_tests::fixtures::share_groups::{self, WORKERS, configure, wait_position};
@@ -81,4 +83,43 @@ fn a_dead_letter_is_open_again_if_its_redrive_is_cut_off() {
     let new = single("");
     assert_eq!(report(&new, "restore", &url, &["--until", &until])["unverified_groups"], json!([]));
     wait_count(&new, 1);
+}
+
+#[test]
+fn groups_return_to_the_newest_backup_that_loses_no_record() {
+    let (_dir, url) = directory();
+    let old = single("");
+    for topic in [ORDERS, "results"] {
+        create(&old, topic, 1, 1, &[]);
+    }
+    produce(&old, ORDERS, numbered(0..9));
+    let commit = |group, offset| {
+        old.cli(&["groups", "reset-offsets", group, "--topic", ORDERS, "--to-offset", offset]).ok()
+    };
+    let process = |offset, timestamp_ms: i64| {
+        let result = json!({"value": offset, "timestamp_ms": timestamp_ms}).to_string();
+        old.cli_with(&["produce", "results", "--input", "json"], result.as_bytes()).ok();
+        commit("billing", offset);
+    };
+    process("2", now_ms());
+    backup(&old, "create", &url, &[]).ok();
+    // The next two backups are older than the chosen time, but their positions depend on a result that is newer.
+    process("4", now_ms() + 1_800_000);
+    backup(&old, "create", &url, &["--exclude-topic", "results"]).ok();
+    process("6", now_ms());
+    backup(&old, "create", &url, &[]).ok();
+    let until = now_ms().to_string();
+    process("9", now_ms());
+    commit("newcomer", "5");
+    backup(&old, "create", &url, &[]).ok();
+
+    let new = single("");
+    let kept = report(&new, "restore", &url, &["--until", &until, "--dry-run", "--keep-positions"]);
+    assert_eq!(kept["rewound_groups"], json!([{"group": "billing", "repeated_records": 3}]));
+    assert_eq!(kept["unverified_groups"], json!(["billing", "newcomer"]));
+    let plan = backup(&new, "restore", &url, &["--until", &until, "--dry-run"]).ok();
+    assert!(plan.contains("2 groups will repeat up to 12 records"), "{plan}");
+    assert_eq!(report(&new, "restore", &url, &["--until", &until])["unverified_groups"], json!([]));
+    assert_eq!(positions(&new, "billing"), [(ORDERS.to_owned(), 0, 2)]);
+    assert_eq!(positions(&new, "newcomer"), [(ORDERS.to_owned(), 0, 0)]);
 }

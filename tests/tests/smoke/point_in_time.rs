@@ -45,5 +45,6 @@ fn progress_whose_results_are_cut_off_is_taken_back() {
         assert_eq!(new.cli(&["consume", target, "--from-beginning", "--to-end"]).ok(), expected);
     }
     assert_eq!(positions(&new, "billing"), [(ORDERS.to_owned(), 0, 2)]);
-    assert_eq!(restored["unverified_groups"], json!(["newcomer"]));
+    assert_eq!(positions(&new, "newcomer"), [(ORDERS.to_owned(), 0, 0)]);
+    assert_eq!(restored["unverified_groups"], json!([]));
 }

@@ -20,6 +20,9 @@ const REFILL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The backoff after a failed allocation.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
+/// How often a broker asks again while the controller runs a release that counts ids from 0.
+const UPGRADE_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Producer ids that this broker may assign. It prefetches the next block, so that producers can start while
 /// there is no active controller.
 pub struct ProducerIds {
@@ -52,6 +55,11 @@ impl Blocks {
 
     fn len(&self) -> u64 {
         self.left.iter().map(|block| block.end - block.start).sum()
+    }
+
+    /// Whether other clusters assign the same ids.
+    fn may_collide(&self) -> bool {
+        self.left.front().is_some_and(|block| block.start < ProducerId::FIRST_RANDOM.get())
     }
 
     /// Whether no more than half a block is left.
@@ -127,6 +135,9 @@ impl ProducerIds {
     /// Adds a block that belongs to this broker alone.
     pub fn grant(&self, block: Range<u64>) {
         let mut blocks = self.blocks();
+        if blocks.may_collide() {
+            blocks.left.clear();
+        }
         blocks.size = block.end - block.start;
         blocks.left.push_back(block);
     }
@@ -145,7 +156,13 @@ pub async fn keep_reserve(ids: Arc<ProducerIds>) {
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
         }
-        ids.used.notified().await;
+        if !ids.blocks().may_collide() {
+            ids.used.notified().await;
+        } else if tokio::time::timeout(UPGRADE_INTERVAL, ids.used.notified()).await.is_err()
+            && let Err(refusal) = ids.allocate(|| false).await
+        {
+            tracing::debug!(%refusal, "the producer ids of an earlier release stay in use");
+        }
     }
 }
 
@@ -160,12 +177,15 @@ mod tests {
         let registration = Registration::new(NodeId::new(1), IncarnationId::new(1), None);
         let ids = ProducerIds::new(Arc::default(), Arc::new(registration));
         assert!(ids.blocks().is_low() && ids.take().is_none());
-        ids.grant(10..14);
-        let taken: Vec<_> = (0..2).filter_map(|_| ids.take()).map(ProducerId::get).collect();
+        let base = ProducerId::FIRST_RANDOM.get();
+        // The block of a controller that was not upgraded yet is dropped.
+        ids.grant(0..1000);
+        ids.grant(base + 10..base + 14);
+        let taken: Vec<_> = (0..2).filter_map(|_| ids.take()).map(|id| id.get() - base).collect();
         assert_eq!((taken, ids.blocks().is_low()), (vec![10, 11], true));
-        ids.grant(20..24);
+        ids.grant(base + 20..base + 24);
         assert!(!ids.blocks().is_low());
-        let taken: Vec<_> = std::iter::from_fn(|| ids.take()).map(ProducerId::get).collect();
+        let taken: Vec<_> = std::iter::from_fn(|| ids.take()).map(|id| id.get() - base).collect();
         assert_eq!(taken, [12, 13, 20, 21, 22, 23]);
     }
 }

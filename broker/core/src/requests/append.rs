@@ -180,24 +180,37 @@ pub async fn begin_with_backpressure(
 
 /// Like [`begin_with_backpressure`], for records that the broker copies. They were checked against the topic's limits
 /// when their step began: if a repeated one were refused, nobody could tell whether the first was appended.
-pub async fn begin_copies(state: &Arc<BrokerState>, append: &Append<'_>, batch: Bytes) -> PendingAppend {
+pub async fn begin_copies(
+    state: &Arc<BrokerState>,
+    append: &Append<'_>,
+    batch: Bytes,
+    scheduling: Scheduling,
+) -> PendingAppend {
     let (node, now) = (Caller::node(), Instant::now());
-    queue(prepare(state, &node, append, TopicLimits::Waived, |_| Ok(batch), now).await).await
+    queue(prepare(state, &node, append, TopicLimits::Waived(scheduling), |_| Ok(batch), now).await).await
+}
+
+/// Whether the topic's `deliver.to` applies to a batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scheduling {
+    Apply,
+    Skip,
 }
 
 /// Whether the topic's rules for sizes, keys and timestamps apply to a batch.
 #[derive(PartialEq, Eq)]
 enum TopicLimits {
     Apply,
-    Waived,
+    Waived(Scheduling),
 }
 
-fn without_limits(config: &TopicConfig) -> TopicConfig {
+fn without_limits(config: &TopicConfig, scheduling: Scheduling) -> TopicConfig {
     TopicConfig {
         max_message_bytes: u64::MAX,
         cleanup: CleanupPolicy::DELETE,
         timestamp_before_max_ms: u64::MAX,
         timestamp_after_max_ms: u64::MAX,
+        delivery: config.delivery.clone().filter(|_| scheduling == Scheduling::Apply),
         ..config.clone()
     }
 }
@@ -229,8 +242,8 @@ async fn prepare(
 ) -> Result<(QueuedAppend, Command), InvalidBatch> {
     let handle = target::partition(state, caller, Operation::Write, append.topic, append.partition)?;
     let mut config = state.topic_config(handle.partition().topic);
-    if limits == TopicLimits::Waived {
-        config = Arc::new(without_limits(&config));
+    if let TopicLimits::Waived(scheduling) = limits {
+        config = Arc::new(without_limits(&config, scheduling));
     }
     // With a clock that is behind, the records would be due too early.
     if config.delivery.is_some()

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
+use vltava_broker_core::requests::append::Scheduling;
 use vltava_broker_core::requests::{Caller, Operation, Resource, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::batch::MAX_BATCH_BYTES;
@@ -58,7 +59,9 @@ pub async fn send(
     for (index, batch) in batches {
         let state = state.clone();
         let partition = TopicPartition::new(topic, index);
-        appends.spawn(async move { idempotent_append::append(&state, partition, batch.into_bytes()).await });
+        appends.spawn(async move {
+            idempotent_append::append(&state, partition, batch.into_bytes(), Scheduling::Apply).await
+        });
     }
     appends.join_all().await.into_iter().collect()
 }

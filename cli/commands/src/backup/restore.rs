@@ -5,7 +5,7 @@ use clap::{Args, ValueEnum};
 use indicatif::DecimalBytes;
 use vltava_backup::backup::BackupId;
 use vltava_backup::restore::{
-    MovedPosition, Outcome, Part, RestoreOptions, RestoreReport, RestoredTopic, restore,
+    MovedPosition, Outcome, Part, RestoreOptions, RestoreReport, RestoredTopic, RewoundGroup, restore,
 };
 
 use super::job::{self, FromArgs, RateArgs, gaps_text, notes_text, with_progress};
@@ -64,6 +64,10 @@ pub struct RestoreArgs {
     /// Restore to a point in time: end each partition before its first record with a later timestamp
     #[arg(long, value_name = "TIME", value_parser = times::time, allow_hyphen_values = true)]
     until: Option<i64>,
+
+    /// Rewind groups only to the last backup before --until, and never to the start. This can skip work
+    #[arg(long, requires = "until")]
+    keep_positions: bool,
 
     /// Replication factor of all restored topics [default: each topic's original value]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -128,6 +132,7 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CliResult {
         tier: args.tier.map(|text| job::open_store(&job::parse_url("--tier", &text)?)).transpose()?,
         allows_partial: args.allow_partial,
         copies_groups: args.with_groups,
+        keeps_positions: args.keep_positions,
     };
     let report = with_progress(&job, "restoring", restore(&job, &admin, &options)).await?;
     output::print(context.format, &report, |report| report_text(report, &options))?;
@@ -163,6 +168,22 @@ fn row(topic: &RestoredTopic, is_dry_run: bool) -> [String; 5] {
         known(DecimalBytes(topic.bytes).to_string()),
         result.to_owned(),
     ]
+}
+
+fn rewound_text(groups: &[RewoundGroup]) -> String {
+    if groups.is_empty() {
+        return String::new();
+    }
+    let total = groups.iter().map(|it| it.repeated_records).fold(0, u64::saturating_add);
+    let mut text = format!(
+        "{} will repeat up to {}, whose results may not be restored:\n",
+        counted(groups.len() as u64, "group"),
+        counted(total, "record")
+    );
+    for rewound in groups.iter().take(LISTED_MAX) {
+        text += &format!("  {}: {}\n", one_line(&rewound.group), grouped(rewound.repeated_records));
+    }
+    text
 }
 
 fn report_text(report: &RestoreReport, options: &RestoreOptions) -> String {
@@ -202,6 +223,7 @@ fn report_text(report: &RestoreReport, options: &RestoreOptions) -> String {
             text += &format!("  {}\n", one_line(&format!("{group} in {topic}-{partition}: {from} -> {to}")));
         }
     }
+    text += &rewound_text(&report.rewound_groups);
     let users = &settings.users_without_password;
     if !users.is_empty() {
         let (count, names) =
@@ -214,7 +236,7 @@ fn report_text(report: &RestoreReport, options: &RestoreOptions) -> String {
             Vec::from_iter(report.unverified_groups.iter().take(LISTED_MAX).map(|name| one_line(name)));
         text += &format!(
             "Warning: the positions of {} may be newer than the restored records, so input may count as processed although \
-             its results are missing. Rewind them with `vltava groups reset-offsets` if needed: {}\n",
+             its results are missing. If that input still exists, rewind them with `vltava groups reset-offsets`: {}\n",
             counted(report.unverified_groups.len() as u64, "group"),
             names.join(", ")
         );

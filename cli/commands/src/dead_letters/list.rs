@@ -126,6 +126,9 @@ fn text(view: &DeadLetters) -> String {
             counted(view.without_copy)
         );
     }
+    if view.reasons.iter().any(|it| it.reason.starts_with("expired")) {
+        text += "An expired job may have run: attempts that were in progress at a leader change are not counted.\n";
+    }
     let mut reasons = Rows::new(&["topic", "reason", "count", "oldest", "newest"]);
     for it in &view.reasons {
         reasons.add([

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vltava_metadata::{Mirror, MirroredTopic, MissedRange, TopicImage, record};
-use vltava_model::{ErrorCode, MirrorState, TopicId};
+use vltava_model::{ErrorCode, Level, MirrorState, TopicId};
 use vltava_proto::v1::{
     LateWritesReport, MetadataRecord, MirrorTransition, MirroredTopicRecord, MissedOffsetsReport,
 };
@@ -11,7 +11,7 @@ use vltava_proto::v1::{
 use super::{FORMER_IDS_MAX, forbidden, invalid};
 use crate::decide::mirror_rules::next_version;
 use crate::decide::undelete_topic::new_leader_epochs;
-use crate::decide::{Refusal, View};
+use crate::decide::{Refusal, View, takeover};
 
 const REASON_BYTES_MAX: usize = 1_000;
 /// The leaders' logs have the older ranges.
@@ -35,6 +35,7 @@ pub(super) fn apply(
             continue;
         }
         let mut after = successor(view, mirror, topic, transition)?;
+        after.cuts = super::cuts::after(view, topic, transition)?;
         if transition.clear_missed {
             after.missed.clear();
         }
@@ -42,7 +43,12 @@ pub(super) fn apply(
             records.push(record::mirrored_topic(&after));
         }
         if before.is_none_or(|before| before.state != after.state) {
-            epochs.extend(new_leader_epochs(topic));
+            // New cuts must be in one entry with their epochs, or a leader could append records that they remove.
+            let target = if transition.cuts.is_empty() { &mut epochs } else { &mut records };
+            target.extend(match after.state {
+                MirrorState::Promoted => takeover::leader_epochs(view, topic),
+                _ => new_leader_epochs(topic),
+            });
         }
     }
     records.extend(epochs);
@@ -96,6 +102,9 @@ fn successor(
     let mirrors = view.image.mirrors();
     if transition.attach && after.state == MirrorState::Stopped && !mirrors.is_read_only(topic.id) {
         after.is_demoted = true;
+        // Unlike a promotion, a failover did not need the operator to accept this.
+        after.may_lack_tombstones =
+            mirrors.topic(topic.id).is_some_and(|before| before.is_failover && before.may_lack_tombstones);
         let earlier = mirrors.topic(topic.id).into_iter().flat_map(|before| before.other_ids());
         after.former_topic_ids =
             earlier.filter(|id| Some(*id) != after.source_topic_id).take(FORMER_IDS_MAX).collect();
@@ -105,6 +114,7 @@ fn successor(
         after.former_topic_ids.clone_from(&before.former_topic_ids);
         after.is_demoted = before.is_demoted && after.state == MirrorState::Stopped;
         after.missed.clone_from(&before.missed);
+        after.may_lack_tombstones = before.may_lack_tombstones;
         if is_repetition(before, &after) {
             return Ok(before.clone());
         }
@@ -179,6 +189,21 @@ pub(super) fn record_missed(
     if after.missed.len() > MISSED_RANGES_MAX {
         after.missed.remove(0);
     }
+    Ok(if after == *before { Vec::new() } else { vec![record::mirrored_topic(&after)] })
+}
+
+pub(super) fn record_missed_tombstones(
+    view: &View,
+    mirror: &Mirror,
+    topic_id: &[u8],
+) -> Result<Vec<MetadataRecord>, Refusal> {
+    if view.image.level() < Level::MIRROR_LOSSES {
+        let what =
+            format!("this needs feature level {}: run `vltava upgrade finalize`", Level::MIRROR_LOSSES);
+        return Err(Refusal::new(ErrorCode::UnsupportedVersion, what));
+    }
+    let before = find_state(view, mirror, find_topic(view, topic_id)?)?;
+    let after = MirroredTopic { may_lack_tombstones: true, ..before.clone() };
     Ok(if after == *before { Vec::new() } else { vec![record::mirrored_topic(&after)] })
 }
 

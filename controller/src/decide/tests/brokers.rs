@@ -423,14 +423,37 @@ fn a_broker_cannot_be_cordoned_before_its_first_start() {
 }
 
 #[test]
+fn clusters_with_the_same_history_allocate_different_producer_ids_that_fit_a_double() {
+    let first_after = |next: u64, seed: u8| {
+        let mut cluster = Cluster::of(&[1]);
+        let used = vltava_metadata::record::producer_ids(
+            NodeId::new(1),
+            cluster.epoch(1),
+            vltava_model::ProducerId::new(next),
+        );
+        cluster.commit(Decision { records: vec![used], response: () });
+        let request = AllocateProducerIdsRequest { broker_id: 1, broker_epoch: cluster.epoch(1).get() };
+        let view = View { seed: [seed; 32], ..cluster.view() };
+        allocate_producer_ids::decide(&view, &request).ok().map(|decision| decision.response.first)
+    };
+    for next in [3000, 1 << 45] {
+        let [one, other] = [1, 2].map(|seed| first_after(next, seed).unwrap());
+        assert!(one.abs_diff(other) >= 1000 && one.min(other) >= next.max(1 << 40), "{one} and {other}");
+    }
+    assert_eq!(first_after(1 << 52, 1), Some(1 << 52));
+    assert_eq!(first_after((1 << 53) - 1, 1), None);
+}
+
+#[test]
 fn producer_ids_come_in_blocks_that_never_overlap() {
     let mut cluster = Cluster::of(&[1, 2]);
     let mut block = |node: u32| {
         let request = AllocateProducerIdsRequest { broker_id: node, broker_epoch: cluster.epoch(node).get() };
         let response = cluster.commit(allocate_producer_ids::decide(&cluster.view(), &request).unwrap());
-        (response.first, response.count)
+        assert_eq!(response.count, 1000);
+        response.first
     };
-    assert_eq!([block(1), block(2), block(1)], [(0, 1000), (1000, 1000), (2000, 1000)]);
+    assert!([block(1), block(2), block(1)].is_sorted_by(|earlier, later| earlier + 1000 <= *later));
     let stale = AllocateProducerIdsRequest { broker_id: 1, broker_epoch: 0 };
     let error = allocate_producer_ids::decide(&cluster.view(), &stale).unwrap_err();
     assert_eq!(error.code, ErrorCode::StaleBrokerEpoch);

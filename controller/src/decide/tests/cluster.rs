@@ -61,7 +61,14 @@ impl Cluster {
         self.seed.set(self.seed.get() + 1);
         let mut seed = [0; 32];
         seed[..8].copy_from_slice(&self.seed.get().to_le_bytes());
-        View { image: &self.image, settings: &self.settings, liveness: &self.liveness, now: self.now, seed }
+        View {
+            image: &self.image,
+            settings: &self.settings,
+            liveness: &self.liveness,
+            now: self.now,
+            wall_ms: None,
+            seed,
+        }
     }
 
     /// Applies a decision and returns its response.

@@ -325,3 +325,14 @@ fn a_ratio_with_an_exponent_needs_its_feature_level() {
         assert_eq!(alter_configs::decide(&cluster.view(), &alter).is_ok(), is_accepted, "{level}");
     }
 }
+
+#[test]
+fn the_end_of_a_restore_raises_the_leader_epoch_above_the_old_clusters() {
+    let mut cluster = Cluster::of(&[1]);
+    let topic = cluster.topic("t", &[&[1]], &[("restore.in.progress", "true")]);
+    let open = request(ConfigResource::Topic, "t", &[], &["restore.in.progress"]);
+    for _ in 0..2 {
+        cluster.commit(alter_configs::decide(&cluster.view(), &open).unwrap());
+        assert_eq!(cluster.partition(topic, 0).leader_epoch, vltava_model::LeaderEpoch::FIRST_TAKEOVER);
+    }
+}

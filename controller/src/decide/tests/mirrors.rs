@@ -130,7 +130,7 @@ fn each_change_raises_the_epochs_once_and_a_promotion_is_final() {
     };
     assert_eq!(change(&mut cluster, only(transition(orders, Promoted))), FORBIDDEN);
     assert_eq!(change(&mut cluster, Change::Delete(true)), FORBIDDEN);
-    for (epoch, state) in (1..).zip([Paused, Following, Stopped, Promoted]) {
+    for (epoch, state) in [1, 2, 3, 1 << 24].into_iter().zip([Paused, Following, Stopped, Promoted]) {
         for _ in 0..2 {
             change(&mut cluster, only(transition(orders, state))).unwrap();
             assert_eq!(cluster.partition(orders, 0).leader_epoch.get(), epoch);
@@ -168,10 +168,21 @@ fn a_primary_is_attached_only_on_request_and_can_be_detached() {
 }
 
 #[test]
+fn overrides_that_release_0_4_0_cannot_read_need_level_5() {
+    for (name, value) in [("orders:retention.ms", "1"), ("cleanup.policy", "")] {
+        let configs = vec![v1::KeptConfig { name: name.into(), value: value.into() }];
+        let put = Change::Put(MirrorRecord { configs, ..settings() });
+        assert!(change(&mut Cluster::at(Level::MIRRORS), put.clone()).is_err(), "{name}");
+        assert!(change(&mut Cluster::at(Level::MIRROR_TOPIC_SETTINGS), put).is_ok(), "{name}");
+    }
+}
+
+#[test]
 fn a_deleted_topic_is_excluded_and_comes_back_paused_or_as_an_ordinary_topic() {
     let (mut cluster, orders) = following();
     cluster.delete(&["orders"]);
     assert_eq!(error_of(&change(&mut cluster, creation("orders", 1)).unwrap()[0].error), "POLICY_VIOLATION");
+    assert_eq!(cluster.image.mirrors().get("old").unwrap().deleted_copies["orders"].to_bytes(), [7; 16]);
     cluster.undelete("orders", None, "").unwrap();
     assert_eq!(mirrored(&cluster, orders).state, Paused);
     assert!(cluster.image.mirrors().get("old").unwrap().deleted_topics.is_empty());
@@ -201,4 +212,53 @@ fn missed_ranges_are_merged_and_bounded_and_stay_until_they_are_cleared() {
     change(&mut cluster, only(MirrorTransition { clear_missed: true, ..transition(orders, Paused) }))
         .unwrap();
     assert!(mirrored(&cluster, orders).missed.is_empty());
+}
+
+#[test]
+fn a_cut_is_made_once_in_one_entry_with_its_epoch_and_outlives_the_mirror_state() {
+    let (mut cluster, orders) = following();
+    let own = cluster.topic("own", &[&[1]], &[]);
+    let cut = |cluster: &Cluster, topic, offset| MirrorTransition {
+        cuts: vec![v1::LogCut { offset, ..v1::LogCut::default() }],
+        expected_version: Some(mirrored(cluster, topic).version),
+        ..transition(topic, Following)
+    };
+    let of_copy = only(cut(&cluster, orders, 3));
+    assert_eq!(change(&mut cluster, of_copy), Err(ErrorCode::InvalidUpdateVersion));
+    for offset in [3, 8] {
+        change(&mut cluster, only(MirrorTransition { attach: true, ..transition(own, Stopped) })).unwrap();
+        let unguarded = only(MirrorTransition { expected_version: None, ..cut(&cluster, own, offset) });
+        assert_eq!(change(&mut cluster, unguarded), Err(ErrorCode::InvalidUpdateVersion));
+        let topics = vec![cut(&cluster, own, offset), transition(orders, Paused)];
+        let both = Change::Transitions(MirrorTransitions { topics });
+        let decision = change_mirror::decide(&cluster.view(), &request(both.clone())).unwrap();
+        assert_eq!(entries_of(decision.records, 1)[0].len(), 2);
+        change(&mut cluster, both.clone()).unwrap();
+        let epoch = cluster.image.topic(own).unwrap().partitions().next().unwrap().1.leader_epoch;
+        for later in [both, only(transition(own, Stopped)), only(transition(own, Promoted))] {
+            change(&mut cluster, later).unwrap();
+            let cuts = mirrored(&cluster, own).cuts.all().iter().map(|it| (it.offset.get(), it.leader_epoch));
+            assert_eq!(Vec::from_iter(cuts), [(offset, epoch)]);
+        }
+    }
+}
+
+#[test]
+fn missed_tombstones_need_the_level_and_outlast_a_resume_and_a_failover() {
+    let (mut cluster, orders) = following();
+    let report = Change::MissedTombstones(orders.to_bytes().to_vec().into());
+    let mut unfinalized = Cluster::at(Level::MIRRORS);
+    change(&mut unfinalized, Change::Put(settings())).unwrap();
+    assert_eq!(change(&mut unfinalized, report.clone()), Err(ErrorCode::UnsupportedVersion));
+    change(&mut cluster, report).unwrap();
+    for state in [Paused, Following, Stopped, Promoted, Stopped, Following] {
+        let step = MirrorTransition {
+            clear_missed: true,
+            failover: true,
+            attach: true,
+            ..transition(orders, state)
+        };
+        change(&mut cluster, only(step)).unwrap();
+        assert!(mirrored(&cluster, orders).may_lack_tombstones, "{state}");
+    }
 }

@@ -6,6 +6,7 @@
 //! | `choice`, `source` | which backup is read |
 //! | `merge` | combines a backup with tiered storage |
 //! | `until`, `cursor` | point-in-time restore, and the record reader that it needs |
+//! | `rewind_point` | the backup to whose positions groups return |
 //! | `defaults` | the old cluster's defaults that topics keep |
 //! | `targets` | the stored logs and the outcome of each topic |
 //! | `plan` | which topics are restored, under which names and configs |
@@ -21,6 +22,7 @@ mod groups;
 mod merge;
 mod plan;
 pub(crate) mod records;
+mod rewind_point;
 mod settings;
 mod source;
 mod targets;
@@ -36,7 +38,8 @@ use vltava_proto::v1::{CatalogGroup, ConfigResource, ImportScheduleRequest, Topi
 use vltava_remote_log::Store;
 
 use self::defaults::{ConfigValues, Defaults};
-pub use self::groups::MovedPosition;
+use self::groups::Rewind;
+pub use self::groups::{MovedPosition, RewoundGroup};
 use self::plan::TopicState;
 use self::records::Leader;
 pub use self::settings::RestoredSettings;
@@ -68,6 +71,8 @@ pub struct RestoreOptions {
     pub allows_partial: bool,
     /// Whether groups get positions in a copy whose original still exists.
     pub copies_groups: bool,
+    /// Whether groups go back no further than the last backup before `until_ms`, even if that skips work.
+    pub keeps_positions: bool,
 }
 
 /// What a restore can leave out.
@@ -93,6 +98,7 @@ pub struct RestoreReport {
     /// Those that the cluster's registry lacked.
     pub schema_versions: u64,
     pub moved_positions: Vec<MovedPosition>,
+    pub rewound_groups: Vec<RewoundGroup>,
     /// The groups that may have processed input whose results are not restored.
     pub unverified_groups: BTreeSet<String>,
     /// What the source lacks. A restore with gaps is partial.
@@ -166,6 +172,7 @@ pub async fn restore(
         groups: 0,
         schema_versions: schemas::merge(job, admin, saved_schemas, true).await?,
         moved_positions: Vec::new(),
+        rewound_groups: Vec::new(),
         unverified_groups: BTreeSet::new(),
         gaps: source.gaps(options),
         settings: missing.report(),
@@ -175,12 +182,11 @@ pub async fn restore(
         report.notes.push("create a new backup after the restore: another restore of this one would assign the same new schema ids again".to_owned());
     }
     let mut targets = Box::pin(targets::open(job, admin, &source, &planned, options, &mut report)).await?;
-    let consistent = match options.until_ms {
-        Some(until_ms) => {
-            Box::pin(until::rewind(job, &source, &mut targets, until_ms, &mut report.notes)).await?
-        }
-        None => &source.consistent_groups,
-    };
+    let mut cuts = Vec::new();
+    if let Some(until_ms) = options.until_ms {
+        cuts = Box::pin(until::rewind(job, &source, &mut targets, until_ms, &mut report.notes)).await?;
+        cuts.extend(rewind_point::failed_partitions(&planned, &report));
+    }
     let logs = || targets.iter().flat_map(|target| &target.logs).map(|log| &log.stored);
     if logs().all(|log| log.offsets.is_empty()) && logs().any(|log| !log.manifest.is_empty()) {
         report
@@ -188,8 +194,12 @@ pub async fn restore(
             .push("every record is later than --until, so none is restored: check the time".to_owned());
     }
     let saved_groups = wanted_groups(&source, &targets, options, &existing, &mut report.notes);
+    let rewind = match cuts.is_empty() || saved_groups.is_empty() {
+        true => Rewind { safe: (&source.consistent_groups).into(), ..Rewind::default() },
+        false => Box::pin(rewind_point::rewind(job, &source, &cuts, options, &mut report.notes)).await?,
+    };
     // Includes the topics of earlier runs, so that a repeated restore reports the same risks.
-    let all = groups::positions(&saved_groups, consistent, &targets);
+    let all = groups::positions(&saved_groups, &rewind, &targets);
     report.unverified_groups = all.unverified;
     let uses_tier = backup.id.number().is_none() || source.tier.is_some();
     if uses_tier && options.until_ms.is_none() && !all.moved.is_empty() {
@@ -215,15 +225,16 @@ pub async fn restore(
         missing.set_configs(job, admin, ConfigResource::Cluster, false).await?;
         topics::create(job, admin, &mut targets).await?;
         // First, so that members who join meanwhile find their positions.
-        groups::import(job, admin, &groups::positions(&saved_groups, consistent, &targets).groups).await?;
+        groups::import(job, admin, &groups::positions(&saved_groups, &rewind, &targets).groups).await?;
         import_records(job, admin, &source, &mut targets, &mut report).await?;
     }
-    let restored = groups::positions(&saved_groups, consistent, &targets);
+    let restored = groups::positions(&saved_groups, &rewind, &targets);
     report.groups = restored.groups.len() as u64;
     if !options.topics.is_empty() || !backup.summary.selection.is_empty() {
         report.notes.extend(group_configs_note(&restored.groups));
     }
     report.moved_positions = restored.moved;
+    report.rewound_groups = restored.rewound;
     let pinned = if options.is_dry_run {
         targets.iter().map(|target| target.plan.pinned.clone()).collect()
     } else {
@@ -252,6 +263,9 @@ fn wanted_groups(
     let mut saved = source.backup.catalog.groups.clone();
     if let Some(earlier) = &source.earlier {
         groups::add_missing(&mut saved, &earlier.catalog.groups);
+        if !options.keeps_positions {
+            groups::add_deleted_positions(&mut saved, &earlier.catalog.groups);
+        }
     }
     let is_copy = targets.iter().map(|target| target.plan).any(|plan| {
         plan.name != plan.source.name && existing.iter().any(|topic| topic.name == plan.source.name)
@@ -259,7 +273,8 @@ fn wanted_groups(
     if !is_copy || options.copies_groups {
         return saved;
     }
-    let names = some_of(groups::positions(&saved, &[], targets).groups.iter().map(|it| &it.group_id));
+    let names =
+        some_of(groups::positions(&saved, &Rewind::default(), targets).groups.iter().map(|it| &it.group_id));
     if !names.is_empty() {
         notes.push(format!("without --with-groups, these groups get no positions in the copy, which would add to their lag: {names}"));
     }

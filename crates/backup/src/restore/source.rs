@@ -21,6 +21,8 @@ pub(super) struct Source {
     pub tier: Option<TierSource>,
     /// The last backup before `--until`, if `backup` is later.
     pub earlier: Option<Backup>,
+    /// `backup` and the earlier backups of the same topics, the newest first. Empty for tiered storage.
+    pub history: Vec<BackupId>,
     /// The positions whose results are all in `backup`. Tiered storage has no such positions.
     pub consistent_groups: Vec<CatalogGroup>,
     /// The topics that a numbered backup holds, with their partition counts.
@@ -69,6 +71,8 @@ impl Source {
         check_complete(&backup, options, &listed)?;
         let earlier = until::earlier_backup(job, &reader, &backup, options, &listed).await?;
         let is_numbered = id.number().is_some();
+        let older = listed.iter().map(|it| it.id).filter(|other| *other < id);
+        let history = std::iter::once(id).chain(older).filter(|_| is_numbered).collect();
         let consistent_groups = if is_numbered { backup.catalog.groups.clone() } else { Vec::new() };
         let saved_topics = backup
             .catalog
@@ -89,7 +93,7 @@ impl Source {
             Box::pin(replace_missing_schemas(job, &mut backup, &listed, notes)).await;
             notes.extend(add_subjects_of_copy(&mut backup, options));
         }
-        Ok(Self { backup, reader, tier, earlier, consistent_groups, saved_topics })
+        Ok(Self { backup, reader, tier, earlier, history, consistent_groups, saved_topics })
     }
 
     /// Two restores with the same label give a topic the same records, except those that a cluster uploaded meanwhile.
@@ -171,7 +175,7 @@ format!("these topics have newer backups of their own; to use them, restore them
 }
 
 /// Topics that a backup lacks do not affect the restore of other topics by name. Each has one gap.
-fn relevant_gaps<'a>(backup: &'a Backup, options: &RestoreOptions) -> &'a [String] {
+pub(super) fn relevant_gaps<'a>(backup: &'a Backup, options: &RestoreOptions) -> &'a [String] {
     let omissions = &backup.summary.omissions;
     match !options.topics.is_empty() && omissions.gaps.len() == omissions.missing_topics.len() {
         true => &[],

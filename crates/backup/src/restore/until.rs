@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_model::Offset;
 use vltava_model::batch::Record;
 use vltava_model::configs::table::DELIVER_TO;
-use vltava_proto::v1::{CatalogGroup, CatalogTopic, ScheduleProgress};
+use vltava_proto::v1::{CatalogTopic, ScheduleProgress};
 use vltava_remote_log::RemoteReader;
 
 use super::RestoreOptions;
 use super::cursor::RecordCursor;
 use super::records::StoredLog;
+use super::rewind_point::CutPartition;
 use super::source::Source;
 use super::targets::{PartitionLog, Target};
 use crate::backup::{Backup, ListedBackup, id_of};
@@ -124,6 +125,8 @@ async fn first_missing(
 /// What a partition has after its cut.
 #[derive(Default)]
 struct CutOff {
+    /// The offset of the first committed record.
+    first_lost: Option<Offset>,
     /// How many records have a timestamp up to `--until`, at least.
     earlier_records: u64,
     /// The earliest due time of a delivered record.
@@ -148,9 +151,13 @@ async fn scan_cut_off(
             Ok(Some(record)) => record,
             Ok(None) => break,
             // Corruption after the cut must not prevent the restore, but any delivery may have been there.
-            Err(error) if error.is_corruption() => return Ok(CutOff { first_due_ms: Some(0), ..cut_off }),
+            Err(error) if error.is_corruption() => {
+                let first_lost = cut_off.first_lost.or(Some(log.stored.offsets.end));
+                return Ok(CutOff { first_lost, first_due_ms: Some(0), ..cut_off });
+            }
             Err(error) => return Err(error),
         };
+        cut_off.first_lost.get_or_insert(record.offset);
         cut_off.earlier_records += u64::from(record.timestamp_ms <= until_ms);
         cut_off.first_due_ms = cut_off.first_due_ms.into_iter().chain(due_ms(&record)).min();
     }
@@ -161,14 +168,14 @@ fn delivery_target(topic: &CatalogTopic) -> Option<&str> {
     topic.configs.get(DELIVER_TO.name()).map(|name| name.trim())
 }
 
-/// Rewinds the schedules of the targets. Returns the positions whose results are all restored.
+/// Rewinds the schedules of the targets. Returns the partitions that lose records.
 pub(super) async fn rewind<'a>(
     job: &Job,
-    source: &'a Source,
-    targets: &mut [Target<'_>],
+    source: &Source,
+    targets: &mut [Target<'a>],
     until_ms: i64,
     notes: &mut Vec<String>,
-) -> Result<&'a [CatalogGroup], BackupError> {
+) -> Result<Vec<CutPartition<'a>>, BackupError> {
     let delivery_targets: BTreeSet<_> =
         targets.iter().filter_map(|it| delivery_target(it.plan.source)).collect();
     let partitions =
@@ -212,22 +219,10 @@ pub(super) async fn rewind<'a>(
     if !is_later && backup.id.number().is_some() && source.tier.is_none() {
         notes.push(format!("backup {} is older than --until, and lacks the records in between", backup.id));
     }
-    let is_cut =
-        targets.iter().flat_map(|it| &it.logs).any(|it| it.stored.offsets.end < it.stored.manifest.end());
-    Ok(match &source.earlier {
-        _ if scans.iter().any(|(_, _, cut_off)| cut_off.earlier_records > 0) => &[],
-        _ if !is_cut || !is_later => &source.consistent_groups,
-        Some(earlier) => {
-            if !earlier.catalog.groups.is_empty() {
-                notes.push(format!(
-                    "the positions of groups are those of backup {}, the last before --until",
-                    earlier.id
-                ));
-            }
-            &earlier.catalog.groups
-        }
-        None => &[],
-    })
+    let cuts = scans.into_iter().filter_map(|(plan, index, cut_off)| {
+        Some(CutPartition { topic: plan.source, index, first_lost: cut_off.first_lost? })
+    });
+    Ok(cuts.collect())
 }
 
 /// Makes the records wait again that are due at `due_ms` or later.

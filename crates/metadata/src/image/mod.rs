@@ -11,6 +11,7 @@ mod convert;
 mod deletion;
 mod features;
 mod index;
+mod log_cuts;
 mod mirrors;
 mod partitions;
 mod producer_ids;
@@ -32,6 +33,7 @@ pub use configs::{ConfigTarget, ConfigsImage};
 pub use deletion::{Deletion, FormerName};
 pub use features::{FeaturesImage, METADATA_VERSION};
 pub use index::ReplicaIndex;
+pub use log_cuts::{LogCut, LogCuts};
 pub use mirrors::{Mirror, MirroredTopic, MirrorsImage, MissedRange};
 pub use partitions::{DamagedReplica, LeaderRecovery, PartitionImage};
 pub use producer_ids::ProducerIdsImage;
@@ -151,7 +153,7 @@ impl Image {
                     let needs = Level::REASSIGNMENT;
                     return Err(RecordError::TooEarly { what, needs, level });
                 }
-                self.topics.replay_partition(record, source)
+                self.topics.replay_partition(record, source, level)
             }
             Record::Config(record) => {
                 let target = ConfigTarget::from_record(record)?;

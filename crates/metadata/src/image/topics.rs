@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet, Vector};
-use vltava_model::{LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId, TopicPartition};
+use vltava_model::{LeaderEpoch, Level, PartitionEpoch, PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::{PartitionRecord, TopicRecord, TopicRemovedRecord, TopicStateRecord};
 
 use super::convert::identity;
@@ -163,6 +163,7 @@ impl TopicSet {
         of: TopicPartition,
         after: PartitionImage,
         source: ReplaySource,
+        level: Level,
     ) -> Result<(), RecordError> {
         let missing = || RecordError::Missing(format!("topic id {}", of.topic));
         let topic = Arc::make_mut(self.by_id.get_mut(&of.topic).ok_or_else(missing)?);
@@ -172,7 +173,7 @@ impl TopicSet {
                 if source == ReplaySource::Snapshot {
                     return Err(RecordError::Exists(format!("partition {of}")));
                 }
-                before.check_successor(of, &after)?;
+                before.check_successor(of, &after, level)?;
                 self.index.update(of, Some(before), Some(&after));
                 let position =
                     usize::try_from(of.partition.get()).expect("the partition was found at this index");
@@ -335,11 +336,12 @@ impl TopicsImage {
         &mut self,
         record: &PartitionRecord,
         source: ReplaySource,
+        level: Level,
     ) -> Result<(), RecordError> {
         let (of, after) = PartitionImage::from_record(record)?;
         match self.stored(of.topic).map(|topic| topic.is_deleted()) {
-            Some(false) => self.live.replay_partition(of, after, source),
-            Some(true) => self.deleted.replay_partition(of, after, source),
+            Some(false) => self.live.replay_partition(of, after, source, level),
+            Some(true) => self.deleted.replay_partition(of, after, source, level),
             None => append(&mut self.unfinished.entry(of.topic).or_default().partitions, of, after, source),
         }
     }

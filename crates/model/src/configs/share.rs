@@ -62,6 +62,9 @@ keys! {
         "true",
         "Whether a dead letter includes the original key, value and headers in addition to the record's \
          location.");
+    DEAD_LETTER_MAX_ROUNDS = group("errors.deadletterqueue.max.rounds", ConfigKind::Limit { min: 0 }, "-1", "3",
+        "How often a dead-letter topic with deliver.to forwards the same job; -1 means no limit. The next dead \
+         letter stays in that topic. Kafka has no such config.");
 }
 
 const READ_COMMITTED: &str = "read_committed";
@@ -135,6 +138,8 @@ pub struct ShareConfig {
     pub dead_letter_topic: Option<Arc<str>>,
     /// `errors.deadletterqueue.copy.record.enable`.
     pub copies_dead_letters: bool,
+    /// `errors.deadletterqueue.max.rounds`.
+    pub dead_letter_rounds_max: Option<u64>,
 }
 
 impl ShareConfig {
@@ -174,6 +179,7 @@ impl ShareConfig {
             record_ttl_ms: layers.limit(&RECORD_TTL_MS)?,
             dead_letter_topic: (!dead_letter_topic.is_empty()).then(|| dead_letter_topic.into()),
             copies_dead_letters: layers.boolean(&DEAD_LETTER_COPY_RECORD)?,
+            dead_letter_rounds_max: layers.limit(&DEAD_LETTER_MAX_ROUNDS)?,
         })
     }
 }

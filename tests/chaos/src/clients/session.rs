@@ -5,6 +5,8 @@
 //! | command | call | events |
 //! |---|---|---|
 //! | `open TOPIC NAME=VALUE...` | creates a producer if `enable.idempotence` is set, and a consumer of the topic if `group.id` is | |
+//! | `assign TOPIC NAME=VALUE...` | creates a consumer of partition 0 from offset 0, outside any group | |
+//! | `strict` | makes `poll` fail for every error that the library returns | |
 //! | `send NUMBER TOPIC PARTITION VALUE` | sends a record without waiting | later `delivered NUMBER OFFSET` or `undelivered NUMBER REASON` |
 //! | `flush` | waits for all deliveries | |
 //! | `init`, `begin`, `send-offsets PARTITION=OFFSET...`, `commit`, `abort` | the calls of transactions | |

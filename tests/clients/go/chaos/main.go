@@ -32,6 +32,7 @@ type session struct {
 	client *kgo.Client
 	// Set if the client has both a group and a transactional id.
 	processor *kgo.GroupTransactSession
+	isStrict  bool
 	mutex     sync.Mutex
 	lines     []byte
 }
@@ -86,6 +87,11 @@ func (s *session) execute(ctx context.Context, command string, args []string) er
 	switch command {
 	case "open":
 		s.open(args[0], args[1:])
+	case "assign":
+		s.open(args[0], args[1:])
+		s.client.AddConsumePartitions(map[string]map[int32]kgo.Offset{args[0]: {0: kgo.NewOffset().At(0)}})
+	case "strict":
+		s.isStrict = true
 	case "send":
 		value := must(base64.StdEncoding.DecodeString(args[3]))
 		record := &kgo.Record{Topic: args[1], Partition: int32(number(args[2])), Value: value}
@@ -216,6 +222,9 @@ func (s *session) poll(ctx context.Context) error {
 			return failure.Err
 		}
 		if !errors.Is(failure.Err, context.DeadlineExceeded) {
+			if s.isStrict {
+				return failure.Err
+			}
 			log.Print("poll: ", failure.Err)
 		}
 	}

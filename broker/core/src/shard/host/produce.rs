@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use vltava_commitlog::log::ProducerCheck;
 use vltava_model::batch::{Batch, BatchHeader};
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{ErrorCode, Offset};
+use vltava_model::{ErrorCode, LeaderEpoch, Offset, ProducerId};
 use vltava_partition::{Acks, AwaitCommitted, Effect, Event};
 
 use super::{Host, Payload, PendingRequest, respond};
@@ -63,7 +63,9 @@ impl Host {
         let pending = &pending.batches;
         match &request.origin {
             AppendOrigin::Client { joined_at } => {
-                producers.check_after_pending(pending, request.batch.header(), *joined_at)
+                let header = request.batch.header();
+                let check = producers.check_after_pending(pending, header, *joined_at)?;
+                Some(reject_id_collision(check, header, self.epoch()))
             }
             AppendOrigin::Groups { joined_at } => {
                 producers.check_offsets(pending, request.batch.header(), *joined_at)
@@ -144,6 +146,21 @@ impl Host {
             payload.batches.push(batch);
         }
         self.pending_requests.insert(token, PendingRequest::Produce { reply, appended_at });
+    }
+}
+
+/// After a takeover, producers of two clusters can have the same id if both were counted from 0. Equal sequence numbers
+/// then do not prove a retry, so the timestamps must match too. A retry with new timestamps may be stored twice.
+fn reject_id_collision(check: ProducerCheck, batch: &BatchHeader, epoch: LeaderEpoch) -> ProducerCheck {
+    match check {
+        ProducerCheck::Duplicate { timestamp_ms, .. }
+            if epoch >= LeaderEpoch::FIRST_TAKEOVER
+                && batch.producer_id().is_some_and(|id| id < ProducerId::FIRST_RANDOM)
+                && batch.max_timestamp != timestamp_ms =>
+        {
+            ProducerCheck::OutOfOrder { expected: None }
+        }
+        check => check,
     }
 }
 

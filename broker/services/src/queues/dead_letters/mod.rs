@@ -10,6 +10,7 @@
 //! | [`partition`] | one partition of a dead-letter topic: its dead letters, and which are done |
 //! | [`originals`] | the records of dead letters that have no copy |
 //! | [`writer`] | writes those of one queue |
+//! | [`rounds`] | limits how often a dead-letter topic with `deliver.to` forwards a job |
 //! | [`topic`] | finds and creates dead-letter topics, and detects loops |
 //! | [`encoder`] | builds batches within a topic's size limit |
 //! | [`headers`] | the headers of dead letters and of redriven records |
@@ -24,5 +25,6 @@ pub mod originals;
 pub mod partition;
 pub mod redrive;
 pub mod redrive_rules;
+pub mod rounds;
 pub mod topic;
 pub mod writer;

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use vltava_broker_core::requests::append::Scheduling;
 use vltava_broker_core::requests::{Caller, Operation, TopicRef, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::{DeadLetterChange, DeadLetterState, RedriveProducer, RedriveStep};
@@ -185,7 +186,7 @@ async fn send(
         let target = records[0].target;
         let contents: Vec<Record> = records.iter().map(|it| it.record.clone()).collect();
         let result = match BatchEncoder::for_topic(broker, target.topic).encode(contents, Some(stamp)).await {
-            Ok(batch) => match idempotent_append::append(broker, target, batch).await {
+            Ok(batch) => match idempotent_append::append(broker, target, batch, Scheduling::Apply).await {
                 Err(refusal)
                     if !matches!(refusal.code, ErrorCode::InvalidRecord | ErrorCode::MessageTooLarge) =>
                 {

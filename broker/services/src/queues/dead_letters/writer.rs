@@ -7,16 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_broker_core::requests::Caller;
+use vltava_broker_core::requests::append::Scheduling;
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::share_partition::DeadLetter;
 use vltava_model::batch::{BatchBuilder, Compression, Record};
-use vltava_model::{Backoff, ErrorCode, Offset, PartitionIndex, Refusal};
+use vltava_model::{Backoff, ErrorCode, Offset, PartitionIndex, Refusal, TopicId};
 use vltava_transport::client_log;
 
 use super::encoder::{BatchEncoder, record_bytes};
 use super::headers::{self, TransactionState};
 use super::originals::Originals;
-use super::topic;
+use super::{rounds, topic};
 use crate::idempotent_append;
 use crate::queues::queue::Queue;
 
@@ -92,20 +93,21 @@ async fn write(
     let mut records = Vec::new();
     let mut bytes = 0;
     let mut count = 0;
+    let mut batch_scheduling = None;
     for letter in letters {
         let may_be_repeated = letter.is_inherited || in_doubt.contains(&letter.offset);
-        if let Some(record) = build(state, queue, &mut originals, encoder, letter, may_be_repeated).await? {
+        let built = build(state, queue, &mut originals, topic.id, letter, may_be_repeated).await?;
+        if let Some(BuiltLetter { record, scheduling }) = built {
             bytes += record_bytes(&record);
-            if !records.is_empty() && bytes > encoder.room() {
+            if batch_scheduling.is_some_and(|of_batch| of_batch != scheduling || bytes > encoder.room()) {
                 break;
             }
+            batch_scheduling = Some(scheduling);
             records.push(record);
         }
         count += 1;
     }
-    if records.is_empty() {
-        return Ok(count);
-    }
+    let Some(scheduling) = batch_scheduling else { return Ok(count) };
     if state.topic_config(topic.id).cleanup.compact && records.iter().any(|record| record.key.is_none()) {
         let message = format!(
             "topic '{name}' is compacted, and would drop a dead letter without a key: run `vltava topics alter {name} \
@@ -117,9 +119,14 @@ async fn write(
     let partition = PartitionIndex::new(source.partition.get() % topic.partition_count());
     let sent = || letters[..count].iter().map(|letter| letter.offset);
     in_doubt.extend(sent());
-    idempotent_append::append(state, topic.topic_partition(partition), batch).await?;
+    idempotent_append::append(state, topic.topic_partition(partition), batch, scheduling).await?;
     sent().for_each(|offset| _ = in_doubt.remove(&offset));
     Ok(count)
+}
+
+struct BuiltLetter {
+    record: Record,
+    scheduling: Scheduling,
 }
 
 /// Returns `None` if the record is already a dead letter of this group: another one would start an endless loop.
@@ -127,10 +134,10 @@ async fn build(
     state: &BrokerState,
     queue: &Queue,
     originals: &mut Originals<'_>,
-    encoder: BatchEncoder,
+    destination: TopicId,
     letter: &DeadLetter,
     may_be_repeated: bool,
-) -> Result<Option<Record>, Refusal> {
+) -> Result<Option<BuiltLetter>, Refusal> {
     let source = queue.handle.partition();
     let source_name = queue.handle.shared().topic_name();
     let mut headers = headers::of_letter((&queue.group, &*source_name, source), letter, may_be_repeated);
@@ -139,21 +146,32 @@ async fn build(
             state.image().topic(source.topic).map(|it| headers::partition_count(it.partition_count())),
         );
     }
+    let is_forwarding = state.topic_config(destination).delivery.is_some();
+    let rounds_max = queue.config.load().dead_letter_rounds_max.filter(|_| is_forwarding);
+    let is_copied = queue.config.load().copies_dead_letters;
+    let needs_original =
+        is_copied || rounds_max.is_some() || state.topic_config(source.topic).takes_dead_letters;
+    let original = if needs_original { originals.record_at(source, letter.offset).await? } else { None };
+    let scheduling =
+        rounds_max.map_or(Scheduling::Apply, |max| rounds::count(&mut headers, original.as_ref(), max));
+    let built = |record| Ok(Some(BuiltLetter { record, scheduling }));
     // A record that the topic can't take must not stop the group. Its dead letter still says where it is.
     let mut without_copy = Record { offset: letter.offset, timestamp_ms: 0, key: None, value: None, headers };
-    let is_copied = queue.config.load().copies_dead_letters;
-    if !is_copied && !state.topic_config(source.topic).takes_dead_letters {
-        return Ok(Some(without_copy));
-    }
-    let Some(mut copy) = originals.record_at(source, letter.offset).await? else {
-        return Ok(Some(without_copy));
-    };
+    let Some(mut copy) = original else { return built(without_copy) };
     if topic::is_looping(state, &queue.group, &source_name, &copy) {
         return Ok(None);
     }
+    let encoder = BatchEncoder::for_topic(state, destination);
     if !is_copied || !encoder.fits(&headers::before_redrive(&copy, &queue.group, &source_name)).await {
         without_copy.headers.extend(headers::earlier_groups(&copy));
-        return Ok(Some(without_copy));
+        return built(without_copy);
+    }
+    if is_forwarding {
+        vltava_schedule::ignore_unsafe_headers(
+            &mut copy.headers,
+            state.clock.latest_ms(),
+            state.image().level(),
+        );
     }
     let transaction = originals.transaction_at(source, letter.offset).await?;
     copy.headers.extend_from_slice(&without_copy.headers);
@@ -162,5 +180,5 @@ async fn build(
     let is_valid = BatchBuilder::new(Compression::None)
         .append(0, copy.key.as_deref(), copy.value.as_deref(), &copy.headers)
         .is_ok();
-    Ok(Some(if is_valid { copy } else { without_copy }))
+    built(if is_valid { copy } else { without_copy })
 }

@@ -120,6 +120,15 @@ fn epochs_of_a_partition_move_by_one() {
 }
 
 #[test]
+fn a_leader_epoch_can_jump_forward_once_the_level_allows_it() {
+    let mut image = image();
+    let jump = changed(|it| it.leader_epoch = LeaderEpoch::new(9));
+    image.apply(image.offset(), &[record::level(Level::EPOCH_JUMPS), jump]).unwrap();
+    let back = changed(|it| it.partition_epoch = PartitionEpoch::new(2));
+    assert!(matches!(replay_error(&image, back), RecordError::Epoch { what: "leader epoch", .. }));
+}
+
+#[test]
 fn a_partition_must_not_contradict_itself() {
     let mut image = image();
     image.apply(image.offset(), &[record::level(Level::HIGHEST)]).unwrap();

@@ -101,6 +101,27 @@ fn within_a_turn_the_order_of_a_producer_holds() {
 }
 
 #[test]
+fn after_a_takeover_another_producers_batch_is_no_duplicate() {
+    let takeover = LeaderEpoch::FIRST_TAKEOVER.get();
+    for (epoch, id, expected) in [
+        (takeover, ProducerId::ZERO, Err(ErrorCode::OutOfOrderSequenceNumber)),
+        (takeover, ProducerId::FIRST_RANDOM, Ok(0)),
+        (2, ProducerId::ZERO, Ok(0)),
+    ] {
+        let mut alone = alone();
+        alone.assign_led_by(ME, vec![ME], epoch);
+        let mut responses = alone.send_together([1_000, 1_000, 2_000].map(|timestamp_ms| {
+            let stamp = ProducerStamp { id, epoch: ProducerEpoch::ZERO, base_sequence: Sequence::ZERO };
+            let mut builder = BatchBuilder::new(Compression::None).producer(stamp);
+            builder.append(timestamp_ms, None, None, &[]).unwrap();
+            (builder.build_batch(), AppendOrigin::Client { joined_at: None })
+        }));
+        alone.wait_until_durable(1);
+        assert_eq!(Vec::from_iter(responses.iter_mut().map(base_offset)), [Ok(0), Ok(0), expected]);
+    }
+}
+
+#[test]
 fn below_the_minimum_isr_no_batch_gets_a_sequence_error() {
     let mut alone = Follower::new(1);
     alone.config.min_insync_replicas = 2;
