@@ -46,9 +46,9 @@ async function send(path, request, limit, signal) {
   const response = await fetch(url, { ...request, signal: ends }).catch(() => null);
   const body = await response?.json().catch(() => null);
   signal?.throwIfAborted();
-  if (!response) throw new Refusal(0, "The node doesn't answer.");
+  if (!response) throw new Refusal(0, "The node is not responding.");
   if (response.ok && body) return body;
-  throw new Refusal(response.status, body?.message ?? `The node answers with ${response.status}.`, body?.command);
+  throw new Refusal(response.status, body?.message ?? `The request failed with HTTP status ${response.status}.`, body?.command);
 }
 
 /**

@@ -108,7 +108,7 @@ export const handleDeadLetters = (group, id, discard) => ({
     !id && { name: "since", label: `Dead-lettered since (${ZONE})`, type: "datetime-local" },
     !id && { name: "until", label: "Dead-lettered before", type: "datetime-local" },
     !discard && { name: "to", label: "To topic", placeholder: "the original topic, for this group only" },
-    !id && { name: "rate", label: "A second", type: "number", min: 1, placeholder: "unlimited" },
+    !id && { name: "rate", label: "Records per second", type: "number", min: 1, placeholder: "unlimited" },
   ],
   request: ({ key, reason, since, until, to, rate }) => ({
     group, id, discard,
@@ -134,7 +134,7 @@ function editable(part) {
 
 /** @type {(part: string, title: string) => Field[]} */
 const schemaFields = (part, title) => [
-  { name: `${part}Subject`, label: `${title} subject`, placeholder: "by the topic", width: "major" },
+  { name: `${part}Subject`, label: `${title} subject`, placeholder: "the topic's subject", width: "major" },
   { name: `${part}Version`, label: `${title} version`, type: "number", min: 1, placeholder: "latest", width: "minor" },
   { name: `${part}Message`, label: `${title} message`, placeholder: "the first", hint: "Only for Protobuf" },
 ];
@@ -163,7 +163,7 @@ export function sendRecord(topic, original) {
       { name: "tombstone", label: "Null, a tombstone", type: "checkbox" },
       oldHeaders.length > 0 && { name: "keepsHeaders", label: "Keep the original headers", type: "checkbox" },
       { name: "headers", label: "Headers", type: "textarea", placeholder: "trace=42", hint: "One per line" },
-      { name: "partition", label: "Partition", type: "number", min: 0, placeholder: "by the key" },
+      { name: "partition", label: "Partition", type: "number", min: 0, placeholder: "chosen by key" },
     ],
     request: ({ key, keyFormat, value, valueFormat, tombstone, keepsHeaders, headers, partition, ...others }) => ({
       topic,

@@ -55,7 +55,7 @@ export function openDialog(form) {
       if (form.next) location.hash = form.next(values);
     } catch (failure) {
       const refused = refusal(failure);
-      error = refused.status ? refused : { message: "The node doesn't answer. The change may have been applied, so check before you retry." };
+      error = refused.status ? refused : { message: "The node is not responding. The change may have been applied, so check before you retry." };
     }
     [preview, isApplying] = [null, false];
     dispatchEvent(new Event("clusterchange"));

@@ -26,12 +26,12 @@ export function head(section) {
 function summary() {
   const { health, answeredAt } = cluster;
   if (cluster.isLoggedOut) return ["plain", "Not logged in"];
-  if (cluster.isLost) return ["plain", answeredAt ? ["No answer since ", clock(answeredAt)] : "No answer"];
+  if (cluster.isLost) return ["plain", answeredAt ? ["No response since ", clock(answeredAt)] : "No response"];
   if (cluster.noController) return ["bad", "No active controller"];
   const lost = cluster.outline?.brokers.filter((broker) => broker.lost) ?? [];
   if (lost.length) return [health?.state === "requests-refused" ? "bad" : "warn", lost.length === 1 ? `Broker ${lost[0].id} is lost` : `${lost.length} brokers are lost`];
   const silent = cluster.outline?.brokers.filter((broker) => broker.silent) ?? [];
-  if (silent.length) return ["warn", silent.length === 1 ? `Broker ${silent[0].id} does not answer` : `${silent.length} brokers do not answer`];
+  if (silent.length) return ["warn", silent.length === 1 ? `Broker ${silent[0].id} is not responding` : `${silent.length} brokers are not responding`];
   if (cluster.healthError) return ["plain", "Health unknown"];
   if (!health) return null;
   if (health.problems.length) return [levelOf(health), count(health.problems.length, "problem")];
@@ -50,13 +50,13 @@ const ago = (ms) => h("span", { "aria-hidden": "true" }, ` (${duration(Math.max(
  * @returns {Child}
  */
 export function notice(shownAt, trouble) {
-  const age = shownAt !== null && [" What you see is from ", clock(shownAt), ago(shownAt), "."];
+  const age = shownAt !== null && [" The data shown is from ", clock(shownAt), ago(shownAt), "."];
   if (cluster.isLoggedOut) return ["The login is no longer valid.", age, " ", h("button", { onclick: () => location.reload() }, "Log in")];
-  if (cluster.isLost) return [`${cluster.node === null ? "The node" : `Node ${cluster.node}`} does not answer.`, age, otherNodes()];
+  if (cluster.isLost) return [`${cluster.node === null ? "The node" : `Node ${cluster.node}`} is not responding.`, age, otherNodes()];
   if (cluster.noController) {
     const { since } = cluster.noController;
-    const known = since === null ? ["before its start"] : [clock(since), ago(since)];
-    return [`Node ${cluster.node} has no active controller. Topics, leaders and brokers are as it knew them `, since !== null && "at ", known, ".", trouble && age, otherNodes()];
+    const known = since === null ? ["before it started"] : [clock(since), ago(since)];
+    return [`Node ${cluster.node} has no active controller. Topics, leaders and brokers were last updated `, since !== null && "at ", known, ".", trouble && age, otherNodes()];
   }
   return trouble && age && [trouble, age];
 }

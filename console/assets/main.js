@@ -88,7 +88,7 @@ function redraw() {
   if (!location.hash && cluster.health === null) location.replace("#topics");
   document.title = [heading, clusterName(), "Vltava"].filter(Boolean).join(" – ");
   const isOverdue = askedAt !== null && Date.now() - askedAt > OVERDUE_MS;
-  const trouble = shown && (error?.message ?? (isOverdue ? "The cluster is slow to answer." : null));
+  const trouble = shown && (error?.message ?? (isOverdue ? "The cluster is responding slowly." : null));
   document.body.classList.toggle("old", cluster.isLost || Boolean(trouble));
   draw(byId("head"), head(page.within ?? context.page));
   draw(byId("main"), [

@@ -109,7 +109,7 @@ const partView = (title, part, pattern) => [
   h("h3", {}, title, part && h("small", {}, `${formatName(part)}, ${bytes(part.stored_bytes)}`)),
   part?.error && h("p", { class: "bad" }, sentence(part.error)),
   part?.warning && h("p", { class: "bad" }, sentence(part.warning)),
-  part?.format === "binary" && part.schema_id !== null && h("p", { class: "quiet" }, "It begins like a record of a schema registry, but its schema is unknown here. To decode it, choose a format, or set schema.registry.url in the node's config."),
+  part?.format === "binary" && part.schema_id !== null && h("p", { class: "quiet" }, "It appears to use the schema registry wire format, but its schema is unknown here. To decode it, choose a format, or set schema.registry.url in the node's config."),
   content(part, pattern),
   cutNote(part),
 ];

@@ -29,7 +29,7 @@ pub async fn histories(session: &Arc<BrowserSession>, topics: Vec<String>) -> Op
     let names = HistoryNames { topics, ..HistoryNames::default() };
     let asking = async move { Rates::ask_histories(&session.admin, names).await };
     wait_at_most(HISTORIES_TIMEOUT, asking).await.unwrap_or_else(|error| {
-        tracing::debug!(%error, "the console continues without sparklines");
+        tracing::debug!(%error, "cannot fetch the throughput history for the console");
         None
     })
 }
@@ -39,7 +39,10 @@ pub fn incomplete(rates: Option<&Rates>) -> Option<String> {
     let rates = rates?;
     let missing: Vec<String> = rates.missing_brokers.iter().map(ToString::to_string).collect();
     match missing.is_empty() {
-        false => Some(format!("Rates are without broker {}.", missing.join(", "))),
-        true => rates.is_partial.then(|| "More topics are active than brokers keep rates for.".to_owned()),
+        false => Some(format!("Throughput excludes broker {}.", missing.join(", "))),
+        true => rates.is_partial.then(|| {
+            "The brokers have reached their tracking limit, so the throughput of some topics is missing."
+                .to_owned()
+        }),
     }
 }

@@ -108,7 +108,7 @@ pub async fn list(
     }
     let incomplete = (scan.offsets_left() > 0).then(|| {
         format!(
-            "These are the first; there may be {} more. Redrive and Discard select among all.",
+            "Only the first dead letters are listed; there may be {} more. Redrive and Discard also apply to those.",
             scan.offsets_left()
         )
     });

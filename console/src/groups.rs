@@ -254,7 +254,7 @@ impl Groups {
             }
         }
         let many = (groups.len() > DESCRIBED_MAX).then(|| {
-            format!("There are {} groups. The lag is known of the first {DESCRIBED_MAX}.", groups.len())
+            format!("There are {} groups. Lag is shown only for the first {DESCRIBED_MAX}.", groups.len())
         });
         let missing = listed.error.map(|error| format!("Some groups are missing: {}", error.message));
         Ok(Self { groups: groups.into_values().collect(), incomplete: missing.or(many) })

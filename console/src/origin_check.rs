@@ -59,7 +59,8 @@ impl OriginCheck {
         // Other sites may link to the console's pages, but not load its data.
         let is_cross_site =
             path.starts_with("/api/") && site.is_some_and(|site| !matches!(site, "same-origin" | "none"));
-        (is_foreign || is_cross_site).then(|| "a page on another site has sent this request\n".to_owned())
+        (is_foreign || is_cross_site)
+            .then(|| "cross-site request refused: open the console directly\n".to_owned())
     }
 
     fn is_own_host(&self, name: &str) -> bool {

@@ -138,7 +138,7 @@ impl Outline {
 
     /// For data that only the active controller has: better an error now than after all retries.
     pub fn check_controller(&self) -> Result<(), ClientError> {
-        let message = "Only the active controller knows this, and there is none.";
+        let message = "This information is unavailable without an active controller. Check that a majority of the controllers is running.";
         if self.has_controller() { Ok(()) } else { Err(ClientError::new(ErrorCode::NotController, message)) }
     }
 }
@@ -308,7 +308,7 @@ impl BrowserSession {
         match wait_at_most(OPTIONAL_TIMEOUT, asking).await {
             Ok(rates) => rates.or_else(|| self.rates.latest()),
             Err(error) => {
-                tracing::debug!(%error, "the console continues without rates");
+                tracing::debug!(%error, "cannot fetch the throughput for the console");
                 None
             }
         }
@@ -342,7 +342,7 @@ async fn wait_briefly<T: Send + 'static>(
     asking: impl Future<Output = Result<T, ApiError>> + Send + 'static,
 ) -> Option<T> {
     wait_at_most(OPTIONAL_TIMEOUT, asking).await.unwrap_or_else(|error| {
-        tracing::debug!(%error, "the console continues without optional data");
+        tracing::debug!(%error, "cannot fetch optional data for a console page");
         None
     })
 }

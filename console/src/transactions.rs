@@ -63,7 +63,10 @@ const PARTITIONS: Columns<Partition> = &[
 /// `/api/transactions`.
 pub async fn list(ApiRequest { session, query }: ApiRequest) -> Result<Json<Page<Transaction>>, ApiError> {
     let listed = session.transactions().await?;
-    let missing = listed.error.as_ref().map(|error| format!("Some are missing: {}", error.message));
+    let missing = listed
+        .error
+        .as_ref()
+        .map(|error| format!("Some transactions could not be listed: {}", error.message));
     let mut transactions: Vec<_> = listed.transactions.iter().cloned().map(Transaction::from).collect();
     // Long transactions, which may hold up readers, come first; ids without an open transaction come last, by
     // name.
@@ -87,8 +90,9 @@ pub async fn describe(
         true => session.admin.list_open_transactions(found.partitions.clone(), None).await?,
         false => vec![PartitionTransactions::default(); found.partitions.len()],
     };
-    let incomplete =
-        (!may_read).then(|| "Where readers wait is shown to users who may read the topics.".to_owned());
+    let incomplete = (!may_read).then(|| {
+        "To see where consumers are blocked, you need the read permission on the topics.".to_owned()
+    });
     let partitions = partitions(&found, &open);
     let about = TransactionDetails {
         transaction: found.transaction.unwrap_or_default().into(),

@@ -70,7 +70,7 @@ test("configs are set and cleared", async () => {
   await tab.visit("configs", { name: "orders" });
   await tab.press("Edit retention.ms");
   await tab.preview({ Value: "1d" });
-  await tab.sees("Records may be deleted", "604800000", "86400000");
+  await tab.sees("may delete records", "604800000", "86400000");
   assert.deepEqual(await configs("--topic", "orders"), {});
   await tab.shoot("edit-config");
   await tab.apply("Change");
@@ -151,7 +151,7 @@ test("dead letters are shown, redriven at a rate, and discarded", async () => {
   await paste();
   assert.equal(await count(), 10);
   await tab.press("Redrive");
-  await tab.preview({ "A second": 1 });
+  await tab.preview({ "Records per second": 1 });
   await tab.sees("Redrives 10 dead letters");
   await tab.apply("Redrive");
   await tab.sees(/Redrove \d of 10 dead letters/);

@@ -46,8 +46,8 @@ test("every page shows within 3 s that its node hangs, and how old its data are"
     await tab.sees(text);
     await isAnswering();
     try {
-      times.push(await timeUntilHead("No answer since", () => cluster.signal(1, "SIGSTOP")));
-      await tab.sees(/Node 1 does not answer\. What you see is from \d\d:\d\d:\d\d \(\d+ s ago\)/, text);
+      times.push(await timeUntilHead("No response since", () => cluster.signal(1, "SIGSTOP")));
+      await tab.sees(/Node 1 is not responding\. The data shown is from \d\d:\d\d:\d\d \(\d+ s ago\)/, text);
       assert(await opacity() < 1, name);
     } finally {
       cluster.signal(1, "SIGCONT");
@@ -61,7 +61,7 @@ test("every page shows within 3 s that its node hangs, and how old its data are"
 test("a page whose node has died links to the others, which show the loss", async (context) => {
   await tab.visit("topics");
   await tab.sees("orders", /^Healthy/);
-  const took = await timeUntilHead("No answer since", () => cluster.kill(1));
+  const took = await timeUntilHead("No response since", () => cluster.kill(1));
   context.diagnostic(`${took} ms`);
   assert(took <= LOST_MS);
   assert.match(await tab.page.locator("#head time").getAttribute("title"), / UTC$/);
@@ -97,7 +97,7 @@ test("another broker that hangs is shown within 3 s, also the active controller"
     // The first heartbeat after its return pings it, and the second finds the answer.
     for (let beat = 0; beat < 2; beat++) await tab.page.waitForResponse(/api\/node/);
     try {
-      const took = await timeUntilHead(`Broker ${victim} does not answer`, () => cluster.signal(victim, "SIGSTOP"));
+      const took = await timeUntilHead(`Broker ${victim} is not responding`, () => cluster.signal(victim, "SIGSTOP"));
       context.diagnostic(`${took} ms`);
       assert(took <= LOST_MS);
       await tab.sees(`Broker ${victim} is lost`);
@@ -114,7 +114,7 @@ test("without a quorum pages show what the node knows, with its age", async () =
   const late = await Tab.open(cluster.console(), { viewport: PHONE });
   for (const [name, params, text] of [["topics", {}, "orders"], ["topic", { name: "orders" }, "3 partitions"], ["brokers", {}, "3 brokers"], ["controllers", {}, "silent"]]) {
     await late.visit(name, params);
-    await late.sees(text, /^No active controller$/, /as it knew them at \d\d:\d\d:\d\d \(\d+ s ago\)/);
+    await late.sees(text, /^No active controller$/, /were last updated at \d\d:\d\d:\d\d \(\d+ s ago\)/);
     await late.shoot(`no-quorum-${name}`);
   }
   for (const [name, params, text] of PAGES) {

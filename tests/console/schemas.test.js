@@ -58,7 +58,7 @@ test("JSON is sent as Avro and shown as JSON", async () => {
   await tab.visit("records", { name: "orders" });
   await tab.press("Send a record");
   await tab.preview({ "Value": '{"id":"x"}', "Value format": { label: "Registry" } });
-  await tab.sees(/does not fit version 2 of orders-value .*id/);
+  await tab.sees(/does not match version 2 of orders-value .*id/);
   await tab.preview({ "Value": '{"id":7}', "Value version": 1 });
   await tab.sees("encoded with version 1 of orders-value");
   await tab.shoot("schema-send");

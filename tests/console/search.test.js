@@ -32,7 +32,7 @@ suite(async () => {
 async function search(values, expected) {
   await tab.visit("records", { name: "orders" });
   await tab.part("Search");
-  await tab.sees("A record is found if it meets all conditions.");
+  await tab.sees("A record must match all conditions.");
   for (const [label, value] of Object.entries(values)) {
     if (value === true) await page.getByLabel(label, { exact: true }).check();
     else await page.getByLabel(label, { exact: true }).fill(value);

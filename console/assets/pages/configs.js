@@ -32,7 +32,7 @@ export const configsPage = (frame, owner) => listPage(/** @type {List<ConfigRow>
   empty: () => "There are no configs.",
   key: (row) => row.name,
   columns: [
-    { name: "name", label: "Config", width: "long", show: (row) => [h("span", { title: row.documentation }, row.name), row.without_effect && h("small", {}, "without effect")] },
+    { name: "name", label: "Config", width: "long", show: (row) => [h("span", { title: row.documentation }, row.name), row.without_effect && h("small", {}, "has no effect")] },
     { name: "value", label: "Value", width: "long", show: (row) => [value(row), h("small", { class: "narrow" }, row.source)] },
     { name: "source", label: "Source", wide: 1, show: (row) => h(row.own ? "strong" : "span", { class: row.source === "default" ? "quiet" : null }, row.source) },
     {

@@ -48,7 +48,7 @@ function verdict() {
   const say = (level, first, second) => h("div", { class: "verdict", key: "verdict", "data-level": level }, h("h2", {}, first), h("p", {}, second));
   // The health from before would say that all is well.
   if (cluster.noController && health?.state !== "requests-refused") return say("bad", "There is no active controller.", "Checking which nodes are available…");
-  if (healthError && !cluster.isLost) return say("plain", "It is not known whether clients can work.", healthError.message);
+  if (healthError && !cluster.isLost) return say("plain", "The cluster's availability is unknown.", healthError.message);
   if (!health) return say(null, "Checking cluster health…", "\u00a0");
   const moves = health.moving_partitions > 0 && [" ", h("a", { href: link("moves") }, `${count(health.moving_partitions, "partition")} being reassigned`)];
   return say(levelOf(health), sentence(health.clients), [sentence(health.redundancy), health.racks && ` ${sentence(health.racks.summary)}`, moves]);
@@ -96,7 +96,7 @@ function panels(data, context) {
       ...RATES,
     ]),
     panel("Brokers", "brokers", brokers, "No broker is registered.", (row) => row.id, [
-      { label: "Broker", width: "long", show: (row) => [toBroker(row.id), !row.traffic && h("small", { class: "bad" }, row.lost ? "lost" : "no answer"), row.drained && h("small", { class: "warn" }, "drained")] },
+      { label: "Broker", width: "long", show: (row) => [toBroker(row.id), !row.traffic && h("small", { class: "bad" }, row.lost ? "lost" : "no response"), row.drained && h("small", { class: "warn" }, "drained")] },
       ...RATES,
     ]),
     panel("Lagging groups", "groups?sort=-lag_ms", data.groups.filter((row) => row.trend !== "keeps-up"), "No group is lagging.", (row) => row.group, [

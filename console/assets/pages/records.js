@@ -118,5 +118,5 @@ function summary({ last, newer, looked }, { records: found, live, context: { par
 function foot(feed) {
   if (feed.isLoading || feed.failure || feed.tail === null || feed.live || feed.hasDroppedRows) return null;
   if (feed.more) return h("p", { class: "foot" }, h("button", { onclick: feed.load }, "Show more"));
-  return h("p", { class: "foot quiet" }, feed.records.length ? "There are no more." : "There are no such records.");
+  return h("p", { class: "foot quiet" }, feed.records.length ? "There are no more records." : "No records match.");
 }

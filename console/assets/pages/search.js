@@ -68,7 +68,7 @@ function open(context) {
   const hasConditions = CONDITIONS.some((name) => params.get(name));
 
   function summary() {
-    if (!hasConditions) return "A record is found if it meets all conditions.";
+    if (!hasConditions) return "A record must match all conditions.";
     if (feed.tail === null) return "Searching…";
     const all = searched + left + feed.skippedOffsets;
     return [

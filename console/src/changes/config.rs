@@ -47,11 +47,12 @@ pub(super) async fn alter(change: &Change<'_>, wanted: Alteration) -> Result<Rep
         let before = owner.configs(change.session).await?.into_iter().find(|config| config.name == name);
         let (before, source) = before.map_or((None, ""), |config| (config.value, config.source));
         let before = before.unwrap_or_default();
-        let after =
-            value.as_deref().unwrap_or("the value of the cluster or the config file, else the default");
+        let after = value
+            .as_deref()
+            .unwrap_or("the value inherited from the cluster, the config file or the default");
         report.table = vec![row(&["Now", "From", "Then"]), row(&[&before, source, after])];
         if may_delete_records(&name, &before, value.as_deref()) {
-            report.warnings.push("Records may be deleted because of this, and can't be restored.".to_owned());
+            report.warnings.push("This change may delete records permanently.".to_owned());
         }
     }
     Ok(report)

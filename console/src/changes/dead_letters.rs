@@ -212,8 +212,9 @@ async fn apply(
     };
     let verb = if request.discard { "Discarded" } else { "Redrove" };
     let summary = format!("{verb} {done} of group {}.", request.group);
-    let failed = (progress.failed > 0)
-        .then(|| format!("{} could not be handled, and stay.", counted(progress.failed, "dead letter")));
+    let failed = (progress.failed > 0).then(|| {
+        format!("{} could not be processed and will remain listed.", counted(progress.failed, "dead letter"))
+    });
     let warnings = failed.into_iter().chain(progress.failures.iter().cloned()).collect();
     Ok(Report { summary, warnings, progress: has_more.then_some(progress), ..Report::default() })
 }

@@ -99,7 +99,7 @@ pub async fn handle(
     }
     if !session.settings.changes.allows(&session.outline().await?.access) {
         return Err(ApiError::Refused(
-            "Changes are off in this console: `console.changes.enable = true` in the node's config file allows them.",
+            "This console is read-only. To allow changes, set `console.changes.enable = true` in the node's config file.",
         ));
     }
     let is_preview = query.parsed("apply")? != Some(true);
@@ -116,7 +116,7 @@ pub async fn handle(
         "offsets" => offsets::reset(&change, parse(&body)?).await,
         "dead-letters" => dead_letters::handle(&change, parse(&body)?).await,
         "record" => record::send(&change, parse(&body)?).await,
-        _ => return Err(ApiError::InvalidRequest(format!("there is no change `{kind}`"))),
+        _ => return Err(ApiError::InvalidRequest(format!("unknown action `{kind}`"))),
     };
     if is_preview {
         return report.map(Json);
@@ -135,7 +135,7 @@ fn with_uncertainty(error: ApiError) -> ApiError {
     match error {
         ApiError::Cluster(error) if error.certainty() == Certainty::Unknown => {
             let message =
-                format!("{}. The change may have been made: look before you try again.", error.message());
+                format!("{}. The change may have been applied, so check before you retry.", error.message());
             ClientError::new(error.code(), message).into()
         }
         other => other,

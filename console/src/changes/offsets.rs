@@ -103,7 +103,7 @@ async fn partitions(
     let committed: Vec<_> =
         described.filter(|at| at.committed_offset.is_some()).map(|at| (at.topic, at.partition)).collect();
     if committed.is_empty() {
-        return Err(ApiError::InvalidRequest("The group has committed no offsets: name a topic.".into()));
+        return Err(ApiError::InvalidRequest("The group has committed no offsets: enter a topic.".into()));
     }
     Ok(committed)
 }

@@ -139,7 +139,7 @@ pub(super) async fn send(change: &Change<'_>, wanted: Sending) -> Result<Report,
     if let Some(partition) = partition.filter(|partition| *partition as usize >= partitions) {
         let has = counted(partitions as u64, "partition");
         return Err(ApiError::InvalidRequest(format!(
-            "There is no partition {partition}: {name} has {has}, from 0."
+            "There is no partition {partition}: {name} has {has}, numbered from 0."
         )));
     }
     let key_note = content.encode(change, &name, Part::Key, key_format.as_deref(), key_schema).await?;
@@ -162,11 +162,14 @@ pub(super) async fn send(change: &Change<'_>, wanted: Sending) -> Result<Report,
             (None, Some(_)) => "its key's partition".to_owned(),
             (None, None) => "any partition".to_owned(),
         };
-        report.summary = format!("Sends one record to {place} of topic {name}. It can't be taken back.");
+        report.summary = format!("Sends one record to {place} of topic {name}. This cannot be undone.");
         report.summary.extend(key_note.into_iter().chain(value_note).map(|note| format!(" {note}")));
         report.warnings = schema_check::warnings(change.session, &topic, &record).await;
         if record.value.is_none() {
-            report.warnings.push("Its value is null: in a compacted topic it deletes its key.".to_owned());
+            report.warnings.push(
+                "Its value is null, so it is a tombstone: in a compacted topic it deletes its key."
+                    .to_owned(),
+            );
         }
         return Ok(report);
     }

@@ -59,7 +59,7 @@ pub async fn encode(
     let schema = encoder.registration().map(|it| format!("{} (id {})", it.key, it.id)).unwrap_or_default();
     match encoder.encode(&[text.as_bytes()]).await?.remove(0) {
         Ok(bytes) => Ok(EncodedPart { bytes, note: format!("The {name} is encoded with {schema}.") }),
-        Err(reason) => Err(ApiError::invalid(format!("The {name} does not fit {schema}: {reason}"))),
+        Err(reason) => Err(ApiError::invalid(format!("The {name} does not match {schema}: {reason}"))),
     }
 }
 

@@ -145,7 +145,7 @@ pub(super) async fn restore(change: &Change<'_>, wanted: Restoration) -> Result<
         let topic = change.admin.undelete_topic(&name, Some(id), new_name.as_deref()).await?;
         (topic.partition_count, topic.leaderless_partitions)
     };
-    let waiting = format!("Partitions that wait for a broker with all their records: {leaderless}.");
+    let waiting = format!("Partitions that are offline until an eligible replica returns: {leaderless}.");
     Ok(Report {
         summary: format!(
             "{} topic {name}{} with {}, its configs and records, and the offsets of its groups. Its retention applies again.",
@@ -175,7 +175,7 @@ async fn restorable(
     let kept = change.admin.list_deleted_topics().await?;
     let topic = kept.into_iter().find(|topic| TopicId::from_slice(&topic.topic_id) == Some(id));
     let topic = topic.ok_or_else(|| {
-        ApiError::InvalidRequest(format!("Topic {name} is no longer among the deleted ones."))
+        ApiError::InvalidRequest(format!("Topic {name} has already been restored or purged."))
     })?;
     let is_taken = match new_name {
         Some(new_name) => change.session.topics().await?.iter().any(|topic| topic.name == new_name),
@@ -235,7 +235,7 @@ fn usage(beginning: &str, users: Result<BTreeSet<String>, ApiError>) -> Option<S
     let users = match users {
         Ok(users) if users.is_empty() => return None,
         Ok(users) => users,
-        Err(error) => return Some(format!("{beginning}: not known. {error}")),
+        Err(error) => return Some(format!("{beginning}: unknown. {error}")),
     };
     let named: Vec<&str> = users.iter().take(NAMES_MAX).map(String::as_str).collect();
     let more = if users.len() > NAMES_MAX {

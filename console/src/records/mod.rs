@@ -98,7 +98,7 @@ pub async fn read(
         respond(&session, &query, &body).await
     };
     let slow = |_: Elapsed| {
-        let message = "reading takes too long: choose a single partition, or try again";
+        let message = "reading the records timed out: choose a single partition, or try again";
         ApiError::from(ClientError::new(ErrorCode::RequestTimedOut, message))
     };
     timeout(REQUEST_TIMEOUT, reading).await.map_err(slow)?.map(Json)

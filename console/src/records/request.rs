@@ -57,9 +57,7 @@ impl RecordsRequest {
             Some("offset") => Start::Offset(query.parsed("offset")?.unwrap_or(0)),
             Some("time") => Start::Time(query.parsed("time")?.unwrap_or(0)),
             Some(other) => {
-                let message = format!(
-                    "records can't be read from `{other}`: there are newest, oldest, offset and time"
-                );
+                let message = format!("invalid start position `{other}`: use newest, oldest, offset or time");
                 return Err(ApiError::InvalidRequest(message));
             }
         };

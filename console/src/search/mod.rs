@@ -88,7 +88,7 @@ fn filter(query: &Query) -> Result<SearchFilter, ApiError> {
     let fields = query.lines("json").map(parse_field).collect::<Result<_, _>>().map_err(SearchError::from)?;
     let (since_ms, until_ms) = (query.parsed("since")?, query.parsed("until")?);
     if since_ms.zip(until_ms).is_some_and(|(since, until)| since >= until) {
-        return Err(ApiError::InvalidRequest("the time Since has to be before the time Until".to_owned()));
+        return Err(ApiError::InvalidRequest("Since must be earlier than Until".to_owned()));
     }
     Ok(SearchFilter {
         keys: query.get("key").map(|key| key.to_owned().into()).into_iter().collect(),
@@ -115,7 +115,7 @@ async fn ranges(session: &BrowserSession, searcher: &Searcher, query: &Query) ->
     topics.sort_unstable();
     topics.dedup();
     if topics.is_empty() {
-        return Err(ApiError::invalid("the search names no topic"));
+        return Err(ApiError::invalid("choose at least one topic to search"));
     }
     let mut partitions = 0;
     for topic in &topics {
@@ -125,7 +125,7 @@ async fn ranges(session: &BrowserSession, searcher: &Searcher, query: &Query) ->
     let left: Option<Ranges> = query.parsed("at")?;
     if partitions.max(left.as_ref().map_or(0, |left| left.0.len())) > PARTITIONS_MAX {
         return Err(ApiError::InvalidRequest(format!(
-            "the console searches at most {PARTITIONS_MAX} partitions; `vltava find` takes any number"
+            "the console searches at most {PARTITIONS_MAX} partitions; `vltava find` has no such limit"
         )));
     }
     match left {
