@@ -6,6 +6,8 @@ use serde::Serialize;
 use vltava_metadata::{ConfigTarget, Image};
 use vltava_model::access::ScramCredential;
 
+use super::image_mirrors::MirrorsView;
+use super::image_tiers::TiersView;
 use crate::output::{Rows, numbers, or_dash};
 use crate::quotas::Quota;
 use crate::text::one_line;
@@ -25,6 +27,10 @@ pub struct ImageView {
     acls: Vec<acls::Entry>,
     users: Vec<User>,
     quotas: Vec<Quota>,
+    #[serde(flatten)]
+    tiers: TiersView,
+    #[serde(flatten)]
+    mirrors: MirrorsView,
 }
 
 /// A SCRAM credential without its keys.
@@ -107,6 +113,8 @@ impl From<&Image> for ImageView {
                 .quotas()
                 .map(|(entity, key, value)| Quota::new(entity, key, value))
                 .collect(),
+            tiers: image.into(),
+            mirrors: image.into(),
         }
     }
 }
@@ -193,7 +201,7 @@ impl ImageView {
             text.push('\n');
             text.push_str(&quotas::table(&self.quotas));
         }
-        text
+        text + &self.tiers.text() + &self.mirrors.text()
     }
 
     fn brokers_table(&self) -> String {
@@ -251,7 +259,68 @@ fn target_name(target: &ConfigTarget) -> String {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use vltava_metadata::record;
+    use vltava_model::{Level, MetadataOffset};
+    use vltava_proto::v1::{self, MetadataRecord, metadata_record::Record};
+
     use super::*;
+
+    /// The JSON field that shows a record's effect. A new kind of record does not compile until it has one.
+    fn field_of(record: &Record) -> Option<&'static str> {
+        Some(match record {
+            Record::Cluster(_) => "cluster_id",
+            Record::Feature(_) | Record::Level(_) => "features",
+            Record::Broker(_) | Record::BrokerRemoved(_) => "brokers",
+            Record::Topic(_) | Record::TopicRemoved(_) | Record::Partition(_) => "topics",
+            Record::TopicState(_) => "deleted_topics",
+            Record::Config(_) => "configs",
+            Record::ProducerIds(_) => "next_producer_id",
+            Record::Acl(_) | Record::AclRemoved(_) => "acls",
+            Record::Scram(_) | Record::ScramRemoved(_) => "users",
+            Record::Quota(_) => "quotas",
+            Record::RemoteStore(_) => "remote_store",
+            Record::Tier(_) => "tiered_partitions",
+            Record::Mirror(_) | Record::MirrorRemoved(_) => "mirrors",
+            Record::MirroredTopic(_) => "mirrored_topics",
+            // Secrets are never printed.
+            Record::LoginSecret(_) => return None,
+        })
+    }
+
+    #[test]
+    fn tiers_and_mirrors_are_shown_as_text_and_json() {
+        let id = Bytes::from_static(&[0xab; 16]);
+        let partition = v1::PartitionRecord {
+            topic_id: id.clone(),
+            replicas: vec![1],
+            directories: vec![id.clone()],
+            ..Default::default()
+        };
+        let topic = v1::TopicRecord { topic_id: id.clone(), name: "orders".into(), ..Default::default() };
+        let store = v1::RemoteStoreRecord { store_id: id.clone(), url: "/mnt/store".into() };
+        let tier = v1::TierRecord { topic_id: id.clone(), manifest: 1, end: 742, ..Default::default() };
+        let mirror = v1::MirrorRecord { name: "east".into(), ..Default::default() };
+        let state = v1::MirrorState::Following.into();
+        let mirrored =
+            v1::MirroredTopicRecord { topic_id: id, mirror: "east".into(), state, ..Default::default() };
+        let first =
+            [record::level(Level::HIGHEST), MetadataRecord { record: Some(Record::Partition(partition)) }];
+        let mut image = Image::empty().replayed(MetadataOffset::new(0), &first).unwrap();
+        for (record, expected) in [
+            (Record::Topic(topic), "orders"),
+            (Record::RemoteStore(store), "/mnt/store"),
+            (Record::Tier(tier), "742"),
+            (Record::Mirror(mirror), "east"),
+            (Record::MirroredTopic(mirrored), "following"),
+        ] {
+            let field = field_of(&record).unwrap();
+            image = image.replayed(image.offset(), &[MetadataRecord { record: Some(record) }]).unwrap();
+            let view = ImageView::from(&image);
+            assert!(view.text().contains(expected), "{}", view.text());
+            assert!(serde_json::to_value(&view).unwrap()[field].to_string().contains(expected), "{field}");
+        }
+    }
 
     #[test]
     fn an_empty_image_is_shown() {

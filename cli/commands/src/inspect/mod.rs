@@ -3,6 +3,8 @@
 mod aborted;
 mod checkpoint;
 mod image;
+mod image_mirrors;
+mod image_tiers;
 mod index;
 mod journal;
 mod raft;
