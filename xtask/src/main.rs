@@ -56,7 +56,7 @@ fn main() -> ExitCode {
         "instructions" => instructions::run(&root, &std::env::args().skip(2).collect::<Vec<_>>()),
         "soak" => soak::run(&root, std::env::args().skip(2)),
         "test" => test_tiers::run(&root, &std::env::args().skip(2).collect::<Vec<_>>()),
-        "docs" => write_docs(&root),
+        "docs" => write_docs(&root).err().into_iter().collect(),
         "crash" => vec![exec_tool(tools::binary(&root, &tools::profile(), "vltava-crash"))],
         "chaos" => match tools::library(&root, "vltava-chaos-clock") {
             Ok(()) => vec![exec_tool(tools::binary(&root, &tools::profile(), "vltava-chaos"))],
@@ -83,18 +83,13 @@ fn main() -> ExitCode {
 
 /// Writes the generated documents into `docs/`. Tests next to the generating code check that they are
 /// current.
-fn write_docs(root: &Path) -> Vec<String> {
-    let output = cargo::command(root)
-        .args(["run", "--quiet", "-p", "vltava-node", "--example", "configuration_reference"])
-        .output();
-    let written = match output {
-        Ok(output) if output.status.success() => {
-            fs::write(root.join("docs/reference/configuration.md"), output.stdout)
-        }
-        Ok(output) => return vec![String::from_utf8_lossy(&output.stderr).into_owned()],
-        Err(error) => Err(error),
-    };
-    written.err().map(|error| format!("docs/reference/configuration.md: {error}")).into_iter().collect()
+fn write_docs(root: &Path) -> Result<(), String> {
+    let example = ["run", "--quiet", "-p", "vltava-node", "--example", "configuration_reference"];
+    let page = "docs/reference/configuration.md";
+    let text = output::stdout(cargo::command(root).args(example))?;
+    fs::write(root.join(page), text).map_err(|error| format!("{page}: {error}"))?;
+    let test = ["test", "--quiet", "-p", "vltava-commands", "--lib", "reference::"];
+    output::stdout(cargo::command(root).args(test).env("VLTAVA_WRITE_DOCS", "1")).map(drop)
 }
 
 /// Replaces this process with another tool. Returns only on failure, with the reason.

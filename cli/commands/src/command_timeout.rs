@@ -27,6 +27,8 @@ pub enum WaitMode {
     /// The time of a single wait that the client reports, since the command may stream records for as long as
     /// it likes.
     Stream,
+    /// None, since the command applies `--timeout` itself. Waits are reported as for `Stream`.
+    Unlimited,
 }
 
 /// Runs a command. `on_wait` gets the reason while it waits.
@@ -41,6 +43,7 @@ pub async fn run_with_timeout<T>(
 ) -> CliResult<T> {
     let begun_at = Instant::now();
     let mut said_at = begun_at;
+    let timeout = context.timeout.filter(|_| mode != WaitMode::Unlimited);
     let mut command = std::pin::pin!(command);
     loop {
         if let Ok(result) = tokio::time::timeout(CHECK_INTERVAL, &mut command).await {
@@ -49,11 +52,11 @@ pub async fn run_with_timeout<T>(
         let waiting = context.waiting();
         let lasts = match (mode, &waiting) {
             (WaitMode::Response, _) => begun_at.elapsed(),
-            (WaitMode::Stream, Some(waiting)) => waiting.lasts(),
-            (WaitMode::Stream, None) => continue,
+            (WaitMode::Stream | WaitMode::Unlimited, Some(waiting)) => waiting.lasts(),
+            (WaitMode::Stream | WaitMode::Unlimited, None) => continue,
         };
         let why = waiting.map_or_else(|| "no answer yet".to_owned(), |waiting| waiting.to_string());
-        if context.timeout.is_some_and(|timeout| lasts > timeout.saturating_add(GRACE_PERIOD)) {
+        if timeout.is_some_and(|timeout| lasts > timeout.saturating_add(GRACE_PERIOD)) {
             let message = format!("gave up after {} s: {why}", lasts.as_secs());
             return Err(CliError::new(Failure::Unavailable, message));
         }

@@ -45,6 +45,8 @@ mod query;
 mod quorum;
 mod quotas;
 mod rebalance;
+#[cfg(test)]
+mod reference;
 mod schedule_warnings;
 mod schema_registry;
 mod schemas;
@@ -67,9 +69,10 @@ mod work;
 use std::process::ExitCode;
 
 use clap::CommandFactory;
+use futures_util::future::LocalBoxFuture;
 
 use crate::args::{Cli, Command};
-use crate::command_timeout::WaitMode::{Response, Stream};
+use crate::command_timeout::WaitMode::{self, Response, Stream, Unlimited};
 use crate::command_timeout::{WaitMessage, run_with_timeout};
 use crate::context::Context;
 pub use crate::contexts::is_default_replaced;
@@ -119,160 +122,70 @@ fn run(program: &Program, cli: Cli, on_wait: impl FnMut(&str)) -> CliResult {
 }
 
 fn dispatch(program: &Program, cli: Cli, context: &Context, on_wait: impl FnMut(&str)) -> CliResult {
-    match cli.command {
+    let (mode, command): (WaitMode, LocalBoxFuture<'_, CliResult>) = match cli.command {
         // These have their own runtime, or need none.
-        Command::Server(args) => (program.run_server)(args),
-        Command::Dev(args) => (program.run_dev)(args),
-        Command::Inspect(args) => inspect::run(args, context.format),
-        Command::Completions(args) => completions::run(&args, Cli::command()),
-        Command::Context(args) => contexts::run(&args, &cli.flags),
-        Command::Security(args) => security::run(args, context.format),
+        Command::Server(args) => return (program.run_server)(args),
+        Command::Dev(args) => return (program.run_dev)(args),
+        Command::Inspect(args) => return inspect::run(args, context.format),
+        Command::Completions(args) => return completions::run(&args, Cli::command()),
+        Command::Context(args) => return contexts::run(&args, &cli.flags),
+        Command::Security(args) => return security::run(args, context.format),
+        // These continue while the cluster is unavailable, and report that themselves.
+        Command::Top(args) if args.is_live(context) => {
+            return block_on(top::show_live(args, context, on_wait));
+        }
+        Command::Cluster(args) if args.runs_until_stopped() => {
+            return block_on(exit_on_signal(cluster::run(args, context)));
+        }
+
         Command::Topics(args) if args.moves_replicas() => {
-            block_on(run_with_timeout(context, Stream, cancel_on_signal(topics::run(args, context)), on_wait))
+            (Stream, cancel_on_signal(topics::run(args, context)))
         }
         Command::Topics(args) if args.asks_for_confirmation() => {
-            block_on(run_with_timeout(context, Stream, exit_on_signal(topics::run(args, context)), on_wait))
+            (Stream, exit_on_signal(topics::run(args, context)))
         }
-        Command::Topics(args) => {
-            block_on(run_with_timeout(context, Response, exit_on_signal(topics::run(args, context)), on_wait))
-        }
-        Command::Produce(args) => {
-            block_on(run_with_timeout(context, Stream, produce::run(args, context), on_wait))
-        }
-        Command::Consume(args) => {
-            block_on(run_with_timeout(context, Stream, consume::run(args, context), on_wait))
-        }
-        Command::Find(args) => {
-            block_on(run_with_timeout(context, Stream, find::run(args, cli.flags.output, context), on_wait))
-        }
+        Command::Topics(args) => (Response, exit_on_signal(topics::run(args, context))),
+        Command::Produce(args) => (Stream, Box::pin(produce::run(args, context))),
+        Command::Consume(args) => (Stream, Box::pin(consume::run(args, context))),
+        Command::Find(args) => (Stream, Box::pin(find::run(args, cli.flags.output, context))),
         // `--timeout` ends a statement: the thread that runs it needs the runtime until then.
-        Command::Query(args) => block_on(run_with_timeout(
-            &context.without_timeout(),
-            Stream,
-            exit_on_signal(query::run(args, cli.flags.output, context)),
-            on_wait,
-        )),
+        Command::Query(args) => (Unlimited, exit_on_signal(query::run(args, cli.flags.output, context))),
+        // Here `--timeout` is that of a job.
         Command::Work(args) => {
-            // Here `--timeout` is that of a job.
-            let context = &context.without_timeout();
-            block_on(run_with_timeout(context, Stream, work::run(args, context), on_wait))
+            (Unlimited, Box::pin(async move { work::run(args, &context.without_timeout()).await }))
         }
-        Command::Groups(args) => {
-            block_on(run_with_timeout(context, Response, exit_on_signal(groups::run(args, context)), on_wait))
+        Command::Groups(args) => (Response, exit_on_signal(groups::run(args, context))),
+        Command::DeadLetters(args) => (Stream, exit_on_signal(dead_letters::run(args, context))),
+        // It retries each step until `--timeout`.
+        Command::Backup(args) => (Unlimited, Box::pin(backup::run(args, context))),
+        Command::Transactions(args) => (Response, exit_on_signal(transactions::run(args, context))),
+        Command::Brokers(args) if args.moves_replicas() => {
+            (Stream, cancel_on_signal(brokers::run(args, context)))
         }
-        Command::DeadLetters(args) => block_on(run_with_timeout(
-            context,
-            Stream,
-            exit_on_signal(dead_letters::run(args, context)),
-            on_wait,
-        )),
-        // It tries each step again until `--timeout`.
-        Command::Backup(args) => block_on(run_with_timeout(
-            &context.without_timeout(),
-            Stream,
-            Box::pin(backup::run(args, context)),
-            on_wait,
-        )),
-        Command::Transactions(args) => block_on(run_with_timeout(
-            context,
-            Response,
-            exit_on_signal(transactions::run(args, context)),
-            on_wait,
-        )),
-        Command::Brokers(args) if args.moves_replicas() => block_on(run_with_timeout(
-            context,
-            Stream,
-            cancel_on_signal(brokers::run(args, context)),
-            on_wait,
-        )),
-        Command::Brokers(args) => block_on(run_with_timeout(
-            context,
-            Response,
-            exit_on_signal(brokers::run(args, context)),
-            on_wait,
-        )),
-        Command::Rebalance(args) => block_on(run_with_timeout(
-            context,
-            Stream,
-            cancel_on_signal(rebalance::run(args, context)),
-            on_wait,
-        )),
-        Command::Quorum(args) => {
-            block_on(run_with_timeout(context, Response, exit_on_signal(quorum::run(args, context)), on_wait))
-        }
-        Command::Configs(args) => block_on(run_with_timeout(
-            context,
-            Response,
-            exit_on_signal(configs::run(args, context)),
-            on_wait,
-        )),
-        Command::Users(args) => {
-            // Before the timeout begins: it does not limit the user.
-            let args = args.with_password()?;
-            block_on(run_with_timeout(context, Response, exit_on_signal(users::run(args, context)), on_wait))
-        }
-        Command::Acls(args) => {
-            // It may wait for a confirmation, which `--timeout` does not limit.
-            block_on(run_with_timeout(context, Stream, exit_on_signal(acls::run(args, context)), on_wait))
-        }
+        Command::Brokers(args) => (Response, exit_on_signal(brokers::run(args, context))),
+        Command::Rebalance(args) => (Stream, cancel_on_signal(rebalance::run(args, context))),
+        Command::Quorum(args) => (Response, exit_on_signal(quorum::run(args, context))),
+        Command::Configs(args) => (Response, exit_on_signal(configs::run(args, context))),
+        // The password is read before the timeout begins.
+        Command::Users(args) => (Response, exit_on_signal(users::run(args.with_password()?, context))),
+        // It may wait for a confirmation, which `--timeout` does not limit.
+        Command::Acls(args) => (Stream, exit_on_signal(acls::run(args, context))),
         // `--timeout` limits each request, so that an import can always restore the registry's mode.
-        Command::Schemas(args) => block_on(run_with_timeout(
-            &context.without_timeout(),
-            Stream,
-            Box::pin(schemas::run(args, context)),
-            on_wait,
-        )),
-        Command::Quotas(args) => {
-            block_on(run_with_timeout(context, Response, exit_on_signal(quotas::run(args, context)), on_wait))
+        Command::Schemas(args) => (Unlimited, Box::pin(schemas::run(args, context))),
+        Command::Quotas(args) => (Response, exit_on_signal(quotas::run(args, context))),
+        Command::Top(args) => (Response, exit_on_signal(top::print_once(args, context))),
+        Command::Connections(args) => (Stream, exit_on_signal(connections::run(args, context))),
+        Command::Cluster(args) => (Response, exit_on_signal(cluster::run(args, context))),
+        Command::Mirror(args) if args.handles_signals() => (Unlimited, Box::pin(mirror::run(args, context))),
+        Command::Mirror(args) => (Unlimited, exit_on_signal(mirror::run(args, context))),
+        Command::Store(args) => (Response, exit_on_signal(store::run(args, context))),
+        Command::Upgrade(args) => (Response, exit_on_signal(upgrade::run(args, context))),
+        Command::SupportBundle(args) => {
+            (Stream, exit_on_signal(support_bundle::run(args, program.version, context)))
         }
-        // These go on while the cluster does not answer, and say so themselves.
-        Command::Top(args) if args.is_live(context) => block_on(top::show_live(args, context, on_wait)),
-        Command::Cluster(args) if args.runs_until_stopped() => {
-            block_on(exit_on_signal(cluster::run(args, context)))
-        }
-        Command::Top(args) => block_on(run_with_timeout(
-            context,
-            Response,
-            exit_on_signal(top::print_once(args, context)),
-            on_wait,
-        )),
-        Command::Connections(args) => block_on(run_with_timeout(
-            context,
-            Stream,
-            exit_on_signal(connections::run(args, context)),
-            on_wait,
-        )),
-        Command::Cluster(args) => block_on(run_with_timeout(
-            context,
-            Response,
-            exit_on_signal(cluster::run(args, context)),
-            on_wait,
-        )),
-        Command::Mirror(args) => block_on(run_with_timeout(
-            &context.without_timeout(),
-            Stream,
-            exit_on_signal(Box::pin(mirror::run(args, context))),
-            on_wait,
-        )),
-        Command::Store(args) => {
-            block_on(run_with_timeout(context, Response, exit_on_signal(store::run(args, context)), on_wait))
-        }
-        Command::Upgrade(args) => block_on(run_with_timeout(
-            context,
-            Response,
-            exit_on_signal(upgrade::run(args, context)),
-            on_wait,
-        )),
-        Command::SupportBundle(args) => block_on(run_with_timeout(
-            context,
-            Stream,
-            exit_on_signal(support_bundle::run(args, program.version, context)),
-            on_wait,
-        )),
-        Command::Perf(args) => {
-            block_on(run_with_timeout(context, Stream, exit_on_signal(perf::run(args, context)), on_wait))
-        }
-    }
+        Command::Perf(args) => (Stream, exit_on_signal(perf::run(args, context))),
+    };
+    block_on(run_with_timeout(context, mode, command, on_wait))
 }
 
 /// Runs a client command on its own runtime.

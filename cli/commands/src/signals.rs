@@ -3,6 +3,7 @@
 
 use std::future::Future;
 
+use futures_util::future::LocalBoxFuture;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -84,19 +85,16 @@ impl Signals {
 }
 
 /// Drops the command on a signal, so that it can print what goes on without it, and ends the process.
-pub async fn cancel_on_signal(command: impl Future<Output = CliResult>) -> CliResult {
-    let signals = Signals::handle()?;
-    tokio::select! {
-        result = command => result,
-        signal = signals.first() => signal.exit(),
-    }
+pub fn cancel_on_signal<'a>(command: impl Future<Output = CliResult> + 'a) -> LocalBoxFuture<'a, CliResult> {
+    Box::pin(run_until_signal(Box::pin(command)))
 }
 
 /// Makes signals end a command that has nothing to finish also as process 1 of a container.
-pub async fn exit_on_signal(command: impl Future<Output = CliResult>) -> CliResult {
-    if std::process::id() != 1 {
-        return command.await;
-    }
+pub fn exit_on_signal<'a>(command: impl Future<Output = CliResult> + 'a) -> LocalBoxFuture<'a, CliResult> {
+    if std::process::id() == 1 { cancel_on_signal(command) } else { Box::pin(command) }
+}
+
+async fn run_until_signal(command: LocalBoxFuture<'_, CliResult>) -> CliResult {
     let signals = Signals::handle()?;
     tokio::select! {
         result = command => result,
