@@ -1,11 +1,12 @@
 //! Reads text files that flags name, and writes new files.
 
+use std::borrow::Cow;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use vltava_model::text;
+use vltava_model::text::{self, TextEncodingError};
 use zeroize::Zeroizing;
 
 use crate::exit::{CliError, CliResult, Failure};
@@ -19,11 +20,28 @@ pub fn read(path: &Path) -> CliResult<String> {
 }
 
 pub fn read_up_to(path: &Path, max_bytes: u64) -> CliResult<String> {
-    let file = File::open(path).map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
-    read_from(file, path.display(), max_bytes)
+    read_from(open(path)?, path.display(), max_bytes)
+}
+
+/// Reads a file for Kafka's clients, which may be in Latin-1.
+pub fn read_properties(path: &Path) -> CliResult<String> {
+    read_decoded(open(path)?, path.display(), MAX_BYTES, text::decode_properties)
+}
+
+fn open(path: &Path) -> CliResult<File> {
+    File::open(path).map_err(|error| CliError::usage(format!("{}: {error}", path.display())))
 }
 
 pub fn read_from(file: impl Read, name: impl std::fmt::Display, max_bytes: u64) -> CliResult<String> {
+    read_decoded(file, name, max_bytes, text::decode)
+}
+
+fn read_decoded(
+    file: impl Read,
+    name: impl std::fmt::Display,
+    max_bytes: u64,
+    decode: fn(&[u8]) -> Result<Cow<'_, str>, TextEncodingError>,
+) -> CliResult<String> {
     let failed = |why: &dyn std::fmt::Display| CliError::usage(format!("{name}: {why}"));
     // The file may have a password.
     let mut bytes = Zeroizing::new(Vec::new());
@@ -32,7 +50,7 @@ pub fn read_from(file: impl Read, name: impl std::fmt::Display, max_bytes: u64) 
     if bytes.len() as u64 > max_bytes {
         return Err(failed(&format_args!("it is longer than {} MiB", max_bytes >> 20)));
     }
-    Ok(text::decode(&bytes).map_err(|error| failed(&error))?.into_owned())
+    Ok(decode(&bytes).map_err(|error| failed(&error))?.into_owned())
 }
 
 /// Writes and syncs a file that only its owner may read. Replaces none, and leaves no half of one behind.

@@ -126,7 +126,7 @@ pub struct CommandConfig {
 /// Reads the file only once, because it may be a pipe.
 pub fn read_command_config(file: &Path) -> CliResult<CommandConfig> {
     let base = file.parent().unwrap_or(Path::new(""));
-    let text = files::read(file)?;
+    let text = files::read_properties(file)?;
     let read = Security::from_properties(&text, base).and_then(|security| {
         let rack = read_properties(&text)?.get("client.rack").map(|rack| rack.trim().to_owned());
         Ok(CommandConfig { security, rack })

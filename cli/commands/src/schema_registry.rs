@@ -97,7 +97,7 @@ impl RegistryProperties {
     }
 
     pub fn of_file(file: &Path) -> CliResult<Self> {
-        read_properties(&files::read(file)?)
+        read_properties(&files::read_properties(file)?)
             .map(Self)
             .map_err(|error| CliError::usage(format!("{}: {error}", file.display())))
     }

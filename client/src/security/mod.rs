@@ -146,7 +146,8 @@ impl Security {
         };
         match settings.sasl {
             Some(Sasl::Password { user, password, .. }) => security.with_password(&user, &password),
-            Some(Sasl::TokenFile(file)) => security.with(Credentials::token_file(file)?),
+            // Vltava's brokers have no use for SASL extensions.
+            Some(Sasl::Token { file, .. }) => security.with(Credentials::token_file(file)?),
             None => Ok(security),
         }
     }

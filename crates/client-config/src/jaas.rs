@@ -45,8 +45,18 @@ pub(super) fn parse(text: &str) -> Result<LoginModule, &'static str> {
     }
 }
 
+/// Also skips comments. They begin only between words, so that an unquoted password keeps its slashes.
 fn skip_blanks(rest: &mut Peekable<Chars<'_>>) {
-    while rest.next_if(|c| c.is_whitespace()).is_some() {}
+    loop {
+        while rest.next_if(|c| c.is_whitespace()).is_some() {}
+        let mut ahead = rest.clone();
+        match (ahead.next(), ahead.next()) {
+            (Some('/'), Some('/')) => while ahead.next_if(|c| !matches!(c, '\n' | '\r')).is_some() {},
+            (Some('/'), Some('*')) => while ahead.any(|c| c == '*') && ahead.next_if_eq(&'/').is_none() {},
+            _ => return,
+        }
+        *rest = ahead;
+    }
 }
 
 /// A class, a flag or an option's name, and the blanks around it.
@@ -103,6 +113,8 @@ mod tests {
             (r#"PlainLoginModule REQUIRED  username = 'al ice'  password="a;b=c" ; "#, "al ice", "a;b=c"),
             (r#"PlainLoginModule required username=alice password="a\"b\\c'";"#, "alice", r#"a"b\c'"#),
             ("PlainLoginModule required\n username=alice\n password=s-1;", "alice", "s-1"),
+            ("/* a; **/ PlainLoginModule required // it's\n username=a password='/*b*/'; // c", "a", "/*b*/"),
+            ("PlainLoginModule required username=a /*/ password='old' */ password=b//c;", "a", "b//c"),
         ] {
             let expected = ("PlainLoginModule".to_owned(), user.to_owned(), password.to_owned());
             assert_eq!(read(text), Ok(expected), "{text}");

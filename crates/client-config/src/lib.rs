@@ -5,12 +5,15 @@
 //! |---|---|
 //! | `settings` | the security properties |
 //! | `java_properties` | the file format |
+//! | `ca_directory` | a directory of CA certificates |
 //! | `jaas` | the property with a user and a password |
 
+mod ca_directory;
 mod jaas;
 mod java_properties;
 mod settings;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -35,12 +38,12 @@ pub struct SecuritySettings {
 /// Has no `Debug`, so that a password cannot reach a log.
 pub enum Sasl {
     /// PLAIN, unless `scram` is set.
-    Password {
-        scram: Option<ScramMechanism>,
-        user: String,
-        password: String,
+    Password { scram: Option<ScramMechanism>, user: String, password: String },
+    Token {
+        file: PathBuf,
+        /// The SASL extensions, without the prefix `extension_`.
+        extensions: BTreeMap<String, String>,
     },
-    TokenFile(PathBuf),
 }
 
 /// Reads a properties file, or a text file that one names. Blocks.
@@ -50,7 +53,7 @@ pub fn read_text(path: &Path) -> io::Result<String> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("the file is larger than {FILE_BYTES_MAX} bytes")));
     }
-    match vltava_model::text::decode(&bytes) {
+    match vltava_model::text::decode_properties(&bytes) {
         Ok(text) => Ok(text.into_owned()),
         Err(error) => Err(io::Error::other(error.to_string())),
     }

@@ -8,7 +8,7 @@ use vltava_model::configs::nearest;
 use vltava_transport::{ClientTlsOptions, Pem, StorePasswords};
 
 use super::java_properties::{self, Property};
-use super::{InvalidProperty, Sasl, SecuritySettings, jaas, read_text};
+use super::{InvalidProperty, Sasl, SecuritySettings, ca_directory, jaas, read_text};
 
 const PROTOCOL: &str = "security.protocol";
 const CHECK_NAME: &str = "ssl.endpoint.identification.algorithm";
@@ -20,6 +20,7 @@ const JAAS: &str = "sasl.jaas.config";
 const USER: &str = "sasl.username";
 const PASSWORD: &str = "sasl.password";
 const TOKEN: &str = "sasl.oauthbearer.token.endpoint.url";
+const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
 const AUTHORITIES_FILE: &str = "ssl.ca.location";
 const KEY_FILE: &str = "ssl.key.location";
 const CHAIN_FILE: &str = "ssl.certificate.location";
@@ -65,7 +66,24 @@ const IGNORED: &[&str] = &[
     "sasl.kerberos.",
     "sasl.login.",
     "sasl.oauthbearer.",
+    "https.ca.",
 ];
+
+/// librdkafka's properties that would change whom a client trusts or how it authenticates, each with its remedy.
+const UNSUPPORTED: &[(&str, &str)] = &[
+    ("ssl.ca.pem", "use ssl.truststore.certificates"),
+    ("ssl.key.pem", "use ssl.keystore.key"),
+    ("ssl.certificate.pem", "use ssl.keystore.certificate.chain"),
+    ("ssl.ca.certificate.stores", "use ssl.ca.location"),
+    ("ssl.crl.location", "remove it if you accept that revoked certificates are not detected"),
+    ("ssl.curves.list", FIXED_ALGORITHMS),
+    ("ssl.sigalgs.list", FIXED_ALGORITHMS),
+    ("ssl.providers", FIXED_ALGORITHMS),
+    ("ssl.engine.id", FIXED_ALGORITHMS),
+    ("ssl.engine.location", FIXED_ALGORITHMS),
+    ("ssl.certificate.verify_cb", "remove it"),
+];
+const FIXED_ALGORITHMS: &str = "remove it, since the TLS library and its algorithms are fixed";
 
 /// A file's properties.
 struct Settings<'a> {
@@ -100,6 +118,9 @@ fn check_name(property: &Property) -> Result<(), InvalidProperty> {
         |known: &&str| if known.ends_with('.') { name.starts_with(*known) } else { name == *known };
     if SUPPORTED.contains(&name) || STORE_PASSWORDS.contains(&name) || IGNORED.iter().any(is_ignored) {
         return Ok(());
+    }
+    if let Some((name, remedy)) = UNSUPPORTED.iter().find(|(known, _)| *known == name) {
+        return Err(InvalidProperty(format!("line {}: {name} is not supported: {remedy}", property.line)));
     }
     let suggestion = nearest(name, SUPPORTED.iter().copied());
     let is_about_security = ["security.", "ssl.", "sasl."].iter().any(|start| name.starts_with(start));
@@ -145,6 +166,21 @@ impl Settings<'_> {
         InvalidProperty(format!("{}{name}: {why}", line.unwrap_or_default()))
     }
 
+    /// As [`Self::invalid`], for a value that is not one of a fixed set. It names stray characters instead of quoting
+    /// the value, which may have run into a password.
+    fn unsupported(&self, name: &str, why: &str) -> InvalidProperty {
+        let stray =
+            self.get(name).unwrap_or_default().chars().find(|c| !c.is_ascii() || "\"'#;,".contains(*c));
+        let stray = match stray {
+            None => return self.invalid(name, why),
+            Some('"' | '\'') => "quotes".to_owned(),
+            Some('#') => "comment".to_owned(),
+            Some(c) if c.is_ascii() => format!("`{c}`"),
+            Some(c) => format!("character U+{:04X}", u32::from(c)),
+        };
+        self.invalid(name, format!("remove the {stray} from the value; {why}"))
+    }
+
     fn security(&self) -> Result<SecuritySettings, InvalidProperty> {
         let (is_encrypted, logs_in) = match self.get(PROTOCOL).map(str::to_ascii_uppercase).as_deref() {
             Some("PLAINTEXT") => (false, false),
@@ -153,7 +189,7 @@ impl Settings<'_> {
             Some("SASL_PLAINTEXT") => (false, true),
             Some(_) => {
                 let why = "the valid values are SSL, SASL_SSL, SASL_PLAINTEXT and PLAINTEXT";
-                return Err(self.invalid(PROTOCOL, why));
+                return Err(self.unsupported(PROTOCOL, why));
             }
             // Kafka defaults to PLAINTEXT, which is a mistake if any other security property is set.
             None => match SUPPORTED.iter().find(|name| self.get(name).is_some()) {
@@ -184,18 +220,18 @@ impl Settings<'_> {
         };
         let truststore = match self.get(AUTHORITIES) {
             Some(authorities) => Some(Pem::Text(authorities.to_owned())),
-            None => self
-                .store("truststore")?
-                .or_else(|| self.get(AUTHORITIES_FILE).map(|file| Pem::File(self.base.join(file)))),
+            None => match self.store("truststore")? {
+                None => self.ca_location()?,
+                store => store,
+            },
         };
         let check_name = match self.properties.get(CHECK_NAME).map(|property| property.value.trim()) {
             None => true,
             Some("" | "none") => false,
             Some(algorithm) if algorithm.eq_ignore_ascii_case("https") => true,
             Some(_) => {
-                return Err(
-                    self.invalid(CHECK_NAME, "it must be https, or empty to disable hostname verification")
-                );
+                return Err(self
+                    .unsupported(CHECK_NAME, "it must be https, or empty to disable hostname verification"));
             }
         };
         Ok(ClientTlsOptions { keystore, truststore, check_name })
@@ -209,13 +245,27 @@ impl Settings<'_> {
         if !matches!(format.as_deref(), None | Some("PEM" | "PKCS12" | "JKS")) {
             let why =
                 "only PEM, PKCS12 and JKS are supported: convert the store with `keytool -importkeystore`";
-            return Err(self.invalid(&type_property, why));
+            return Err(self.unsupported(&type_property, why));
         }
         let passwords = StorePasswords {
             store: self.get(&format!("ssl.{store}.password")).map(str::to_owned),
             key: self.get("ssl.key.password").filter(|_| store == "keystore").map(str::to_owned),
         };
         Ok(Some(Pem::file(self.base.join(file), passwords)))
+    }
+
+    /// librdkafka takes a file, a directory, or `probe` for the system's CAs.
+    fn ca_location(&self) -> Result<Option<Pem>, InvalidProperty> {
+        let Some(location) = self.get(AUTHORITIES_FILE).filter(|location| *location != "probe") else {
+            return Ok(None);
+        };
+        let path = self.base.join(location);
+        if !path.is_dir() {
+            return Ok(Some(Pem::File(path)));
+        }
+        ca_directory::read(&path)
+            .map(|text| Some(Pem::Text(text)))
+            .map_err(|error| self.invalid(AUTHORITIES_FILE, format!("{}: {error}", path.display())))
     }
 
     /// librdkafka keeps the key and the certificate chain in two PEM files.
@@ -250,12 +300,12 @@ impl Settings<'_> {
         };
         let name = if self.get(MECHANISM).is_some() { MECHANISM } else { "sasl.mechanisms" };
         let scram = match self.get(name).unwrap_or(module_mechanism) {
-            "OAUTHBEARER" => return self.token(),
+            "OAUTHBEARER" => return self.token(module.as_ref()),
             "PLAIN" => None,
             "SCRAM-SHA-256" => Some(ScramMechanism::Sha256),
             "SCRAM-SHA-512" => Some(ScramMechanism::Sha512),
             _ => {
-                return Err(self.invalid(
+                return Err(self.unsupported(
                     name,
                     "the supported mechanisms are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER",
                 ));
@@ -275,9 +325,21 @@ impl Settings<'_> {
         }
     }
 
-    fn token(&self) -> Result<Sasl, InvalidProperty> {
+    fn token(&self, module: Option<&jaas::LoginModule>) -> Result<Sasl, InvalidProperty> {
+        let mut extensions = BTreeMap::new();
+        for pair in self.get(EXTENSIONS).into_iter().flat_map(|list| list.split_terminator(',')) {
+            let (name, value) = pair
+                .split_once('=')
+                .ok_or_else(|| self.invalid(EXTENSIONS, "write it as name=value,name=value"))?;
+            extensions.insert(name.trim().to_owned(), value.trim().to_owned());
+        }
+        for (option, value) in module.into_iter().flat_map(|module| &module.options) {
+            extensions.extend(option.strip_prefix("extension_").map(|name| (name.to_owned(), value.clone())));
+        }
         match self.get(TOKEN).and_then(|url| url.strip_prefix("file:")) {
-            Some(path) => Ok(Sasl::TokenFile(self.base.join(path.strip_prefix("//").unwrap_or(path)))),
+            Some(path) => {
+                Ok(Sasl::Token { file: self.base.join(path.strip_prefix("//").unwrap_or(path)), extensions })
+            }
             None => {
                 let why = "this client does not fetch tokens: write one to a file and set its URL here, as in file:///run/token";
                 Err(self.invalid(TOKEN, why))
@@ -304,5 +366,39 @@ mod tests {
             let error = read_security(&text, Path::new("")).map(drop).unwrap_err().to_string();
             assert!(error.starts_with("line 2: ") && !error.contains("hunter2"), "{line}: {error}");
         }
+    }
+
+    #[test]
+    fn stray_characters_in_a_value_are_named() {
+        for (text, expected) in [
+            ("security.protocol=\"SASL_SSL\"", "remove the quotes"),
+            ("security.protocol=SSL\u{200b}", "remove the character U+200B"),
+            ("security.protocol=SASL_SSL\nsasl.mechanism=PLAIN # for now", "remove the comment"),
+            ("security.protocol=TLS", "security.protocol: the valid values"),
+        ] {
+            let error = read_security(text, Path::new("")).map(drop).unwrap_err().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn extensions_are_read_in_both_clients_forms() {
+        for line in [
+            "sasl.jaas.config=OAuthBearerLoginModule required scope=x extension_cluster='a' extension_pool=b;",
+            "sasl.oauthbearer.extensions=cluster=a, pool=b",
+        ] {
+            let text =
+                format!("security.protocol=SASL_SSL\n{MECHANISM}=OAUTHBEARER\n{TOKEN}=file:token\n{line}");
+            let sasl = read_security(&text, Path::new("")).unwrap().sasl;
+            let expected = BTreeMap::from([("cluster".into(), "a".into()), ("pool".into(), "b".into())]);
+            assert!(matches!(sasl, Some(Sasl::Token { extensions, .. }) if extensions == expected), "{line}");
+        }
+    }
+
+    #[test]
+    fn librdkafkas_other_properties_are_not_taken_for_typos() {
+        let error = read_security("ssl.crl.location=revoked.pem", Path::new("")).map(drop).unwrap_err();
+        assert!(error.to_string().starts_with("line 1: ssl.crl.location is not supported"), "{error}");
+        assert!(read_security("https.ca.location=ca.pem", Path::new("")).is_ok());
     }
 }

@@ -147,8 +147,9 @@ impl SourceFile {
                 Login::scram(mechanism, &user, &password)
             }
             Sasl::Password { scram: None, user, password } => Login::plain(&user, &password),
-            Sasl::TokenFile(file) => {
-                Login::token(read_text(&file).map_err(|error| invalid(&file, error))?.trim())
+            Sasl::Token { file, extensions } => {
+                let token = read_text(&file).map_err(|error| invalid(&file, error))?;
+                Login::token_with_extensions(token.trim(), extensions)
             }
         };
         login.map_err(|error| invalid(&self.path, error))

@@ -23,6 +23,19 @@ pub fn decode(file: &[u8]) -> Result<Cow<'_, str>, TextEncodingError> {
     }
 }
 
+/// Decodes a properties file. Java's tools write those in Latin-1, so that is assumed if [`decode`] fails.
+///
+/// # Errors
+/// When the file is binary, such as a key store that was named by mistake.
+pub fn decode_properties(file: &[u8]) -> Result<Cow<'_, str>, TextEncodingError> {
+    match decode(file) {
+        Err(_) if file.iter().all(|byte| !byte.is_ascii_control() || byte.is_ascii_whitespace()) => {
+            Ok(file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file).iter().copied().map(char::from).collect())
+        }
+        result => result,
+    }
+}
+
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, TextEncodingError> {
     let (pairs, odd) = bytes.as_chunks::<2>();
     let text = char::decode_utf16(pairs.iter().map(|pair| unit(*pair))).collect::<Result<String, _>>();
@@ -77,5 +90,12 @@ mod tests {
         for bytes in [&b"\xff"[..], b"\xc3(", b"\xff\xfea", b"\xff\xfe\x00\xdc", b"\x30\x82\x01\x0a\xff"] {
             assert_eq!(decode(bytes), Err(TextEncodingError), "{bytes:?}");
         }
+    }
+
+    #[test]
+    fn properties_fall_back_to_latin_1() {
+        assert_eq!(decode_properties(b"a=caf\xe9\n").as_deref(), Ok("a=café\n"));
+        assert_eq!(decode_properties("a=café".as_bytes()).as_deref(), Ok("a=café"));
+        assert_eq!(decode_properties(b"\x30\x82\x01\x0a\xff"), Err(TextEncodingError));
     }
 }

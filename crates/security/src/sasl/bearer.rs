@@ -2,6 +2,8 @@
 //! responds with nothing, or with an error, which the client acknowledges by a single byte before the login
 //! fails.
 
+use std::collections::BTreeMap;
+
 use super::MalformedMessage;
 use super::gs2::Gs2;
 
@@ -44,9 +46,15 @@ impl<'a> Bearer<'a> {
         Ok(Self { authorisation_id, token })
     }
 
-    pub fn write(token: &str) -> Vec<u8> {
-        format!("n,,\x01auth=Bearer {token}\x01\x01").into_bytes()
+    pub fn write(token: &str, extensions: &BTreeMap<String, String>) -> Vec<u8> {
+        let pairs =
+            Vec::from_iter(extensions.iter().map(|(key, value)| format!("{key}={value}\x01"))).concat();
+        format!("n,,\x01auth=Bearer {token}\x01{pairs}\x01").into_bytes()
     }
+}
+
+pub(super) fn is_extension(key: &str, value: &str) -> bool {
+    key != "auth" && is_key(key) && is_value(value)
 }
 
 fn bearer_token(value: &str) -> Result<&str, MalformedMessage> {
@@ -79,7 +87,7 @@ mod tests {
         assert_eq!(message.authorisation_id.as_deref(), Some("user@example.com"));
         assert_eq!(message.token, "vF9dft4qmTc2Nvb3RlckBhbHRhdmlzdGEuY29tCg==");
 
-        let own = Bearer::write("a.b.c");
+        let own = Bearer::write("a.b.c", &BTreeMap::new());
         assert_eq!(Bearer::parse(&own), Ok(Bearer { authorisation_id: None, token: "a.b.c" }));
     }
 

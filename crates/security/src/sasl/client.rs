@@ -6,6 +6,7 @@
 //!                                                └─▶ an error
 //! ```
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -15,7 +16,10 @@ use zeroize::Zeroizing;
 use super::exchange::MAX_MESSAGE;
 use super::plain::Plain;
 use super::scram::client::{AwaitingChallenge, AwaitingSignature, Password, begin};
-use super::{MAX_NAME, MAX_PASSWORD, MalformedMessage, Mechanism, Nonce, bearer, excerpt};
+use super::{MalformedMessage, Mechanism, Nonce, bearer, excerpt};
+
+/// Kafka's default limit for a SASL message. Vltava's own limits for names and passwords do not bind other servers.
+const CREDENTIAL_BYTES_MAX: usize = 512 << 10;
 
 /// The credentials for a login. Clones share the keys that SCRAM derives from the password, so that only the
 /// first login is slow: use one for all connections of a client.
@@ -25,21 +29,23 @@ pub struct Login(Arc<LoginKind>);
 enum LoginKind {
     Plain { name: String, password: Zeroizing<String> },
     Scram(Arc<Password>),
-    Token(Zeroizing<String>),
+    Token { token: Zeroizing<String>, extensions: BTreeMap<String, String> },
 }
 
 /// Why credentials can't be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvalidCredentials {
     /// Empty, too long, or with a zero byte.
-    #[error("a user name must have 1 to {most} bytes, none of them zero", most = MAX_NAME)]
+    #[error("a user name must have 1 to {most} bytes, none of them zero", most = CREDENTIAL_BYTES_MAX)]
     Name,
     /// Empty, too long, or with a zero byte.
-    #[error("a password must have 1 to {most} bytes, none of them zero", most = MAX_PASSWORD)]
+    #[error("a password must have 1 to {most} bytes, none of them zero", most = CREDENTIAL_BYTES_MAX)]
     Password,
     /// Empty, or with characters that no token has.
     #[error("a token must not be empty or contain spaces or control characters")]
     Token,
+    #[error("a SASL extension needs a name of letters other than `auth`, and a value of printable ASCII")]
+    Extension,
 }
 
 impl Login {
@@ -56,8 +62,19 @@ impl Login {
 
     /// For OAUTHBEARER.
     pub fn token(token: &str) -> Result<Self, InvalidCredentials> {
+        Self::token_with_extensions(token, BTreeMap::new())
+    }
+
+    /// Managed services use extensions to select a cluster or an identity.
+    pub fn token_with_extensions(
+        token: &str,
+        extensions: BTreeMap<String, String>,
+    ) -> Result<Self, InvalidCredentials> {
+        if !extensions.iter().all(|(key, value)| bearer::is_extension(key, value)) {
+            return Err(InvalidCredentials::Extension);
+        }
         let fits = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
-        let kind = fits.then(|| LoginKind::Token(Zeroizing::new(token.into())));
+        let kind = fits.then(|| LoginKind::Token { token: Zeroizing::new(token.into()), extensions });
         kind.map(Self::of).ok_or(InvalidCredentials::Token)
     }
 
@@ -65,7 +82,7 @@ impl Login {
         match &*self.0 {
             LoginKind::Plain { .. } => Mechanism::Plain,
             LoginKind::Scram(password) => Mechanism::Scram(password.mechanism()),
-            LoginKind::Token(_) => Mechanism::OAuthBearer,
+            LoginKind::Token { .. } => Mechanism::OAuthBearer,
         }
     }
 
@@ -81,13 +98,13 @@ impl fmt::Debug for Login {
 }
 
 fn check(name: &str, password: &str) -> Result<(), InvalidCredentials> {
-    fn fits(text: &str, max_bytes: usize) -> bool {
-        (1..=max_bytes).contains(&text.len()) && !text.contains('\0')
+    fn fits(text: &str) -> bool {
+        (1..=CREDENTIAL_BYTES_MAX).contains(&text.len()) && !text.contains('\0')
     }
-    if !fits(name, MAX_NAME) {
+    if !fits(name) {
         return Err(InvalidCredentials::Name);
     }
-    fits(password, MAX_PASSWORD).then_some(()).ok_or(InvalidCredentials::Password)
+    fits(password).then_some(()).ok_or(InvalidCredentials::Password)
 }
 
 /// A login that waits for the server's next message.
@@ -133,7 +150,9 @@ impl ClientExchange {
     pub fn begin(login: &Login, nonce: &Nonce) -> (Self, Vec<u8>) {
         match &*login.0 {
             LoginKind::Plain { name, password } => (Self(ClientState::Sent), Plain::write(name, password)),
-            LoginKind::Token(token) => (Self(ClientState::Sent), bearer::Bearer::write(token)),
+            LoginKind::Token { token, extensions } => {
+                (Self(ClientState::Sent), bearer::Bearer::write(token, extensions))
+            }
             LoginKind::Scram(password) => {
                 let (awaiting, message) = begin(password, nonce);
                 (Self(ClientState::AwaitingChallenge(awaiting)), message)

@@ -260,6 +260,17 @@ fn a_refused_token_gets_an_error_and_then_the_end() {
 }
 
 #[test]
+fn a_client_sends_long_credentials_and_extensions() {
+    let first_message = |login: Login| ClientExchange::begin(&login, &Nonce::new([0; 24])).1;
+    let long = "x".repeat(3_200);
+    assert_eq!(first_message(Login::plain(&long, &long).unwrap()), format!("\0{long}\0{long}").as_bytes());
+    let token =
+        |key: &str, value: &str| Login::token_with_extensions("t", [(key.into(), value.into())].into());
+    assert_eq!(first_message(token("pool", "p-1").unwrap()), b"n,,\x01auth=Bearer t\x01pool=p-1\x01\x01");
+    assert!(token("auth", "a").is_err() && token("a=", "b").is_err() && token("a", "b\x01c=d").is_err());
+}
+
+#[test]
 fn secrets_are_not_shown() {
     let [plain, scram, _] = logins("alice", "secret");
     let token = Login::token("secret").unwrap();

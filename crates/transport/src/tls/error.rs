@@ -35,7 +35,8 @@ pub(super) enum Problem {
     WrongKeyPassword,
     #[error(
         "the store cannot be read ({0}): copy it again, or rewrite it with `keytool -importkeystore -srckeystore STORE \
-         -destkeystore STORE.p12 -deststoretype PKCS12`"
+         -destkeystore STORE.p12 -deststoretype PKCS12`. Convert a store that uses PBMAC1 with `openssl pkcs12 -in STORE \
+         -noenc -out STORE.pem` (OpenSSL 3.4 or later)"
     )]
     UnreadableStore(String),
     #[error(
