@@ -177,6 +177,7 @@ impl Cleaner {
             // The previous logs may have taken hours, during which the topic's configs may have changed.
             if let Some(log) = candidate(&self.schedules, handle).await
                 && self.is_due(&log)
+                && has_current_config(&self.state, &log).await
             {
                 self.compact(log).await;
             }
@@ -301,7 +302,8 @@ async fn candidate(schedules: &Schedules, handle: &PartitionHandle) -> Option<Ca
     let shared = handle.shared();
     let config = state.topic_config(handle.partition().topic);
     let is_scheduled = config.delivery.is_some() && !shared.is_deleted();
-    let reader = shared.reader().filter(|_| config.cleanup.compact || is_scheduled)?;
+    let reader =
+        shared.reader().filter(|_| (config.cleanup.compact || is_scheduled) && !config.is_frozen())?;
     let limit = shared.last_stable().min(shared.durable_end());
     let appended_before = match (config.min_compaction_lag_ms, now_ms) {
         (0, _) => None,
@@ -326,6 +328,14 @@ async fn candidate(schedules: &Schedules, handle: &PartitionHandle) -> Option<Ca
             None
         }
     }
+}
+
+/// A mirror commits a topic's configs just before the records that depend on them, but a follower can receive the
+/// records first.
+async fn has_current_config(state: &BrokerState, log: &Candidate) -> bool {
+    !log.config.is_read_only_mirror()
+        || (state.read_index.catch_up_once().await
+            && state.topic_config(log.handle.partition().topic) == log.config)
 }
 
 fn has_elapsed(now_ms: Option<i64>, since: i64, duration_ms: u64) -> bool {

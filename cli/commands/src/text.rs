@@ -13,10 +13,10 @@ pub fn pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Parses a config, whose value may have a unit as in `retention.ms=7d`.
+/// Parses a config, whose value may have a unit as in `retention.ms=7d`. A mirror's may follow `PATTERN:`.
 pub fn config(text: &str) -> Result<(String, String), String> {
     pair(text).map(|(name, value)| {
-        let value = in_own_unit(&name, &value);
+        let value = in_own_unit(name.rsplit(':').next().unwrap_or(&name), &value);
         (name, value)
     })
 }

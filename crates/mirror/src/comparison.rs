@@ -56,7 +56,7 @@ pub struct LocalTail {
 #[derive(Debug)]
 pub(crate) struct Comparison {
     pub tail: LocalTail,
-    /// Whether a cleaner removes records. It does so at different times on the two sides.
+    /// Whether the local cleaner may have removed records that the source still has.
     is_compacted: bool,
     has_match: bool,
 }
@@ -82,7 +82,9 @@ impl Comparison {
             let is_marker = header.last_offset() == from && stored_marker(batch).is_some();
             match last_in(from..from.next())? {
                 Some(source) if source == local && !is_aborted => self.has_match = true,
-                None if self.is_compacted && !is_marker => {}
+                // A log that was truncated and written again has no gap. The source's cleaner has left it, maybe
+                // under a policy that the copy never had.
+                None if !is_marker => {}
                 _ => return Err(CopyError::Diverged { offset: from }),
             }
             empty_offsets.start = from.next();

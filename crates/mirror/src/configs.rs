@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use vltava_model::configs::{self, ConfigScope};
-use vltava_model::{ErrorCode, Refusal};
 
 /// A topic is not created without these, because this cluster's defaults could delete its records.
 const DELETION: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
@@ -36,6 +35,69 @@ const FEATURES: [&str; 12] = [
     "retention.until.consumed.max.bytes",
     "schema.registry.owner",
 ];
+/// Each cluster chooses these for itself.
+const LOCAL: &[&str] = &[
+    "file.delete.delay.ms",
+    "flush.messages",
+    "flush.ms",
+    "index.interval.bytes",
+    "leader.preferred.racks",
+    "local.retention.bytes",
+    "local.retention.ms",
+    "min.insync.racks",
+    "min.insync.replicas",
+    "preallocate",
+    "remote.copy.lag.bytes",
+    "remote.copy.lag.ms",
+    "remote.log.copy.disable",
+    "remote.log.delete.on.disable",
+    TIERING,
+    "segment.index.bytes",
+    "unclean.leader.election.enable",
+    "unsafe.partition.growth.enable",
+    "unsafe.redrive.enable",
+];
+/// These describe the history of one log, so neither a copy nor a replacement gets them.
+const HISTORY: &[&str] = &["restore.in.progress", "restore.source"];
+
+const TIERING: &str = "remote.storage.enable";
+/// The copied configs that decide which records the cleaner removes, or which records are scheduled.
+const CLEANER: [&str; 5] =
+    ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms", "deliver.after.ms", "deliver.to"];
+
+// A new topic config does not compile until it is in exactly one of these lists.
+const _: () = {
+    let lists: &[&[&str]] = &[&DELETION, &TIMESTAMP_BOUNDS, &OTHERS, &FEATURES, LOCAL, HISTORY];
+    let mut tables = configs::TOPIC_TABLES;
+    while let [table, other_tables @ ..] = tables {
+        let mut keys = *table;
+        while let [key, other_keys @ ..] = keys {
+            let is_decided =
+                key.topic_name.is_none() || !key.has_effect || occurrences(lists, key.name()) == 1;
+            assert!(is_decided, "{}", key.name()); // Decide whether this config is mirrored.
+            keys = other_keys;
+        }
+        tables = other_tables;
+    }
+};
+
+const fn occurrences(mut lists: &[&[&str]], name: &str) -> usize {
+    let mut count = 0;
+    while let [list, other_lists @ ..] = lists {
+        let mut names = *list;
+        while let [listed, other_names @ ..] = names {
+            count += listed.eq_ignore_ascii_case(name) as usize;
+            names = other_names;
+        }
+        lists = other_lists;
+    }
+    count
+}
+
+/// Whether a config is this cluster's own choice, which a topic keeps when it is copied again.
+pub fn is_local(name: &str) -> bool {
+    LOCAL.contains(&name)
+}
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CopiedConfigs {
@@ -43,6 +105,21 @@ pub struct CopiedConfigs {
     /// The configs of features that the source's topic does not use, or no longer uses.
     pub unset: Vec<String>,
     pub refused: Vec<RefusedConfig>,
+    /// Whether an override that enables tiered storage is left out, because the topic is compacted or scheduled.
+    pub is_kept_local: bool,
+}
+
+/// What an existing topic lacks of its [`CopiedConfigs`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ConfigChanges {
+    pub set: BTreeMap<String, String>,
+    pub clear: Vec<String>,
+}
+
+impl ConfigChanges {
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.set.keys().chain(&self.clear).map(String::as_str)
+    }
 }
 
 /// A value that is not valid in this cluster.
@@ -75,10 +152,31 @@ pub fn copied_configs<'a>(
             None => {}
         }
     }
+    let is_cleaned = copy.values.contains_key("deliver.to")
+        || copy.values.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+    if is_cleaned && overrides.get(TIERING).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        copy.values.remove(TIERING);
+        copy.is_kept_local = true;
+    }
     copy
 }
 
 impl CopiedConfigs {
+    /// `own` looks up the values that are set on the local topic.
+    pub fn changes<'a>(&self, own: impl Fn(&str) -> Option<&'a str>) -> ConfigChanges {
+        let mut changes = ConfigChanges { set: self.values.clone(), clear: self.unset.clone() };
+        // Only the controller changes the author of an existing topic's deliver.to.
+        changes.set.retain(|name, value| name != "deliver.set.by" && own(name) != Some(value.trim()));
+        changes.clear.retain(|name| own(name).is_some());
+        changes
+    }
+
+    /// Whether the local cleaner would treat new records differently from the source's.
+    pub fn is_cleaner_outdated<'a>(&self, own: impl Fn(&str) -> Option<&'a str>) -> bool {
+        self.changes(own).names().any(|name| CLEANER.contains(&name))
+            || self.refused.iter().any(|refused| CLEANER.contains(&refused.name.as_str()))
+    }
+
     fn add(&mut self, name: &str, value: &str) {
         if FEATURES.contains(&name)
             && configs::find(ConfigScope::Topic, name).is_ok_and(|key| key.default == value)
@@ -98,18 +196,6 @@ impl CopiedConfigs {
         let is_blocker = DELETION.contains(&name) || FEATURES.contains(&name);
         self.refused.push(RefusedConfig { name: name.to_owned(), reason, is_blocker });
     }
-}
-
-/// Checks the configs that a mirror sets on all its topics.
-pub fn check_overrides(overrides: &BTreeMap<String, String>) -> Result<(), Refusal> {
-    for (name, value) in overrides {
-        if name.starts_with("deliver.") || name.starts_with("restore.") {
-            return Err(Refusal::new(ErrorCode::InvalidConfig, format!("a mirror can't override {name}")));
-        }
-        configs::validate(ConfigScope::Topic, name, value)
-            .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -150,6 +236,39 @@ mod tests {
         let blockers: Vec<_> = refused.iter().map(|it| (it.name.as_str(), it.is_blocker)).collect();
         assert_eq!(blockers, [("cleanup.policy", true), ("compression.type", false)]);
         assert_eq!(copied_configs(|_| None, &BTreeMap::new()).refused.len(), DELETION.len());
+    }
+
+    #[test]
+    fn an_empty_cleanup_policy_is_copied() {
+        assert_eq!(copy(&[("cleanup.policy", "")], &[]).values["cleanup.policy"], "");
+    }
+
+    #[test]
+    fn tiering_leaves_out_the_topics_that_cannot_have_it() {
+        for (policy, target, is_tiered) in
+            [("delete", "", true), ("compact", "", false), ("delete", "jobs", false)]
+        {
+            let copy = copy(&[("cleanup.policy", policy), ("deliver.to", target)], &[(TIERING, "true")]);
+            assert_eq!((copy.values.contains_key(TIERING), copy.is_kept_local), (is_tiered, !is_tiered));
+        }
+    }
+
+    #[test]
+    fn only_the_cleaners_configs_make_it_outdated() {
+        let local = copy(&[("deliver.after.ms", "9")], &[]).values;
+        let own = |name: &str| local.get(name).map(String::as_str);
+        for (name, value, is_changed, is_outdated) in [
+            ("cleanup.policy", " compact", false, false),
+            ("deliver.set.by", "User:other", false, false),
+            ("retention.ms", "6", true, false),
+            ("cleanup.policy", "delete", true, true),
+            ("deliver.after.ms", "0", true, true),
+            ("cleanup.policy", "shred", false, true),
+        ] {
+            let copy = copy(&[(name, value)], &[]);
+            assert_eq!(copy.changes(own).names().next(), is_changed.then_some(name), "{name}={value}");
+            assert_eq!(copy.is_cleaner_outdated(own), is_outdated, "{name}={value}");
+        }
     }
 
     #[test]

@@ -56,7 +56,7 @@ pub struct Copier {
 }
 
 impl Copier {
-    /// `is_compacted` says whether records can be removed from the middle of the logs.
+    /// `is_compacted` says whether records can be removed from the middle of the local log.
     pub fn new(tail: LocalTail, is_compacted: bool) -> Self {
         Self {
             position: tail.offsets.start,

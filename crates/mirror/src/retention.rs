@@ -24,6 +24,20 @@ pub fn can_delete(name: &str, value: &str) -> bool {
     }
 }
 
+/// What a topic loses if its `cleanup.policy` changes from `old` to `new`.
+pub fn cleanup_loss(old: &str, new: &str) -> Option<&'static str> {
+    let old = items(old);
+    let new = items(new);
+    let adds = |word| new.contains(word) && !old.contains(word);
+    match (old.contains("compact") && !new.contains("compact"), adds("delete")) {
+        (true, true) => Some("removes compaction, so retention deletes even the latest record of a key"),
+        (true, false) => Some("removes compaction"),
+        _ if adds("compact") => Some("adds compaction, which keeps only the latest record of a key"),
+        (false, true) => Some("lets retention delete records"),
+        (false, false) => None,
+    }
+}
+
 /// A negative value is unlimited.
 fn limit(value: &str) -> u64 {
     value.trim().parse().unwrap_or(u64::MAX)
@@ -53,5 +67,23 @@ mod tests {
         }
         assert!(deletes_sooner("cleanup.policy", "delete", "compact"));
         assert!(!can_delete("segment.ms", "1") && !can_delete("retention.ms", "-1"));
+    }
+
+    #[test]
+    fn a_policy_change_is_harmless_only_if_it_ends_retention() {
+        for (old, new, loss) in [
+            ("compact", "delete", "removes compaction, so"),
+            ("compact", "", "removes compaction"),
+            ("delete", "compact", "adds compaction"),
+            ("compact", "compact,delete", "lets retention"),
+            ("", "delete", "lets retention"),
+        ] {
+            assert!(cleanup_loss(old, new).is_some_and(|text| text.starts_with(loss)), "{old} to {new}");
+        }
+        for (old, new) in
+            [("delete", ""), ("compact,delete", "compact"), ("compact,delete", "delete, compact")]
+        {
+            assert_eq!(cleanup_loss(old, new), None, "{old} to {new}");
+        }
     }
 }

@@ -185,7 +185,6 @@ fn a_source_that_differs_is_never_appended() {
         (response(&[data(0, &["a", "other"]), data(3, &["c"])]), 1, true),
         (response(&[marker(1, TransactionResult::Commit), data(3, &["c"])]), 1, true),
         (aborted, 1, true),
-        (response(&[data(3, &["c"])]), 1, false),
         (response(&[data(0, &["a", "b", "surplus"])]), 2, false),
     ] {
         assert_eq!(
@@ -194,7 +193,16 @@ fn a_source_that_differs_is_never_appended() {
         );
         let mut compacted = Copier::new(tail_of(&local), true);
         assert_eq!(compacted.accept(source).is_err(), differs_if_compacted);
-        assert_eq!(compacted.is_uncompared(), !differs_if_compacted && offset == 1);
+        assert!(!compacted.is_uncompared());
+    }
+}
+
+#[test]
+fn a_record_that_the_source_has_compacted_away_is_no_divergence_under_any_local_policy() {
+    for is_compacted in [false, true] {
+        let mut copier = Copier::new(tail_of(&[data(0, &["a", "b"])]), is_compacted);
+        assert!(copier.accept(response(&[data(3, &["c"])])).is_ok());
+        assert!(copier.is_uncompared());
     }
 }
 

@@ -171,7 +171,7 @@ pub async fn delete_records(
     if config.is_read_only_mirror() {
         return Err(explain(ErrorCode::PolicyViolation));
     }
-    if !config.cleanup.delete {
+    if config.cleanup.compact && !config.cleanup.delete {
         let message = "the topic is compacted only (cleanup.policy=compact): write a record without a value to delete a key";
         return Err(Refusal::new(ErrorCode::PolicyViolation, message.to_owned()));
     }

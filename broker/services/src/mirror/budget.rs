@@ -10,6 +10,8 @@ use vltava_threads::{joined, offload};
 const RESPONSE_BYTES: usize = 32 << 20;
 /// What recompression and gap fillers add to those responses.
 const GROWTH_BYTES: usize = 8 << 20;
+/// The batches that wait for a check of their topics' configs, until they are replicated.
+const UNCHECKED_BYTES: usize = 16 << 20;
 /// The sources' metadata, configs, groups and offsets that are in use.
 const RESULT_BYTES: usize = 64 << 20;
 /// Each batch that waits for replication costs a few hundred bytes, however small it is. All of them may belong to one
@@ -24,6 +26,7 @@ const CONTROLLER_REQUESTS: usize = 8;
 
 pub(super) struct Budget {
     pub response_bytes: Limit,
+    pub unchecked_bytes: Limit,
     pub pending_batches: Limit,
     pub tail_reads: Limit,
     pub controller_requests: Limit,
@@ -36,6 +39,7 @@ impl Budget {
     pub fn new() -> Self {
         Self {
             response_bytes: Limit::new(RESPONSE_BYTES),
+            unchecked_bytes: Limit::new(UNCHECKED_BYTES),
             pending_batches: Limit::new(PENDING_BATCHES),
             tail_reads: Limit::new(TAIL_READS),
             controller_requests: Limit::new(CONTROLLER_REQUESTS),

@@ -15,6 +15,8 @@ pub(super) enum Interruption {
     Copy(#[from] CopyError),
     #[error("{0}")]
     Local(String),
+    #[error("its records wait for the topic's configs: {0}")]
+    Configs(String),
     #[error("it was deleted at the source: keep the copy with `vltava mirror failover`, or delete the topic")]
     Deleted,
     #[error("the source's topic has another id, so it was deleted and re-created: {REMEDY}")]
@@ -39,7 +41,7 @@ impl Interruption {
             Self::Source(Error::OtherCluster { .. }) => Severity::Fatal,
             Self::Copy(error) if !error.is_retriable() => Severity::Fatal,
             Self::Deleted | Self::Recreated | Self::Truncated { .. } => Severity::Suspicious,
-            Self::Source(_) | Self::Copy(_) | Self::Local(_) => Severity::Retriable,
+            Self::Source(_) | Self::Copy(_) | Self::Local(_) | Self::Configs(_) => Severity::Retriable,
         }
     }
 

@@ -9,18 +9,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_broker_core::state::BrokerState;
-use vltava_kafka_client::{Error, FetchPosition, FetchedRecords, TopicPartition};
+use vltava_kafka_client::{Error, FetchPosition, FetchedRecords, LogEnds, TopicPartition};
 use vltava_metadata::{MirroredTopic, MissedRange};
 use vltava_mirror::{
-    AbortedStart, BATCH_OFFSETS_MAX, Copier, CopyError, CopyStep, LocalTail, SourceOffsets, SourceResponse,
+    AbortedStart, BATCH_OFFSETS_MAX, ConfigGate, Copier, CopyError, CopyStep, LocalTail, SourceOffsets,
+    SourceResponse,
 };
 use vltava_model::batch::Batch;
-use vltava_model::{Backoff, ErrorCode, Offset, Refusal};
+use vltava_model::{Backoff, ErrorCode, Level, Offset, Refusal};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{MirrorState, MirrorTransition, MirrorTransitions, MissedOffsetsReport};
 use vltava_threads::lock;
 
 use super::changes::change;
+use super::config_checker::is_cleaned;
 use super::fetcher::{FetchOutcome, PartitionResponse};
 use super::interruption::{Interruption, Severity};
 use super::link::Link;
@@ -97,6 +99,7 @@ impl PartitionTask {
     async fn copy(&mut self) -> Result<Infallible, Interruption> {
         let route = self.lookup(false).await?;
         let mut copier = Copier::new(self.read_tail().await?, self.is_compacted());
+        let mut gate = ConfigGate::default();
         let mut is_first = true;
         loop {
             self.log.check_disk_space().await?;
@@ -117,8 +120,19 @@ impl PartitionTask {
             copier = advanced;
             match step? {
                 CopyStep::Append(batches) => {
+                    let mut memory = vec![memory, Arc::new(growth)];
+                    if !batches.is_empty() && gate.needs_check(copier.end(), self.is_compacted()) {
+                        // The response's permit is shared with other partitions, whose fetches must not wait.
+                        let bytes = batches.iter().map(|batch| batch.bytes().len()).sum();
+                        memory = vec![Arc::new(self.link.budget.unchecked_bytes.acquire(bytes).await)];
+                        Box::pin(self.check_configs(offsets)).await?;
+                        gate.record_check(offsets.high_watermark);
+                    }
                     self.record_progress(&copier, offsets, &batches);
-                    Box::pin(self.log.append(batches, [memory, Arc::new(growth)])).await;
+                    if lock(&self.status).may_lack_tombstones {
+                        Box::pin(self.report_missed_tombstones()).await?;
+                    }
+                    Box::pin(self.log.append(batches, memory)).await;
                     if !copier.is_comparing() {
                         self.suspicious_since = None;
                         self.log.follow_log_start(offsets.log_start.min(copier.end()));
@@ -126,6 +140,7 @@ impl PartitionTask {
                 }
                 CopyStep::CompareAgain => {
                     drop(memory);
+                    gate = ConfigGate::default();
                     self.lookup(false).await?;
                     copier.compare_again(self.read_tail().await?, self.is_compacted());
                     is_first = true;
@@ -156,8 +171,16 @@ impl PartitionTask {
     }
 
     fn is_compacted(&self) -> bool {
-        let config = self.state.topic_config(self.topic.id);
-        config.cleanup.compact || config.delivery.is_some()
+        is_cleaned(&self.state, self.topic.id)
+    }
+
+    async fn check_configs(&self, source: SourceOffsets) -> Result<(), Interruption> {
+        // The records that wait count as lag.
+        let ends = LogEnds { high_watermark: source.high_watermark, last_stable: source.last_stable };
+        lock(&self.status).observe_ends(ends, self.log.handle.shared().high_watermark());
+        let checker = &self.link.client()?.configs;
+        let result = checker.check(self.source.topic.clone(), self.topic.clone()).await;
+        result.map_err(|refusal| Interruption::Configs(refusal.message))
     }
 
     /// Returns `None` if the offset is out of range.
@@ -263,6 +286,16 @@ impl PartitionTask {
         tracing::warn!(mirror = %self.link.name, partition = %self.source, start = %missed.start, end = %missed.end,
             "the source deleted records before they were mirrored");
         Ok(())
+    }
+
+    /// Precedes the append, because afterwards a new leader could not tell that anything may be missing.
+    async fn report_missed_tombstones(&self) -> Result<(), Refusal> {
+        let image = self.state.image();
+        let is_stored = image.mirrors().topic(self.topic.id).is_some_and(|topic| topic.may_lack_tombstones);
+        if is_stored || image.level() < Level::MIRROR_LOSSES {
+            return Ok(());
+        }
+        self.send(Change::MissedTombstones(self.topic.id.to_bytes().to_vec().into())).await
     }
 
     /// The copy must not resume while the controller is unavailable, because the source may lose the evidence.

@@ -100,16 +100,8 @@ impl RouterTask {
         Ok(Survey { metadata: self.metadata(&topics).await?, starts, ends })
     }
 
-    /// Lookups often follow a broker's failure, and must not wait for that broker. Each attempt begins with the next
-    /// bootstrap server.
     async fn metadata(&self, topics: &[String]) -> Result<Metadata, Error> {
-        for _ in 0..QUICK_ATTEMPTS {
-            if let Ok(result) = tokio::time::timeout(QUICK_TIMEOUT, self.cluster.metadata(Some(topics))).await
-            {
-                return result;
-            }
-        }
-        self.cluster.metadata(Some(topics)).await
+        quickly(|| self.cluster.metadata(Some(topics))).await
     }
 
     fn route(&mut self, survey: &Survey, partition: &TopicPartition) -> Result<Route, Error> {
@@ -137,4 +129,15 @@ impl RouterTask {
         self.fetchers.insert(address.to_owned(), Arc::downgrade(&fetcher));
         fetcher
     }
+}
+
+/// Sends a request that any of the source's brokers can serve. It often follows a broker's failure, and must not wait
+/// for that broker. Each attempt begins with the next bootstrap server.
+pub(super) async fn quickly<F: Future>(request: impl Fn() -> F) -> F::Output {
+    for _ in 0..QUICK_ATTEMPTS {
+        if let Ok(result) = tokio::time::timeout(QUICK_TIMEOUT, request()).await {
+            return result;
+        }
+    }
+    request().await
 }

@@ -1,12 +1,14 @@
 //! Creates, alters, pauses, resumes and deletes mirrors.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_broker_core::configs::check_store;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
 use vltava_metadata::Mirror;
-use vltava_mirror::Selection;
-use vltava_mirror::configs::check_overrides;
+use vltava_mirror::resync::{FAILOVER_ADVICE, is_failed_over};
+use vltava_mirror::{Overrides, Selection};
+use vltava_model::configs::table::CLEANUP_POLICY;
 use vltava_model::{ErrorCode, Level, MirrorState, Refusal};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{
@@ -16,8 +18,8 @@ use vltava_proto::v1::{
 
 use super::topic_sync::TopicSync;
 use super::transitions::{self, audit, topic_change, transition};
-use super::view::{MirrorView, blocked};
-use super::{MirrorControl, brokers};
+use super::view::{MirrorView, blocked, names};
+use super::{MirrorControl, brokers, exclusions};
 use crate::groups::topic::OFFSETS;
 use crate::mirror;
 
@@ -31,8 +33,16 @@ pub async fn put(
     let state = &control.state;
     let mirror = check(control, Mirror::from_record(&request.settings.unwrap_or_default())).await?;
     let name = mirror.name.clone();
-    let view = if request.dry_run {
-        MirrorView::of(state.image(), Arc::new(mirror))
+    let overrides = Overrides::new(&mirror.configs)?;
+    overrides.values().try_for_each(|config| check_store(&state.options, &[config].into()))?;
+    let preview = MirrorView::of(state.image(), Arc::new(mirror.clone()));
+    if request.release_excluded {
+        exclusions::check_release(&preview)?;
+    }
+    // From the copies, because the source may be down, and paused topics get the overrides later.
+    let mut policies = cleanup_policies(&preview);
+    let mut view = if request.dry_run {
+        preview
     } else {
         OFFSETS.ensure(state).await?;
         mirror::change(state, &name, Change::Put(mirror.to_record())).await?;
@@ -41,14 +51,48 @@ pub async fn put(
         MirrorView::find(state, &name)?
     };
     let mut change = MirrorChange::default();
-    if let Err(refusal) = copy_topics(control, &view, request.dry_run, &mut change).await {
-        change.blockers.push(refusal.message);
+    let excluded = names(&exclusions::excluded_topics(&view)?);
+    if request.release_excluded {
+        if !request.dry_run {
+            exclusions::release(state, caller, &view).await?;
+        }
+        for name in &excluded {
+            view.topics.remove(name.as_str());
+            policies.remove(name);
+        }
+    }
+    let fate = match request.release_excluded {
+        true => "released topics accept writes here, and get no more records from the source",
+        false => "excluded topics stay in the mirror until you delete them, or add --release-excluded",
+    };
+    change.warnings.extend(topics_warning(fate, &excluded));
+    match copy_topics(control, &view, &overrides, request.dry_run, &mut change).await {
+        Ok(source_policies) => policies.extend(source_policies),
+        Err(refusal) => change.blockers.push(refusal.message),
+    }
+    for (loss, topics) in overrides.cleanup_losses(&policies) {
+        change.warnings.extend(topics_warning(&loss, &topics));
+        change.cleanup_changes.extend(topics);
     }
     if !request.dry_run {
         // Clients that start next find the topics at every broker that responds.
         brokers::run(state, &name, MirrorTask::ReadPartitions, &[]).await;
     }
     Ok(change)
+}
+
+fn cleanup_policies(view: &MirrorView) -> BTreeMap<String, String> {
+    let copies = view.topics.values().filter(|topic| topic.record.state.is_read_only());
+    let policies = copies.map(|topic| {
+        let policy =
+            view.image.own_config(&topic.image, CLEANUP_POLICY.name()).unwrap_or(CLEANUP_POLICY.default);
+        (topic.name().to_owned(), policy.to_owned())
+    });
+    policies.collect()
+}
+
+fn topics_warning(text: &str, topics: &[String]) -> Option<String> {
+    (!topics.is_empty()).then(|| format!("{text}: {}", topics.join(", ")))
 }
 
 /// Validates the settings, and fills in the source's cluster id.
@@ -60,8 +104,6 @@ async fn check(control: &MirrorControl, mut mirror: Mirror) -> Result<Mirror, Re
     let topics = Selection::new(&mirror.topics, &mirror.exclude_topics)?;
     Selection::new(&mirror.groups, &mirror.exclude_groups)?;
     mirror.deleted_topics.retain(|name| topics.matches_topic(name));
-    check_overrides(&mirror.configs)?;
-    check_store(&state.options, &mirror.configs.clone().into_iter().collect())?;
     state.read_index.catch_up_once().await;
     let image = state.image();
     if image.level() < Level::MIRRORS {
@@ -69,6 +111,11 @@ async fn check(control: &MirrorControl, mut mirror: Mirror) -> Result<Mirror, Re
             "mirroring needs feature level {}: run `vltava upgrade finalize`",
             Level::MIRRORS
         )));
+    }
+    if image.level() < Level::MIRROR_TOPIC_SETTINGS && mirror.configs.keys().any(|key| key.contains(':')) {
+        return Err(blocked(
+            "an override can't name topics until the upgrade is finalized: run `vltava upgrade finalize`",
+        ));
     }
     let broker_count = image.brokers().count();
     if mirror.replication_factor as usize > broker_count {
@@ -95,12 +142,14 @@ async fn check(control: &MirrorControl, mut mirror: Mirror) -> Result<Mirror, Re
     Ok(Mirror { source_cluster_id: id.into(), ..mirror })
 }
 
+/// Returns [`TopicSync::overridden_policies`].
 async fn copy_topics(
     control: &MirrorControl,
     view: &MirrorView,
+    overrides: &Overrides,
     is_dry_run: bool,
     change: &mut MirrorChange,
-) -> Result<(), Refusal> {
+) -> Result<BTreeMap<String, String>, Refusal> {
     let source =
         control.mirrors.source(&view.mirror.source)?.expecting_cluster_id(&view.mirror.source_cluster_id);
     let mut sync = TopicSync::begin(control, view, &source).await?;
@@ -111,6 +160,9 @@ async fn copy_topics(
     names.extend(view.topics.keys().map(ToString::to_string));
     names.sort();
     names.dedup();
+    let untiered = "remote.storage.enable does not apply to compacted and scheduled topics";
+    change.warnings.extend(topics_warning(untiered, &sync.untiered_topics));
+    change.warnings.extend(topics_warning("these overrides match no topic yet", &overrides.unused(&names)));
     change.topics = names.iter().map(|name| topic_change(name, Vec::new())).collect();
     for problem in sync.problems {
         let text = format!("topic {}: {}", problem.topic, problem.cause);
@@ -119,7 +171,7 @@ async fn copy_topics(
             _ => change.blockers.push(text),
         }
     }
-    Ok(())
+    Ok(sync.overridden_policies)
 }
 
 pub async fn delete(
@@ -181,6 +233,9 @@ async fn set_state(
         view = MirrorView::find(state, &request.name)?;
     }
     let mut change = MirrorChange::default();
+    if !is_pause && view.requested(&request.topics)?.iter().any(|it| is_failed_over(&it.record.to_record())) {
+        change.warnings.push(FAILOVER_ADVICE.to_owned());
+    }
     let mut changes = Vec::new();
     for topic in view.requested(&request.topics)? {
         let name = topic.name();

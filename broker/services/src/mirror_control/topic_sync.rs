@@ -2,26 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use vltava_broker_core::requests::{Caller, admin};
 use vltava_kafka_client::{Cluster, Configs, Metadata, Topic};
-use vltava_metadata::ConfigTarget;
+use vltava_mirror::Overrides;
 use vltava_mirror::configs::{CopiedConfigs, copied_configs};
+use vltava_mirror::resync::LocalSettings;
 use vltava_model::configs::RestoreSource;
 use vltava_model::configs::table::{
-    DELIVER_SET_BY, DELIVER_TO, KEY_SCHEMA_VALIDATION, RESTORE_IN_PROGRESS, RESTORE_SOURCE,
+    CLEANUP_POLICY, DELIVER_TO, KEY_SCHEMA_VALIDATION, RESTORE_IN_PROGRESS, RESTORE_SOURCE,
     VALUE_SCHEMA_VALIDATION,
 };
 use vltava_model::{MirrorState, Refusal, schema_registry};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{
-    self, AlterConfigsRequest, ConfigResource, MirrorProblem, MirrorProblemKind as Kind, NewMirroredTopic,
-    NewMirroredTopics, NewTopic,
+    self, MirrorProblem, MirrorProblemKind as Kind, NewMirroredTopic, NewMirroredTopics, NewTopic,
 };
 
 use super::MirrorControl;
 use super::source::{self, Lineage, source_error};
-use super::view::{LocalTopic, MirrorView, TopicFilter, blocked, id_bytes};
-use crate::mirror;
+use super::view::{MirrorView, TopicFilter, blocked, id_bytes};
+use crate::mirror::{self, ConfigUpdate};
 
 /// Bounds the memory of configs.
 pub(super) const TOPICS_PER_STEP: usize = 200;
@@ -36,11 +35,18 @@ pub(super) struct TopicSync<'a> {
     view: &'a MirrorView,
     source: &'a Cluster,
     filter: TopicFilter,
+    overrides: Overrides,
     pub metadata: Metadata,
     /// `None` if the source can't export its state.
     lineages: Option<BTreeMap<String, Lineage>>,
     pub is_dry_run: bool,
+    /// The topics that a resync has just deleted, and that may be purged already.
+    pub replaced: BTreeMap<String, LocalSettings>,
     pub new_topics: Vec<String>,
+    /// The source's `cleanup.policy`, for the topics that don't exist here and have an override of it.
+    pub overridden_policies: BTreeMap<String, String>,
+    /// The topics to which an override that enables tiered storage does not apply.
+    pub untiered_topics: Vec<String>,
     pub problems: Vec<MirrorProblem>,
 }
 
@@ -58,10 +64,14 @@ impl<'a> TopicSync<'a> {
             view,
             source,
             filter: TopicFilter::of(&view.mirror)?,
+            overrides: Overrides::new(&view.mirror.configs)?,
             metadata,
             lineages,
             is_dry_run: false,
+            replaced: BTreeMap::new(),
             new_topics: Vec::new(),
+            overridden_policies: BTreeMap::new(),
+            untiered_topics: Vec::new(),
             problems: Vec::new(),
         })
     }
@@ -81,7 +91,7 @@ impl<'a> TopicSync<'a> {
         self.copy(&names).await
     }
 
-    /// The source may have created a new topic of the same name, which its users expect to be copied.
+    /// Without a recorded id, the source's topic may be a new one, which its users expect to be copied.
     fn report_deleted(&mut self) {
         let cause = "it exists at the source, but is not copied because it was deleted here: copy it with `vltava mirror \
                      resync --topic`, or leave it out with `vltava mirror alter --exclude`";
@@ -174,7 +184,13 @@ impl<'a> TopicSync<'a> {
         }
         let copy = self.convert_configs(name, configs)?;
         if let Some(local) = local {
-            if let Err(refusal) = self.update_configs(local, &copy).await {
+            let update = ConfigUpdate {
+                state: &self.control.state,
+                source: self.source,
+                before: &view.image,
+                is_dry_run: self.is_dry_run,
+            };
+            if let Err(refusal) = update.apply(&local.record, &copy).await {
                 self.report(Kind::NotCopied, name, refusal.message);
             }
             if local.image.partition_count() as usize >= source.partitions.len() {
@@ -188,11 +204,22 @@ impl<'a> TopicSync<'a> {
         if configs.get(RESTORE_IN_PROGRESS.name()).is_some_and(|config| config.value == "true") {
             return Err(blocked("its restore at the source has not finished"));
         }
-        let copy =
-            copied_configs(|name| configs.get(name).map(|it| it.value.as_str()), &self.view.mirror.configs);
+        let overrides = self.overrides.of_topic(name);
+        let copy = copied_configs(|name| configs.get(name).map(|it| it.value.as_str()), &overrides);
+        if copy.is_kept_local {
+            self.untiered_topics.push(name.to_owned());
+        }
+        if let Some(policy) = configs.get(CLEANUP_POLICY.name())
+            && overrides.contains_key(CLEANUP_POLICY.name())
+            && !self.view.topics.contains_key(name)
+        {
+            self.overridden_policies.insert(name.to_owned(), policy.value.clone());
+        }
         for refused in &copy.refused {
-            let cause =
-                format!("{}; set {} with `vltava mirror alter --config`", refused.reason, refused.name);
+            let cause = format!(
+                "{}; override it with `vltava mirror alter --config {name}:{}=VALUE`",
+                refused.reason, refused.name
+            );
             if refused.is_blocker {
                 return Err(blocked(cause));
             }
@@ -224,6 +251,16 @@ impl<'a> TopicSync<'a> {
         Ok(copy)
     }
 
+    /// The deleted copy counts too, because a round may finish a resync that was interrupted.
+    fn inherited_settings(&self, name: &str) -> Option<LocalSettings> {
+        self.replaced.get(name).cloned().or_else(|| {
+            let (topic, deletion) = self.view.image.last_deleted(name)?;
+            let configs = deletion.configs.iter().map(|(name, value)| (&**name, &**value));
+            let is_copy = self.view.image.mirrors().topic(topic.id)?.belongs_to(self.view.name());
+            is_copy.then(|| LocalSettings::new(topic.replication_factor(), configs))
+        })
+    }
+
     fn new_topic(
         &self,
         name: &str,
@@ -242,40 +279,18 @@ impl<'a> TopicSync<'a> {
         {
             former_topic_ids.extend(restore.topic_ids.iter().copied().map(id_bytes));
         }
-        let topic = NewTopic {
+        let mut topic = NewTopic {
             name: name.to_owned(),
             partition_count: source.partitions.len() as u32,
             replication_factor: self.view.mirror.replication_factor,
             configs: copy.values.into_iter().collect(),
             assignments: Vec::new(),
         };
+        if let Some(settings) = self.inherited_settings(name) {
+            settings.apply(&mut topic);
+        }
         let source_topic_id = source.id.map(id_bytes).unwrap_or_default();
         NewMirroredTopic { topic: Some(topic), source_topic_id, former_topic_ids }
-    }
-
-    async fn update_configs(&self, topic: &LocalTopic, copy: &CopiedConfigs) -> Result<(), Refusal> {
-        let state = &self.control.state;
-        let image = state.image();
-        let target = ConfigTarget::Topic(topic.image.name.clone());
-        let mut set = copy.values.clone();
-        // Only the controller changes the author of an existing topic's deliver.to.
-        set.remove(DELIVER_SET_BY.name());
-        set.retain(|name, value| image.configs().value(&target, name) != Some(value.as_str()));
-        let mut clear = copy.unset.clone();
-        clear.retain(|name| image.configs().value(&target, name).is_some());
-        if (set.is_empty() && clear.is_empty()) || !topic.is_current(&image) {
-            return Ok(());
-        }
-        let request = AlterConfigsRequest {
-            target: Some(v1::ConfigTarget {
-                resource: ConfigResource::Topic.into(),
-                name: topic.name().to_owned(),
-            }),
-            set: set.into_iter().collect(),
-            clear,
-            validate_only: self.is_dry_run,
-        };
-        admin::alter_configs(state, &Caller::node(), request).await.map(drop)
     }
 
     async fn create(&mut self, topics: Vec<NewMirroredTopic>) -> Result<(), Refusal> {

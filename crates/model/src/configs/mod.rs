@@ -14,6 +14,7 @@ mod error;
 pub mod kafka;
 mod limits;
 mod nearest;
+mod registry;
 mod restore_source;
 mod schema_validation;
 pub mod share;
@@ -29,6 +30,7 @@ pub use cluster::{ClusterConfig, SessionTimeoutTooShort};
 pub use error::{ConfigError, Remedy};
 pub use limits::BrokerLimits;
 pub use nearest::{in_millis, nearest};
+pub use registry::RegistryConfig;
 pub use restore_source::RestoreSource;
 pub use schema_validation::{SchemaValidation, SubjectStrategy};
 pub use tiering::{CopyConfig, Tiering};
@@ -224,6 +226,18 @@ impl ConfigKey {
         }
     }
 
+    /// Like [`Self::parse`], but a topic's own list may be empty. A default may not: an unset variable in a template
+    /// would turn off retention for all topics.
+    ///
+    /// # Errors
+    /// [`ConfigError::InvalidValue`].
+    pub fn parse_on(&self, scope: ConfigScope, text: &str) -> Result<ConfigValue, ConfigError> {
+        match (scope, self.kind, text.trim()) {
+            (ConfigScope::Topic, ConfigKind::List(_), "") => Ok(ConfigValue::List(0)),
+            _ => self.parse(text),
+        }
+    }
+
     /// Parses a value, ignoring surrounding whitespace and the case of `true` and `false`.
     ///
     /// # Errors
@@ -342,31 +356,30 @@ fn plain_integer(text: &str) -> Option<i64> {
     if text.starts_with('+') { None } else { text.parse().ok() }
 }
 
+/// The tables that have topic configs, for checks at compile time.
+pub static TOPIC_TABLES: &[&[&ConfigKey]] =
+    &[table::KEYS, table::RACK_KEYS, table::TOPIC_KEYS, kafka::TOPIC_KEYS, kafka::FORMER_TOPIC_KEYS];
+
 /// All configs of a scope, from the tables in which they stand.
 fn keys(scope: ConfigScope) -> impl Iterator<Item = &'static ConfigKey> {
+    static BROKER_TABLES: &[&[&ConfigKey]] = &[
+        table::KEYS,
+        table::RACK_KEYS,
+        table::COPY_KEYS,
+        table::LIMIT_KEYS,
+        table::BROKER_KEYS,
+        kafka::BROKER_KEYS,
+    ];
+    static CLUSTER_TABLES: &[&[&ConfigKey]] =
+        &[table::KEYS, table::RACK_KEYS, table::COPY_KEYS, table::LIMIT_KEYS, kafka::BROKER_KEYS];
+    static GROUP_TABLES: &[&[&ConfigKey]] = &[table::GROUP_KEYS, share::KEYS];
     let tables = match scope {
-        ConfigScope::Topic => [
-            table::KEYS,
-            table::RACK_KEYS,
-            table::TOPIC_KEYS,
-            kafka::TOPIC_KEYS,
-            kafka::FORMER_TOPIC_KEYS,
-            &[],
-        ],
-        ConfigScope::Broker => [
-            table::KEYS,
-            table::RACK_KEYS,
-            table::COPY_KEYS,
-            table::LIMIT_KEYS,
-            table::BROKER_KEYS,
-            kafka::BROKER_KEYS,
-        ],
-        ConfigScope::Cluster => {
-            [table::KEYS, table::RACK_KEYS, table::COPY_KEYS, table::LIMIT_KEYS, kafka::BROKER_KEYS, &[]]
-        }
-        ConfigScope::Group => [table::GROUP_KEYS, share::KEYS, &[], &[], &[], &[]],
+        ConfigScope::Topic => TOPIC_TABLES,
+        ConfigScope::Broker => BROKER_TABLES,
+        ConfigScope::Cluster => CLUSTER_TABLES,
+        ConfigScope::Group => GROUP_TABLES,
     };
-    tables.into_iter().flatten().copied()
+    tables.iter().copied().flatten().copied()
 }
 
 fn named(
@@ -434,7 +447,7 @@ fn remedy(scope: ConfigScope, name: &str) -> Option<Remedy> {
 /// # Errors
 /// When there is no such config on `scope`, or the value is not one of its values.
 pub fn validate(scope: ConfigScope, name: &str, value: &str) -> Result<ConfigValue, ConfigError> {
-    find(scope, name)?.parse(value)
+    find(scope, name)?.parse_on(scope, value)
 }
 
 /// Looks up the values set on one resource by name. The function lives for `'l`, the values for `'v`.

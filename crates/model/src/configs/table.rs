@@ -222,7 +222,8 @@ keys! {
         ConfigKind::List(&["delete", "compact"]), "delete", "compact",
         "What happens to old segments: delete removes them by retention.ms and retention.bytes, compact \
          keeps the last record of each key. With both, retention.ms and retention.bytes also apply to what \
-         compaction keeps. With compact, a record without a key is refused.");
+         compaction keeps. With compact, a record without a key is refused. A topic's own value can be \
+         empty, which keeps all records.");
     DELETE_RETENTION_MS = cluster_wide_default("delete.retention.ms", "log.cleaner.delete.retention.ms",
         integer(0, i64::MAX), "86400000", "7d",
         "How long compaction keeps a tombstone (a record with a key and no value) after it has removed the \
@@ -262,6 +263,13 @@ keys! {
     SCHEMA_REGISTRY_RESERVED_IDS = cluster("schema.registry.reserved.ids", integer(0, i32::MAX as i64), "0", "500000",
         "An upper bound for the ids that the built-in schema registry has assigned. The registry raises it, and \
          continues above it when `_schemas` is new or has had an unclean election. Kafka has no such config.");
+    SCHEMA_REGISTRY_REGISTER_REQUIRES_ALTER = cluster("schema.registry.register.requires.alter", ConfigKind::Boolean,
+        "false", "true",
+        "Whether registering a new schema needs the permission `alter` on the subject's topic instead of `write`, so \
+         that producers cannot change schemas. Kafka has no such config.");
+    SCHEMA_REGISTRY_WARN_FROM_OFFSET = cluster("schema.registry.warn.from.offset", integer(0, i64::MAX), "0", "1200",
+        "The first offset of `_schemas` whose record can cause a health warning. Raise it to acknowledge the warnings \
+         that you have reviewed. Kafka has no such config.");
     AUTO_LEADER_REBALANCE_ENABLE = cluster("auto.leader.rebalance.enable", ConfigKind::Boolean, "true",
         "true",
         "Whether leadership returns to the preferred replica automatically once that is in sync again.");

@@ -137,7 +137,6 @@ fn values_out_of_range_are_refused_with_the_range() {
         ("preallocate", "yes"),
         ("cleanup.policy", "compress"),
         ("cleanup.policy", "delete,"),
-        ("cleanup.policy", ""),
         ("min.cleanable.dirty.ratio", "1.1"),
         ("min.cleanable.dirty.ratio", "-0"),
         ("min.cleanable.dirty.ratio", "50%"),
@@ -209,6 +208,17 @@ fn values_are_read() {
     assert_eq!(read("message.timestamp.type", "LogAppendTime"), ConfigValue::Word("LogAppendTime"));
     for (text, millionths) in [("0.5", 500_000), ("1", 1_000_000), ("0", 0), (".01", 10_000)] {
         assert_eq!(read("min.cleanable.dirty.ratio", text), ConfigValue::Ratio(millionths));
+    }
+}
+
+#[test]
+fn an_empty_policy_keeps_all_records_of_a_topic() {
+    assert!(validate(ConfigScope::Topic, "cleanup.policy", " ").is_ok());
+    assert!(validate(ConfigScope::Cluster, "log.cleanup.policy", "").is_err());
+    for (is_tiered, cleanup) in [("false", CleanupPolicy::KEEP), ("true", CleanupPolicy::DELETE)] {
+        let set = [("cleanup.policy", ""), ("retention.bytes", "1"), ("remote.storage.enable", is_tiered)];
+        let config = TopicConfig::resolve(&layer(&BTreeMap::from(set)), &[]).unwrap();
+        assert_eq!((config.cleanup, config.retention_ms, config.retention_bytes), (cleanup, None, None));
     }
 }
 
@@ -409,6 +419,7 @@ fn every_config_has_a_reader() {
         let mut own = prerequisites(key.name());
         let broker_unset = BrokerConfig::resolve(&[&layer(&own)]).unwrap();
         let broker = BrokerConfig::resolve(&[&layer(&set), &layer(&own)]).unwrap() != broker_unset
+            || RegistryConfig::resolve(&[&layer(&set)]).unwrap() != RegistryConfig::resolve(&[]).unwrap()
             || BrokerLimits::resolve(&[&layer(&set)]).unwrap() != BrokerLimits::default();
         let unset = TopicConfig::resolve(&layer(&own), &[]).unwrap();
         let topics = TopicConfig::resolve(&layer(&own), &[&layer(&set)]).unwrap() != unset;

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use super::{
-    ConfigError, ConfigValue, Layer, Resolver, RestoreSource, SchemaValidation, Tiering, groups, table,
+    ConfigError, ConfigScope, ConfigValue, Layer, Resolver, RestoreSource, SchemaValidation, Tiering, groups,
+    table,
 };
 use crate::MirrorState;
 use crate::batch::{Compression, NO_TIMESTAMP, TimestampType};
 
-/// `cleanup.policy`: what happens to old segments. At least one of the two is set.
+/// `cleanup.policy`: what happens to old segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanupPolicy {
     /// They are deleted by age and size.
@@ -20,7 +21,7 @@ pub struct CleanupPolicy {
 impl CleanupPolicy {
     /// The default policy.
     pub const DELETE: Self = Self { delete: true, compact: false };
-    /// The policy of a deleted topic, which keeps all its records.
+    /// The empty policy, which keeps all records. Deleted topics have it too.
     pub const KEEP: Self = Self { delete: false, compact: false };
 }
 
@@ -147,9 +148,13 @@ impl TopicConfig {
             }),
         };
         let tiering = Tiering::from_layers(layers)?;
+        let policy =
+            table::CLEANUP_POLICY.parse_on(ConfigScope::Topic, layers.text(&table::CLEANUP_POLICY))?;
+        // A tiered topic with an empty policy still deletes local segments, but none in the store.
+        let has_retention = policy != ConfigValue::List(0);
         Ok(Self {
-            retention_ms: layers.limit(&table::RETENTION_MS)?,
-            retention_bytes: layers.limit(&table::RETENTION_BYTES)?,
+            retention_ms: layers.limit(&table::RETENTION_MS)?.filter(|_| has_retention),
+            retention_bytes: layers.limit(&table::RETENTION_BYTES)?.filter(|_| has_retention),
             retention_until_consumed: match layers.value(&table::RETENTION_UNTIL_CONSUMED)? {
                 ConfigValue::Groups => {
                     groups(layers.text(&table::RETENTION_UNTIL_CONSUMED)).map(Arc::from).collect()
@@ -183,7 +188,7 @@ impl TopicConfig {
             timestamp_before_max_ms: layers.integer(&table::MESSAGE_TIMESTAMP_BEFORE_MAX_MS)?,
             timestamp_after_max_ms: layers.integer(&table::MESSAGE_TIMESTAMP_AFTER_MAX_MS)?,
             unclean_leader_election: layers.boolean(&table::UNCLEAN_LEADER_ELECTION_ENABLE)?,
-            cleanup: match layers.value(&table::CLEANUP_POLICY)? {
+            cleanup: match policy {
                 // Also if the cluster's default is changed later: nothing compacts the store.
                 _ if tiering.is_enabled() => CleanupPolicy::DELETE,
                 // In the order of the table's words.
@@ -213,6 +218,11 @@ impl TopicConfig {
             restore_source: RestoreSource::parse(layers.text(&table::RESTORE_SOURCE)),
             mirror: None,
         })
+    }
+
+    /// Whether compaction and uploads wait, because a resync may be about to truncate the topic.
+    pub fn is_frozen(&self) -> bool {
+        self.mirror == Some(MirrorState::Stopped)
     }
 
     /// Whether the topic belongs to a mirror and has not been promoted.
