@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
 use vltava_broker_services::mirror_control::{
-    MirrorControl, demotion, describe, peer_tasks, promotion, resync, settings,
+    MirrorControl, demotion, describe, peer_tasks, promotion, resync, settings, undo,
 };
 use vltava_proto::v1::mirror_admin_server::MirrorAdmin;
 use vltava_proto::v1::mirror_peer_server::MirrorPeer;
@@ -87,11 +87,39 @@ impl MirrorAdmin for MirrorService {
         unary!(&self.0, request, demotion::demote)
     }
 
+    async fn revoke_demotion(
+        &self,
+        request: Request<MirrorTopicsRequest>,
+    ) -> Result<Response<MirrorChange>, Status> {
+        unary!(&self.0, request, undo::revoke_demotion)
+    }
+
+    async fn cancel_promotion(
+        &self,
+        request: Request<MirrorTopicsRequest>,
+    ) -> Result<Response<MirrorChange>, Status> {
+        unary!(&self.0, request, undo::cancel_promotion)
+    }
+
+    async fn reopen_topics(
+        &self,
+        request: Request<MirrorTopicsRequest>,
+    ) -> Result<Response<MirrorChange>, Status> {
+        unary!(&self.0, request, undo::reopen_topics)
+    }
+
     async fn resync_mirror(
         &self,
         request: Request<MirrorTopicsRequest>,
     ) -> Result<Response<MirrorChange>, Status> {
         to_completion!(self, request, resync::resync)
+    }
+
+    async fn truncate_mirror(
+        &self,
+        request: Request<MirrorTopicsRequest>,
+    ) -> Result<Response<MirrorChange>, Status> {
+        to_completion!(self, request, resync::truncate)
     }
 }
 
@@ -109,5 +137,12 @@ impl MirrorPeer for MirrorService {
         request: Request<MirrorTaskRequest>,
     ) -> Result<Response<MirrorTaskResponse>, Status> {
         unary!(&self.0, request, peer_tasks::run_task)
+    }
+
+    async fn run_cut_step(
+        &self,
+        request: Request<CutStepRequest>,
+    ) -> Result<Response<CutStepResponse>, Status> {
+        unary!(&self.0, request, resync::run_cut_step)
     }
 }

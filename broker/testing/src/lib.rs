@@ -181,6 +181,7 @@ pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &s
         Arc::new(PartitionShared::new(partition, TopicTraffic::new(topic.into()), Box::new(|_, _, _, _| ())));
     let assign = Assign {
         tier: None,
+        cuts: Vec::new(),
         partition,
         topic_name: topic.into(),
         image: Arc::new(single_replica()),

@@ -86,11 +86,44 @@ impl Admin {
         call!(self, MirrorAdminClient, demote_topics, request, CallKind::Idempotent)
     }
 
+    /// Begins to undo [`Self::demote_topics`] at a primary. The topics stay stopped.
+    ///
+    /// # Errors
+    /// When no server responds, or it rejects the request.
+    pub async fn revoke_demotion(&self, request: MirrorTopicsRequest) -> Result<MirrorChange, ClientError> {
+        call!(self, MirrorAdminClient, revoke_demotion, request, CallKind::Idempotent)
+    }
+
+    /// Ends a standby's promotions in progress, and returns the topics that remain copies.
+    ///
+    /// # Errors
+    /// When no server responds, or it rejects the request.
+    pub async fn cancel_promotion(&self, request: MirrorTopicsRequest) -> Result<MirrorChange, ClientError> {
+        call!(self, MirrorAdminClient, cancel_promotion, request, CallKind::Idempotent)
+    }
+
+    /// Opens a primary's topics after [`Self::revoke_demotion`] and the standby's [`Self::cancel_promotion`].
+    ///
+    /// # Errors
+    /// When no server responds, or it rejects the request.
+    pub async fn reopen_topics(&self, request: MirrorTopicsRequest) -> Result<MirrorChange, ClientError> {
+        call!(self, MirrorAdminClient, reopen_topics, request, CallKind::Idempotent)
+    }
+
     /// Makes failed topics, and those of a former primary, follow the source.
     ///
     /// # Errors
     /// When no server responds, or it rejects the request.
     pub async fn resync_mirror(&self, request: MirrorTopicsRequest) -> Result<MirrorChange, ClientError> {
         call!(self, MirrorAdminClient, resync_mirror, request, CallKind::Idempotent)
+    }
+
+    /// As [`Self::resync_mirror`], but where possible it saves a former primary's surplus in a new topic and truncates
+    /// the logs, instead of copying them again.
+    ///
+    /// # Errors
+    /// When no server responds, or it rejects the request.
+    pub async fn truncate_mirror(&self, request: MirrorTopicsRequest) -> Result<MirrorChange, ClientError> {
+        call!(self, MirrorAdminClient, truncate_mirror, request, CallKind::Idempotent)
     }
 }

@@ -1,5 +1,6 @@
 //! Changes a mirror or its topics. The controller never contacts a source: brokers report what they found there.
 
+mod cuts;
 mod new_topics;
 mod settings;
 mod transitions;
@@ -37,6 +38,7 @@ pub fn decide(view: &View, request: &ChangeMirrorRequest) -> Result<Decision<Cha
         }
         Change::Transitions(changes) => transitions::apply(view, mirror?, &changes.topics)?,
         Change::Missed(report) => transitions::record_missed(view, mirror?, report)?,
+        Change::MissedTombstones(id) => transitions::record_missed_tombstones(view, mirror?, id)?,
         Change::LateWrites(report) => transitions::record_late_writes(view, mirror?, report)?,
     };
     if request.validate_only {

@@ -39,10 +39,17 @@ fn encoded_len(record: &MetadataRecord) -> usize {
 }
 
 /// Records that take effect together: a topic with its configs and mirror state, all configs or quotas of one
-/// request, the first records of a log.
+/// request, the first records of a log, log cuts with their leader epochs.
 fn groups(records: Vec<MetadataRecord>) -> Vec<Vec<MetadataRecord>> {
     let mut groups: Vec<Vec<MetadataRecord>> = Vec::new();
+    let mut cut_topic = None;
     for record in records {
+        let is_cut_epoch =
+            matches!(&record.record, Some(Record::Partition(it)) if cut_topic.as_ref() == Some(&it.topic_id));
+        cut_topic = match &record.record {
+            Some(Record::MirroredTopic(topic)) if !topic.cuts.is_empty() => Some(topic.topic_id.clone()),
+            _ => cut_topic.filter(|_| is_cut_epoch),
+        };
         let before = groups.last().and_then(|group| group.last()).and_then(|last| last.record.as_ref());
         let together = matches!(
             (before, &record.record),
@@ -55,7 +62,7 @@ fn groups(records: Vec<MetadataRecord>) -> Vec<Vec<MetadataRecord>> {
                 )
         );
         match groups.last_mut() {
-            Some(group) if together => group.push(record),
+            Some(group) if together || is_cut_epoch => group.push(record),
             _ => groups.push(vec![record]),
         }
     }

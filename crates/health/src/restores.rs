@@ -21,7 +21,7 @@ pub(super) fn problem(topics: &[TopicDescription]) -> Option<Problem> {
         Problem::refusing(
             UNFINISHED_RESTORE,
             format!("the restore of {} has not finished", some_of(&names)),
-            "wait for `vltava backup restore`; if it has stopped, run it again or delete the topics",
+            "wait for `vltava backup restore` or `vltava mirror resync`; if it has stopped, run it again or delete the topics",
         )
     })
 }

@@ -43,7 +43,7 @@ pub use delta::{Change, Delta};
 pub use error::ReplayError;
 pub use image::{
     AccessImage, BrokerImage, BrokerState, ConfigTarget, DamagedReplica, Deletion, Endpoint, FormerName,
-    Image, LeaderRecovery, METADATA_VERSION, Mirror, MirroredTopic, MirrorsImage, MissedRange,
-    PartitionImage, RecordedStore, RecordedTier, TopicImage,
+    Image, LeaderRecovery, LogCut, LogCuts, METADATA_VERSION, Mirror, MirroredTopic, MirrorsImage,
+    MissedRange, PartitionImage, RecordedStore, RecordedTier, TopicImage,
 };
 pub use local::{ClosedPartition, LocalChanges, LocalPartition};

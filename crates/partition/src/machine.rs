@@ -93,6 +93,21 @@ impl Partition {
         self.log.restore_watermark(stored);
     }
 
+    /// Ends [`Event::StorageFailed`] for a log that the caller has truncated, possibly below the high watermark. The
+    /// replica then waits for its assignment. Unlike a new one, it still ignores earlier syncs and ISR responses.
+    ///
+    /// # Panics
+    /// Unless the replica was stopped.
+    pub fn restart(&mut self, log: LocalLog, settings: PartitionSettings) {
+        assert!(matches!(self.role, Role::Failed), "only a stopped replica can restart");
+        self.log.reopen(log);
+        self.log.offsets().check();
+        self.settings = settings;
+        self.assignment = None;
+        self.append_status = AppendStatus::Writable;
+        self.role = Role::Idle;
+    }
+
     fn dispatch(&mut self, event: Event, now: Time, effects: &mut Vec<Effect>) {
         if matches!(self.role, Role::Failed) {
             refuse_all(event, effects);

@@ -99,8 +99,8 @@ impl ScheduleState {
         }
     }
 
-    /// Forgets the offsets from `end` on, which an unclean election has given to other records.
-    pub(crate) fn truncate(&mut self, end: Offset) {
+    /// Forgets the offsets from `end` on, which an unclean election or a resync has given to other records.
+    pub fn truncate(&mut self, end: Offset) {
         self.progress.truncate(end);
         self.refused = self.refused.within(Offset::ZERO..end);
         self.waiting_from = self.waiting_from.min(end);

@@ -303,6 +303,8 @@ impl Reconciler {
         let directory = self.state.directories.place(partition, recorded);
         let topic_name = topic.name.clone();
         let tier = self.image.tiers().progress(partition);
+        let mirrored = self.image.mirrors().topic(topic.id);
+        let cuts = mirrored.map(|it| it.cuts.of(partition.partition).to_vec()).unwrap_or_default();
         let racks = match config.min_insync_racks > 1 {
             true => self.image.racks_of(&image.replicas),
             false => BrokerRacks::NONE,
@@ -322,6 +324,7 @@ impl Reconciler {
             config,
             cluster,
             tier,
+            cuts,
             shared,
             directory,
         })

@@ -6,7 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use vltava_commitlog::log::{CompactionResult, EpochRule, Log, LogReader};
-use vltava_metadata::PartitionImage;
+use vltava_metadata::{LogCut, PartitionImage};
 use vltava_model::batch::{Batch, EndMarker};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::racks::BrokerRacks;
@@ -181,6 +181,8 @@ pub struct Assign {
     pub cluster: ClusterConfig,
     /// The recorded manifest, if the cluster has recorded a remote store.
     pub tier: Option<TierProgress>,
+    /// The truncations that the log may have missed.
+    pub cuts: Vec<LogCut>,
     /// The state that other threads read.
     pub shared: Arc<PartitionShared>,
     /// `None` if its directory failed.

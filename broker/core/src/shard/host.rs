@@ -1,6 +1,7 @@
 //! One partition on its shard: its state machine, its log, and the requests waiting for it.
 
 mod ack_timer;
+mod cut;
 mod effects;
 mod flush;
 mod follower_reads;
@@ -207,11 +208,6 @@ impl Host {
         self.log
     }
 
-    /// Whether any of its journal entries is not durable yet.
-    pub fn is_in_flight(&self) -> bool {
-        self.in_flight > 0
-    }
-
     /// Whether a tick has work to do.
     pub fn wants_tick(&self, now: Time) -> bool {
         self.suspended_since.is_some()
@@ -237,12 +233,16 @@ impl Host {
         self.note_untiered_start(&assign);
         self.assign = assign;
         self.configure_log();
+        let is_usable = self.apply_cuts(turn);
         self.schedule_flush(turn);
         if before != after {
             if before.durability != after.durability {
                 self.journal_segment_sync(turn);
             }
             self.step(turn, Event::Configured(after), Payload::default());
+        }
+        if !is_usable {
+            return;
         }
         let assignment = assignment(&self.assign);
         let role = self.machine.role();
@@ -535,6 +535,9 @@ impl Host {
             self.suspended_since = None;
             tracing::info!(partition = self.shared.name(), "appends resume");
             self.step(turn, Event::AppendStatusChanged(AppendStatus::Writable), Payload::default());
+            if self.pending_cut().is_some() {
+                self.assign(turn, self.assign.clone());
+            }
         }
         self.step(turn, Event::Tick, Payload::default());
     }

@@ -139,6 +139,11 @@ impl Turn<'_> {
         self.resources.notify_peers(self.state);
     }
 
+    /// Has the replica rebuilt from another one.
+    pub fn discard_later(&mut self, partition: TopicPartition, reason: String) {
+        self.resources.deferred.push(DeferredWork::Damaged(partition, Cause::Damage, reason));
+    }
+
     /// Defers failing the directory.
     pub fn fail_later(&mut self, partition: TopicPartition, directory: DirectoryId, reason: String) {
         self.resources.deferred.push(DeferredWork::Fail(partition, directory, reason));

@@ -1,31 +1,36 @@
 //! Makes topics follow the source again. A former primary's topic continues from its end if that is where its standby
-//! was promoted, and it has the source's oldest records. Any other topic is deleted and copied again, because committed
-//! logs are never truncated.
+//! was promoted, and it has the source's oldest records. One that has a surplus is truncated on request. Any other topic is
+//! deleted and copied again.
+
+mod cut_steps;
+mod replacement;
+mod surplus_topic;
+mod truncation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vltava_broker_core::configs;
-use vltava_broker_core::requests::{Caller, Operation, Resource, admin, authorise};
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
 use vltava_kafka_client::{Cluster, Configs, Error, OffsetKind};
 use vltava_metadata::{ConfigTarget, TopicImage};
+use vltava_mirror::resync::{FAILOVER_ADVICE, Role, RoleError, TopicHistory};
 use vltava_mirror::retention::deletes_sooner;
 use vltava_model::configs::table::DELETE_PROTECTION;
-use vltava_model::{MirrorState, Refusal};
-use vltava_proto::v1::change_mirror_request::Change;
+use vltava_model::{ErrorCode, Level, MirrorState, Refusal, TopicId};
 use vltava_proto::v1::{
-    self, AlterConfigsRequest, ConfigResource, DeleteTopicsRequest, MirrorChange, MirrorProblemKind,
-    MirrorTask, MirrorTopicChange, MirrorTopicsRequest, MirroredTopicRecord,
+    self, MirrorChange, MirrorTask, MirrorTopicChange, MirrorTopicsRequest, MirroredTopicRecord,
 };
 
+pub use self::cut_steps::run_cut_step;
+use self::truncation::CutError;
 use super::brokers::{self, Reports};
 use super::demotion::attachment;
 use super::source::{self, Lineage, SourceEnds, source_error};
-use super::topic_sync::{TOPICS_PER_STEP, TopicSync};
+use super::topic_sync::TOPICS_PER_STEP;
 use super::transitions::{self, audit, topic_change, transition};
 use super::view::{MirrorView, TopicFilter, blocked, id_bytes, images, names, surplus};
 use super::{MirrorControl, log_starts};
-use crate::mirror;
 
 struct Candidate {
     name: String,
@@ -35,6 +40,13 @@ struct Candidate {
     cutover: Option<MirroredTopicRecord>,
 }
 
+/// What happens to a former primary's topic that has a surplus.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Method {
+    Replace,
+    Truncate,
+}
+
 struct Resync<'a> {
     control: &'a MirrorControl,
     caller: &'a Caller,
@@ -42,6 +54,7 @@ struct Resync<'a> {
     view: MirrorView,
     source: Cluster,
     change: MirrorChange,
+    method: Method,
 }
 
 pub async fn resync(
@@ -49,19 +62,44 @@ pub async fn resync(
     caller: &Caller,
     request: MirrorTopicsRequest,
 ) -> Result<MirrorChange, Refusal> {
+    Box::pin(run(control, caller, request, Method::Replace)).await
+}
+
+pub async fn truncate(
+    control: &MirrorControl,
+    caller: &Caller,
+    request: MirrorTopicsRequest,
+) -> Result<MirrorChange, Refusal> {
+    Box::pin(run(control, caller, request, Method::Truncate)).await
+}
+
+async fn run(
+    control: &MirrorControl,
+    caller: &Caller,
+    request: MirrorTopicsRequest,
+    method: Method,
+) -> Result<MirrorChange, Refusal> {
     let view = MirrorView::for_request(&control.state, caller, Operation::Alter, &request.name).await?;
+    if method == Method::Truncate && view.image.level() < Level::LOG_CUTS {
+        let message =
+            format!("truncation needs feature level {}: run `vltava upgrade finalize`", Level::LOG_CUTS);
+        return Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
+    }
     let source = control.mirrors.cluster(&view.mirror)?;
     let mut resync =
-        Resync { control, caller, request: &request, view, source, change: MirrorChange::default() };
+        Resync { control, caller, request: &request, view, source, method, change: MirrorChange::default() };
     let mut candidates = resync.find_candidates().await?;
     resync.check_retention(&mut candidates).await?;
     resync.plan(&mut candidates).await?;
+    resync.rewind_groups(&mut candidates, true).await?;
     if !request.dry_run {
         resync.stop_primaries(&candidates).await?;
         // Only now are the ends final.
         resync.plan(&mut candidates).await?;
         resync.check_confirmed();
-        resync.follow().await?;
+        Box::pin(resync.save_surpluses(&candidates)).await;
+        resync.rewind_groups(&mut candidates, false).await?;
+        resync.follow(&candidates).await?;
         Box::pin(resync.replace(&candidates)).await?;
     }
     let keeps_deleted =
@@ -92,16 +130,22 @@ impl Resync<'_> {
         let filter = TopicFilter::of(&self.view.mirror)?;
         let mut names: BTreeSet<String> =
             self.request.topics.iter().map(|topic| topic.name.clone()).collect();
-        if names.is_empty() {
+        if names.is_empty() && self.request.undo_failover {
+            names.extend(
+                self.view.filter(|topic| topic.record.is_failover).iter().map(|it| it.name().to_owned()),
+            );
+        } else if names.is_empty() {
             names.extend(self.view.topics.keys().map(ToString::to_string));
             names.extend(lineages.keys().filter(|name| filter.matches(name)).cloned());
         }
         let mut candidates = Vec::new();
+        let mut has_failover = false;
         for name in names {
             let is_selected = filter.matches(&name)
                 || self.view.mirror.deleted_topics.contains(&name)
                 || self.view.topics.contains_key(name.as_str());
-            match (self.candidate(&name, &lineages, incomplete.contains(&name)), metadata.topic(&name)) {
+            let source_id = metadata.topic(&name).ok().and_then(|topic| topic.id);
+            match (self.candidate(&name, &lineages, source_id, incomplete.contains(&name)), metadata.topic(&name)) {
                 _ if !is_selected => self.block(&name, "the mirror's patterns do not select it"),
                 // It is no blocker, because a repeated resync finds its topics following.
                 (Ok(None), _) if self.is_explicit() => self.change.warnings.push(format!(
@@ -111,9 +155,14 @@ impl Resync<'_> {
                 (Ok(Some(candidate)), Ok(_)) => candidates.push(candidate),
                 // The local topic may be the last copy.
                 (Ok(Some(_)), Err(error)) => self.block(&name, &source_error(error).message),
-                (Err(reason), _) => self.block(&name, reason),
+                (Err(RoleError::FailedOver), _) if !self.is_explicit() => has_failover = true,
+                (Err(error), _) if self.is_explicit() || self.request.undo_failover => {
+                    self.block(&name, &error.to_string());
+                }
+                (Err(_), _) => {}
             }
         }
+        self.change.warnings.extend(has_failover.then(|| FAILOVER_ADVICE.to_owned()));
         for name in metadata.topics.keys().filter(|name| filter.matches(name)) {
             let is_unrelated = self.view.image.topic_named(name).is_some()
                 && !self.view.topics.contains_key(name.as_str())
@@ -128,7 +177,7 @@ impl Resync<'_> {
         Ok(candidates)
     }
 
-    /// The requested copies that have not failed, but lack the source's oldest records.
+    /// The requested copies that have not failed, but lack the source's oldest records or its tombstones.
     async fn find_incomplete(&self) -> Result<BTreeSet<String>, Refusal> {
         let topics = self.view.filter(|topic| {
             matches!(topic.record.state, MirrorState::Following | MirrorState::Paused)
@@ -142,7 +191,10 @@ impl Resync<'_> {
         let reports = brokers::read_bounds(&self.control.state, self.view.name(), &images(&topics)).await;
         let starts = SourceEnds::read(&self.source, &names(&topics), OffsetKind::LogStart).await?;
         for topic in &topics {
-            if !log_starts::missing(&topic.image, &reports, &starts)?.is_empty() {
+            if topic.record.may_lack_tombstones
+                || reports.may_lack_tombstones(&topic.image)
+                || !log_starts::missing(&topic.image, &reports, &starts)?.is_empty()
+            {
                 incomplete.insert(topic.name().to_owned());
             }
         }
@@ -219,46 +271,30 @@ impl Resync<'_> {
         &self,
         name: &str,
         lineages: &BTreeMap<String, Lineage>,
+        source_id: Option<TopicId>,
         is_incomplete: bool,
-    ) -> Result<Option<Candidate>, &'static str> {
+    ) -> Result<Option<Candidate>, RoleError> {
         let local = self.view.image.topic_named(name);
         let candidate = Candidate { name: name.to_owned(), local: local.cloned(), cutover: None };
         let Some(local) = local else { return Ok(self.is_explicit().then_some(candidate)) };
-        let refuse = |reason| if self.is_explicit() { Err(reason) } else { Ok(None) };
-        let record = self.view.image.mirrors().topic(local.id);
-        if let Some(record) = record.filter(|record| record.state.is_read_only()) {
-            if !record.belongs_to(self.view.name()) {
-                return refuse("it belongs to another mirror");
-            }
-            if !record.is_demoted {
-                return Ok((record.state == MirrorState::Failed || is_incomplete).then_some(candidate));
-            }
-        }
-        let copy =
-            lineages.get(name).map(|it| &it.record).filter(|it| it.source_topic_id == id_bytes(local.id));
-        // The later of two promotions names the primary. Their ends order them even if the clocks disagree.
-        let is_primary = record.is_some_and(|record| {
-            let total: u64 = record.ends.iter().map(|end| end.get()).sum();
-            record.state == MirrorState::Promoted
-                && (record.belongs_to(self.view.name())
-                    || copy.is_some_and(|copy| {
-                        record.source_topic_id.is_some_and(|id| id_bytes(id) == copy.topic_id)
-                    }))
-                && copy.is_none_or(|copy| {
-                    let copy_total = copy.ends.iter().copied().fold(0, u64::saturating_add);
-                    (total, record.time_ms) > (copy_total, copy.time_ms)
-                })
-        });
-        match copy {
-            _ if is_primary => {
-                refuse("it was promoted here, so resync it in the other cluster, or delete it first")
-            }
-            Some(copy) if copy.state() != v1::MirrorState::Promoted => {
-                refuse("the other cluster still mirrors it from here")
-            }
-            Some(copy) => Ok(Some(Candidate { cutover: Some(copy.clone()), ..candidate })),
-            None => Ok(self.is_explicit().then_some(candidate)),
-        }
+        let own = self.view.image.mirrors().topic(local.id).map(|record| record.to_record());
+        let source_id = source_id.map(id_bytes);
+        let history = TopicHistory {
+            mirror: self.view.name(),
+            own: own.as_ref(),
+            other: lineages
+                .get(name)
+                .map(|it| &it.record)
+                .filter(|it| it.source_topic_id == id_bytes(local.id)),
+            source_id: source_id.as_deref(),
+            partition_count: local.partition_count() as usize,
+        };
+        let has_failed = self.view.image.mirrors().state(local.id) == Some(MirrorState::Failed);
+        Ok(match history.role(self.request.undo_failover)? {
+            Role::Copy => (has_failed || is_incomplete).then_some(candidate),
+            Role::FormerPrimary(cutover) => Some(Candidate { cutover: Some(*cutover), ..candidate }),
+            Role::Unrelated => (self.is_explicit() || self.request.undo_failover).then_some(candidate),
+        })
     }
 
     /// Decides what happens to each topic, and drops those that are blocked.
@@ -276,18 +312,19 @@ impl Resync<'_> {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.to_string()).collect();
         let source_starts = SourceEnds::read(&self.source, &names, OffsetKind::LogStart).await?;
         self.change.topics.clear();
-        candidates.retain(|candidate| {
-            let plan = self.plan_topic(candidate, &reports, &source_starts);
-            match &plan {
-                Ok(plan) => self.change.topics.push(plan.clone()),
+        for candidate in std::mem::take(candidates) {
+            match self.plan_topic(&candidate, &reports, &source_starts).await {
+                Ok(plan) => {
+                    self.change.topics.push(plan);
+                    candidates.push(candidate);
+                }
                 Err(refusal) => self.block(&candidate.name, &refusal.message),
             }
-            plan.is_ok()
-        });
+        }
         Ok(())
     }
 
-    fn plan_topic(
+    async fn plan_topic(
         &self,
         candidate: &Candidate,
         reports: &Reports,
@@ -322,6 +359,19 @@ impl Resync<'_> {
             return Err(blocked("it differs from the source: replace it with `vltava mirror resync`"));
         }
         authorise(self.caller, Operation::Delete, &Resource::Topic(&candidate.name))?;
+        if self.method == Method::Truncate {
+            // Until the topic is stopped, a forgotten producer can keep it from settling.
+            if self.view.image.mirrors().state(local.id) == Some(MirrorState::Stopped) {
+                reports
+                    .settled_ends(local)
+                    .map_err(|it| blocked(format!("{}: repeat the command later", it.message)))?;
+            }
+            match Box::pin(self.plan_cut(local, candidate.cutover.as_ref(), &plan, source_starts)).await {
+                Ok(cut) => return Ok(cut),
+                Err(CutError::Impossible(obstacle)) => plan.replacement_reason = obstacle.to_string(),
+                Err(CutError::Refused(refusal)) => return Err(refusal),
+            }
+        }
         if self.is_protected(local) && !self.is_explicit() {
             return Err(blocked("it has delete.protection: name it with --topic to replace it anyway"));
         }
@@ -340,10 +390,21 @@ impl Resync<'_> {
             if let (Some(local), Some(cutover)) = (&candidate.local, &candidate.cutover)
                 && !self.view.image.mirrors().is_read_only(local.id)
             {
-                attachments.push(attachment(local, cutover));
+                // The source has no record of this cluster's failover, so a repeated undo needs its ends from here.
+                let failover = self.request.undo_failover;
+                let ends = if failover { cutover.ends.clone() } else { Vec::new() };
+                attachments.push(v1::MirrorTransition { ends, failover, ..attachment(local, cutover) });
             }
         }
         self.view = transitions::apply(&self.control.state, &self.request.name, attachments).await?;
+        // After a concurrent resync, the source's records would pass for a surplus.
+        let is_stopped = |name: &str| self.view.topics.get(name).is_some_and(|it| it.record.is_demoted);
+        if let Some(changed) = candidates.iter().find(|it| it.cutover.is_some() && !is_stopped(&it.name)) {
+            return Err(blocked(format!(
+                "another request has changed topic {}: repeat the command",
+                changed.name
+            )));
+        }
         Ok(())
     }
 
@@ -356,7 +417,7 @@ impl Resync<'_> {
             .collect()
     }
 
-    async fn follow(&self) -> Result<(), Refusal> {
+    async fn follow(&self, candidates: &[Candidate]) -> Result<(), Refusal> {
         let state = &self.control.state;
         let names = self.planned(false);
         let topics = self.view.filter(|topic| names.contains(topic.name()));
@@ -366,60 +427,14 @@ impl Resync<'_> {
         brokers::run(state, self.view.name(), MirrorTask::MarkOffsets, &images(&topics))
             .await
             .check_groups(state)?;
-        let changes = topics.iter().map(|topic| transition(topic, v1::MirrorState::Following)).collect();
-        transitions::apply(state, self.view.name(), changes).await.map(drop)
-    }
-
-    async fn replace(&mut self, candidates: &[Candidate]) -> Result<(), Refusal> {
-        let control = self.control;
-        let mut names = self.planned(true);
-        for candidate in candidates {
-            if let Some(local) = &candidate.local
-                && names.contains(&candidate.name)
-                && let Err(refusal) = self.delete(local).await
-            {
-                names.remove(&candidate.name);
-                self.change.topics.retain(|topic| topic.name != candidate.name);
-                self.block(&candidate.name, &refusal.message);
+        let plans: BTreeMap<_, _> = self.change.topics.iter().map(|plan| (&plan.name, plan)).collect();
+        let mut changes = Vec::new();
+        for Candidate { name, cutover, .. } in candidates.iter().filter(|it| names.contains(&it.name)) {
+            if let Some((topic, cutover)) = self.view.topics.get(name.as_str()).zip(cutover.as_ref()) {
+                let cuts = truncation::cuts(plans[name], cutover.version);
+                changes.push(v1::MirrorTransition { cuts, ..transition(topic, v1::MirrorState::Following) });
             }
         }
-        if names.is_empty() {
-            return Ok(());
-        }
-        // A deletion excludes the topic's name from its mirror.
-        let mut settings = MirrorView::find(&control.state, &self.request.name)?.mirror.to_record();
-        settings.deleted_topics.retain(|name| !names.contains(name));
-        mirror::change(&control.state, &self.request.name, Change::Put(settings)).await?;
-        let view = MirrorView::find(&control.state, &self.request.name)?;
-        let source = self.source.clone();
-        let mut sync = TopicSync::begin(control, &view, &source).await?;
-        sync.copy(&Vec::from_iter(names)).await?;
-        for problem in sync.problems.iter().filter(|problem| problem.kind() != MirrorProblemKind::Warning) {
-            self.block(&problem.topic, &problem.cause);
-        }
-        Ok(())
-    }
-
-    async fn delete(&self, topic: &TopicImage) -> Result<(), Refusal> {
-        let state = &self.control.state;
-        if self.is_protected(topic) {
-            let request = AlterConfigsRequest {
-                target: Some(v1::ConfigTarget {
-                    resource: ConfigResource::Topic.into(),
-                    name: topic.name.to_string(),
-                }),
-                set: [(DELETE_PROTECTION.name().to_owned(), "false".to_owned())].into(),
-                ..AlterConfigsRequest::default()
-            };
-            admin::alter_configs(state, self.caller, request).await?;
-        }
-        let request =
-            DeleteTopicsRequest { topic_ids: vec![id_bytes(topic.id)], ..DeleteTopicsRequest::default() };
-        let response = admin::delete_topics(state, self.caller, request).await?;
-        response
-            .topics
-            .into_iter()
-            .find_map(|topic| topic.error)
-            .map_or(Ok(()), |error| Err(blocked(error.message)))
+        transitions::apply(state, self.view.name(), changes).await.map(drop)
     }
 }

@@ -1,5 +1,6 @@
 //! Loads and stores the state of a schedule, at the broker that keeps it.
 
+use vltava_metadata::LogCut;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Refusal, TopicPartition};
 use vltava_proto::v1::schedule_peer_client::SchedulePeerClient;
 use vltava_proto::v1::{
@@ -46,10 +47,15 @@ pub async fn load(
         }
     };
     let loaded = records::from_proto(&stored.progress.unwrap_or_default());
-    Ok((
-        stored.generation,
-        loaded.map_err(|error| Refusal::new(ErrorCode::UnknownServerError, error.to_string()))?,
-    ))
+    let mut loaded =
+        loaded.map_err(|error| Refusal::new(ErrorCode::UnknownServerError, error.to_string()))?;
+    // After a resync, the stored state is about the former log until the mirror replaces it.
+    if let Some(mirrored) = state.image().mirrors().topic(partition.topic)
+        && let Some(end) = LogCut::limit(mirrored.cuts.of(partition.partition), loaded.leader_epoch)
+    {
+        loaded.truncate(end);
+    }
+    Ok((stored.generation, loaded))
 }
 
 /// Returns when every in-sync replica has the state.

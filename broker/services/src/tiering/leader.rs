@@ -312,6 +312,9 @@ impl TierLeader {
             (self.upload, self.upload_backoff) = (None, Backoff::default());
             return Ok(());
         };
+        if config.is_frozen() {
+            return Ok(());
+        }
         // A time in a manifest is never corrected.
         let Some(appended_ms) = first.last_append_ms else { return Ok(()) };
         let (shared, now_ms) = (self.replica.handle.shared(), self.replica.state.clock.now_ms());

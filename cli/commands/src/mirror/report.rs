@@ -27,6 +27,12 @@ struct TopicView<'a> {
     replaced: bool,
     surplus: Vec<RangeView>,
     missing: Vec<RangeView>,
+    #[serde(skip_serializing_if = "<[u64]>::is_empty")]
+    cut_ends: &'a [u64],
+    #[serde(skip_serializing_if = "str::is_empty")]
+    surplus_topic: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    replacement_reason: &'a str,
 }
 
 #[derive(Serialize)]
@@ -49,6 +55,9 @@ impl<'a> Report<'a> {
             name: &topic.name,
             ends: &topic.ends,
             replaced: topic.is_replaced,
+            cut_ends: &topic.cut_ends,
+            surplus_topic: &topic.surplus_topic,
+            replacement_reason: &topic.replacement_reason,
             surplus: topic.surplus.iter().map(RangeView::of).collect(),
             missing: topic.missing.iter().map(RangeView::of).collect(),
         });

@@ -1,20 +1,31 @@
 //! `vltava mirror resync`.
 
+use std::time::Duration;
+
 use clap::Args;
+use vltava_client::Admin;
 use vltava_health::shell::CommandLine;
-use vltava_proto::v1::{MirrorChange, MirrorTopicsRequest, MissedOffsets};
+use vltava_mirror::cutover::is_pending;
+use vltava_mirror::resync::is_failed_over;
+use vltava_proto::v1::{
+    MirrorChange, MirrorDescription, MirrorTopicChange, MirrorTopicsRequest, MissedOffsets,
+};
 
 use super::Session;
 use super::report::{Report, confirm};
 use super::selection::TopicArgs;
 use crate::context::Context;
-use crate::exit::CliResult;
+use crate::exit::{CliError, CliResult};
 use crate::output;
+
+const TRUNCATION_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   vltava mirror resync west --dry-run
+  vltava mirror resync west --truncate
+  vltava mirror resync east --undo-failover --truncate
   vltava mirror resync kafka --topic orders --yes
 
 Run it on the cluster that is to follow. A former primary's topic that ends where its standby was promoted follows from \
@@ -24,6 +35,12 @@ replaces a protected, incomplete or unrelated topic of that name, and copies a d
 pub struct ResyncArgs {
     #[command(flatten)]
     selection: TopicArgs,
+    /// Save a former primary's surplus in a new topic and cut it off, instead of copying the whole topic again
+    #[arg(long)]
+    truncate: bool,
+    /// Make topics that a failover has opened here follow the source again, which is still their primary
+    #[arg(long)]
+    undo_failover: bool,
     /// Do not ask before deleting topics or records
     #[arg(long, short)]
     yes: bool,
@@ -32,9 +49,26 @@ pub struct ResyncArgs {
 pub async fn run(args: ResyncArgs, context: &Context) -> CliResult {
     let session = Session::open(context).await?;
     let selection = &args.selection;
+    // A surplus can be of any size, and the brokers limit the time of each step.
+    let patient =
+        Admin::with_timeout(session.admin.client().clone(), context.timeout.unwrap_or(TRUNCATION_TIMEOUT));
+    let send = async |request| {
+        let request = MirrorTopicsRequest { undo_failover: args.undo_failover, ..request };
+        match args.truncate {
+            true => patient.truncate_mirror(request).await,
+            false => session.admin.resync_mirror(request).await,
+        }
+    };
     let request =
         MirrorTopicsRequest { dry_run: true, allow_deletion: true, ..selection.request(&selection.topics) };
-    let mut change = session.admin.resync_mirror(request).await?;
+    let mut change = send(request).await?;
+    if args.undo_failover
+        && selection.topics.is_empty()
+        && change.topics.is_empty()
+        && change.blockers.is_empty()
+    {
+        check_nothing_to_undo(session.mirror(&selection.name)?)?;
+    }
     if !selection.dry_run && !change.topics.is_empty() {
         let deletes = change
             .topics
@@ -52,7 +86,7 @@ pub async fn run(args: ResyncArgs, context: &Context) -> CliResult {
         }
         let blockers = std::mem::take(&mut change.blockers);
         let mut warnings = std::mem::take(&mut change.warnings);
-        change = session.admin.resync_mirror(MirrorTopicsRequest { allow_deletion: true, ..request }).await?;
+        change = send(MirrorTopicsRequest { allow_deletion: true, ..request }).await?;
         change.blockers.extend(blockers);
         warnings.retain(|warning| !change.warnings.contains(warning));
         change.warnings.extend(warnings);
@@ -62,17 +96,38 @@ pub async fn run(args: ResyncArgs, context: &Context) -> CliResult {
     report.finish()
 }
 
+/// An empty plan is a success only for a repeated command, which finds its topics following.
+fn check_nothing_to_undo(mirror: &MirrorDescription) -> CliResult {
+    if mirror.topics.iter().filter_map(|topic| topic.record.as_ref()).any(is_failed_over) {
+        return Err(CliError::failed(
+            "--undo-failover needs release 0.5.0 or later on every broker: upgrade them first",
+        ));
+    }
+    if !mirror.topics.iter().any(is_pending) {
+        return Err(CliError::failed(
+            "no topic of this mirror was opened by a failover: see `vltava mirror status`",
+        ));
+    }
+    Ok(())
+}
+
 fn render(change: &MirrorChange) -> String {
     let mut lines = Vec::new();
     for topic in &change.topics {
         let name = &topic.name;
-        if !topic.is_replaced {
+        if !topic.cut_ends.is_empty() {
+            lines.push(format!("{name}: truncated, and follows from there.\n"));
+            lines.extend(cut_lines(topic));
+        } else if !topic.is_replaced {
             lines.push(format!("{name}: follows from its end.\n"));
             lines.extend(range_lines(&topic.surplus, "are deleted for good, as at the source"));
         } else if topic.ends.is_empty() {
             lines.push(format!("{name}: copied again.\n"));
         } else {
             lines.push(format!("{name}: deleted here and copied again.\n"));
+            if !topic.replacement_reason.is_empty() {
+                lines.push(format!("  It can't be truncated: {}.\n", topic.replacement_reason));
+            }
             lines.extend(range_lines(&topic.surplus, "exist only here"));
             lines.extend(range_lines(&topic.missing, "exist only at the source"));
             if topic.surplus.is_empty() && topic.missing.is_empty() {
@@ -84,6 +139,26 @@ fn render(change: &MirrorChange) -> String {
         }
     }
     lines.concat()
+}
+
+fn cut_lines(topic: &MirrorTopicChange) -> Vec<String> {
+    let mut lines = Vec::new();
+    for range in &topic.surplus {
+        let Some(cut) = topic.cut_ends.get(range.partition as usize).filter(|cut| **cut <= range.start)
+        else {
+            lines.extend(range_lines(&[*range], "are deleted for good, as at the source"));
+            continue;
+        };
+        if *cut < range.start {
+            let repeated = MissedOffsets { start: *cut, end: range.start, ..*range };
+            lines.extend(range_lines(&[repeated], "are copied again, so that no transaction is split"));
+        }
+        lines.extend(range_lines(
+            &[*range],
+            &format!("exist only here, and move to topic {}", topic.surplus_topic),
+        ));
+    }
+    lines
 }
 
 fn range_lines(ranges: &[MissedOffsets], fate: &str) -> Vec<String> {

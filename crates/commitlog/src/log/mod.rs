@@ -28,6 +28,7 @@
 mod aborted;
 mod append;
 mod append_times;
+mod boundary;
 mod check;
 mod compaction;
 mod config;
@@ -61,6 +62,7 @@ mod truncation_history;
 pub use aborted::{AbortedBatches, AbortedTransaction};
 pub use append::{AppendedBatch, AppendedRun};
 pub use append_times::LastAppend;
+pub use boundary::BoundarySearch;
 pub use compaction::{
     CompactError, CompactionResult, CompactionSettings, CompactionStats, CompactionStep, Compactor,
     DeliveryRule, DeliveryStatus, DirtyStats,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use vltava_client::{Admin, ClientError, Consumer, ConsumerOptions, StartAt};
+use vltava_client::{Admin, ClientError, Consumer, ConsumerOptions, Isolation, StartAt};
 use vltava_model::batch::{NO_TIMESTAMP, Record};
 use vltava_model::{ErrorCode, Offset};
 
@@ -14,11 +14,20 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 
 pub struct CopiedLog {
     pub offsets: Range<u64>,
-    records: Records,
+    pub(crate) records: Records,
 }
 
 /// Reads with `read_uncommitted`: a copy must not have aborted records at all.
 pub async fn read_copy(admin: &Admin, topic: &str, partition: u32) -> Result<CopiedLog, ClientError> {
+    read_log(admin, topic, partition, Isolation::ReadUncommitted).await
+}
+
+pub async fn read_log(
+    admin: &Admin,
+    topic: &str,
+    partition: u32,
+    isolation: Isolation,
+) -> Result<CopiedLog, ClientError> {
     let described = admin.describe_topics(vec![topic.to_owned()]).await?;
     let offsets = described
         .first()
@@ -27,7 +36,8 @@ pub async fn read_copy(admin: &Admin, topic: &str, partition: u32) -> Result<Cop
     let offsets = offsets.ok_or_else(|| {
         ClientError::new(ErrorCode::LeaderNotAvailable, format!("{topic} reports no offsets"))
     })?;
-    let mut consumer = Consumer::new(admin.client().clone(), ConsumerOptions::default());
+    let mut consumer =
+        Consumer::new(admin.client().clone(), ConsumerOptions::default()).with_isolation(isolation);
     consumer.assign(topic, partition, StartAt::Offset(Offset::new(offsets.start))).await?;
     let mut records = Records::new();
     while consumer.position(topic, partition) < Some(Offset::new(offsets.end)) {

@@ -134,6 +134,20 @@ impl ModelLog {
         bytes.into()
     }
 
+    /// Appends another log's records below `end`, at their offsets.
+    pub(super) fn adopt(&mut self, records: &Records, end: u64) {
+        for (offset, record) in records.range(..end) {
+            let mut builder = BatchBuilder::new(Compression::None);
+            builder
+                .append(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &record.headers)
+                .expect("the record fits");
+            self.end = *offset;
+            self.push(builder.build_batch());
+            self.committed.insert(*offset, record.clone());
+        }
+        self.end = end;
+    }
+
     fn commit(&mut self, records: Vec<Record>) {
         self.committed.extend(records.into_iter().map(|record| (record.offset.get(), record)));
     }

@@ -11,8 +11,9 @@ use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::Notify;
 use vltava_model::TopicId;
+use vltava_proto::v1::{MirrorState, MirrorTopicStatus, MirroredTopicRecord};
 
-pub use self::check::{CopiedLog, read_copy};
+pub use self::check::{CopiedLog, read_copy, read_log};
 pub use self::log::ModelLog;
 use crate::lock;
 
@@ -38,13 +39,15 @@ pub struct SourceState {
     /// Connections of an earlier generation are closed.
     generation: u64,
     topics_created: u128,
+    /// With any, the source acts as a Vltava standby that has promoted these topics.
+    promotions: Vec<MirrorTopicStatus>,
 }
 
 pub struct ModelSource {
     host: String,
     port: u16,
     /// Speaks as Kafka 2.0, which has neither topic ids nor leader epochs in requests.
-    is_legacy: bool,
+    pub is_legacy: bool,
     state: Mutex<SourceState>,
     changed: Notify,
 }
@@ -87,6 +90,27 @@ impl SourceState {
             log.truncate(0);
             log.epoch = 0;
         }
+        self.disconnect();
+    }
+
+    /// Creates a topic as if it had copied `original` up to `end`, and had then failed over.
+    pub fn fail_over(&mut self, name: &str, original_id: TopicId, original: &CopiedLog, end: u64) {
+        self.create(name, 1, &[]);
+        self.log(name, 0).adopt(&original.records, end);
+        let record = MirroredTopicRecord {
+            topic_id: self.topics[name].id.to_bytes().to_vec().into(),
+            source_topic_id: original_id.to_bytes().to_vec().into(),
+            state: MirrorState::Promoted.into(),
+            ends: vec![end],
+            failover: true,
+            ..MirroredTopicRecord::default()
+        };
+        self.promotions.push(MirrorTopicStatus {
+            name: name.to_owned(),
+            record: Some(record),
+            ..Default::default()
+        });
+        // Only a new connection learns of the export API.
         self.disconnect();
     }
 

@@ -1,5 +1,6 @@
 //! The model source's responses. It offers no request that writes, and grants no fetch session.
 
+use prost::Message;
 use vltava_kafka::ApiKey;
 use vltava_kafka::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
 use vltava_kafka::messages::describe_configs_request::DescribeConfigsRequest;
@@ -22,7 +23,9 @@ use vltava_kafka::messages::metadata_response::{
 use vltava_kafka::messages::offset_fetch_response::{
     OffsetFetchResponse, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
 };
+use vltava_kafka::messages::vltava_export_response::VltavaExportResponse;
 use vltava_model::ErrorCode;
+use vltava_proto::v1::{MirrorDescription, MirrorExportResponse};
 
 use super::log::TRANSACTIONAL;
 use super::{GROUP, ModelLog, ModelSource, ModelTopic, SourceState};
@@ -35,7 +38,7 @@ fn error_unless<T>(found: Option<T>) -> i16 {
     found.map_or(ErrorCode::UnknownTopicOrPartition.number(), |_| 0)
 }
 
-pub(super) fn api_versions(is_legacy: bool) -> ApiVersionsResponse {
+pub(super) fn api_versions(state: &SourceState, is_legacy: bool) -> ApiVersionsResponse {
     let versions = [
         (ApiKey::ApiVersions, 2),
         (ApiKey::Metadata, if is_legacy { 6 } else { 12 }),
@@ -45,9 +48,13 @@ pub(super) fn api_versions(is_legacy: bool) -> ApiVersionsResponse {
         (ApiKey::ListGroups, 4),
         (ApiKey::OffsetFetch, 7),
     ];
-    let api_keys =
-        versions.map(|(key, max_version)| ApiVersion { api_key: key.number(), min_version: 0, max_version });
-    ApiVersionsResponse { api_keys: api_keys.into(), ..Default::default() }
+    let export = (!state.promotions.is_empty()).then_some((ApiKey::VltavaExport, 0));
+    let api_keys = versions.into_iter().chain(export).map(|(key, max_version)| ApiVersion {
+        api_key: key.number(),
+        min_version: 0,
+        max_version,
+    });
+    ApiVersionsResponse { api_keys: api_keys.collect(), ..Default::default() }
 }
 
 pub(super) fn metadata(
@@ -228,4 +235,10 @@ pub(super) fn group_offsets(state: &SourceState) -> OffsetFetchResponse {
         OffsetFetchResponseTopic { name: name.clone(), partitions: partitions.collect() }
     });
     OffsetFetchResponse { topics: topics.collect(), ..Default::default() }
+}
+
+pub(super) fn export(state: &SourceState) -> VltavaExportResponse {
+    let mirror = MirrorDescription { topics: state.promotions.clone(), ..Default::default() };
+    let export = MirrorExportResponse { mirrors: vec![mirror], ..Default::default() };
+    VltavaExportResponse { body: export.encode_to_vec().into(), ..Default::default() }
 }

@@ -86,7 +86,8 @@ impl ModelSource {
             return None;
         }
         Some(match request {
-            Request::ApiVersions(_) => encode(&responses::api_versions(self.is_legacy)),
+            Request::ApiVersions(_) => encode(&responses::api_versions(&state, self.is_legacy)),
+            Request::VltavaExport(_) => encode(&responses::export(&state)),
             Request::Metadata(request) => encode(&responses::metadata(self, &state, request)),
             Request::Fetch(request) if responses::is_oversized(&state, request) => {
                 i32::MAX.to_be_bytes().repeat(2)

@@ -4,6 +4,8 @@
 //! - nothing is appended after a promotion or a failover;
 //! - in the end every topic has caught up, or has failed because its source was truncated or re-created.
 
+mod failback;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +20,7 @@ use vltava_proto::v1::{
     PutMirrorRequest,
 };
 
+pub use self::failback::FAILBACK_PREFIX;
 use crate::Run;
 use crate::model_source::{GROUP, ModelLog, ModelSource, read_copy};
 
@@ -69,8 +72,8 @@ pub async fn run(run: Run, source: Arc<ModelSource>) -> String {
         settings,
     };
     let operate = workload.run.until_stopped(Box::pin(workload.operate()));
-    tokio::join!(workload.change_source(), operate);
-    Box::pin(workload.finish()).await
+    let (_, _, cuts) = tokio::join!(workload.change_source(), operate, Box::pin(workload.fail_back()));
+    format!("{}, {cuts} truncated", Box::pin(workload.finish()).await)
 }
 
 fn not_yet(what: String) -> ClientError {
@@ -80,7 +83,9 @@ fn not_yet(what: String) -> ClientError {
 fn request(topic: &str, ends: Vec<u64>) -> MirrorTopicsRequest {
     MirrorTopicsRequest {
         name: MIRROR.to_owned(),
-        topics: vec![MirrorTopicEnds { name: topic.to_owned(), ends }],
+        topics: vec![MirrorTopicEnds { name: topic.to_owned(), ends, ..MirrorTopicEnds::default() }],
+        // The model's retention and compaction overtake the copy on purpose.
+        accept_loss: true,
         ..Default::default()
     }
 }
@@ -150,7 +155,7 @@ impl MirrorWorkload {
         let mirror = self.admin.list_mirrors().await?.pop();
         if mirror.is_none() {
             self.admin
-                .put_mirror(PutMirrorRequest { settings: Some(self.settings.clone()), dry_run: false })
+                .put_mirror(PutMirrorRequest { settings: Some(self.settings.clone()), ..Default::default() })
                 .await?;
         }
         let status = mirror.and_then(|mirror| mirror.topics.into_iter().find(|status| status.name == topic));

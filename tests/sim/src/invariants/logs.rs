@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use vltava_broker_core::shard::shared::{PartitionShared, ReplicaRole};
 use vltava_history::replicas::compare_records;
+use vltava_metadata::Image;
 use vltava_model::batch::{Batch, BatchHeader};
 use vltava_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use vltava_storage::MemoryStorage;
 
-use super::{CheckResult, DiskHealth, Violation};
+use super::{CheckResult, DiskHealth, Violation, cuts};
 use crate::machine::Machine;
 use crate::replica_files::{self, SegmentFile};
 
@@ -47,11 +48,11 @@ struct Replica {
 }
 
 /// See [`super::Invariants::compare_logs`].
-pub fn compare(machines: &[Machine], agreement: Agreement) -> CheckResult {
+pub fn compare(machines: &[Machine], newest: &Image, agreement: Agreement) -> CheckResult {
     let mut replicas: BTreeMap<TopicPartition, Vec<Replica>> = BTreeMap::new();
     let is_intact = |machine: &&Machine| machine.is_up() && DiskHealth::of(machine) == DiskHealth::Intact;
     for machine in machines.iter().filter(is_intact) {
-        collect_replicas(machine, &mut replicas)?;
+        collect_replicas(machine, newest, &mut replicas)?;
     }
     for (partition, replicas) in &replicas {
         for replica in replicas {
@@ -71,14 +72,18 @@ pub fn compare(machines: &[Machine], agreement: Agreement) -> CheckResult {
     Ok(())
 }
 
-fn collect_replicas(machine: &Machine, replicas: &mut BTreeMap<TopicPartition, Vec<Replica>>) -> CheckResult {
+fn collect_replicas(
+    machine: &Machine,
+    newest: &Image,
+    replicas: &mut BTreeMap<TopicPartition, Vec<Replica>>,
+) -> CheckResult {
     let handles = machine.handles();
     let Some(broker) = &handles.broker else { return Ok(()) };
     let disk = machine.disk.contents();
     for handle in broker.partitions().values() {
         let partition = handle.partition();
         let shared = handle.shared();
-        if matches!(*shared.role(), ReplicaRole::Offline) {
+        if matches!(*shared.role(), ReplicaRole::Offline) || cuts::pending(newest, shared).is_some() {
             continue;
         }
         let replica = Replica::read(broker.node_id, shared, disk).map_err(|problem| {

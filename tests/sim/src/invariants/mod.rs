@@ -5,6 +5,7 @@
 //! observations. The checks never change or delay daemons, and know nothing of the run's faults.
 
 mod clocks;
+mod cuts;
 mod follower_reads;
 mod images;
 mod logs;
@@ -203,7 +204,7 @@ impl Invariants {
 
     /// Compares the logs of all replicas on the disks of running brokers.
     pub fn compare_logs(&self, machines: &[Machine], agreement: LogAgreement) -> CheckResult {
-        logs::compare(machines, agreement)
+        logs::compare(machines, self.newest(), agreement)
     }
 
     /// Checks that all reassignments have completed as requested and left nothing behind. For an idle

@@ -10,12 +10,12 @@ use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::shard::shared::{PartitionShared, ReplicaRole};
 use vltava_broker_core::state::{BrokerState, Partitions as HostedPartitions};
 use vltava_load::end_query::EndQuery;
-use vltava_metadata::{Change, Delta, Image, PartitionImage};
+use vltava_metadata::{Change, Delta, Image, LogCut, PartitionImage};
 use vltava_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 
 use super::partitions::Partitions;
 use super::reported_ends::{LeaderView, ReportedEnds};
-use super::{CheckResult, ClientWatermarks, DiskHealth, ProcessId, Violation};
+use super::{CheckResult, ClientWatermarks, DiskHealth, ProcessId, Violation, cuts};
 use crate::machine::{self, Machine};
 use crate::{replica_files, settings, zones};
 
@@ -96,6 +96,9 @@ impl Replicas {
     pub fn check_delta(&mut self, delta: &Delta) -> CheckResult {
         for (partition, change) in delta.partitions() {
             if let Change::Changed { before, after } = change {
+                if let Some(end) = LogCut::limit(cuts::of(delta.after(), *partition), before.leader_epoch) {
+                    self.forget_from(*partition, end);
+                }
                 self.check_isr_joins(*partition, before, after)?;
                 // A broker that is assigned a replica again deletes its old copy, and may publish nothing of
                 // the new one before that is in sync.
@@ -107,6 +110,15 @@ impl Replicas {
             }
         }
         Ok(())
+    }
+
+    fn forget_from(&mut self, partition: TopicPartition, end: Offset) {
+        if let Some((exposed, _)) = self.exposed.get_mut(&partition) {
+            *exposed = end.min(*exposed);
+        }
+        for (_, stored) in self.stored.iter_mut().filter(|((_, of), _)| *of == partition) {
+            stored.view = stored.view.below(end);
+        }
     }
 
     fn check_isr_joins(
@@ -150,11 +162,15 @@ impl Replicas {
                 if let Some(stored) = self.stored.get_mut(&(node, partition)) {
                     stored.process.start = 0;
                     // It may have reported more to its leader since the last check.
-                    let durable = surviving_end(handle.shared());
+                    let cut =
+                        cuts::of(newest, partition).iter().find(|cut| stored.view.log_end <= cut.offset);
+                    let durable =
+                        surviving_end(handle.shared()).min(cut.map_or(Offset::MAX, |cut| cut.offset));
                     stored.view.durable_end = stored.view.durable_end.max(durable);
                 }
                 continue;
             };
+            let view = cuts::pending(newest, handle.shared()).map_or(view, |end| view.below(end));
             let before = self.stored.get(&(node, partition));
             if before == Some(&StoredReplica { process, view }) {
                 continue;
@@ -378,6 +394,15 @@ impl ReplicaState {
             log_end: shared.log_end(),
             durable_end: surviving_end(shared),
         })
+    }
+
+    fn below(self, end: Offset) -> Self {
+        Self {
+            high_watermark: self.high_watermark.min(end),
+            log_end: self.log_end.min(end),
+            durable_end: self.durable_end.min(end),
+            ..self
+        }
     }
 
     fn is_ordered(&self) -> bool {

@@ -12,6 +12,7 @@ use rand::seq::IteratorRandom;
 use vltava_broker_core::channel;
 use vltava_load::Run;
 use vltava_load::end_query::EndQuery;
+use vltava_load::workload::mirror::FAILBACK_PREFIX;
 use vltava_model::{NodeId, Offset, TopicPartition};
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{FetchRequest, ListOffsetsRequest, OffsetQuery};
@@ -51,7 +52,9 @@ pub struct ReportedEnds(Arc<Mutex<BTreeMap<TopicPartition, LeaderView>>>);
 impl ReportedEnds {
     pub fn observe(&self, leader: LeaderView) {
         // Kafka's ListOffsets has no topic id, so it cannot tell a recreated topic from its predecessor.
-        if !leader.query.topic.starts_with(TEMPORARY_PREFIX) {
+        if !leader.query.topic.starts_with(TEMPORARY_PREFIX)
+            && !leader.query.topic.starts_with(FAILBACK_PREFIX)
+        {
             self.leaders().insert(leader.query.partition, leader);
         }
     }

@@ -199,19 +199,23 @@ impl Host {
 
     /// Truncates the log once none of its writes is in flight and the truncation is journaled. A truncation
     /// that survived a crash without its frame would look like data loss.
-    fn truncate(&mut self, turn: &mut Turn<'_>, to: Offset, payload: &mut Payload) {
-        vltava_model::mark_branch!(FollowerTruncation);
+    pub(super) fn truncate_log(&mut self, turn: &mut Turn<'_>, to: Offset) -> Result<Offset, LogError> {
         self.settle(turn);
         self.journal(turn, self.epoch(), EntryBody::Truncate { to });
         self.settle(turn);
         turn.state.directories.forget_synced(self.partition);
+        let end = self.log.truncate_to(to, self.epoch(), turn.wall_ms);
+        turn.points.push((self.directory, self.partition, self.log.recovery_point()));
+        end
+    }
+
+    fn truncate(&mut self, turn: &mut Turn<'_>, to: Offset, payload: &mut Payload) {
+        vltava_model::mark_branch!(FollowerTruncation);
         // Every new follower truncates its log; most lose nothing.
         if to < self.log.log_end() {
             tracing::info!(partition = self.shared.name(), from = %self.log.log_end(), %to, "truncating the log to the offset at which it diverges from the leader's");
         }
-        let cut = self.log.truncate_to(to, self.epoch(), turn.wall_ms);
-        turn.points.push((self.directory, self.partition, self.log.recovery_point()));
-        match cut {
+        match self.truncate_log(turn, to) {
             Ok(end) if end == to => turn.settled_later(self.partition),
             // The offset was inside a batch, so more was removed than requested: rebuild the state machine
             // from the log.
@@ -225,7 +229,7 @@ impl Host {
 
     /// A journaled truncation or reset failed. After `DiskFull` the log is unchanged, and a replay must not
     /// apply the frame later, when the log may have grown.
-    fn truncation_failed(&mut self, turn: &mut Turn<'_>, payload: &mut Payload, error: &LogError) {
+    pub(super) fn truncation_failed(&mut self, turn: &mut Turn<'_>, payload: &mut Payload, error: &LogError) {
         if let LogError::DiskFull = error {
             self.journal_segment_sync(turn);
         }
@@ -350,7 +354,7 @@ impl Host {
         turn.state.followers.follow(leader, spec);
     }
 
-    fn publish_role(&mut self, turn: &mut Turn<'_>, role: MachineRole) {
+    pub(super) fn publish_role(&mut self, turn: &mut Turn<'_>, role: MachineRole) {
         let reader = self.reader.clone();
         let published = match role {
             MachineRole::Leading { epoch, epoch_start } => {

@@ -137,6 +137,9 @@ impl Host {
             // The policy has changed since this compaction began.
             return false;
         }
+        if self.assign.config.is_frozen() {
+            return false;
+        }
         match self.log.install(compacted) {
             Ok(is_installed) => is_installed,
             // The segments are unchanged.

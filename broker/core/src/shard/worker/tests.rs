@@ -1,6 +1,7 @@
 //! The state that a shard leaves on disk at each moment, through power cuts. The tests drive the worker in
 //! place of its thread.
 
+mod cuts;
 mod follower_reads;
 mod full_disk;
 mod inline;
@@ -14,7 +15,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use vltava_commitlog::durability::{Journal, RecoveredBody};
 use vltava_commitlog::log::{Log, LogConfig, ScanMode};
-use vltava_metadata::PartitionImage;
+use vltava_metadata::{LogCut, PartitionImage};
 use vltava_model::batch::{Batch, BatchBuilder, Compression};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
@@ -56,6 +57,7 @@ struct Follower {
     storage: MemoryStorage,
     worker: Worker,
     config: TopicConfig,
+    cuts: Vec<LogCut>,
     epoch: u32,
     shared: Arc<PartitionShared>,
     // Kept alive, so that the worker does not see them closed.
@@ -87,6 +89,7 @@ impl Follower {
             storage,
             worker,
             config: TopicConfig { flush_messages, ..TopicConfig::default() },
+            cuts: Vec::new(),
             epoch: 0,
             shared: Arc::new(PartitionShared::new(partition(), "t".into(), Box::new(|_, _, _, _| ()))),
             _proposed: proposed,
@@ -117,6 +120,7 @@ impl Follower {
         let directory = self.worker.state.directories.place(partition(), None);
         let assign = Assign {
             tier: None,
+            cuts: self.cuts.clone(),
             partition: partition(),
             topic_name: "t".into(),
             image: Arc::new(image),

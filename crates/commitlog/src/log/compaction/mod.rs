@@ -238,6 +238,11 @@ impl Log {
         *vltava_threads::lock(&self.shared.compaction) = progress;
     }
 
+    /// The records below this offset may have replaced earlier ones, also in a pass that has not finished.
+    pub fn compaction_reach(&self) -> Offset {
+        self.compaction.compacted_to()
+    }
+
     /// Whether the log is compacted beyond `end`.
     pub(super) fn is_compacted_past(&self, end: Offset) -> bool {
         end < self.compaction.synced_to.max(self.compaction.clean_to)

@@ -108,7 +108,7 @@ pub struct Compactor {
     /// The segments that were replaced last. Dropping them frees their disk space, which takes a while: the
     /// log's owner must not have to wait for that.
     replaced: Vec<Arc<Segment>>,
-    /// Everything below this was on stable storage when the pass began.
+    /// Everything below this is on stable storage.
     synced_to: Offset,
     /// How many bytes may be written before some are freed.
     free_space: Box<dyn Fn() -> u64 + Send>,
@@ -385,7 +385,7 @@ impl Compactor {
             return Ok((CompactionStep::More, 0));
         }
         self.phase = PassPhase::Writing { end, group: None };
-        self.end_group(*group, source_end)
+        self.end_group(*group, source_end, end)
     }
 
     fn begin_group(&self, first: Arc<Segment>, extent: &Extent) -> SegmentGroup {
@@ -553,21 +553,34 @@ impl Compactor {
         written.map_err(|error| self.malformed(header.base_offset, &error))
     }
 
+    /// Syncs a group and the later segments below `map_end`, because the journal's frames for them will not be replayed. Returns their end.
+    fn sync_pass(&mut self, sources: &[Arc<Segment>], map_end: Offset) -> Result<Offset, CompactError> {
+        let mut end = self.progress.synced_to;
+        let is_recorded = map_end <= end;
+        let later = self.segments.iter().take_while(|segment| !is_recorded && segment.base() < map_end);
+        for segment in sources.iter().chain(later) {
+            let extent = segment.extent().map_err(ReadError::from)?;
+            // A sync that has nothing to write still delays others, so it is left out if possible.
+            if extent.end > self.synced_to {
+                segment.files().and_then(|files| Ok(files.sync_data()?)).map_err(write_error)?;
+                self.synced_to = extent.end;
+            }
+            end = end.max(extent.end);
+        }
+        Ok(end)
+    }
+
     fn end_group(
         &mut self,
         group: SegmentGroup,
         end: Offset,
+        map_end: Offset,
     ) -> Result<(CompactionStep, usize), CompactError> {
         let SegmentGroup { output, sources, bytes, changes, removed, markers, next: _ } = group;
-        for source in &sources {
-            let extent = source.extent().map_err(ReadError::from)?;
-            // Unchanged segments are synced too, because the journal's frames for them will not be replayed.
-            // A sync that has nothing to write still delays others, so it is left out if possible.
-            if extent.end > self.synced_to {
-                source.files().and_then(|files| Ok(files.sync_data()?)).map_err(write_error)?;
-            }
-        }
-        if changes == 0 && sources.len() == 1 {
+        let is_unchanged = changes == 0 && sources.len() == 1;
+        // A replacement records how far its keys reach, so that a truncation can tell even if the pass never ends.
+        let synced_to = self.sync_pass(&sources, if is_unchanged { end } else { map_end })?;
+        if is_unchanged {
             return Ok((CompactionStep::More, 0));
         }
         let staged = output.finish(end, last_append_to(&sources)).map_err(write_error)?;
@@ -587,7 +600,7 @@ impl Compactor {
         self.replaced.clone_from(&replacement.sources);
         let after = CompactionProgress {
             generation: self.progress.generation + 1,
-            synced_to: self.progress.synced_to.max(end),
+            synced_to,
             replaced: Some((base, end)),
             ..self.progress
         };

@@ -748,3 +748,23 @@ fn a_scheduled_log_loses_only_what_is_delivered_or_replaced() {
     );
     assert_eq!(clean(Offset::MAX), [0, 3, 5, 6, 8]);
 }
+
+#[test]
+fn an_interrupted_pass_records_how_far_its_keys_reach() {
+    let storage = MemoryStorage::new();
+    let mut log = open(&storage, RecoveryInput::default());
+    for n in 0..100 {
+        append(&mut log, 1, &[(&format!("{}", n % 85), Some("value"))]);
+    }
+    let sealed = log.active().base();
+    let mut compactor = log.compactor(log.log_end(), settings(0));
+    while records(&log).len() == 100 {
+        if let CompactionStep::Ready(compacted) = compactor.step().unwrap().0 {
+            assert!(log.install(*compacted).unwrap());
+        }
+    }
+    let survivor = storage.survivor(&mut StdRng::seed_from_u64(1), CrashMode::LoseUnsynced);
+    let log = open(&survivor, RecoveryInput::default());
+    assert_eq!(log.reader().compacted_to(), Offset::ZERO, "the pass has not finished");
+    assert_eq!(log.compaction_reach(), sealed);
+}

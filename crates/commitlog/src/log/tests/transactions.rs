@@ -463,3 +463,28 @@ fn no_transaction_stays_open_whose_marker_was_lost_below_the_logs_start() {
     let log = Log::open(log_context(Arc::new(storage)), LogConfig::default(), input).unwrap();
     assert_eq!((log.log_start(), log.log_end(), log.first_unstable()), (end, end, None));
 }
+
+#[test]
+fn a_boundary_is_the_last_offset_without_an_open_transaction() {
+    for seed in 0..4 {
+        let mut harness = ModelHarness::new(seed);
+        for _ in 0..60 {
+            let id = harness.rng.random_range(2..4);
+            match harness.rng.random_range(0..4) {
+                0 => harness.write(None),
+                1 => harness.end(id),
+                _ => harness.write(Some(id)),
+            }
+        }
+        (2..4).for_each(|id| harness.end(id));
+        harness.write(None);
+        let search = harness.log().boundary_search();
+        let mut expected = None;
+        for (index, batch) in harness.batches.iter().enumerate() {
+            if statuses(&harness.batches[..index]).1.is_empty() {
+                expected = Some(batch.header().base_offset);
+            }
+            assert_eq!(search.last_up_to(batch.header().last_offset()).unwrap(), expected, "seed {seed}");
+        }
+    }
+}

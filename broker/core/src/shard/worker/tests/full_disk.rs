@@ -6,7 +6,7 @@ use super::*;
 
 impl Follower {
     /// Removes the reserve and all free space.
-    fn fill(&self) {
+    pub(super) fn fill(&self) {
         self.storage.remove_dir_all(&std::path::Path::new(DIR).join(RESERVE)).unwrap();
         self.storage.set_capacity(Some(self.storage.used()));
     }
@@ -16,7 +16,7 @@ impl Follower {
     }
 
     /// Runs turns and repeats the leader's response until the log ends at `end`.
-    fn wait_for_end(&mut self, end: u64, response: impl Fn() -> LeaderResponse) {
+    pub(super) fn wait_for_end(&mut self, end: u64, response: impl Fn() -> LeaderResponse) {
         let deadline = Instant::now() + Duration::from_secs(20);
         while self.shared.log_end() != Offset::new(end) {
             assert!(Instant::now() < deadline, "it ends at {}", self.shared.log_end());

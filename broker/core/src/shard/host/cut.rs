@@ -1,0 +1,49 @@
+//! Truncates committed records where the metadata say so (ADR 43).
+//!
+//! Each replica does this by itself, before it leads or follows in the epoch of the cut. So replication never compares
+//! a log that was cut with one that was not, and a crash at any step only repeats the work.
+
+use vltava_metadata::LogCut;
+use vltava_model::Offset;
+
+use super::{Host, Payload};
+use crate::shard::convert::{local_log, settings};
+use crate::shard::turn::Turn;
+
+impl Host {
+    pub(super) fn pending_cut(&self) -> Option<Offset> {
+        let limit = LogCut::limit(&self.assign.cuts, self.log.epochs().latest()?)?;
+        // An empty log has nothing to remove, and no batch that proves its epoch after a crash.
+        (limit.max(self.log.log_start()) < self.log.log_end()).then_some(limit)
+    }
+
+    /// Returns `false` if the replica has to stay offline. After a full disk, a tick tries again.
+    pub(super) fn apply_cuts(&mut self, turn: &mut Turn<'_>) -> bool {
+        let Some(to) = self.pending_cut() else { return true };
+        self.stop(turn);
+        if turn.state.directories.has_failed(self.directory) {
+            return false;
+        }
+        // A resync rules this out for the replicas that it can reach.
+        if to < self.log.log_start().max(self.log.compaction_reach()) {
+            let reason = format!(
+                "a resync truncated the partition to offset {to}, and this replica was cleaned beyond it"
+            );
+            turn.discard_later(self.partition, reason);
+            return false;
+        }
+        tracing::warn!(partition = self.shared.name(), from = %self.log.log_end(), %to, "truncating the log for a mirror resync");
+        if let Err(error) = self.truncate_log(turn, to) {
+            self.truncation_failed(turn, &mut Payload::default(), &error);
+            return false;
+        }
+        if turn.state.directories.has_failed(self.directory) {
+            return false;
+        }
+        self.suspended_since = None;
+        self.machine.restart(local_log(&self.log, self.log.log_start()), settings(&self.assign));
+        // A partition without a leader stays idle, so no effect would publish that it is back.
+        self.publish_role(turn, self.machine.role());
+        true
+    }
+}

@@ -1,0 +1,204 @@
+//! Prepares the truncation of a stopped primary: finds the cuts, saves the surplus, and moves the groups back.
+//!
+//! None of this removes a record. The cuts take effect with the transition that makes the topic follow.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::try_join_all;
+use vltava_broker_core::requests::{Operation, Resource, authorise, may, target};
+use vltava_broker_core::state::BrokerState;
+use vltava_metadata::{BrokerState as RegistrationState, TopicImage};
+use vltava_mirror::resync::{Obstacle, PartitionSurvey, check_ends, surplus_topic_name};
+use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal, TopicPartition};
+use vltava_proto::v1::cut_step_request::Step;
+use vltava_proto::v1::{GroupRewind, LogCut, MirrorTopicChange, MirroredTopicRecord};
+
+use super::cut_steps::{self, partition_offset};
+use super::surplus_topic::SurplusTopic;
+use super::{Candidate, Resync};
+use crate::groups::topic::OFFSETS;
+use crate::mirror_control::source::SourceEnds;
+use crate::mirror_control::view::{blocked, surplus};
+
+/// Partitions that are inspected at once. Each may read a segment.
+const CONCURRENT_SURVEYS: usize = 4;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CutError {
+    /// The topic is copied again.
+    #[error(transparent)]
+    Impossible(#[from] Obstacle),
+    /// The topic is left as it is.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+}
+
+/// The partitions that a plan truncates.
+pub(super) fn cuts(plan: &MirrorTopicChange, source_version: u64) -> Vec<LogCut> {
+    let ranges = if plan.cut_ends.is_empty() { Vec::new() } else { surplus(&plan.ends, &plan.cut_ends) };
+    let cuts = ranges.iter().map(|it| LogCut {
+        partition: it.partition,
+        offset: it.start,
+        source_version,
+        leader_epoch: 0,
+    });
+    cuts.collect()
+}
+
+impl Resync<'_> {
+    /// Turns the plan of a replacement into that of a truncation.
+    pub(super) async fn plan_cut(
+        &self,
+        topic: &TopicImage,
+        cutover: Option<&MirroredTopicRecord>,
+        plan: &MirrorTopicChange,
+        source_starts: &SourceEnds,
+    ) -> Result<MirrorTopicChange, CutError> {
+        let state = &self.control.state;
+        let cutover = cutover.ok_or(Obstacle::NoCutover)?;
+        check_ends(&plan.ends, &cutover.ends)?;
+        if !plan.missing.is_empty() {
+            return Err(Obstacle::Incomplete.into());
+        }
+        // Clients may have written between that cut and the cutover's ends.
+        let record = self.view.image.mirrors().topic(topic.id);
+        if record.is_some_and(|it| it.cuts.all().iter().any(|cut| cut.source_version == cutover.version)) {
+            return Err(Obstacle::Reopened.into());
+        }
+        let starts = source_starts.of_name(&topic.name)?;
+        let mut cut_ends = plan.ends.clone();
+        for ranges in surplus(&plan.ends, &cutover.ends).chunks(CONCURRENT_SURVEYS) {
+            let mut surveys = Vec::new();
+            for range in ranges {
+                let partition = topic.topic_partition(PartitionIndex::new(range.partition));
+                let source_start = *starts.get(range.partition as usize).ok_or(Obstacle::Grown)?;
+                surveys.push(cut_steps::retry(move || survey(state, partition, range.start, source_start)));
+            }
+            for (range, survey) in ranges.iter().zip(try_join_all(surveys).await?) {
+                cut_ends[range.partition as usize] = survey.cut_end()?;
+            }
+        }
+        let surplus_topic = surplus_topic_name(&topic.name, topic.id, cutover.version, &plan.ends);
+        // The new topic has other ACLs than the one whose records it gets.
+        authorise(self.caller, Operation::Read, &Resource::Topic(&topic.name))?;
+        if !may(self.caller, Operation::Create, &Resource::Cluster) {
+            authorise(self.caller, Operation::Create, &Resource::Topic(&surplus_topic))?;
+        }
+        Ok(MirrorTopicChange { is_replaced: false, cut_ends, surplus_topic, ..plan.clone() })
+    }
+
+    /// Drops the topics whose surplus could not be saved.
+    pub(super) async fn save_surpluses(&mut self, candidates: &[Candidate]) {
+        let by_name: BTreeMap<_, _> = candidates.iter().map(|it| (&it.name, it)).collect();
+        for plan in std::mem::take(&mut self.change.topics) {
+            if let Some(Candidate { local: Some(original), cutover: Some(cutover), .. }) =
+                by_name.get(&plan.name)
+                && !plan.cut_ends.is_empty()
+            {
+                let name = &plan.surplus_topic;
+                let ranges = surplus(&plan.ends, &cutover.ends);
+                let topic = SurplusTopic { state: &self.control.state, name, original, ranges };
+                if let Err(refusal) = topic.save(self.caller, &self.request.name).await {
+                    let cause = refusal.message;
+                    self.block(
+                        &plan.name,
+                        &format!("it is not truncated, because its surplus is not saved in {name}: {cause}"),
+                    );
+                    continue;
+                }
+            }
+            self.change.topics.push(plan);
+        }
+    }
+
+    /// Drops the topics that a consumer group still reads: its members would keep their positions beyond the cut.
+    pub(super) async fn rewind_groups(
+        &mut self,
+        candidates: &mut Vec<Candidate>,
+        dry_run: bool,
+    ) -> Result<(), Refusal> {
+        let mut request = GroupRewind { ends: Vec::new(), dry_run };
+        for plan in &self.change.topics {
+            let Some(topic) = self.view.image.topic_named(&plan.name) else { continue };
+            for cut in cuts(plan, 0) {
+                request.ends.push(partition_offset(
+                    topic.topic_partition(PartitionIndex::new(cut.partition)),
+                    cut.offset,
+                ));
+            }
+        }
+        if request.ends.is_empty() {
+            return Ok(());
+        }
+        // A client would retry the original error for its whole timeout.
+        let readers = cut_steps::retry(|| rewind(&self.control.state, &request))
+            .await
+            .map_err(|it| blocked(it.message))?;
+        self.change.topics.retain(|plan| !readers.contains_key(&plan.name));
+        candidates.retain(|candidate| !readers.contains_key(&candidate.name));
+        for (topic, group) in readers {
+            let is_visible = may(self.caller, Operation::Describe, &Resource::Group(&group));
+            let group = if is_visible { format!("group {group}") } else { "a group".to_owned() };
+            self.block(&topic, &format!(
+                "{group} still reads it here, and could skip records after the cut: stop its consumers, or wait \
+                 for their sessions to expire, and repeat the command"
+            ));
+        }
+        Ok(())
+    }
+}
+
+async fn survey(
+    state: &BrokerState,
+    partition: TopicPartition,
+    common_end: u64,
+    source_start: u64,
+) -> Result<PartitionSurvey, Refusal> {
+    let image = state.image();
+    let no_leader = || target::explain(state, partition, ErrorCode::LeaderNotAvailable);
+    let assignment = image.partition(partition).ok_or_else(no_leader)?;
+    let mut leader = None;
+    let mut replicas = Vec::new();
+    for node in &assignment.replicas {
+        let mut limits = None;
+        if image.broker(*node).is_some_and(|broker| broker.state != RegistrationState::Fenced) {
+            limits = cut_steps::request(state, *node, Step::Inspect(partition_offset(partition, common_end)))
+                .await?
+                .limits;
+        }
+        if assignment.leader == Some(*node) {
+            leader = limits.and_then(|limits| limits.leader);
+        }
+        replicas.push(limits);
+    }
+    let config = state.topic_config(partition.topic);
+    let has_cleaner = config.cleanup.compact || config.delivery.is_some();
+    Ok(PartitionSurvey {
+        common_end,
+        source_start,
+        leader: leader.ok_or_else(no_leader)?,
+        replicas,
+        has_cleaner,
+    })
+}
+
+/// Returns an active group for each topic that has one. Fails unless all coordinators have responded.
+async fn rewind(state: &BrokerState, request: &GroupRewind) -> Result<BTreeMap<String, String>, Refusal> {
+    let image = state.image();
+    let mut readers = BTreeMap::new();
+    let Some(offsets) = OFFSETS.find(&image) else { return Ok(readers) };
+    let nodes: BTreeSet<NodeId> =
+        offsets.partitions().filter_map(|(_, partition)| partition.leader).collect();
+    let mut covered = BTreeSet::new();
+    for node in nodes {
+        let response = cut_steps::request(state, node, Step::Rewind(request.clone())).await?;
+        readers.extend(response.active_groups);
+        covered.extend(response.group_partitions);
+    }
+    if covered.len() < offsets.partition_count() as usize {
+        let message =
+            "some groups have no coordinator, so nothing was truncated: see `vltava cluster health`";
+        return Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, message));
+    }
+    Ok(readers)
+}

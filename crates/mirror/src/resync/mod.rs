@@ -1,0 +1,11 @@
+//! The decisions of `vltava mirror resync`.
+
+mod cut;
+mod local_settings;
+mod role;
+mod surplus;
+
+pub use cut::{Obstacle, PartitionSurvey, check_ends};
+pub use local_settings::LocalSettings;
+pub use role::{FAILOVER_ADVICE, Role, RoleError, TopicHistory, is_failed_over};
+pub use surplus::{surplus_batches, surplus_topic_name};

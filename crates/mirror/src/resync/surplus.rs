@@ -1,0 +1,70 @@
+//! The topic that keeps a former primary's surplus.
+
+use vltava_model::batch::{Batch, BatchError, BatchHeader};
+use vltava_model::key_hash::murmur2;
+use vltava_model::{Offset, TopicId};
+
+use crate::conversion::{fillers, trimmed};
+
+/// With the suffix, this is the longest valid name.
+const PREFIX_CHARS_MAX: usize = 232;
+
+/// The name depends only on the surplus, so a repeated command continues in the same topic.
+pub fn surplus_topic_name(topic: &str, id: TopicId, cutover_version: u64, ends: &[u64]) -> String {
+    let mut identity = id.to_bytes().to_vec();
+    identity.extend(ends.iter().chain([&cutover_version]).flat_map(|number| number.to_be_bytes()));
+    format!("{topic:.PREFIX_CHARS_MAX$}-surplus-{:08x}", murmur2(&identity))
+}
+
+/// The committed records from an offset on, as batches for an import. Every batch keeps its end, so two concurrent
+/// copies append the same batches.
+pub fn surplus_batches(
+    batches: Vec<Batch>,
+    from: Offset,
+    is_aborted: impl Fn(&BatchHeader) -> bool,
+) -> Result<Vec<Batch>, BatchError> {
+    let mut saved = Vec::new();
+    for batch in batches {
+        let header = *batch.header();
+        let offsets = header.base_offset.max(from)..header.end_offset();
+        let has_records = header.record_count > 0 && !header.is_control && !is_aborted(&header);
+        let committed = if has_records { trimmed(batch, &offsets)? } else { None };
+        match committed {
+            Some(batch) => saved.push(batch),
+            None => saved.extend(fillers(offsets)),
+        }
+    }
+    Ok(saved)
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_model::LeaderEpoch;
+    use vltava_model::batch::{BatchBuilder, Compression};
+
+    use super::*;
+
+    #[test]
+    fn each_surplus_has_its_own_valid_name() {
+        let name = |version, end| surplus_topic_name(&"x".repeat(249), TopicId::new(7), version, &[end]);
+        assert_eq!(name(1, 5).len(), 249);
+        assert_ne!(name(1, 5), name(2, 5));
+        assert_ne!(name(1, 5), name(1, 6));
+    }
+
+    #[test]
+    fn common_and_aborted_records_are_left_out() {
+        let batches = [10, 12, 14].map(|base| {
+            let mut batch = BatchBuilder::new(Compression::None);
+            (0..2).for_each(|_| batch.append(1, None, Some(b"value"), &[]).unwrap());
+            batch.build_batch().with_position(Offset::new(base), LeaderEpoch::ZERO)
+        });
+        let saved =
+            surplus_batches(batches.into(), Offset::new(11), |it| it.base_offset.get() == 12).unwrap();
+        let shapes = saved
+            .iter()
+            .map(Batch::header)
+            .map(|it| (it.base_offset.get()..it.end_offset().get(), it.record_count));
+        assert_eq!(Vec::from_iter(shapes), [(11..12, 1), (12..14, 0), (14..16, 2)]);
+    }
+}
