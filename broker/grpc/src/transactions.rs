@@ -105,6 +105,7 @@ impl TransactionPeer for TransactionService {
             producer: parse_producer(request.producer_id, request.producer_epoch)?,
             partitions: request.partitions.into_iter().map(offset_key).collect(),
             adds: !request.verify_only,
+            consumed_topics: request.consumed_topics,
         };
         let joined = requests::join_local(&self.transactions, &request.transactional_id.into(), join).await;
         joined.map(|()| Response::new(JoinTransactionResponse {})).map_err(status::from_refusal)

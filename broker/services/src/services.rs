@@ -36,7 +36,12 @@ impl Services {
         let queues = Arc::new(Queues::new(groups.clone()));
         let schedules = Arc::new(Schedules::new(state.clone()));
         let schema_registry = Arc::new(SchemaRegistry::new(state.clone()));
-        let mirror_control = Arc::new(MirrorControl::new(groups.clone(), schedules.clone(), mirrors.clone()));
+        let mirror_control = Arc::new(MirrorControl::new(
+            groups.clone(),
+            transactions.clone(),
+            schedules.clone(),
+            mirrors.clone(),
+        ));
         Self { state, mirror_control, groups, mirrors, queues, schedules, schema_registry, transactions }
     }
 

@@ -140,7 +140,8 @@ fn groups_move_without_repeats_or_gaps() {
 fn promote_after_a_last_commit(east: &Cluster, west: &Cluster) {
     let runtime = Runtime::new().expect("threads can be started");
     let promote = |end| {
-        let topics = vec![MirrorTopicEnds { name: "orders".to_owned(), ends: vec![end] }];
+        let topics =
+            vec![MirrorTopicEnds { name: "orders".to_owned(), ends: vec![end], ..Default::default() }];
         let request = MirrorTopicsRequest { name: "east".to_owned(), topics, ..Default::default() };
         let response = runtime
             .block_on(async { Admin::new(Client::connect(&west.servers())?).promote_mirror(request).await });

@@ -2,25 +2,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::time::Instant;
 use vltava_broker_core::requests::{Caller, Operation};
 use vltava_metadata::TopicImage;
-use vltava_model::{ErrorCode, Refusal};
+use vltava_mirror::cutover::obstacles::describe;
+use vltava_mirror::cutover::stops::StopPurpose;
+use vltava_model::{ErrorCode, Refusal, TopicId};
 use vltava_proto::v1::{
-    MirrorChange, MirrorState, MirrorTopicsRequest, MirrorTransition, MirroredTopicRecord,
+    MirrorChange, MirrorProblemKind, MirrorState, MirrorTask, MirrorTaskResponse, MirrorTopicChange,
+    MirrorTopicsRequest, MirrorTransition, MirroredTopicRecord,
 };
 
 use super::transitions::{self, audit, blocked_change, topic_change};
 use super::view::{MirrorView, blocked, id_bytes};
 use super::{MirrorControl, brokers, source};
 use crate::schedules::state_requests;
+use crate::transactions::holds;
+
+/// How often and how long one request polls the open transactions.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(50);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Makes a writable topic a stopped topic of the mirror. `copy` is its counterpart in the other cluster.
 pub(super) fn attachment(topic: &TopicImage, copy: &MirroredTopicRecord) -> MirrorTransition {
     MirrorTransition {
         topic_id: id_bytes(topic.id),
         state: MirrorState::Stopped.into(),
-        reason: "a reversal or resync has not finished".to_owned(),
+        reason: StopPurpose::Switch.reason().to_owned(),
         attach: true,
         source_topic_id: copy.topic_id.clone(),
         ..MirrorTransition::default()
@@ -44,14 +54,20 @@ pub async fn demote(
     };
     let mut topics = Vec::new();
     let mut attachments = BTreeMap::new();
+    let mut claims = Vec::new();
     for name in request.topics.iter().map(|topic| &topic.name) {
         let topic = view.image.topic_named(name).ok_or_else(|| Refusal::unknown_topic(name))?;
         let copy = lineages.get(name).filter(|it| it.record.source_topic_id == id_bytes(topic.id));
         let copy =
             copy.ok_or_else(|| blocked(format!("the other cluster does not mirror topic {name} from here")))?;
         if !view.image.mirrors().is_read_only(topic.id) {
-            attachments.insert(name.clone(), attachment(topic, &copy.record));
-        } else if !view.topics.get(name.as_str()).is_some_and(|topic| topic.record.is_demoted) {
+            // If the reversal is undone, the schema registry must still know that it may lack ids.
+            let failover = view.image.mirrors().topic(topic.id).is_some_and(|record| record.is_failover);
+            attachments
+                .insert(name.clone(), MirrorTransition { failover, ..attachment(topic, &copy.record) });
+        } else if let Some(stopped) = view.topics.get(name.as_str()).filter(|topic| topic.record.is_demoted) {
+            claims.extend(StopPurpose::Switch.claim(&stopped.record.to_record()));
+        } else {
             return Err(blocked(format!(
                 "topic {name} is itself mirrored, so this cluster is not its primary"
             )));
@@ -63,24 +79,67 @@ pub async fn demote(
         change.topics = topics.iter().map(|topic| topic_change(&topic.name, Vec::new())).collect();
         return Ok(change);
     }
+    if !attachments.is_empty() {
+        change.blockers = drain_transactions(control, &view, &topics).await;
+        if !change.blockers.is_empty() {
+            return Ok(change);
+        }
+    }
     for target in busy_targets(control, &view, &topics).await {
         attachments.remove(&target);
         change.blockers.push(format!("scheduled delivery to topic {target} is finishing"));
     }
     let stopped = attachments.keys().map(|name| topic_change(name, Vec::new())).collect();
-    transitions::apply(state, view.name(), attachments.into_values().collect()).await?;
+    let view =
+        transitions::apply(state, view.name(), attachments.into_values().chain(claims).collect()).await?;
     audit(caller, "demote_topics", &request, &MirrorChange { topics: stopped, ..MirrorChange::default() });
     if !change.blockers.is_empty() {
         return Ok(change);
     }
     let reports = brokers::read_settled(state, view.name(), &topics).await;
     for topic in &topics {
+        let stop_version = view.stop_version(&topic.name, StopPurpose::Switch)?;
         match reports.settled_ends(topic) {
-            Ok(ends) => change.topics.push(topic_change(&topic.name, ends)),
+            Ok(ends) => {
+                change.topics.push(MirrorTopicChange { stop_version, ..topic_change(&topic.name, ends) })
+            }
             Err(refusal) => change.blockers.push(refusal.message),
         }
     }
     Ok(change)
+}
+
+/// Holds the topics on all brokers, and returns blockers if transactions are still open after a moment.
+async fn drain_transactions(
+    control: &MirrorControl,
+    view: &MirrorView,
+    topics: &[Arc<TopicImage>],
+) -> Vec<String> {
+    let started_at = Instant::now();
+    loop {
+        let reports = brokers::run(&control.state, view.name(), MirrorTask::HoldTransactions, topics).await;
+        if reports.problems.is_empty() || started_at.elapsed() > DRAIN_TIMEOUT {
+            // Brokers of 0.4.0 refuse the task. That is safe, because stopped topics settle only without transactions.
+            for error in &reports.errors {
+                tracing::warn!(mirror = view.name(), %error, "the stop may interrupt this broker's transactions");
+            }
+            return Vec::from_iter(reports.problems.iter().map(describe).collect::<BTreeSet<_>>());
+        }
+        tokio::time::sleep(DRAIN_INTERVAL).await;
+    }
+}
+
+/// This broker's part of [`drain_transactions`].
+pub(super) async fn hold_transactions(
+    control: &MirrorControl,
+    view: &MirrorView,
+    ids: &BTreeSet<TopicId>,
+) -> MirrorTaskResponse {
+    let cause = "an open transaction has not ended yet (see `vltava transactions list`)";
+    let topics = holds::renew(&control.transactions, ids).await;
+    let problems =
+        topics.iter().map(|topic| view.problem(MirrorProblemKind::Stalled, topic, cause)).collect();
+    MirrorTaskResponse { problems, ..MirrorTaskResponse::default() }
 }
 
 /// The targets that must stay open: a delivery step that was cut off would be repeated in the other cluster.

@@ -2,6 +2,7 @@
 //! reads. They are recorded in the metadata, because the source may be gone when an operator looks.
 
 use vltava_kafka_client::{Cluster, Metadata, OffsetKind};
+use vltava_mirror::cutover::evidence;
 use vltava_model::{MirrorState, Refusal};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{LateWritesReport, MirrorProblem, MirrorProblemKind as Kind};
@@ -83,21 +84,6 @@ fn examine(topic: &LocalTopic, metadata: &Metadata, ends: &SourceEnds) -> Result
         let cause = "it was created again at the source, and the records written there were not copied";
         return Ok(Some(cause.to_owned()));
     }
-    Ok(describe(topic, &ends.of(topic)?))
-}
-
-fn describe(topic: &LocalTopic, source_ends: &[u64]) -> Option<String> {
     let recorded: Vec<u64> = topic.record.ends.iter().map(|end| end.get()).collect();
-    let ranges = surplus(source_ends, &recorded);
-    let first = ranges.first()?;
-    let others = match ranges.len() - 1 {
-        0 => String::new(),
-        count => format!(" (more partitions: {count})"),
-    };
-    Some(format!(
-        "the source has offsets {} to {} of partition {}{others}, which were not copied before the cutover",
-        first.start,
-        first.end - 1,
-        first.partition
-    ))
+    Ok(evidence::late_writes(&surplus(&ends.of(topic)?, &recorded)))
 }

@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use vltava_broker_core::configs;
 use vltava_broker_core::requests::{Caller, Operation, Resource, may};
 use vltava_metadata::{Image, TopicImage};
+use vltava_mirror::cutover::evidence;
 use vltava_model::{LeaderEpoch, MirrorState, Offset, TopicId, TopicPartition};
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_proto::v1::MirrorProblemKind as Kind;
 use vltava_proto::v1::{MirrorPartitionStatus, MirrorProblem};
 
-use super::view::{LocalTopic, MirrorView, id_bytes};
+use super::view::{MirrorView, id_bytes};
 use super::{MirrorControl, late_writes, log_starts};
 
 const PROBLEMS_MAX: usize = 100;
 /// An election at the source is not a problem.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
-/// A cutover that has stopped a topic for longer was probably interrupted.
-const STOPPED_MAX_MS: i64 = 60_000;
 
 const KIND_LABELS: [(Kind, &str); 6] = [
     (Kind::Stalled, "stalled"),
@@ -69,6 +69,7 @@ fn partition_status(
         status.last_source_end_offset = progress.source.as_ref().map(|source| source.high_watermark.get());
         status.last_contact_ms = progress.last_contact.map(|ago| ago.as_millis() as u64);
         status.source_log_start_offset = progress.source.as_ref().map(|source| source.log_start.get());
+        status.may_lack_tombstones = progress.may_lack_tombstones;
         status.lag_ms = progress.lag_ms;
         status.error = progress.error.unwrap_or_default();
     }
@@ -105,44 +106,25 @@ pub(super) fn problems(control: &MirrorControl, view: &MirrorView) -> Vec<Mirror
         problems.retain(|problem| problem.kind() != Kind::Stalled);
     }
     for topic in view.topics.values().filter(|topic| topic.record.state.is_read_only()) {
-        problems.extend(state_problem(view, topic, control.state.clock.now_ms()));
-        problems.extend(missed_offsets(view, topic));
+        problems.extend(evidence::problems(
+            topic.name(),
+            &topic.record.to_record(),
+            control.state.clock.now_ms(),
+        ));
         if topic.record.state == MirrorState::Following {
             problems.extend(fetch_problem(control, view, &topic.image));
             problems.extend(log_starts::warning(control, view, &topic.image));
         }
     }
-    problems.sort_by_key(|problem| problem.kind() == Kind::Warning);
+    if view.topics.is_empty() && configs::cluster(&view.image, &control.state.options).auto_create_topics {
+        let cause = "it has no topics, but keeps matching names from being auto-created: delete it if it is not needed";
+        problems.push(view.problem(Kind::Warning, "", cause));
+    }
+    problems.dedup();
+    // A diverged group blocks a cutover, so other warnings must not displace it.
+    problems.sort_by_key(|problem| (problem.kind() == Kind::Warning).then_some(problem.group_id.is_empty()));
     problems.truncate(PROBLEMS_MAX);
     problems
-}
-
-fn state_problem(view: &MirrorView, topic: &LocalTopic, now_ms: i64) -> Option<MirrorProblem> {
-    let record = &topic.record;
-    match record.state {
-        MirrorState::Failed => Some(view.problem(Kind::Failed, topic.name(), &record.reason)),
-        MirrorState::Paused => Some(view.problem(Kind::Warning, topic.name(), "the copy is paused")),
-        // A stopped primary refuses its producers from the first moment.
-        MirrorState::Stopped
-            if record.is_demoted
-                || record.time_ms.is_none_or(|at| now_ms.saturating_sub(at) > STOPPED_MAX_MS) =>
-        {
-            Some(view.problem(Kind::Stopped, topic.name(), &record.reason))
-        }
-        MirrorState::Following | MirrorState::Stopped | MirrorState::Promoted => None,
-    }
-}
-
-fn missed_offsets(view: &MirrorView, topic: &LocalTopic) -> Option<MirrorProblem> {
-    let last = topic.record.missed.last()?;
-    let count: u64 = topic.record.missed.iter().map(|range| range.end.since(range.start)).sum();
-    let cause = format!(
-        "the source deleted {count} offsets before they were copied, most recently {} to {} of partition {}",
-        last.start,
-        last.end.get().saturating_sub(1),
-        last.partition
-    );
-    Some(view.problem(Kind::MissedOffsets, topic.name(), cause))
 }
 
 /// The most serious problem among the partitions that this broker leads.
@@ -159,11 +141,7 @@ fn fetch_problem(control: &MirrorControl, view: &MirrorView, topic: &TopicImage)
             None if is_overdue == Some(true) && progress.lag.is_none() => {
                 return Some(view.problem(Kind::Stalled, &topic.name, "the source does not respond"));
             }
-            _ if progress.may_lack_tombstones => {
-                warning = Some(
-                    "the lag exceeded delete.retention.ms, so tombstones may be missing: run `vltava mirror verify`",
-                );
-            }
+            _ if progress.may_lack_tombstones => warning = Some(evidence::MISSED_TOMBSTONES),
             _ if progress.is_uncompared => {
                 warning =
                     warning.or(Some("the last record was not compared, because the source no longer has it"));

@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 
 use vltava_broker_core::requests::{Caller, Operation};
 use vltava_kafka_client::{Cluster, OffsetKind};
+use vltava_mirror::cutover::obstacles::{LOSS_REMEDY, describe, diverged_group, topic_losses};
+use vltava_mirror::cutover::stops::StopPurpose;
 use vltava_model::{ErrorCode, MirrorState, Refusal};
 use vltava_proto::v1::{
     self, MirrorChange, MirrorProblem, MirrorProblemKind, MirrorTask, MirrorTopicsRequest, MirrorTransition,
 };
 
 use super::brokers::{self, Reports};
-use super::source::{SourceEnds, check_coordinators};
+use super::source::{SourceEnds, check_coordinators, lineages};
 use super::topic_sync::TopicSync;
 use super::transitions::{self, audit, blocked_change, topic_change, transition};
 use super::view::{LocalTopic, MirrorView, blocked, images, names};
@@ -54,8 +56,12 @@ pub async fn promote(
         return keep_following(control, &request, &topics, blocker).await;
     }
     let source = control.mirrors.cluster(&view.mirror)?;
+    check_source_stopped(&source, &request).await?;
     let quiet: QuietEnds = request.topics.iter().map(|it| (it.name.clone(), it.ends.clone())).collect();
     let reports = brokers::read_settled(state, view.name(), &images(&topics)).await;
+    if let Err(refusal) = check_losses(&request, &topics, &reports) {
+        return Ok(blocked_change(refusal));
+    }
     if let Err(refusal) = compare(&source, &topics, &reports, &quiet).await {
         return Ok(blocked_change(refusal));
     }
@@ -67,7 +73,7 @@ pub async fn promote(
         return Ok(MirrorChange { topics, ..MirrorChange::default() });
     }
     let (view, topics) = stop(control, &view, &topics, Cutover::Promotion).await?;
-    let reports = match Box::pin(finish_copy(control, &view, &source, &topics, &quiet)).await {
+    let reports = match Box::pin(finish_copy(control, &request, &view, &source, &topics, &quiet)).await {
         Ok(reports) => reports,
         Err(refusal) => return keep_following(control, &request, &topics, refusal).await,
     };
@@ -78,6 +84,7 @@ pub async fn promote(
     }
     let view = transitions::apply(state, view.name(), openings).await?;
     let mut change = recorded_ends(&view, &request)?;
+    change.warnings.extend(reports.problems.iter().filter_map(diverged_group));
     for group in reports.groups.values().filter(|group| group.has_source_members) {
         let id = &group.group_id;
         change
@@ -163,12 +170,15 @@ async fn keep_following(
 /// Copies the last configs and states, and confirms that nothing was written meanwhile.
 async fn finish_copy(
     control: &MirrorControl,
+    request: &MirrorTopicsRequest,
     view: &MirrorView,
     source: &Cluster,
     topics: &[LocalTopic],
     quiet: &QuietEnds,
 ) -> Result<Reports, Refusal> {
     let state = &control.state;
+    // Only this check, after the stop, excludes an undo.
+    check_source_stopped(source, request).await?;
     let mut sync = TopicSync::begin(control, view, source).await?;
     if !view.mirror.groups.is_empty() {
         check_coordinators(&sync.metadata)?;
@@ -180,14 +190,44 @@ async fn finish_copy(
     let reports = brokers::run(state, view.name(), MirrorTask::FinalSync, &images).await;
     reports.check_groups(state)?;
     check_no_problem(&reports.problems)?;
+    check_losses(request, topics, &reports)?;
     compare(source, topics, &reports, quiet).await?;
     Ok(reports)
 }
 
+/// In a reversal, checks that the primary's stop has not been revoked.
+async fn check_source_stopped(source: &Cluster, request: &MirrorTopicsRequest) -> Result<(), Refusal> {
+    if request.topics.iter().all(|topic| topic.stop_version == 0) {
+        return Ok(());
+    }
+    let lineages = lineages(source).await?.unwrap_or_default();
+    for topic in request.topics.iter().filter(|topic| topic.stop_version != 0) {
+        let version = lineages.get(&topic.name).and_then(|it| StopPurpose::Switch.version(&it.record));
+        if version != Some(topic.stop_version) {
+            let message = format!("another command has aborted the reversal of topic {}", topic.name);
+            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        }
+    }
+    Ok(())
+}
+
+fn check_losses(
+    request: &MirrorTopicsRequest,
+    topics: &[LocalTopic],
+    reports: &Reports,
+) -> Result<(), Refusal> {
+    let losses = topics.iter().flat_map(|topic| {
+        topic_losses(topic.name(), &topic.record.to_record(), reports.may_lack_tombstones(&topic.image))
+    });
+    match losses.chain(reports.problems.iter().filter_map(diverged_group)).next() {
+        Some(loss) if !request.accept_loss => Err(blocked(format!("{loss}; {LOSS_REMEDY}"))),
+        _ => Ok(()),
+    }
+}
+
 fn check_no_problem(problems: &[MirrorProblem]) -> Result<(), Refusal> {
     match problems.iter().find(|problem| problem.kind() != MirrorProblemKind::Warning) {
-        Some(it) if it.topic.is_empty() => Err(blocked(format!("group {}: {}", it.group_id, it.cause))),
-        Some(it) => Err(blocked(format!("topic {}: {}", it.topic, it.cause))),
+        Some(problem) => Err(blocked(describe(problem))),
         None => Ok(()),
     }
 }
@@ -269,7 +309,12 @@ pub async fn fail_over(
                 change.topics.push(topic_change(topic.name(), ends.clone()));
                 let opening = transition(topic, v1::MirrorState::Promoted);
                 openings.push(match is_demoted {
-                    true => MirrorTransition { detach: true, ..opening },
+                    true => MirrorTransition {
+                        detach: true,
+                        ends: topic.record.to_record().ends,
+                        failover: topic.record.is_failover,
+                        ..opening
+                    },
                     false => MirrorTransition { ends, failover: true, ..opening },
                 });
             }

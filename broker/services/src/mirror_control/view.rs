@@ -8,6 +8,7 @@ use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::{Image, Mirror, MirroredTopic, TopicImage};
 use vltava_mirror::Selection;
+use vltava_mirror::cutover::stops::StopPurpose;
 use vltava_model::{ErrorCode, MirrorState, Refusal, TopicId};
 use vltava_proto::v1::{MirrorProblem, MirrorProblemKind, MirrorTopicEnds, MissedOffsets};
 
@@ -94,6 +95,13 @@ impl MirrorView {
             return Err(Refusal::new(ErrorCode::ResourceNotFound, message));
         }
         Ok(self.filter(|topic| names.is_empty() || names.contains(topic.name())))
+    }
+
+    pub fn stop_version(&self, topic: &str, purpose: StopPurpose) -> Result<u64, Refusal> {
+        self.topics.get(topic).and_then(|topic| purpose.version(&topic.record.to_record())).ok_or_else(|| {
+            let message = format!("another request has changed topic {topic}: try again");
+            Refusal::new(ErrorCode::InvalidUpdateVersion, message)
+        })
     }
 
     /// Whether the cutover is complete, so that nothing depends on the source any more.

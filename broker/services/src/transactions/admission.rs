@@ -54,7 +54,12 @@ pub async fn admit(
             break;
         }
         let keys = unverified.iter().map(|(index, _)| partition_key(&partitions[*index])).collect();
-        requests::join(coordinators, id, TransactionJoin { producer, partitions: keys, adds }).await?;
+        requests::join(
+            coordinators,
+            id,
+            TransactionJoin { producer, partitions: keys, adds, consumed_topics: Vec::new() },
+        )
+        .await?;
         let is_open =
             |(index, end): &(usize, LogEnd)| verified.confirm(partitions[*index].partition(), producer, *end);
         remaining = unverified
@@ -95,7 +100,12 @@ pub async fn verify_ahead(
     if partitions.is_empty() {
         return Ok(());
     }
-    requests::join(coordinators, id, TransactionJoin { producer, partitions, adds: false }).await?;
+    requests::join(
+        coordinators,
+        id,
+        TransactionJoin { producer, partitions, adds: false, consumed_topics: Vec::new() },
+    )
+    .await?;
     for (partition, end) in log_ends {
         // If a marker was written meanwhile, this has no effect and the first batch is verified on its own.
         verified.confirm(partition, producer, end);

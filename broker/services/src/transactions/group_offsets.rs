@@ -8,6 +8,7 @@
 //! has confirmed that the partition is part of it: see [`membership`](vltava_broker_core::requests::membership). Instead
 //! of a log position, the group's coordinator issues a guard, since it sees every marker.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use vltava_broker_core::requests::markers::{MarkerSpec, MarkerTarget};
@@ -16,8 +17,8 @@ use vltava_coordinator::transactions::{Producer, Version};
 use vltava_coordinator::{Commit, GroupId, OffsetKey, TransactionalId, VerificationGuard};
 use vltava_model::{ErrorClass, ErrorCode, Refusal};
 
-use super::TransactionCoordinators;
 use super::requests::{self, TransactionJoin};
+use super::{TransactionCoordinators, holds};
 use crate::groups::job::{Job, MarkerRequest};
 use crate::groups::requests as groups;
 use crate::groups::topic::OFFSETS;
@@ -75,7 +76,7 @@ pub async fn commit(
         Ok(CommitAttempt::NeedsVerification(guard)) => guard,
         Err(code) => return Err(refused(group, code)),
     };
-    join(coordinators, group, transaction).await?;
+    join(coordinators, group, transaction, &commit).await?;
     let queue = weak_queue.upgrade().ok_or_else(|| groups::not_coordinator(state, group))?;
     match groups::send(
         &coordinators.groups,
@@ -127,15 +128,21 @@ async fn join(
     coordinators: &TransactionCoordinators,
     group: &GroupId,
     transaction: &Transaction,
+    commit: &Commit,
 ) -> Result<(), Refusal> {
     let state = &coordinators.state;
     let partition = OFFSETS.partition(&state.image(), group.as_str());
     let partition = partition.ok_or_else(|| groups::not_coordinator(state, group))?.partition;
     let partitions = vec![OffsetKey { topic: OFFSETS.name.into(), partition }];
+    let mut consumed_topics = BTreeSet::new();
+    if holds::has_mirrors(state) {
+        consumed_topics.extend(commit.offsets.iter().map(|offset| &*offset.key.topic));
+    }
     let join = TransactionJoin {
         producer: transaction.producer,
         partitions,
         adds: transaction.version == Version::V2,
+        consumed_topics: consumed_topics.into_iter().map(str::to_owned).collect(),
     };
     requests::join(coordinators, &transaction.id, join).await.map_err(|refusal| match refusal.code.class() {
         ErrorClass::GiveUp => refusal,

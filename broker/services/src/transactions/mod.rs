@@ -14,6 +14,7 @@
 //! | `announcements` | tells leaders which partitions to verify ahead of their batches |
 //! | [`requests`] | requests to transactional ids that are coordinated here |
 //! | [`group_offsets`] | offsets that a consumer group commits in a transaction |
+//! | [`holds`] | delays new transactions in topics that a mirror's reversal is about to stop |
 //! | [`open`] | open transactions, for monitors and the log |
 //! | [`records`] | stored records, in Kafka's format |
 
@@ -22,6 +23,7 @@ mod announcements;
 mod deleted_topics;
 pub mod group_offsets;
 pub mod hanging;
+pub mod holds;
 pub mod host;
 pub mod job;
 pub mod listing;
@@ -33,8 +35,8 @@ pub mod records;
 mod relay;
 pub mod requests;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use tokio::sync::Semaphore;
@@ -42,6 +44,7 @@ use vltava_broker_core::options::BrokerOptions;
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::transactions::{Settings, Transactions};
 use vltava_metadata::TopicImage;
+use vltava_mirror::cutover::holds::Holds;
 use vltava_model::Refusal;
 
 use self::host::TransactionHost;
@@ -94,6 +97,7 @@ vltava_model::send_and_sync! {
         /// Numbers the marker requests. It is not in the state machine, which can be reloaded within an epoch.
         marker_attempts: AtomicU64,
         announcement_permits: Arc<Semaphore>,
+        holds: Arc<Mutex<Holds>>,
         /// As of the last scan.
         pub open: ArcSwap<OpenTransactionStats>,
     }
@@ -109,6 +113,7 @@ impl TransactionCoordinators {
             in_flight: InFlightRequests::default(),
             marker_attempts: AtomicU64::new(0),
             announcement_permits: Arc::new(Semaphore::new(announcements::IN_FLIGHT_MAX)),
+            holds: Arc::default(),
             open: ArcSwap::default(),
         }
     }

@@ -23,6 +23,7 @@ use vltava_proto::v1::transaction_peer_client::TransactionPeerClient;
 use vltava_proto::v1::{JoinTransactionRequest, NamedPartition};
 use vltava_transport::client_log;
 
+use super::holds::HoldView;
 use super::job::{Announcement, Job};
 use super::{TOPIC, TransactionCoordinators, check_topic, relay};
 use crate::groups::topic::OFFSETS;
@@ -136,7 +137,7 @@ pub async fn ask(
         // The state machine may need a producer id, and can't wait for one. Without one it returns a
         // retriable error.
         Request::Init(_) | Request::Abort(_) => _ = state.producer_ids.refill().await,
-        Request::Add(add) => check_partitions(state, caller, &add.partitions).await?,
+        Request::Add(add) => check_partitions(coordinators, caller, id, &add.partitions).await?,
         Request::End(_) => {}
     }
     let job_id = id.clone();
@@ -159,7 +160,7 @@ pub async fn add_and_announce(
     add: Add,
 ) -> Result<Producer, Refusal> {
     authorise(caller, Operation::Write, &Resource::TransactionalId(id.as_str()))?;
-    check_partitions(&coordinators.state, caller, &add.partitions).await?;
+    check_partitions(coordinators, caller, id, &add.partitions).await?;
     let job_id = id.clone();
     let job = Job::deferred(move |turn, reply| {
         let token = turn.waiting.add(reply);
@@ -169,12 +170,14 @@ pub async fn add_and_announce(
     send(coordinators, id, job).await
 }
 
-/// Checks that partitions exist and can take markers, and that the caller may write there.
+/// Checks that partitions exist and can take markers, and that the caller may write there now.
 async fn check_partitions(
-    state: &BrokerState,
+    coordinators: &TransactionCoordinators,
     caller: &Caller,
+    id: &TransactionalId,
     partitions: &[OffsetKey],
 ) -> Result<(), Refusal> {
+    let state = &coordinators.state;
     let mut image = state.image();
     if !partitions.iter().all(|key| is_known(&image, key)) {
         // The producer may have learned of it from another broker.
@@ -190,7 +193,29 @@ async fn check_partitions(
         let found = target::topic(state, &image, caller, Operation::Write, TopicRef::named(topic))?;
         check_topic(found)?;
     }
-    Ok(())
+    check_holds(coordinators, id, partitions, |key| &key.topic).await
+}
+
+/// Makes a new transaction retry while a reversal holds the topic of one of the `items`.
+async fn check_holds<T>(
+    coordinators: &TransactionCoordinators,
+    id: &TransactionalId,
+    items: &[T],
+    topic_of: fn(&T) -> &str,
+) -> Result<(), Refusal> {
+    let Some(holds) = HoldView::of(coordinators) else { return Ok(()) };
+    let held = items.iter().map(topic_of).find_map(|topic| Some((topic, holds.since_ms(topic)?)));
+    let Some((topic, since_ms)) = held else { return Ok(()) };
+    let job_id = id.clone();
+    let job =
+        Job::new(move |turn| turn.transactions.describe(&job_id).is_none_or(|it| holds.admits(it, since_ms)));
+    if Box::pin(send(coordinators, id, job)).await? {
+        return Ok(());
+    }
+    let message = format!(
+        "topic {topic} accepts no new transactions during a mirror's cutover: see `vltava mirror status`"
+    );
+    Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, message))
 }
 
 fn is_known(image: &Image, key: &OffsetKey) -> bool {
@@ -249,6 +274,8 @@ pub struct TransactionJoin {
     pub partitions: Vec<OffsetKey>,
     /// Whether to add them to the transaction (KIP-890); otherwise they must already be part of it.
     pub adds: bool,
+    /// The topics whose offsets it is about to commit, if the cluster has a mirror.
+    pub consumed_topics: Vec<String>,
 }
 
 /// Adds partitions to a producer's transaction or verifies them, on whichever broker coordinates it.
@@ -265,7 +292,7 @@ pub async fn join(
     if coordinator == state.node_id {
         return join_local(coordinators, id, join).await;
     }
-    let TransactionJoin { producer, partitions, adds } = join;
+    let TransactionJoin { producer, partitions, adds, consumed_topics } = join;
     let request = JoinTransactionRequest {
         transactional_id: id.to_string(),
         producer_id: producer.id.get(),
@@ -273,6 +300,7 @@ pub async fn join(
         verify_only: !adds,
         partitions: partitions.into_iter().map(named_partition).collect(),
         relay_to: None,
+        consumed_topics,
     };
     let call = async |channel, relay_to| {
         TransactionPeerClient::new(channel)
@@ -293,7 +321,8 @@ pub async fn join_local(
     join: TransactionJoin,
 ) -> Result<(), Refusal> {
     let state = &coordinators.state;
-    let TransactionJoin { producer, partitions, adds } = join;
+    let TransactionJoin { producer, partitions, adds, consumed_topics } = join;
+    check_holds(coordinators, id, &consumed_topics, String::as_str).await?;
     let caller = Caller::node();
     if adds {
         return ask(coordinators, &caller, id, Request::Add(Add { producer, partitions })).await.map(drop);

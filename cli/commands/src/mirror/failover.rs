@@ -6,12 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use vltava_health::duration_text;
+use vltava_mirror::cutover::is_demoted;
 use vltava_proto::v1::{MirrorChange, MirrorDescription, MirrorTopicsRequest};
 
 use super::report::{Report, confirm, some_of};
 use super::selection::{TopicArgs, uncopied_topics};
 use super::waiting::Waiting;
-use super::{Refresh, Session, checks};
+use super::{Refresh, Session, checks, undo};
 use crate::context::Context;
 use crate::exit::CliResult;
 use crate::output::{self, grouped};
@@ -23,7 +24,10 @@ const LOSS: &str = "\
 Records that were not copied, and all written after the last contact, are lost here, and their offsets are used again.
 Transactions over several partitions may be incomplete, and a consumer group may be past input whose output is lost.
 Recent jobs and scheduled records may be delivered again.
+A group that began after the last copy of groups starts where its reset policy says.
 ";
+const REOPENING: &str = "this reopens a stopped primary without asking the other cluster, so make sure that the topics \
+                         are not promoted there: `vltava mirror reverse --abort` checks that";
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -32,7 +36,7 @@ Examples:
   vltava mirror failover east --yes
 
 It does not contact or stop the source. If the source still runs, `vltava mirror reverse` and `vltava mirror promote` lose \
-nothing.")]
+nothing. After a drill or a mistake, `vltava mirror resync --undo-failover` makes this cluster follow again.")]
 pub struct FailoverArgs {
     #[command(flatten)]
     selection: TopicArgs,
@@ -56,6 +60,9 @@ struct PartitionLoss<'a> {
     /// The offsets that the source is known to have had beyond `end_offset`. Unknown if the leader has had no contact.
     last_known_lag: Option<u64>,
     last_contact_ms: Option<u64>,
+    /// A stopped primary is no copy, so it has no lag to report.
+    #[serde(skip)]
+    is_primary: bool,
 }
 
 pub async fn run(args: FailoverArgs, context: &Context) -> CliResult {
@@ -73,17 +80,16 @@ pub async fn run(args: FailoverArgs, context: &Context) -> CliResult {
     }
     let mut waiting = Waiting::new(if selection.dry_run { Duration::ZERO } else { RETRY_TIME });
     let mut change = loop {
-        match session.admin.fail_over_mirror(request.clone()).await {
-            // The topics that were opened are reported even if others remain blocked.
-            Ok(change) => {
-                if change.blockers.is_empty() || waiting.blocked_by(&change.blockers).await.is_err() {
-                    break change;
-                }
-            }
-            error => _ = waiting.check(error).await?,
+        let change = waiting.response(|| session.admin.fail_over_mirror(request.clone())).await?;
+        // The topics that were opened are reported even if others remain blocked.
+        if change.blockers.is_empty() || waiting.blocked_by(&change.blockers).await.is_err() {
+            break change;
         }
     };
     drop(waiting);
+    if !selection.dry_run && mirror.topics.iter().all(is_demoted) {
+        change.warnings.extend(undo::delete_return_mirror(&session, &selection.name).await);
+    }
     change.warnings.extend(warnings(selection, &mirror, &topics));
     let report = Report::new(&selection.name, selection.dry_run, &change);
     let view = FailoverView { report: &report, partitions: losses(&mirror, &change) };
@@ -94,10 +100,18 @@ pub async fn run(args: FailoverArgs, context: &Context) -> CliResult {
 }
 
 fn warnings(selection: &TopicArgs, mirror: &MirrorDescription, topics: &BTreeSet<String>) -> Vec<String> {
-    let mut warnings = uncopied_topics(mirror);
-    warnings.extend(checks::warnings(selection, mirror, topics));
-    warnings.extend(checks::retention_overrides(mirror));
-    let late_starts = checks::late_starts(mirror, topics);
+    let cutover = checks::cutover(selection, mirror, topics);
+    let mut warnings = Vec::new();
+    if cutover.pending().any(is_demoted) {
+        warnings.push(REOPENING.to_owned());
+        if cutover.pending().all(is_demoted) {
+            return warnings;
+        }
+    }
+    warnings.extend(uncopied_topics(mirror));
+    warnings.extend(cutover.warnings());
+    warnings.extend(checks::retention_warnings(&cutover));
+    let late_starts = cutover.late_starts();
     if !late_starts.is_empty() {
         warnings.push(format!("old records are lost too: {}", some_of(&late_starts, ", ")));
     }
@@ -115,16 +129,16 @@ fn warnings(selection: &TopicArgs, mirror: &MirrorDescription, topics: &BTreeSet
 }
 
 fn losses<'a>(before: &MirrorDescription, change: &'a MirrorChange) -> Vec<PartitionLoss<'a>> {
-    let statuses: BTreeMap<_, _> =
-        before.topics.iter().map(|topic| (&topic.name, &topic.partitions)).collect();
+    let statuses: BTreeMap<_, _> = before.topics.iter().map(|topic| (&topic.name, topic)).collect();
     let mut losses = Vec::new();
     for topic in &change.topics {
         for (partition, end) in (0_u32..).zip(&topic.ends) {
-            let status = statuses.get(&topic.name).and_then(|statuses| statuses.get(partition as usize));
+            let status = statuses.get(&topic.name).and_then(|topic| topic.partitions.get(partition as usize));
             losses.push(PartitionLoss {
                 topic: &topic.name,
                 partition,
                 end_offset: *end,
+                is_primary: statuses.get(&topic.name).is_some_and(|topic| is_demoted(topic)),
                 last_known_lag: status
                     .and_then(|status| Some(status.last_source_end_offset?.saturating_sub(*end))),
                 last_contact_ms: status.and_then(|status| status.last_contact_ms),
@@ -135,8 +149,11 @@ fn losses<'a>(before: &MirrorDescription, change: &'a MirrorChange) -> Vec<Parti
 }
 
 fn render(losses: &[PartitionLoss<'_>]) -> String {
+    if losses.iter().all(|loss| loss.is_primary) {
+        return String::new();
+    }
     let mut rows = Rows::new(&["topic", "offsets not copied", "last contact"]);
-    for partitions in losses.chunk_by(|a, b| a.topic == b.topic) {
+    for partitions in losses.chunk_by(|a, b| a.topic == b.topic).filter(|it| !it[0].is_primary) {
         let lag = partitions.iter().try_fold(0, |sum: u64, it| Some(sum.saturating_add(it.last_known_lag?)));
         let contact_ms =
             partitions.iter().try_fold(0, |oldest: u64, it| Some(oldest.max(it.last_contact_ms?)));

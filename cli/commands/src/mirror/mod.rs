@@ -10,6 +10,7 @@ mod reverse;
 mod selection;
 mod settings;
 mod status;
+mod undo;
 mod waiting;
 
 use std::time::Duration;
@@ -41,6 +42,13 @@ Kafka's client properties for TLS and authentication. A mirror never writes to i
 pub struct MirrorArgs {
     #[command(subcommand)]
     command: MirrorCommand,
+}
+
+impl MirrorArgs {
+    /// Whether the command has work to undo when it is interrupted.
+    pub fn handles_signals(&self) -> bool {
+        matches!(self.command, MirrorCommand::Reverse(_))
+    }
 }
 
 #[derive(Subcommand, Debug)]
@@ -138,13 +146,25 @@ impl Session {
     }
 
     fn settings(&self, name: &str) -> CliResult<MirrorRecord> {
-        let mut all = self.mirrors.iter().filter_map(|mirror| mirror.settings.as_ref());
-        all.find(|settings| settings.name == name).cloned().ok_or_else(|| {
-            CliError::new(
-                Failure::NotFound,
-                format!("there is no mirror named {name:?}: see `vltava mirror list`"),
-            )
-        })
+        Ok(self.mirror(name)?.settings.clone().unwrap_or_default())
+    }
+
+    fn mirror(&self, name: &str) -> CliResult<&MirrorDescription> {
+        self.mirrors
+            .iter()
+            .find(|mirror| mirror.settings.as_ref().is_some_and(|it| it.name == name))
+            .ok_or_else(|| {
+                CliError::new(
+                    Failure::NotFound,
+                    format!("there is no mirror named {name:?}: see `vltava mirror list`"),
+                )
+            })
+    }
+
+    /// A mirror's present settings and topic states, if it exists.
+    async fn current(&self, name: &str) -> CliResult<Option<MirrorDescription>> {
+        let mirrors = self.admin.list_mirrors().await?;
+        Ok(mirrors.into_iter().find(|mirror| mirror.settings.as_ref().is_some_and(|it| it.name == name)))
     }
 
     async fn describe(&self, name: &str, refresh: Refresh) -> CliResult<MirrorDescription> {

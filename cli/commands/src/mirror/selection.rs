@@ -25,10 +25,10 @@ impl TopicArgs {
             name: self.name.clone(),
             topics: topics
                 .into_iter()
-                .map(|name| MirrorTopicEnds { name: name.clone(), ends: Vec::new() })
+                .map(|name| MirrorTopicEnds { name: name.clone(), ..MirrorTopicEnds::default() })
                 .collect(),
             dry_run: self.dry_run,
-            allow_deletion: false,
+            ..MirrorTopicsRequest::default()
         }
     }
 

@@ -73,11 +73,12 @@ fn with_remedy(report: &MirrorProblem, what: String) -> Problem {
         Kind::LateWrites => (
             "mirror-late-writes",
             format!(
-                "stop the source's producers and save these records; then resync the source, or run `{delete}`"
+                "if the source is still the primary after a failover, run `{resync} --undo-failover` here; otherwise stop \
+                 the source's producers and save these records, and then resync the source or run `{delete}`"
             ),
         ),
         Kind::Stopped => {
-            (STOPPED, "wait for the cutover, or repeat its command if it was interrupted".to_owned())
+            (STOPPED, "wait for the cutover, or repeat its command if it was interrupted; `reverse --abort` undoes a reversal".to_owned())
         }
         Kind::Warning | Kind::Unspecified => ("mirror", format!("see `{status}`")),
     };

@@ -13,7 +13,7 @@ use vltava_tests::fixtures::mirror_records::Fixture;
 use vltava_tests::fixtures::support::create;
 
 /// The topics have ten records each, in both clusters.
-fn mirrored(topics: &[&str], flags: &str) -> Sites {
+pub(super) fn mirrored(topics: &[&str], flags: &str) -> Sites {
     let sites = Sites::start(1);
     for topic in topics {
         create(&sites.east, topic, 1, 1, &["retention.ms=-1"]);
@@ -24,21 +24,28 @@ fn mirrored(topics: &[&str], flags: &str) -> Sites {
     sites
 }
 
-fn request(mirror: &str, topic: &str, ends: &[u64]) -> MirrorTopicsRequest {
-    let topics = vec![MirrorTopicEnds { name: topic.to_owned(), ends: ends.to_vec() }];
-    MirrorTopicsRequest { name: mirror.to_owned(), topics, dry_run: false, allow_deletion: true }
+pub(super) fn request(mirror: &str, topic: &str, ends: &[u64]) -> MirrorTopicsRequest {
+    let topics = vec![MirrorTopicEnds { name: topic.to_owned(), ends: ends.to_vec(), ..Default::default() }];
+    MirrorTopicsRequest { name: mirror.to_owned(), topics, allow_deletion: true, ..Default::default() }
 }
 
-/// Sends one request without the command's own checks and retries, and asserts that it is blocked.
+/// Sends one request without the command's own checks and retries.
+pub(super) fn send(
+    cluster: &Cluster,
+    call: impl AsyncFnOnce(Admin) -> Result<MirrorChange, ClientError>,
+) -> Result<MirrorChange, ClientError> {
+    let runtime = Runtime::new().expect("threads can be started");
+    runtime.block_on(async { call(Admin::new(Client::connect(&cluster.servers())?)).await })
+}
+
 #[track_caller]
-fn assert_blocked(
+pub(super) fn assert_blocked(
     cluster: &Cluster,
     reason: &str,
     call: impl AsyncFnOnce(Admin) -> Result<MirrorChange, ClientError>,
 ) {
-    let runtime = Runtime::new().expect("threads can be started");
-    let response = runtime.block_on(async { call(Admin::new(Client::connect(&cluster.servers())?)).await });
-    let blockers = response.map_or_else(|error| error.to_string(), |change| change.blockers.concat());
+    let blockers =
+        send(cluster, call).map_or_else(|error| error.to_string(), |change| change.blockers.concat());
     assert!(blockers.contains(reason), "not blocked by {reason:?}: {blockers:?}");
 }
 
@@ -180,4 +187,50 @@ fn a_rebuilt_source_replaces_the_copy_only_by_the_steps_that_resync_names() {
     fixture.wait_until_equal("orders");
     fixture.run("topics undelete orders --as newer");
     assert_eq!(fixture.read("newer", 0).offsets, 0..10);
+}
+
+#[test]
+fn evidence_of_loss_survives_a_restart_and_blocks_a_promotion_until_it_is_accepted() {
+    let mut fixture = Fixture::start(1, false, "");
+    fixture.create_topics(&["orders"]);
+    let compacted = ["accepted", "recopied"];
+    for topic in compacted {
+        fixture.source.state().create(
+            topic,
+            1,
+            &[("cleanup.policy", "compact"), ("delete.retention.ms", "60000")],
+        );
+        fixture.source.state().log(topic, 0).produce(5);
+    }
+    fixture.run("mirror create old --topics .*");
+    fixture.run("mirror status old --wait 60s");
+    fixture.run("mirror pause old");
+    for topic in compacted {
+        fixture.source.state().log(topic, 0).produce(20);
+        fixture.source.state().log(topic, 0).compact();
+    }
+    fixture.source.state().log("orders", 0).produce(10);
+    fixture.source.state().log("orders", 0).start = 17;
+    fixture.run("mirror resume old");
+    for topic in ["orders", "accepted", "recopied"] {
+        fixture.wait_until_equal(topic);
+    }
+    fixture.cluster.kill(1);
+    fixture.cluster.spawn(1);
+    fixture.cluster.wait_ready();
+
+    let promote = "mirror promote old --quiet-period 0s";
+    for (topic, end, evidence) in [("orders", 20, "10 to 16"), ("recopied", 25, "tombstones may be missing")]
+    {
+        fixture.assert_refused(&format!("{promote} --topic {topic}"), evidence);
+        assert_blocked(&fixture.cluster, evidence, async |admin| {
+            admin.promote_mirror(request("old", topic, &[end])).await
+        });
+        assert_warns(run(&fixture.cluster, "mirror failover old --dry-run"), evidence);
+    }
+    fixture.run("mirror resync old --topic recopied --yes");
+    fixture.run(&format!("{promote} --topic recopied"));
+    fixture.run("mirror resume old");
+    fixture.assert_refused(promote, "topic accepted: the lag exceeded");
+    assert_warns(run(&fixture.cluster, &format!("{promote} --accept-loss")), "tombstones");
 }

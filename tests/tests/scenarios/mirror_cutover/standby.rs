@@ -393,17 +393,10 @@ fn a_reversal_loses_nothing_when_the_command_and_brokers_on_both_sides_are_kille
         let mut open = Producer::begin(east, Protocol::V2, "open", ORDERS);
         open.write(east, 1, "transactional");
         let command = Background::start(west, &reverse);
-        wait_status(east, "west", "the primary to stop", |it| {
-            named(&it["topics"], ORDERS)["state"] == "stopped"
-        });
-        assert_fails(run(east, "mirror resume west"), 1, "was stopped as a primary");
-        wait_health_problem(east, "mirror-stopped", "stopped for a cutover reject writes");
-        assert_eq!(
-            json_of(west, "mirror list")[0]["states"],
-            json!({"following": 1}),
-            "it awaits the transaction"
-        );
         open.end(east, true);
+        east.eventually("the return mirror", || {
+            (json_of(east, "mirror list") != json!([])).then_some(()).ok_or_else(String::new)
+        });
         // This chooses the step at which the faults strike.
         std::thread::sleep(Duration::from_millis(random.random_range(0..700)));
         drop(command);
