@@ -23,6 +23,7 @@
 //! | `backups` | backups and restores under load and kills; a cluster that is rebuilt from its remote store |
 //! | `backup_consistency` | backups during open transactions and deletions, after a rollback, and with other defaults |
 //! | `backup_omissions` | partial and interrupted backups and restores; stores that refuse requests |
+//! | `mirror_drills` | failovers, resyncs and reversals in a seeded order, under load |
 //! | `mirror_records` | mirrors of a model source: log shapes, log starts, faults of the source, kills, tiering |
 //! | `mirror_sources` | mirrors of a source whose leaders move, and of secured sources |
 //! | `point_in_time` | `vltava backup restore --until` |
@@ -117,6 +118,7 @@ mod malformed_messages;
 mod members;
 mod migration_commands;
 mod mirror_cutover;
+mod mirror_drills;
 mod mirror_records;
 mod mirror_sources;
 mod move_commands;
