@@ -2,8 +2,8 @@
 
 use vltava_registry::{Error, ErrorCode, Fingerprints, Registry, Schema, SchemaType, Version};
 use vltava_schemas::{
-    Analysis, EngineError, NamedText, REFERENCES_MAX, SCHEMA_BYTES_MAX, SchemaEngine, SchemaKind,
-    SchemaTexts, Validation,
+    Analysis, EngineError, EntityTags, NamedText, REFERENCES_MAX, Rendering, SCHEMA_BYTES_MAX, SchemaEngine,
+    SchemaKind, SchemaTexts, Validation,
 };
 
 #[derive(Clone, Copy)]
@@ -42,6 +42,23 @@ impl Analyzer<'_> {
         self.texts(version.subject.context(), &version.schema)
     }
 
+    pub async fn render(self, version: &Version, rendering: Rendering) -> Result<String, Error> {
+        self.engine.render(&self.stored_texts(version)?, rendering).await.map_err(engine_error)
+    }
+
+    pub async fn tags(self, version: &Version) -> Result<Vec<EntityTags>, Error> {
+        Ok(self.engine.outline(&self.stored_texts(version)?).await.map_err(engine_error)?.tagged)
+    }
+
+    /// Whether the version would be refused as a new schema.
+    pub async fn has_defect(self, version: &Version) -> Result<bool, Error> {
+        let Ok(texts) = self.stored_texts(version) else { return Ok(false) };
+        match self.engine.analyze(&texts, Validation::Strict).await {
+            Err(error @ EngineError::Unavailable(_)) => Err(engine_error(error)),
+            result => Ok(matches!(result, Err(EngineError::Invalid(_)))),
+        }
+    }
+
     /// `None` for a schema of another registry that cannot be parsed. It must not block its subject.
     pub async fn stored_fingerprints(self, version: &Version) -> Result<Option<Fingerprints>, Error> {
         let cache = &version.schema.fingerprints;
@@ -55,6 +72,24 @@ impl Analyzer<'_> {
             Err(error) => Err(engine_error(error)),
         }
     }
+}
+
+/// The meaning of the parameter `format`. One that does not apply to the schema is ignored.
+pub fn rendering(format: Option<&str>, schema: &Schema) -> Result<Option<Rendering>, Error> {
+    let Some(format) = format else { return Ok(None) };
+    let is_unsupported = match (format.to_ascii_lowercase().as_str(), schema.schema_type) {
+        ("serialized", SchemaType::Protobuf) => return Ok(Some(Rendering::Serialized)),
+        ("resolved", SchemaType::Avro) => return Ok(Some(Rendering::Resolved)),
+        ("ignore_extensions", SchemaType::Protobuf) => {
+            ["extend", "extensions", "("].iter().any(|word| schema.text.contains(word))
+        }
+        (format, _) => format == "logical",
+    };
+    if is_unsupported {
+        let message = format!("format={format} is not supported. Use serialized, resolved or no format.");
+        return Err(Error::new(ErrorCode::UNPROCESSABLE, message));
+    }
+    Ok(None)
 }
 
 pub fn fingerprints(analysis: &Analysis) -> Fingerprints {

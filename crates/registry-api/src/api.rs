@@ -52,8 +52,8 @@ impl Api {
         observer: Observer,
     ) -> Self {
         Self {
-            store,
             workers: Workers::new(engine),
+            store,
             cluster_id,
             observer,
             waiting: Semaphore::new(WAITING_REQUESTS_MAX),
@@ -97,7 +97,7 @@ impl Api {
     }
 
     fn handler<'a>(&'a self, registry: &'a Registry, request: Request<'a>) -> Handler<'a> {
-        Handler::new(&self.workers, registry, request)
+        Handler::new(&self.workers, &self.store, registry, request)
     }
 
     fn answer_locally(&self, request: Request<'_>) -> Option<Bytes> {
@@ -167,6 +167,7 @@ impl Api {
         Ok(views::json(&match info {
             Info::Root => json!({}),
             Info::Types => json!(["AVRO", "JSON", "PROTOBUF"]),
+            Info::Deployment => json!({ "attributes": [] }),
             Info::Associations => json!([]),
             Info::Release => json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "unknown" }),
             Info::ClusterId => {

@@ -3,6 +3,7 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use vltava_registry::{Config, Error, ErrorCode, Metadata, Mode, Reference, RuleSet, SchemaType};
+use vltava_schemas::{EntityTags, NamedText};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -14,6 +15,11 @@ pub struct SchemaBody {
     pub rule_set: Option<Box<RuleSet>>,
     id: Option<i32>,
     version: Option<i32>,
+    pub schema_tags_to_add: Option<Vec<EntityTags>>,
+    pub schema_tags_to_remove: Option<Vec<EntityTags>>,
+    pub propagate_schema_tags: Option<bool>,
+    /// Texts that replace the references with the same names in a compatibility check.
+    pub draft_references: Option<Vec<NamedText>>,
 }
 
 impl SchemaBody {
@@ -46,7 +52,15 @@ impl SchemaBody {
 
     /// Whether the schema must become the latest version even if an older version has it.
     pub fn must_be_latest(&self) -> bool {
-        self.version == Some(-1)
+        self.version.map_or(self.has_explicit_tags(), |version| version == -1)
+    }
+
+    pub fn has_explicit_tags(&self) -> bool {
+        self.schema_tags_to_add.iter().chain(&self.schema_tags_to_remove).any(|list| !list.is_empty())
+    }
+
+    pub fn has_tag_changes(&self) -> bool {
+        self.has_explicit_tags() || self.propagate_schema_tags == Some(true)
     }
 }
 
@@ -55,6 +69,8 @@ impl SchemaBody {
 pub struct ConfigBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     compatibility: Option<String>,
+    #[serde(rename = "aliasForDeks", skip_serializing)]
+    alias_for_deks: Option<String>,
     #[serde(flatten)]
     others: Config,
 }
@@ -65,7 +81,17 @@ impl ConfigBody {
         for name in [&mut body.compatibility, &mut body.others.compatibility_policy].into_iter().flatten() {
             name.make_ascii_uppercase();
         }
+        if body.alias_for_deks.as_ref().is_some_and(|alias| !alias.is_empty()) {
+            let message =
+                "aliasForDeks is not supported, because this registry stores no encryption keys. Remove it.";
+            return Err(Error::new(ErrorCode::INVALID_COMPATIBILITY, message));
+        }
         Ok(body)
+    }
+
+    pub fn of_config(mut config: Config) -> Self {
+        let level = serde_json::json!(config.compatibility_level.take());
+        Self { compatibility: level.as_str().map(str::to_owned), alias_for_deks: None, others: config }
     }
 
     pub fn to_config(&self) -> Result<Config, Error> {
@@ -81,12 +107,14 @@ impl ConfigBody {
     }
 }
 
-pub fn parse_mode(bytes: &[u8]) -> Result<Mode, Error> {
-    #[derive(Deserialize)]
-    struct ModeBody {
-        mode: Option<String>,
+/// `None` removes the mode. A misspelled field must not do that.
+pub fn parse_mode(bytes: &[u8]) -> Result<Option<Mode>, Error> {
+    let body: serde_json::Map<String, serde_json::Value> = parse(bytes, ErrorCode::INVALID_MODE)?;
+    let mode = body.get("mode");
+    if mode.map_or(body.is_empty(), serde_json::Value::is_null) {
+        return Ok(None);
     }
-    parse::<ModeBody>(bytes, ErrorCode::INVALID_MODE)?.mode.unwrap_or_default().parse()
+    mode.and_then(serde_json::Value::as_str).unwrap_or_default().parse().map(Some)
 }
 
 /// `invalid` is the code for well-formed JSON with wrong contents.

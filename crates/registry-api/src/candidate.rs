@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use vltava_registry::{
-    Config, Contract, Error, ErrorCode, Fingerprints, Mode, Reference, Registry, Schema, SchemaType, Subject,
-    Version, Visibility,
+    Config, Contract, Error, ErrorCode, Mode, Reference, Registry, Schema, SchemaType, Subject, Version,
+    Visibility,
 };
-use vltava_schemas::{EngineError, REFERENCES_MAX, SchemaTexts, Validation};
+use vltava_schemas::{Analysis, EngineError, REFERENCES_MAX, Rendering, SchemaTexts, TagChanges, Validation};
 
 use crate::analyzer::{Analyzer, engine_error, fingerprints};
 use crate::bodies::SchemaBody;
@@ -21,8 +21,8 @@ pub struct Candidate {
     /// Why it cannot be a new version. It can still find one that another registry has accepted.
     defect: Option<Error>,
     requested_contract: Contract,
-    fingerprints: Fingerprints,
     is_normalized: bool,
+    is_descriptor: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,41 +51,96 @@ impl Candidate {
         let config = registry.effective_config(subject);
         let is_import = registry.effective_mode(subject) == Mode::Import;
         let mut schema = requested_schema(registry, subject, body)?;
-        let texts = analyzer.texts(subject.context(), &schema)?;
-
-        let is_strict = !is_import && config.validate_new_schemas != Some(false);
-        let validation = if is_strict { Validation::Strict } else { Validation::Lenient };
-        let mut defect = None;
-        let analysis = match analyzer.engine.analyze(&texts, validation).await {
-            Err(EngineError::Invalid(reason))
-                if is_strict && registry.latest(subject, Visibility::All).is_some() =>
-            {
-                defect = Some(Error::invalid_schema(reason));
-                analyzer.engine.analyze(&texts, Validation::Lenient).await
-            }
-            result => result,
-        };
-        let analysis = analysis.map_err(engine_error)?;
-
-        let mut fingerprints = fingerprints(&analysis);
+        let latest = registry.latest(subject, Visibility::Live);
+        let mut texts = analyzer.texts(subject.context(), &schema)?;
+        if let Some(drafts) = &body.draft_references {
+            texts.references.retain(|stored| drafts.iter().all(|draft| draft.name != stored.name));
+            texts.references.extend_from_slice(drafts);
+        }
+        let is_descriptor = is_serialized_protobuf(&schema);
+        if body.has_explicit_tags() || (body.has_tag_changes() && !is_import) {
+            let changes = tag_changes(analyzer, body, latest.filter(|_| !is_import)).await?;
+            texts.text = analyzer.engine.change_tags(&texts, changes).await.map_err(engine_error)?;
+            schema.text = texts.text.as_str().into();
+        }
+        let requested_contract = schema.contract.clone();
+        if !is_import {
+            schema.contract =
+                config.complete_contract(&requested_contract, latest.map(|latest| &latest.schema.contract));
+        }
         let is_normalized = !is_import && (normalize || config.normalize == Some(true));
+        let mut candidate = Self {
+            schema,
+            texts,
+            config,
+            is_import,
+            defect: None,
+            requested_contract,
+            is_normalized,
+            is_descriptor,
+        };
+        match candidate.validate(analyzer, latest).await {
+            Ok(analysis) => candidate.adopt(analysis),
+            Err(error) if is_import && error.code == ErrorCode::INVALID_SCHEMA => {
+                candidate.defect =
+                    Some(Error::new(error.code, format!("{error}. Add force=true to import it anyway.")));
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(candidate)
+    }
+
+    async fn validate(
+        &mut self,
+        analyzer: Analyzer<'_>,
+        latest: Option<&Version>,
+    ) -> Result<Analysis, Error> {
+        let engine = analyzer.engine;
+        let setting = self.config.validate_new_schemas;
+        // In Confluent's registry, validateFields decides whether a .proto file has to compile.
+        let is_exempt = self.schema.schema_type == SchemaType::Protobuf
+            && self.config.enforced_validate_fields == Some(false);
+        if self.is_import || !setting.unwrap_or(!is_exempt) {
+            return engine.analyze(&self.texts, Validation::Lenient).await.map_err(engine_error);
+        }
+        let reason = match engine.analyze(&self.texts, Validation::Strict).await {
+            Err(EngineError::Invalid(reason)) => reason,
+            result => return result.map_err(engine_error),
+        };
+        let analysis = engine.analyze(&self.texts, Validation::Lenient).await.map_err(engine_error)?;
+        // A subject that was moved here with a defect must be able to evolve.
+        if setting.is_none()
+            && let Some(latest) = latest
+            && analyzer.has_defect(latest).await?
+        {
+            return Ok(analysis);
+        }
+        self.defect = Some(Error::invalid_schema(format_args!(
+            "{reason}. To accept such schemas, set validateNewSchemas to false, as with `vltava schemas config SUBJECT \
+             --validate-new-schemas false`."
+        )));
+        Ok(analysis)
+    }
+
+    fn adopt(&mut self, analysis: Analysis) {
+        let schema = &mut self.schema;
+        let mut fingerprints = fingerprints(&analysis);
         // An import keeps the text byte for byte, because the GUIDs in existing records depend on it.
-        if is_normalized {
+        if self.is_normalized {
             fingerprints.plain = fingerprints.normalized;
             schema.text = analysis.normalized.into();
             schema.references.sort();
             schema.references.dedup();
-        } else if !is_import || is_serialized_protobuf(&schema) {
+        } else if !self.is_import || self.is_descriptor {
             schema.text = analysis.text.into();
         }
         schema.fingerprints = OnceLock::from(fingerprints);
+    }
 
-        let requested_contract = schema.contract.clone();
-        if !is_import {
-            let previous = registry.latest(subject, Visibility::Live).map(|latest| &latest.schema.contract);
-            schema.contract = config.complete_contract(&requested_contract, previous);
-        }
-        Ok(Self { schema, texts, config, is_import, defect, requested_contract, fingerprints, is_normalized })
+    /// Registries disagree so widely on what a `.proto` text may contain that an import does not judge it.
+    pub fn is_stored_unchecked(&self, is_forced: bool) -> bool {
+        self.is_import
+            && (is_forced || (self.schema.schema_type == SchemaType::Protobuf && !self.is_descriptor))
     }
 
     pub fn check_valid(&self) -> Result<(), Error> {
@@ -101,13 +156,17 @@ impl Candidate {
     ) -> Result<Option<&'a Version>, Error> {
         // A registration must not bypass the config's rules by matching a version from before them.
         let accepts_requested = purpose == Purpose::Lookup || !self.config.has_contract();
-        if accepts_requested && self.requested_contract != self.schema.contract {
-            let found = self.find_with(analyzer, versions, purpose, &self.requested_contract).await?;
-            if found.is_some() {
-                return Ok(found);
-            }
+        if !accepts_requested || self.requested_contract == self.schema.contract {
+            return self.find_with(analyzer, versions, purpose, &self.schema.contract).await;
         }
-        self.find_with(analyzer, versions, purpose, &self.schema.contract).await
+        let requested = self.find_with(analyzer, versions, purpose, &self.requested_contract).await?;
+        // A request without rules is closer to the inherited rules than to an empty rule set.
+        if requested
+            .is_some_and(|version| version.schema.contract.rule_set == self.requested_contract.rule_set)
+        {
+            return Ok(requested);
+        }
+        Ok(self.find_with(analyzer, versions, purpose, &self.schema.contract).await?.or(requested))
     }
 
     async fn find_with<'a>(
@@ -149,24 +208,35 @@ impl Candidate {
         if !has_same_references && !references.is_empty() {
             return Ok(None);
         }
+        let Some(own) = self.schema.fingerprints.get() else { return Ok(None) };
         let Some(stored) = analyzer.stored_fingerprints(version).await? else { return Ok(None) };
         Ok(if !has_same_references {
-            (stored.resolved == self.fingerprints.resolved).then_some(Similarity::Resolved)
-        } else if stored.plain == self.fingerprints.plain {
+            (stored.resolved == own.resolved).then_some(Similarity::Resolved)
+        } else if stored.plain == own.plain {
             Some(Similarity::Plain)
         } else {
             // Clients look a schema up as their library prints it, which may reorder it.
             let is_allowed = self.is_normalized || purpose == Purpose::Lookup;
-            (is_allowed && stored.normalized == self.fingerprints.normalized)
+            (stored.normalized == own.normalized
+                && (is_allowed || self.is_reprint(analyzer, version).await?))
                 .then_some(Similarity::Normalized)
         })
+    }
+
+    /// Java moves nested messages behind map fields. That changes their indexes only for clients that send descriptors.
+    async fn is_reprint(&self, analyzer: Analyzer<'_>, version: &Version) -> Result<bool, Error> {
+        if self.schema.schema_type != SchemaType::Protobuf || self.is_descriptor {
+            return Ok(false);
+        }
+        let own = analyzer.engine.render(&self.texts, Rendering::NestedLast).await.map_err(engine_error)?;
+        Ok(own == analyzer.render(version, Rendering::NestedLast).await?)
     }
 }
 
 /// The version that the request repeats byte for byte. This needs no parser, so it also finds the schemas
 /// that only another registry could parse.
 pub fn find_verbatim<'a>(versions: &[&'a Version], body: &SchemaBody) -> Option<&'a Version> {
-    let schema_type = body.schema_type().ok()?;
+    let schema_type = body.schema_type().ok().filter(|_| !body.has_tag_changes())?;
     versions.iter().copied().rfind(|version| {
         let stored = &version.schema;
         body.text() == Some(&*stored.text)
@@ -177,22 +247,47 @@ pub fn find_verbatim<'a>(versions: &[&'a Version], body: &SchemaBody) -> Option<
     })
 }
 
+async fn tag_changes(
+    analyzer: Analyzer<'_>,
+    body: &SchemaBody,
+    previous: Option<&Version>,
+) -> Result<TagChanges, Error> {
+    let inherited = match previous.filter(|_| body.propagate_schema_tags == Some(true)) {
+        Some(previous) => Some(analyzer.tags(previous).await?),
+        None => None,
+    };
+    Ok(TagChanges {
+        inherited,
+        additions: body.schema_tags_to_add.clone().unwrap_or_default(),
+        removals: body.schema_tags_to_remove.clone().unwrap_or_default(),
+    })
+}
+
 fn requested_schema(registry: &Registry, subject: &Subject, body: &SchemaBody) -> Result<Schema, Error> {
     let contract = Contract { metadata: body.metadata.clone(), rule_set: body.rule_set.clone() };
     let Some(text) = body.text() else {
-        // Metadata or rules without a schema are added to the latest schema.
-        let latest = registry.latest(subject, Visibility::Live).filter(|_| !contract.is_absent());
+        // Metadata, rules or tags without a schema are added to the latest schema.
+        let latest = registry
+            .latest(subject, Visibility::Live)
+            .filter(|_| !contract.is_absent() || body.has_explicit_tags());
         let latest =
             latest.ok_or_else(|| Error::invalid_schema("the field \"schema\" is missing or empty."))?;
-        return Ok(Schema { contract, ..Schema::clone(&latest.schema) });
+        return Ok(Schema {
+            contract,
+            stored_guid: None,
+            fingerprints: OnceLock::new(),
+            ..Schema::clone(&latest.schema)
+        });
     };
     let mut references = body.references.clone().unwrap_or_default();
-    if references.len() > REFERENCES_MAX {
+    let drafts = body.draft_references.as_deref().unwrap_or_default();
+    if references.len().max(drafts.len()) > REFERENCES_MAX {
         return Err(Error::new(
             ErrorCode::TOO_LARGE,
             format!("A schema can have at most {REFERENCES_MAX} references."),
         ));
     }
+    references.retain(|reference| drafts.iter().all(|draft| draft.name != reference.name));
     for reference in &mut references {
         reference.version = registry.resolve(subject.context(), reference)?.number.cast_signed();
     }

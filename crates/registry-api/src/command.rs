@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use vltava_access::Caller;
-use vltava_registry::{Deletion, Error, ErrorCode, Mode, Plan, Planner, Record, Registry, Subject};
+use vltava_registry::{Config, Deletion, Error, ErrorCode, Mode, Plan, Planner, Record, Registry, Subject};
 use vltava_schemas::SchemaEngine;
 
 use crate::analyzer::Analyzer;
@@ -23,6 +23,8 @@ const PLAN_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Serialize, Deserialize)]
 pub enum Command {
     Register(RegisterCommand),
+    /// A registration with options that release 0.4.0 would ignore. As the leader, it refuses this name instead.
+    RegisterWithOptions(RegisterCommand),
     DeleteSubject {
         subject: Subject,
         deletion: Deletion,
@@ -39,6 +41,9 @@ pub enum Command {
     UpdateConfig {
         scope: Subject,
         update: ConfigBody,
+        /// The format level allows enforcing `validateFields`.
+        #[serde(default)]
+        has_field_validation: bool,
     },
     DeleteConfig {
         scope: Subject,
@@ -50,6 +55,13 @@ pub enum Command {
     },
     DeleteMode {
         scope: Subject,
+    },
+    /// Unlike `DeleteMode`, it succeeds if there is no mode.
+    ClearMode {
+        scope: Subject,
+    },
+    DeleteModesIn {
+        context: Subject,
     },
 }
 
@@ -67,7 +79,9 @@ impl Command {
     pub async fn plan(&self, analyzer: Analyzer<'_>, stage: Stage) -> Result<Plan, Error> {
         let registry = analyzer.registry;
         Ok(match self {
-            Self::Register(command) => command.plan(analyzer, stage).await?,
+            Self::Register(command) | Self::RegisterWithOptions(command) => {
+                command.plan(analyzer, stage).await?
+            }
             Self::DeleteSubject { subject, deletion } => {
                 let change = registry.delete_subject(subject, *deletion)?;
                 plan(change.records, &change.result)
@@ -78,8 +92,12 @@ impl Command {
             Self::DeleteContext { context } => {
                 Plan { records: registry.delete_context(context)?, response: Bytes::new() }
             }
-            Self::UpdateConfig { scope, update } => {
-                plan(registry.update_config(scope, update.to_config()?)?, update)
+            Self::UpdateConfig { scope, update, has_field_validation } => {
+                let mut config = update.to_config()?;
+                config.enforced_validate_fields = config.validate_fields.filter(|_| *has_field_validation);
+                let current = (config == Config::default())
+                    .then(|| ConfigBody::of_config(registry.effective_config(scope)));
+                plan(registry.update_config(scope, config)?, current.as_ref().unwrap_or(update))
             }
             Self::DeleteConfig { scope } => {
                 let change = registry.delete_config(scope)?;
@@ -87,6 +105,12 @@ impl Command {
             }
             Self::SetMode { scope, mode, is_forced } => {
                 plan(registry.set_mode(scope, *mode, *is_forced)?, &json!({ "mode": mode }))
+            }
+            Self::ClearMode { scope } if registry.mode(scope).is_none() => plan(Vec::new(), &json!({})),
+            Self::ClearMode { scope } => plan(registry.delete_mode(scope)?.records, &json!({})),
+            Self::DeleteModesIn { context } => {
+                let change = registry.delete_modes_in(context);
+                plan(change.records, &json!({ "mode": change.result }))
             }
             Self::DeleteMode { scope } => {
                 let change = registry.delete_mode(scope)?;
@@ -110,8 +134,9 @@ impl Command {
             caller.log_change(request, &resource, change);
         };
         match self {
-            Self::Register(command) => {
-                log("RegisterSchema", &command.subject, &format!("id {}", response["id"]))
+            Self::Register(command) | Self::RegisterWithOptions(command) => {
+                let force = if command.is_forced { ", forced" } else { "" };
+                log("RegisterSchema", &command.subject, &format!("id {}{force}", response["id"]))
             }
             Self::DeleteSubject { subject, deletion } => log("DeleteSubject", subject, describe(*deletion)),
             Self::DeleteVersion { subject, version, deletion } => {
@@ -135,7 +160,10 @@ impl Command {
             Self::SetMode { scope, .. } => {
                 log("AlterSchemaMode", scope, response["mode"].as_str().unwrap_or_default())
             }
-            Self::DeleteMode { scope } => log("AlterSchemaMode", scope, "deleted"),
+            Self::DeleteModesIn { context } => log("AlterSchemaMode", context, "deleted recursively"),
+            Self::DeleteMode { scope } | Self::ClearMode { scope } => {
+                log("AlterSchemaMode", scope, "deleted")
+            }
         }
     }
 }

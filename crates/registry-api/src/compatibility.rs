@@ -5,9 +5,20 @@ use vltava_schemas::{Direction, Policy};
 
 use crate::analyzer::{Analyzer, engine_error};
 use crate::candidate::Candidate;
+use crate::reserved_fields;
 
 /// The incompatibilities with the newest of `versions` that has any. `versions` are in ascending order.
 pub async fn incompatibilities(
+    analyzer: Analyzer<'_>,
+    candidate: &Candidate,
+    versions: &[&Version],
+) -> Result<Vec<String>, Error> {
+    let mut problems = reserved_fields::violations(analyzer, candidate, versions.last().copied()).await?;
+    problems.extend(compare(analyzer, candidate, versions).await?);
+    Ok(problems)
+}
+
+async fn compare(
     analyzer: Analyzer<'_>,
     candidate: &Candidate,
     versions: &[&Version],

@@ -10,7 +10,7 @@
 //! | `api` | chooses a copy of the registry that is recent enough, and submits commands |
 //! | `handler` | answers one request from one copy |
 //! | `command` | the changes, and their planning on the leader |
-//! | `registration`, `compatibility`, `candidate` | the steps of a registration; lookups by meaning |
+//! | `registration`, `compatibility`, `reserved_fields`, `candidate` | the steps of a registration; lookups by meaning |
 //! | `analyzer` | the calls of the child process that parses schemas |
 //! | `permissions` | maps subjects to ACL resources |
 //! | `route`, `query`, `bodies`, `views` | paths, parameters, request bodies, response bodies |
@@ -26,6 +26,7 @@ mod http;
 mod permissions;
 mod query;
 mod registration;
+mod reserved_fields;
 mod route;
 #[cfg(test)]
 mod tests;

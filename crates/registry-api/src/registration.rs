@@ -1,9 +1,9 @@
 //! The steps of a registration.
 
 use serde::{Deserialize, Serialize};
-use vltava_registry::{Error, ErrorCode, Plan, Registration, Registry, Subject, Version, Visibility};
+use vltava_registry::{Error, ErrorCode, Plan, Record, Registration, Registry, Subject, Version, Visibility};
 
-use crate::analyzer::Analyzer;
+use crate::analyzer::{Analyzer, rendering};
 use crate::bodies::SchemaBody;
 use crate::candidate::{Candidate, Purpose, find_verbatim};
 use crate::command::Stage;
@@ -16,6 +16,10 @@ pub struct RegisterCommand {
     pub body: SchemaBody,
     pub normalize: bool,
     pub dialect: Dialect,
+    /// Skips the compatibility check.
+    #[serde(default)]
+    pub is_forced: bool,
+    pub format: Option<String>,
 }
 
 impl RegisterCommand {
@@ -28,13 +32,15 @@ impl RegisterCommand {
         if !registry.effective_config(subject).has_contract()
             && let Some(existing) = find_verbatim(&acceptable, &self.body)
         {
-            return Ok(self.unchanged(registry, existing));
+            return self.respond(analyzer, existing, Vec::new()).await;
         }
         let candidate = Candidate::analyze(analyzer, subject, &self.body, self.normalize).await?;
         if let Some(existing) = candidate.find(analyzer, &acceptable, Purpose::Registration).await? {
-            return Ok(self.unchanged(registry, existing));
+            return self.respond(analyzer, existing, Vec::new()).await;
         }
-        candidate.check_valid()?;
+        if !candidate.is_stored_unchecked(self.is_forced) {
+            candidate.check_valid()?;
+        }
 
         // A soft-deleted schema gets its id back, which requires its fingerprints.
         let deleted: Vec<&Version> = registry.versions(subject, Visibility::Deleted).collect();
@@ -43,7 +49,7 @@ impl RegisterCommand {
         }
         let change = registry.register(self.registration(registry, &candidate, stage))?;
         // The comparison is the expensive step, and only the leader's result counts.
-        if stage != Stage::Preview && !candidate.is_import {
+        if stage != Stage::Preview && !candidate.is_import && !self.is_forced {
             let problems = incompatibilities(analyzer, &candidate, &live).await?;
             if !problems.is_empty() {
                 let message = format!(
@@ -53,10 +59,7 @@ impl RegisterCommand {
                 return Err(Error::new(ErrorCode::INCOMPATIBLE, message));
             }
         }
-        Ok(Plan {
-            response: views::registered(registry, &change.result, self.dialect),
-            records: change.records,
-        })
+        self.respond(analyzer, &change.result, change.records).await
     }
 
     /// The versions that fulfil the request if they have its schema.
@@ -72,8 +75,17 @@ impl RegisterCommand {
             .collect()
     }
 
-    fn unchanged(&self, registry: &Registry, existing: &Version) -> Plan {
-        Plan { records: Vec::new(), response: views::registered(registry, existing, self.dialect) }
+    async fn respond(
+        &self,
+        analyzer: Analyzer<'_>,
+        version: &Version,
+        records: Vec<Record>,
+    ) -> Result<Plan, Error> {
+        let text = match rendering(self.format.as_deref(), &version.schema)? {
+            Some(rendering) => Some(analyzer.render(version, rendering).await?),
+            None => None,
+        };
+        Ok(Plan { records, response: views::registered(analyzer.registry, version, text, self.dialect) })
     }
 
     fn registration(&self, registry: &Registry, candidate: &Candidate, stage: Stage) -> Registration {

@@ -54,6 +54,7 @@ pub enum Info {
     Associations,
     ClusterId,
     Release,
+    Deployment,
 }
 
 /// Responses that scan the whole registry.
@@ -155,6 +156,7 @@ fn find_route(method: &str, context: &str, segments: &[&str]) -> Result<Option<R
         ("GET", ["associations", "resources" | "subjects", _, ..]) => Route::Info(Info::Associations),
         ("GET", ["v1", "metadata", "id"]) => Route::Info(Info::ClusterId),
         ("GET", ["v1", "metadata", "version"]) => Route::Info(Info::Release),
+        ("GET", ["v1", "metadata", "deployment"]) => Route::Info(Info::Deployment),
         ("GET" | "POST", []) => Route::Info(Info::Root),
         _ => return Ok(None),
     }))
@@ -167,7 +169,20 @@ fn no_route(segments: &[&str]) -> Error {
         .collect();
     // Only a 404 tells serializers that associations are not supported.
     if methods.is_empty() || segments.first() == Some(&"associations") {
-        return Error::new(ErrorCode::PATH_NOT_FOUND, "HTTP 404 Not Found");
+        let hint = match segments {
+            ["dek-registry", ..] => {
+                ". This registry has no DEK registry, so rules for field-level and payload encryption cannot run. Use a \
+                 registry that has one, or encrypt in the application."
+            }
+            ["exporters", ..] => {
+                ". Exporters are not supported. Use `vltava mirror` or `vltava schemas import`."
+            }
+            ["subjects", _, "versions", _, "tags"] => {
+                ". To change tags, register with schemaTagsToAdd or schemaTagsToRemove."
+            }
+            _ => "",
+        };
+        return Error::new(ErrorCode::PATH_NOT_FOUND, format!("HTTP 404 Not Found{hint}"));
     }
     Error::new(
         ErrorCode::METHOD_NOT_ALLOWED,

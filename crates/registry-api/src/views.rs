@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use vltava_registry::{Contract, Error, ErrorCode, Reference, Registry, SchemaType, Subject, Version};
-use vltava_schemas::SchemaId;
+use vltava_schemas::{EntityTags, SchemaId};
 
 use crate::RESPONSE_BYTES_MAX;
 
@@ -44,6 +44,10 @@ pub struct SchemaView<'a> {
     is_deleted: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_id: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema_tags: Option<Vec<EntityTags>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub aliases: Option<&'a [&'a Subject]>,
 }
 
 impl<'a> SchemaView<'a> {
@@ -64,6 +68,8 @@ impl<'a> SchemaView<'a> {
             ts: version.timestamp_ms.filter(|_| is_extended),
             is_deleted: is_extended.then_some(version.is_deleted),
             max_id: None,
+            schema_tags: None,
+            aliases: None,
         }
     }
 
@@ -85,12 +91,19 @@ impl<'a> SchemaView<'a> {
 }
 
 /// The response to a registration. A serializer needs the rules that the registry has added to its schema.
-pub fn registered(registry: &Registry, version: &Version, dialect: Dialect) -> Bytes {
-    if dialect == Dialect::Classic && version.schema.contract.is_absent() {
+/// `rendered` replaces the stored text.
+pub fn registered(
+    registry: &Registry,
+    version: &Version,
+    rendered: Option<String>,
+    dialect: Dialect,
+) -> Bytes {
+    if dialect == Dialect::Classic && version.schema.contract.is_absent() && rendered.is_none() {
         return json(&serde_json::json!({ "id": version.id }));
     }
     SchemaView {
         subject: None,
+        schema: rendered.map_or(Cow::Borrowed(&*version.schema.text), Cow::Owned),
         ts: None,
         is_deleted: None,
         ..SchemaView::of_version(registry, version, dialect)

@@ -68,9 +68,12 @@ pub struct Config {
     pub alias: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub normalize: Option<bool>,
-    /// Stored for the tools that set it, without effect.
+    /// The value that the API reports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub validate_fields: Option<bool>,
+    /// The same value, if it was set since it has an effect. An older one must not start to refuse schemas.
+    #[serde(skip)]
+    pub enforced_validate_fields: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub validate_new_schemas: Option<bool>,
     /// Stored for the tools that set it, without effect.
@@ -100,6 +103,10 @@ impl Config {
             alias: self.alias.or_else(|| fallback.alias.clone()),
             normalize: self.normalize.or(fallback.normalize),
             validate_fields: self.validate_fields.or(fallback.validate_fields),
+            enforced_validate_fields: match self.validate_fields {
+                Some(_) => self.enforced_validate_fields,
+                None => fallback.enforced_validate_fields,
+            },
             validate_new_schemas: self.validate_new_schemas.or(fallback.validate_new_schemas),
             validate_rules: self.validate_rules.or(fallback.validate_rules),
             compatibility_level: self.compatibility_level.or(fallback.compatibility_level),

@@ -104,6 +104,20 @@ impl Contract {
         self.metadata.as_ref()?.properties.get(key).map(String::as_str)
     }
 
+    /// The field names that `validateFields` protects.
+    pub fn reserved_fields(&self) -> BTreeSet<&str> {
+        let names = self.property("confluent:reserved").unwrap_or_default().split(',');
+        names.map(str::trim).filter(|name| !name.is_empty()).collect()
+    }
+
+    pub fn has_rule_of_type(&self, name: &str) -> bool {
+        let lists = self
+            .rule_set
+            .iter()
+            .flat_map(|set| [&set.migration_rules, &set.domain_rules, &set.encoding_rules]);
+        lists.flatten().any(|rule| rule.executor.as_deref() == Some(name))
+    }
+
     pub fn has_version(&self) -> bool {
         self.property(VERSION_PROPERTY).is_some()
     }

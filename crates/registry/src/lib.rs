@@ -9,6 +9,7 @@
 //! | `store` | the interface between the HTTP API and the broker |
 //! | `decide` | registration, deletion, configs and modes, export and merge |
 //! | `state` | the registry, its indexes and its queries; applying records |
+//! | `replay` | applies a log by its offsets, and collects warnings about other registries' records |
 //! | `record` | the keys and values of `_schemas` |
 //! | `schema`, `contract` | a schema and its identity; its metadata and rules |
 //! | `config`, `subject`, `error` | configs and modes; names with contexts; Confluent's error codes |
@@ -18,6 +19,7 @@ mod contract;
 mod decide;
 mod error;
 mod record;
+mod replay;
 mod schema;
 mod state;
 mod store;
@@ -30,9 +32,10 @@ pub use contract::{Contract, Metadata, RuleSet};
 pub use decide::{Change, Deletion, Registration};
 pub use error::{Error, ErrorCode};
 pub use record::{Record, RecordError};
+pub use replay::{Replay, Warning};
 pub use schema::{Fingerprints, Reference, Schema, SchemaType};
 pub use state::{Counts, Dependency, Registry, Version, VersionSelector, Visibility};
-pub use store::{Plan, Planner, Store};
+pub use store::{Plan, Planner, Store, StorePolicy};
 pub use subject::{DEFAULT_CONTEXT, Subject};
 
 /// How many ids are skipped after a restore or a failover, because the source may have assigned them.

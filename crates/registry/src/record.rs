@@ -5,6 +5,8 @@
 
 use std::sync::OnceLock;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -29,6 +31,8 @@ pub struct Record {
 pub enum RecordError {
     #[error("the key is not a schema registry key: {0}")]
     Key(String),
+    #[error("it associates a subject with a resource, which is not supported")]
+    Association,
     #[error("the value is malformed: {0}")]
     Value(String),
     #[error("version {version} of subject {subject:?} has the id {id}, which belongs to another schema")]
@@ -81,7 +85,8 @@ impl Key {
             ("CONFIG", ..) => Self::Config(subject),
             ("MODE", ..) => Self::Mode(subject),
             ("CONTEXT", _, Some(context)) => Self::Context(context),
-            ("NOOP" | "ASSOC", ..) => return Ok(None),
+            ("NOOP", ..) => return Ok(None),
+            ("ASSOC", ..) => return Err(RecordError::Association),
             _ => return Err(RecordError::Key("its type is unknown, or an attribute is missing".to_owned())),
         }))
     }
@@ -132,6 +137,8 @@ pub(crate) struct SchemaValue {
     version: u32,
     pub id: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
+    md5: Option<StoredGuid>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     schema_type: Option<SchemaType>,
     #[serde(skip_serializing_if = "Option::is_none")]
     references: Option<Vec<Reference>>,
@@ -149,12 +156,32 @@ pub(crate) struct SchemaValue {
     fingerprints: Option<String>,
 }
 
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+struct StoredGuid(u128);
+
+impl TryFrom<String> for StoredGuid {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let bytes = BASE64_STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
+        bytes.map(|bytes| Self(u128::from_be_bytes(bytes))).ok_or("md5 must be 16 bytes in base64")
+    }
+}
+
+impl From<StoredGuid> for String {
+    fn from(guid: StoredGuid) -> Self {
+        BASE64_STANDARD.encode(guid.0.to_be_bytes())
+    }
+}
+
 impl SchemaValue {
     pub fn into_schema(self) -> Schema {
         let fingerprints = self.fingerprints.as_deref().and_then(decode_fingerprints);
         Schema {
             schema_type: self.schema_type.unwrap_or_default(),
             text: self.schema,
+            stored_guid: self.md5.map(|guid| Box::new(guid.0)),
             references: self.references.unwrap_or_default(),
             contract: Contract { metadata: self.metadata, rule_set: self.rule_set },
             fingerprints: fingerprints.map(OnceLock::from).unwrap_or_default(),
@@ -179,9 +206,24 @@ pub(crate) struct IdValue {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct DeleteSubjectValue {
-    pub version: u32,
+    /// Redpanda omits it, and means all versions that precede the record.
+    pub version: Option<u32>,
     #[serde(rename = "vltavaHighestId", skip_serializing_if = "Option::is_none")]
     pub highest_id: Option<u32>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ConfigValue {
+    #[serde(flatten)]
+    config: Config,
+    #[serde(rename = "vltavaValidateFields", skip_serializing_if = "Option::is_none")]
+    enforced_validate_fields: Option<bool>,
+}
+
+impl ConfigValue {
+    pub fn into_config(self) -> Config {
+        Config { enforced_validate_fields: self.enforced_validate_fields, ..self.config }
+    }
 }
 
 #[derive(Deserialize)]
@@ -213,6 +255,7 @@ impl Record {
             subject: version.subject.clone(),
             version: version.number,
             id: version.id,
+            md5: schema.stored_guid.as_deref().copied().map(StoredGuid),
             schema_type: (schema.schema_type != SchemaType::Avro).then_some(schema.schema_type),
             references: (!schema.references.is_empty()).then(|| schema.references.clone()),
             metadata: schema.contract.metadata.clone(),
@@ -227,17 +270,27 @@ impl Record {
 
     /// Soft-deletes all versions up to and including `version`.
     pub(crate) fn delete_subject(subject: &Subject, version: u32) -> Self {
-        Self::scoped(Key::DeleteSubject, subject, DeleteSubjectValue { version, highest_id: None })
+        Self::scoped(
+            Key::DeleteSubject,
+            subject,
+            DeleteSubjectValue { version: Some(version), highest_id: None },
+        )
     }
 
     /// To other registries this deletes no version of a subject that does not exist.
     pub(crate) fn highest_id(context: &str, id: u32) -> Self {
         let subject = Subject::in_context(context, HIGHEST_ID_SUBJECT);
-        Self::scoped(Key::DeleteSubject, &subject, DeleteSubjectValue { version: 0, highest_id: Some(id) })
+        Self::scoped(
+            Key::DeleteSubject,
+            &subject,
+            DeleteSubjectValue { version: Some(0), highest_id: Some(id) },
+        )
     }
 
     pub(crate) fn config(scope: &Subject, config: &Config) -> Self {
-        Self::scoped(Key::Config, scope, config)
+        let value =
+            ConfigValue { config: config.clone(), enforced_validate_fields: config.enforced_validate_fields };
+        Self::scoped(Key::Config, scope, value)
     }
 
     pub(crate) fn mode(scope: &Subject, mode: Mode) -> Self {

@@ -43,6 +43,8 @@ pub struct Schema {
     pub text: Box<str>,
     pub references: Vec<Reference>,
     pub contract: Contract,
+    /// Confluent stores the GUID when it encrypts metadata, because the GUID depends on the clear text.
+    pub stored_guid: Option<Box<u128>>,
     /// Stored in the record. For the records of other registries they are computed on first use, so that
     /// loading never parses a schema.
     pub fingerprints: OnceLock<Fingerprints>,
@@ -51,6 +53,9 @@ pub struct Schema {
 impl Schema {
     /// The id that serializers put into record headers. It depends on every byte of the text.
     pub fn guid(&self) -> u128 {
+        if let Some(guid) = &self.stored_guid {
+            return **guid;
+        }
         let mut hash = Md5::new();
         hash.update(self.text.as_bytes());
         for reference in &self.references {

@@ -60,6 +60,14 @@ impl Subject {
         self.context_end().map_or(self.as_str(), |end| &self.0[end + 1..])
     }
 
+    /// Whether it is in the prefix's context and starts with the prefix. The context `:*:` matches all.
+    pub fn has_prefix(&self, prefix: &Self) -> bool {
+        match prefix.as_str().strip_prefix(":*:") {
+            Some(name) => self.name().starts_with(name),
+            None => self.context() == prefix.context() && self.name().starts_with(prefix.name()),
+        }
+    }
+
     fn context_end(&self) -> Option<usize> {
         Some(self.0.strip_prefix(":.")?.find(':')? + 2)
     }

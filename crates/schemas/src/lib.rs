@@ -33,6 +33,7 @@ mod tests;
 mod wire;
 
 pub use client::RegistryOptions;
+pub use codec::tags::{EntityTags, TagChanges};
 pub use codec::{
     Analysis, Direction, Fingerprint, Incompatibility, NamedText, Policy, Rendering, SchemaKind, SchemaTexts,
     Validation, imports as protobuf_imports, is_built_in_import, pretty_json,

@@ -87,13 +87,7 @@ impl RecordEncoder {
         if found.definition.rule_set.as_ref().is_some_and(transforms_writes) {
             return Err(EncoderError::TransformRule(key));
         }
-        let texts =
-            registry::resolve(client, &found.subject, found.definition).await.map_err(
-                |error| match error {
-                    FetchError::Unavailable(reason) => RegistryError::Unavailable(reason),
-                    error => RegistryError::Unusable(format!("{key}: {error}")),
-                },
-            )?;
+        let texts = client.texts(&found).await?;
         if choice.message.is_some() && texts.kind != SchemaKind::Protobuf {
             return Err(EncoderError::Message);
         }

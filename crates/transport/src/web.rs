@@ -32,6 +32,8 @@ pub struct WebRequest<'a> {
     pub method: Method,
     /// The value of the `authorization` header.
     pub authorization: Option<&'a str>,
+    /// The name of a further header, which is sent with the value `true`.
+    pub flag_header: Option<&'static str>,
     /// A JSON body.
     pub document: Option<Bytes>,
 }
@@ -104,7 +106,12 @@ impl WebAddress {
             let body = Limited::new(response.into_body(), bytes_max).collect().await;
             Ok(body.map_err(|error| WebError::Body(bytes_max, error))?.to_bytes().into())
         };
-        self.send(dialer, WebRequest { method: Method::GET, authorization, document: None }, read).await
+        self.send(
+            dialer,
+            WebRequest { method: Method::GET, authorization, flag_header: None, document: None },
+            read,
+        )
+        .await
     }
 
     /// Posts a JSON document. Any status from 200 to 299 is a success.
@@ -115,7 +122,12 @@ impl WebAddress {
         };
         self.send(
             dialer,
-            WebRequest { method: Method::POST, authorization: None, document: Some(document) },
+            WebRequest {
+                method: Method::POST,
+                authorization: None,
+                flag_header: None,
+                document: Some(document),
+            },
             check,
         )
         .await
@@ -142,7 +154,7 @@ impl WebAddress {
     async fn send<T, F: Future<Output = Result<T, WebError>>>(
         &self,
         dialer: &Dialer,
-        WebRequest { method, authorization, document }: WebRequest<'_>,
+        WebRequest { method, authorization, flag_header, document }: WebRequest<'_>,
         read: impl FnOnce(Response<Incoming>) -> F,
     ) -> Result<T, WebError> {
         let port = self.server.port_u16().unwrap_or(if self.is_https() { 443 } else { 80 });
@@ -153,9 +165,11 @@ impl WebAddress {
             .url
             .query()
             .map_or_else(|| self.url.path().to_owned(), |query| format!("{}?{query}", self.url.path()));
+        let builder =
+            flag_header.into_iter().fold(Request::builder(), |request, name| request.header(name, "true"));
         let request = authorization
             .into_iter()
-            .fold(Request::builder(), |request, value| request.header(header::AUTHORIZATION, value))
+            .fold(builder, |request, value| request.header(header::AUTHORIZATION, value))
             .method(method)
             .uri(path)
             .header(header::HOST, self.server.as_str())

@@ -78,7 +78,7 @@ fn follow_protobuf_imports(cluster: &Cluster) {
         r#"import "shop/money.proto"; import "google/type/date.proto"; message Payment { Money sum = 1; google.type.Date day = 2; }"#,
     );
     let schemas = |verb: &str| run(cluster, &format!("schemas {verb} :.eu:payments {main}"), "");
-    assert_output(schemas("check"), 1, &["shop/money.proto", "new or has changed"]);
+    assert_output(schemas("check"), 0, &["shop/money.proto", "new or has changed"]);
     assert_eq!(report(cluster, "schemas list"), json!({"schemas": []}), "a check registers nothing");
     schemas("register").ok();
     schemas("check").ok();

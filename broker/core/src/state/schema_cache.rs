@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use vltava_model::{LeaderEpoch, Offset, Refusal, TopicId};
-use vltava_registry::Registry;
+use vltava_registry::{Registry, Replay};
 
 use crate::metrics::Counter;
 
@@ -16,6 +16,7 @@ pub struct SchemaSnapshot {
     pub epoch: LeaderEpoch,
     pub next_offset: Offset,
     pub registry: Arc<Registry>,
+    pub replay: Arc<Replay>,
     pub skipped_records: u64,
 }
 

@@ -22,7 +22,7 @@ const SKIPPED_RECORDS_LOGGED: u64 = 20;
 /// A shorter time between two fetches is no interruption, whatever `delete.retention.ms` is.
 const INTERRUPTION_MIN: Duration = Duration::from_secs(20);
 
-struct Replay {
+struct Progress {
     snapshot: SchemaSnapshot,
     /// Requests see the copy only after it has reached the high watermark once.
     is_loaded: bool,
@@ -32,19 +32,19 @@ struct Replay {
 pub async fn run(state: &Arc<BrokerState>, status: &RegistryStatus) {
     let mut published = state.metadata_published();
     let mut is_needed = state.schemas.is_needed.subscribe();
-    let mut replay: Option<Replay> = None;
+    let mut progress: Option<Progress> = None;
     let mut backoff = RETRY_BACKOFF;
     let mut outage = Outage::default();
     loop {
         let image = state.image();
         let is_enabled = *is_needed.borrow() || image.has_schema_registry();
         let topic = image.topic_named(TOPIC).map(|topic| topic.id).filter(|_| is_enabled);
-        replay.take_if(|replay| Some(replay.snapshot.topic) != topic);
+        progress.take_if(|progress| Some(progress.snapshot.topic) != topic);
         state.schemas.snapshot.send_if_modified(|it| it.take_if(|it| Some(it.topic) != topic).is_some());
         let leader = if is_enabled { SchemaLeader::find(&image) } else { Ok(None) };
         drop(image);
         let result = match leader {
-            Ok(Some(leader)) => advance(state, leader, &mut replay).await,
+            Ok(Some(leader)) => advance(state, leader, &mut progress).await,
             Ok(None) => {
                 status.note_success();
                 tokio::select! {
@@ -73,19 +73,19 @@ pub async fn run(state: &Arc<BrokerState>, status: &RegistryStatus) {
 async fn advance(
     state: &Arc<BrokerState>,
     leader: SchemaLeader,
-    current: &mut Option<Replay>,
+    current: &mut Option<Progress>,
 ) -> Result<(), Refusal> {
-    let replay = current.get_or_insert_with(|| Replay::new(leader));
-    let previous_epoch = Some(replay.snapshot.epoch).filter(|epoch| *epoch != leader.epoch);
+    let progress = current.get_or_insert_with(|| Progress::new(leader));
+    let previous_epoch = Some(progress.snapshot.epoch).filter(|epoch| *epoch != leader.epoch);
     let request = FetchSchemasRequest {
-        offset: Some(replay.snapshot.next_offset.get()),
+        offset: Some(progress.snapshot.next_offset.get()),
         previous_epoch: previous_epoch.map(|epoch| epoch.get()),
-        max_wait_ms: if replay.is_loaded && previous_epoch.is_none() { FETCH_WAIT_MAX_MS } else { 0 },
+        max_wait_ms: if progress.is_loaded && previous_epoch.is_none() { FETCH_WAIT_MAX_MS } else { 0 },
         ..leader.request()
     };
     let response = leader.fetch(state, request).await?;
     let tombstone_retention = Duration::from_millis(state.topic_config(leader.topic).delete_retention_ms);
-    let may_miss_tombstones = replay.fetched_at.elapsed() > tombstone_retention.max(INTERRUPTION_MIN);
+    let may_miss_tombstones = progress.fetched_at.elapsed() > tombstone_retention.max(INTERRUPTION_MIN);
     if response.has_diverged {
         tracing::warn!("{TOPIC} has lost committed records: the schema registry reads it again");
         // Validation must no longer accept the ids of the lost schemas.
@@ -96,28 +96,35 @@ async fn advance(
         return Ok(());
     }
     if !response.batches.is_empty() {
-        let before = replay.snapshot.clone();
+        let before = progress.snapshot.clone();
         let batches = response.batches;
         let applied = vltava_threads::offload(move || apply(before, batches));
-        replay.snapshot = vltava_threads::joined(applied).await?;
+        let after = vltava_threads::joined(applied).await?;
+        if after.replay.has_moved_offsets() && !progress.snapshot.replay.has_moved_offsets() {
+            *progress = Progress::new(leader);
+            progress.snapshot.replay = Arc::new(after.replay.restarted());
+            return Ok(());
+        }
+        progress.snapshot = after;
     }
-    replay.fetched_at = Instant::now();
-    replay.snapshot.epoch = leader.epoch;
-    replay.snapshot.next_offset = Offset::new(response.next_offset);
-    replay.is_loaded |= response.next_offset >= response.high_watermark;
-    if replay.is_loaded {
-        state.schemas.snapshot.send_replace(Some(replay.snapshot.clone()));
+    progress.fetched_at = Instant::now();
+    progress.snapshot.epoch = leader.epoch;
+    progress.snapshot.next_offset = Offset::new(response.next_offset);
+    progress.is_loaded |= response.next_offset >= response.high_watermark;
+    if progress.is_loaded {
+        state.schemas.snapshot.send_replace(Some(progress.snapshot.clone()));
     }
     Ok(())
 }
 
-impl Replay {
+impl Progress {
     fn new(leader: SchemaLeader) -> Self {
         let snapshot = SchemaSnapshot {
             topic: leader.topic,
             epoch: leader.epoch,
             next_offset: Offset::ZERO,
             registry: Arc::default(),
+            replay: Arc::default(),
             skipped_records: 0,
         };
         Self { snapshot, is_loaded: false, fetched_at: Instant::now() }
@@ -126,13 +133,14 @@ impl Replay {
 
 fn apply(mut snapshot: SchemaSnapshot, batches: Bytes) -> Result<SchemaSnapshot, Refusal> {
     let registry = Arc::make_mut(&mut snapshot.registry);
+    let replay = Arc::make_mut(&mut snapshot.replay);
     for batch in Batch::split(batches, usize::MAX)? {
         if batch.header().is_control {
             continue;
         }
         batch.visit(|record| {
             if record.offset >= snapshot.next_offset
-                && let Err(error) = registry.apply(record.key.unwrap_or_default(), record.value)
+                && let Err(error) = replay.apply(registry, record.offset.get(), record.key.unwrap_or_default(), record.value)
             {
                 snapshot.skipped_records += 1;
                 if snapshot.skipped_records <= SKIPPED_RECORDS_LOGGED {

@@ -6,9 +6,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_broker_core::state::BrokerState;
+use vltava_model::Level;
+use vltava_model::configs::table::SCHEMA_REGISTRY_WARN_FROM_OFFSET;
 use vltava_model::schema_registry::TOPIC;
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_registry::{Mode, RECORD_BYTES_MAX, Subject};
+
+use super::topic;
+
+/// Acknowledging these reveals the next ones.
+const RECORDS_LISTED: usize = 5;
 
 /// An election takes less.
 const WARNING_AFTER: Duration = Duration::from_secs(5);
@@ -40,9 +47,16 @@ impl RegistryStatus {
         *failure = Some(ReadFailure { since, cause });
     }
 
-    /// Why registrations fail, as a clause that follows "broker N". A read-only mode is deliberate, and is not reported.
+    /// What needs attention, as a clause that follows "broker N". A read-only mode is deliberate, and is not reported.
     pub fn problem(&self, state: &BrokerState) -> Option<String> {
-        self.read_error().or_else(|| unfinished_import(state)).or_else(|| low_size_limit(state))
+        let problems = [
+            self.read_error(),
+            unfinished_import(state),
+            low_size_limit(state),
+            doubtful_records(state),
+            unenforced_validation(state),
+        ];
+        problems.into_iter().flatten().reduce(|all, next| format!("{all}; it also {next}"))
     }
 
     /// Why this broker has been unable to read the registry's topic for a while.
@@ -116,6 +130,46 @@ fn unfinished_import(state: &BrokerState) -> Option<String> {
         "refuses new schemas in the mode IMPORT: finish the import, then run `{}`",
         command.trim_end()
     ))
+}
+
+fn doubtful_records(state: &BrokerState) -> Option<String> {
+    let snapshot = state.schemas.snapshot.borrow().clone()?;
+    let first = topic::registry_config(state).map_or(0, |config| config.warn_from_offset);
+    let warnings =
+        Vec::from_iter(snapshot.replay.warnings(&snapshot.registry).filter(|it| it.offset >= first));
+    let listed = &warnings[..warnings.len().min(RECORDS_LISTED)];
+    let next = listed.last()?.offset + 1;
+    let texts = Vec::from_iter(listed.iter().map(|it| format!("offset {} {}", it.offset, it.text)));
+    Some(format!(
+        "has records in {TOPIC} to review ({} of {} listed): {}; to acknowledge them, run `vltava configs alter \
+         --cluster --add-config {}={next}`{}",
+        listed.len(),
+        warnings.len(),
+        texts.join("; "),
+        SCHEMA_REGISTRY_WARN_FROM_OFFSET.name(),
+        finalization_hint(state)
+    ))
+}
+
+fn unenforced_validation(state: &BrokerState) -> Option<String> {
+    let registry = state.schemas.registry()?;
+    // While the topic is mirrored, nothing is registered here and the setting cannot be changed.
+    topic::check_writable(state).ok()?;
+    let mut configs = registry.configs().filter(|(_, config)| {
+        config.validate_fields == Some(true) && config.enforced_validate_fields.is_none()
+    });
+    let (scope, _) = configs.next()?;
+    Some(format!(
+        "does not enforce validateFields for {:?} (scopes with this warning: {}), because it was stored while it had \
+         no effect: set it again with `vltava schemas config SCOPE --validate-fields true` or `false`{}",
+        if scope.as_str().is_empty() { ":.:" } else { scope.as_str() },
+        configs.count() + 1,
+        finalization_hint(state)
+    ))
+}
+
+fn finalization_hint(state: &BrokerState) -> &'static str {
+    if state.image().level() < Level::SCHEMA_GOVERNANCE { " after `vltava upgrade finalize`" } else { "" }
 }
 
 fn low_size_limit(state: &BrokerState) -> Option<String> {

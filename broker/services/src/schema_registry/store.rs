@@ -12,11 +12,11 @@ use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
 use vltava_broker_core::requests::schema_log::{self, Freshness, READ_TIMEOUT, RETRY_BACKOFF, SchemaLeader};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::schema_registry::TOPIC;
-use vltava_model::{ErrorClass, ErrorCode, Refusal};
+use vltava_model::{ErrorClass, ErrorCode, Level, Refusal};
 use vltava_node::outage::Outage;
 use vltava_proto::v1::schema_registry_peer_client::SchemaRegistryPeerClient;
 use vltava_proto::v1::{WriteSchemasRequest, WriteSchemasResponse};
-use vltava_registry::{Error, ErrorCode as RestCode, Registry, Store};
+use vltava_registry::{Error, ErrorCode as RestCode, Registry, Store, StorePolicy};
 
 use super::topic::{self, Takeover};
 use super::writer::{Change, Job, Outcome};
@@ -142,6 +142,14 @@ impl TopicStore {
 
 #[async_trait]
 impl Store for TopicStore {
+    fn policy(&self) -> StorePolicy {
+        StorePolicy {
+            // A value that only a later release understands must not grant access.
+            is_alter_required: topic::registry_config(&self.state).map_or(true, |it| it.is_alter_required),
+            has_field_validation: self.state.image().level() >= Level::SCHEMA_GOVERNANCE,
+        }
+    }
+
     fn local(&self) -> Option<Arc<Registry>> {
         self.state.schemas.registry()
     }

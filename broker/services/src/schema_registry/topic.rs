@@ -6,6 +6,7 @@ use vltava_broker_core::requests::{Caller, admin};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::LeaderRecovery;
 use vltava_model::configs::table::SCHEMA_REGISTRY_OWNER;
+use vltava_model::configs::{ConfigError, RegistryConfig};
 use vltava_model::schema_registry::TOPIC;
 use vltava_model::{ErrorCode, Level, Refusal, TopicId};
 use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget};
@@ -31,6 +32,13 @@ fn configs() -> Vec<(&'static str, String)> {
         ("segment.bytes", SEGMENT_BYTES.to_string()),
         ("unclean.leader.election.enable", "false".to_owned()),
     ]
+}
+
+pub fn registry_config(state: &BrokerState) -> Result<RegistryConfig, ConfigError> {
+    let image = state.image();
+    let of_cluster = |name: &str| image.configs().value(&vltava_metadata::ConfigTarget::Cluster, name);
+    let of_file = |name: &str| state.options.static_configs.get(name).map(String::as_str);
+    RegistryConfig::resolve(&[&of_cluster, &of_file])
 }
 
 pub fn read_only(why: &str) -> Refusal {

@@ -105,6 +105,12 @@ impl<'a> Writer<'a> {
                 "because topic {TOPIC} holds other records than schemas: move them, and delete it"
             )));
         }
+        if is_unowned && log.snapshot.replay.has_moved_offsets() {
+            return Err(topic::read_only(&format!(
+                "because {TOPIC} was copied from Redpanda without its offsets, on which the ids depend: delete and purge \
+                 the topic, and use `vltava schemas import` or `vltava mirror`"
+            )));
+        }
         if takeover.is_incomplete_copy {
             // The skip comes first: after a crash it is repeated rather than omitted.
             let records = log.snapshot.registry.skip_ids(ID_SKIP);

@@ -267,7 +267,9 @@ async fn send_all(
         let mut records = Vec::from_iter(block.lines.iter().map(|line| format.parse(line)));
         for serializer in serializers {
             serializer
-                .apply(&mut records)
+                .apply(&mut records, |index| {
+                    args.input != InputKind::Whole && block.lines[index].trim_ascii().is_empty()
+                })
                 .await
                 .map_err(|error| error.context(format!("nothing after line {number} was sent")))?;
         }

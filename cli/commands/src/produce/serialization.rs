@@ -153,17 +153,22 @@ impl PartFlags<'_> {
 
 impl Serializer {
     /// Encodes its part of each record, and turns the first line that does not fit into an error. Null stays null.
-    pub async fn apply(&self, lines: &mut [ParsedLine]) -> CliResult {
+    /// A line that `is_blank`, by its index, is left out if its value does not fit.
+    pub async fn apply(&self, lines: &mut [ParsedLine], is_blank: impl Fn(usize) -> bool) -> CliResult {
         let texts = Vec::from_iter(
             lines.iter_mut().flatten().flatten().filter_map(|record| self.field(record).clone()),
         );
         let mut results =
             self.encoder.encode(&Vec::from_iter(texts.iter().map(|text| &text[..]))).await?.into_iter();
-        for line in lines {
+        for (index, line) in lines.iter_mut().enumerate() {
             let Ok(Some(record)) = line else { continue };
             let Some(field) = self.field(record) else { continue };
             match results.next().expect("the encoder returns a result for each text") {
                 Ok(bytes) => *field = bytes,
+                Err(_) if self.part == Part::Value && is_blank(index) => {
+                    *line = Ok(None);
+                    continue;
+                }
                 Err(reason) => {
                     *line = Err(self.problem(&reason));
                     break;

@@ -17,7 +17,8 @@ Examples:
   vltava schemas check orders-value order.avsc
   vltava schemas check orders-value order.avsc --version 1
 
-The command changes nothing. It exits with 1 if the schema is invalid or incompatible, so it can gate a build."
+The command changes nothing. It exits with 1 if the schema is invalid or incompatible, so it can gate a build. \
+A new or changed Protobuf import is also checked against its own subject, which needs Vltava's registry."
 )]
 pub struct CheckArgs {
     #[command(flatten)]
@@ -41,13 +42,14 @@ pub async fn run(
     registry: &RegistryClient,
     format: Format,
 ) -> CliResult {
-    let schema = file.load(registry, NewImports::Refuse).await?;
-    let verdict = registry.check(&file.subject, version, &schema, file.normalize).await?;
+    let schema = file.load(registry, NewImports::Check).await?;
+    let verdict =
+        registry.check(&file.subject, version, &schema.definition, &schema.drafts, file.normalize).await?;
     let report = CheckReport {
         subject: &file.subject,
         subject_exists: !registry.versions(&file.subject, Deleted::Exclude).await?.is_empty(),
-        compatible: verdict.is_compatible,
-        problems: verdict.messages.unwrap_or_default(),
+        compatible: verdict.is_compatible && schema.import_problems.is_empty(),
+        problems: [schema.import_problems, verdict.messages.unwrap_or_default()].concat(),
     };
     let subject = one_line(&file.subject);
     output::print(format, &report, |report| match (report.compatible, report.subject_exists) {

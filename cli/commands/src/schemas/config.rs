@@ -32,12 +32,20 @@ pub struct ConfigArgs {
     #[arg(long, value_parser = ["STRICT", "LENIENT"], ignore_case = true)]
     policy: Option<String>,
 
+    /// Set whether new schemas must follow their specification; false accepts what an import accepts
+    #[arg(long, value_name = "BOOL")]
+    validate_new_schemas: Option<bool>,
+
+    /// Set whether the field names in the metadata property confluent:reserved are protected
+    #[arg(long, value_name = "BOOL")]
+    validate_fields: Option<bool>,
+
     /// Set the mode
     #[arg(long, value_parser = ["READWRITE", "READONLY", "IMPORT"], ignore_case = true)]
     mode: Option<String>,
 
     /// Remove the subject's own settings, so that it inherits them
-    #[arg(long, requires = "subject", conflicts_with_all = ["compatibility", "policy", "mode"])]
+    #[arg(long, requires = "subject", conflicts_with_all = ["compatibility", "policy", "mode", "validate_new_schemas", "validate_fields"])]
     reset: bool,
 }
 
@@ -52,11 +60,14 @@ struct Settings<'a> {
 pub async fn run(args: ConfigArgs, registry: &RegistryClient, format: Format) -> CliResult {
     let scope = args.subject.as_deref().unwrap_or_default();
     let mode = args.mode.map(|mode| mode.to_ascii_uppercase());
-    let policy =
-        args.policy.map(|policy| ("compatibilityPolicy".to_owned(), policy.to_ascii_uppercase().into()));
+    let others = [
+        ("compatibilityPolicy", args.policy.map(|policy| policy.to_ascii_uppercase().into())),
+        ("validateNewSchemas", args.validate_new_schemas.map(Into::into)),
+        ("validateFields", args.validate_fields.map(Into::into)),
+    ];
     let config = Config {
         compatibility: args.compatibility.map(|level| level.to_ascii_uppercase()),
-        others: policy.into_iter().collect(),
+        others: others.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect(),
     };
     // The configuration cannot change while the mode is READONLY, which decides the order.
     let is_read_only = mode.as_deref() == Some("READONLY");

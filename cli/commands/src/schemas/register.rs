@@ -17,7 +17,8 @@ Examples:
   vltava schemas register orders-value order.avsc --reference shop.Address=address:2
   vltava schemas register payments-value proto/shop/payment.proto
 
-Registering the same schema again changes nothing. Protobuf imports are looked up in the file's directory and its parents, \
+Registering the same schema again changes nothing. Protobuf imports are looked up in each --include directory, then in the \
+file's directory and its parents, \
 and are registered first, each under its path as the subject.")]
 pub struct RegisterArgs {
     #[command(flatten)]
@@ -38,7 +39,7 @@ pub async fn run(
     format: Format,
 ) -> CliResult {
     let subject = &file.subject;
-    let schema = file.load(registry, NewImports::Register).await?;
+    let schema = file.load(registry, NewImports::Register).await?.definition;
     let earlier = registry.versions(subject, Deleted::Exclude).await?;
     let id = match registry.register(subject, &schema, file.normalize).await {
         Ok(id) => id,
@@ -64,7 +65,7 @@ async fn explain(
 ) -> CliError {
     if error.status() == Some(409)
         && let Ok(Verdict { messages: Some(problems), .. }) =
-            registry.check(&file.subject, None, schema, file.normalize).await
+            registry.check(&file.subject, None, schema, &[], file.normalize).await
         && !problems.is_empty()
     {
         return CliError::failed(format!(

@@ -8,16 +8,18 @@ use clap::builder::NonEmptyStringValueParser;
 use vltava_schemas::client::{
     Definition, Deleted, Reference, RegistryClient, Version, context_prefix, optional,
 };
-use vltava_schemas::{REFERENCES_MAX, is_built_in_import, protobuf_imports};
+use vltava_schemas::{NamedText, REFERENCES_MAX, is_built_in_import, protobuf_imports};
 
 use crate::decoding::read_import;
 use crate::exit::{CliError, CliResult};
 use crate::files;
-use crate::text::{one_line, shell_word};
+use crate::text::one_line;
 
 /// Indentation can make a file larger than the schema that the registry stores.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 const IMPORT_DEPTH_MAX: usize = 64;
+/// No registry has this version, so one that does not know drafts refuses the check.
+const DRAFT_VERSION: u32 = 0;
 const PROTOBUF: &str = "PROTOBUF";
 
 #[derive(Args, Debug)]
@@ -37,6 +39,10 @@ pub struct SchemaFileArgs {
     #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
     references: Vec<ReferenceFlag>,
 
+    /// Look for Protobuf imports in this directory first (repeatable)
+    #[arg(long = "include", short = 'I', visible_alias = "proto-path", value_name = "DIR")]
+    includes: Vec<PathBuf>,
+
     /// Normalize the schema, so that equivalent spellings get the same id
     #[arg(long)]
     pub normalize: bool,
@@ -53,7 +59,16 @@ struct ReferenceFlag {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum NewImports {
     Register,
-    Refuse,
+    Check,
+}
+
+#[derive(Default)]
+pub struct LoadedSchema {
+    pub definition: Definition,
+    /// The imports that are new or have changed, unless they were registered.
+    pub drafts: Vec<NamedText>,
+    /// Why the drafts' own subjects would refuse them.
+    pub import_problems: Vec<String>,
 }
 
 struct ImportResolver<'a> {
@@ -62,10 +77,15 @@ struct ImportResolver<'a> {
     new_imports: NewImports,
     /// By name. An import that is still being resolved has `None`.
     references: BTreeMap<String, Option<Reference>>,
+    drafts: Vec<NamedText>,
+    import_problems: Vec<String>,
 }
 
 impl SchemaFileArgs {
-    pub async fn load(&self, registry: &RegistryClient, new_imports: NewImports) -> CliResult<Definition> {
+    pub async fn load(&self, registry: &RegistryClient, new_imports: NewImports) -> CliResult<LoadedSchema> {
+        if let Some(path) = self.includes.iter().find(|path| !path.is_dir()) {
+            return Err(CliError::usage(format!("--include: {} is not a directory", path.display())));
+        }
         let text = read_text(&self.file)?;
         let schema_type = match &self.schema_type {
             Some(name) => name.to_ascii_uppercase(),
@@ -82,10 +102,31 @@ impl SchemaFileArgs {
             references.push(reference);
         }
         if schema_type != PROTOBUF {
-            return Ok(definition(&schema_type, text, references));
+            return Ok(LoadedSchema {
+                definition: definition(&schema_type, text, references),
+                ..LoadedSchema::default()
+            });
         }
         let references = references.into_iter().map(|it| (it.name.clone(), Some(it))).collect();
-        ImportResolver { args: self, registry, new_imports, references }.resolve(text, 0).await
+        let mut resolver = ImportResolver {
+            args: self,
+            registry,
+            new_imports,
+            references,
+            drafts: Vec::new(),
+            import_problems: Vec::new(),
+        };
+        let definition = resolver.resolve(text, 0).await?;
+        Ok(LoadedSchema { definition, drafts: resolver.drafts, import_problems: resolver.import_problems })
+    }
+
+    fn read_import(&self, name: &str) -> CliResult<Option<String>> {
+        let mut included = self.includes.iter().map(|directory| directory.join(name));
+        if let Some(path) = included.find(|path| name.ends_with(".proto") && path.is_file()) {
+            return read_text(&path).map(Some);
+        }
+        let main_file = std::fs::canonicalize(&self.file).or_else(|_| std::path::absolute(&self.file));
+        read_import(&main_file.map_err(CliError::usage)?, name).map_err(CliError::usage)
     }
 }
 
@@ -97,6 +138,7 @@ impl ImportResolver<'_> {
             )));
         }
         let mut references = Vec::new();
+        let mut missing = Vec::new();
         for name in protobuf_imports(&text) {
             match self.references.get(&name) {
                 Some(Some(reference)) => references.push(reference.clone()),
@@ -107,6 +149,11 @@ impl ImportResolver<'_> {
                     let version = Box::pin(self.version_of(&name, depth)).await;
                     let version =
                         version.map_err(|error| error.context(format!("import {}", one_line(&name))))?;
+                    let Some(version) = version else {
+                        self.references.remove(&name);
+                        missing.push(name);
+                        continue;
+                    };
                     let reference =
                         Reference { name: name.clone(), subject: name.clone(), version: version.into() };
                     self.references.insert(name, Some(reference.clone()));
@@ -114,39 +161,67 @@ impl ImportResolver<'_> {
                 }
             }
         }
-        Ok(definition(PROTOBUF, text, references))
+        if has_draft(&references) {
+            // The registry cannot find the imports of a draft by itself.
+            references = self.references.values().flatten().cloned().collect();
+        }
+        let schema = definition(PROTOBUF, text, references);
+        if !missing.is_empty() {
+            self.check_dispensable(&schema, &one_line(&missing.join(", "))).await?;
+        }
+        Ok(schema)
     }
 
-    /// As with Confluent's serializers, the path of an import is its subject.
-    async fn version_of(&mut self, name: &str, depth: usize) -> CliResult<u32> {
+    /// An import that defines only options can be left out.
+    async fn check_dispensable(&self, schema: &Definition, imports: &str) -> CliResult {
+        let verdict = self.registry.check(&self.args.subject, None, schema, &self.drafts, false).await?;
+        if let Some(problem) = verdict.messages.iter().flatten().find(|it| it.starts_with("Invalid schema")) {
+            return Err(CliError::usage(format!(
+                "import {imports}: there is no such file or subject: use --include DIR or --reference NAME=SUBJECT\n  {}",
+                one_line(problem)
+            )));
+        }
+        eprintln!("Continuing without {imports}: there is no such file or subject, and no field needs it.");
+        Ok(())
+    }
+
+    /// As with Confluent's serializers, the path of an import is its subject. `None` if there is neither a file
+    /// nor a subject.
+    async fn version_of(&mut self, name: &str, depth: usize) -> CliResult<Option<u32>> {
         let subject = format!("{}{name}", context_prefix(&self.args.subject));
         let normalize = self.args.normalize;
-        let main_file =
-            std::fs::canonicalize(&self.args.file).or_else(|_| std::path::absolute(&self.args.file));
-        let Some(text) = read_import(&main_file.map_err(CliError::usage)?, name).map_err(CliError::usage)?
-        else {
+        let Some(text) = self.args.read_import(name)? else {
             let latest = optional(self.registry.version(&subject, Version::Latest, Deleted::Exclude).await)?;
-            return latest.map(|it| it.version).ok_or_else(|| {
-                CliError::usage(
-                    "there is no such file or subject: add the file, or use --reference NAME=SUBJECT",
-                )
-            });
+            return Ok(latest.map(|it| it.version));
         };
         let schema = self.resolve(text, depth + 1).await?;
-        if let Some(found) = self.registry.look_up(&subject, &schema, normalize).await? {
-            return Ok(found.version);
+        if !has_draft(schema.references())
+            && let Some(found) = self.registry.look_up(&subject, &schema, normalize).await?
+        {
+            return Ok(Some(found.version));
         }
-        if self.new_imports == NewImports::Refuse {
-            return Err(CliError::failed(format!(
-                "the file is new or has changed, and a registry can only resolve registered imports\n  run `vltava schemas \
-                 check` and `register` for the subject {} first",
-                shell_word(&subject)
-            )));
+        if self.new_imports == NewImports::Check {
+            eprintln!("The import {} is new or has changed, and is checked too.", one_line(name));
+            let verdict = self.registry.check(&subject, None, &schema, &self.drafts, normalize).await?;
+            if !verdict.is_compatible {
+                let problems = verdict
+                    .messages
+                    .filter(|it| !it.is_empty())
+                    .unwrap_or_else(|| vec!["it is incompatible".to_owned()]);
+                self.import_problems
+                    .extend(problems.iter().map(|problem| format!("import {name}: {problem}")));
+            }
+            self.drafts.push(NamedText { name: name.to_owned(), text: schema.schema });
+            return Ok(Some(DRAFT_VERSION));
         }
         let id = self.registry.register(&subject, &schema, normalize).await?;
         eprintln!("Registered the import {} with id {id}.", one_line(name));
-        version_of_id(self.registry, &subject, id).await
+        version_of_id(self.registry, &subject, id).await.map(Some)
     }
+}
+
+fn has_draft(references: &[Reference]) -> bool {
+    references.iter().any(|reference| reference.version == i64::from(DRAFT_VERSION))
 }
 
 /// The response to a registration has only the id, and a lookup by text fails if the registry has added metadata.

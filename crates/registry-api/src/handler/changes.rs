@@ -1,12 +1,14 @@
 //! Turns the requests that change the registry into authorised commands.
 
 use vltava_access::Operation;
-use vltava_registry::{Deletion, Error, Mode, Subject, VersionSelector};
+use vltava_registry::{Deletion, Error, Mode, Subject, VersionSelector, Visibility};
 
 use super::{Handler, Outcome};
 use crate::bodies::{ConfigBody, parse_mode};
 use crate::command::{Command, Stage};
-use crate::permissions::{require, require_for_second_context, require_on_cluster};
+use crate::permissions::{
+    require, require_because, require_for_second_context, require_on_cluster, require_read,
+};
 use crate::registration::RegisterCommand;
 
 impl Handler<'_> {
@@ -30,13 +32,53 @@ impl Handler<'_> {
     }
 
     pub(super) async fn register(self, subject: &Subject) -> Result<Outcome, Error> {
-        let subject = self.authorised(Operation::Write, subject)?;
+        let subject = self.registry.resolve_alias(subject);
+        let is_alter_required = self.caller.store.policy().is_alter_required;
+        if is_alter_required {
+            // Serializers register by default. For an existing schema that is only a lookup, which must keep working.
+            require_read(self.caller, &subject)?;
+        } else {
+            require(self.caller, Operation::Write, &subject)?;
+        }
         require_for_second_context(self.caller, self.registry, &subject)?;
         let _permit = self.workers.parsing_permit().await;
         let body = self.schema_body()?;
-        let normalize = self.target.query.flag("normalize");
-        self.preview(Command::Register(RegisterCommand { subject, body, normalize, dialect: self.dialect }))
-            .await
+        let query = &self.target.query;
+        let is_forced = query.flag("force");
+        let format = query.text("format").filter(|format| !format.is_empty());
+        if format.is_some_and(|format| format.eq_ignore_ascii_case("resolved")) {
+            // A request without a text takes the references of the latest version.
+            let latest = self.registry.latest(&subject, Visibility::Live).filter(|_| body.text().is_none());
+            let references = latest.map(|latest| &latest.schema.references).or(body.references.as_ref());
+            self.require_dependencies(subject.context(), references.map_or(&[], Vec::as_slice))?;
+        }
+        let has_options = is_forced || format.is_some() || body.has_tag_changes();
+        let command = RegisterCommand {
+            subject: subject.clone(),
+            body,
+            normalize: query.flag("normalize"),
+            dialect: self.dialect,
+            is_forced,
+            format: format.map(str::to_owned),
+        };
+        let command =
+            if has_options { Command::RegisterWithOptions(command) } else { Command::Register(command) };
+        let outcome = self.preview(command).await?;
+        if matches!(outcome, Outcome::Write(_)) {
+            if is_alter_required {
+                let reason = "The schema is new, and schema.registry.register.requires.alter is set";
+                require_because(self.caller, Operation::Alter, &subject, reason)?;
+            }
+            if is_forced {
+                require_because(
+                    self.caller,
+                    Operation::AlterConfigs,
+                    &subject,
+                    "force=true avoids the compatibility level",
+                )?;
+            }
+        }
+        Ok(outcome)
     }
 
     pub(super) async fn delete_subject(self, subject: &Subject) -> Result<Outcome, Error> {
@@ -72,7 +114,8 @@ impl Handler<'_> {
         if let Some(alias) = update.to_config()?.alias.filter(|alias| !alias.is_empty()) {
             require(self.caller, Operation::AlterConfigs, &Subject::new(&alias))?;
         }
-        self.preview(Command::UpdateConfig { scope: scope.clone(), update }).await
+        let has_field_validation = self.caller.store.policy().has_field_validation;
+        self.preview(Command::UpdateConfig { scope: scope.clone(), update, has_field_validation }).await
     }
 
     pub(super) async fn delete_config(self, scope: &Subject) -> Result<Outcome, Error> {
@@ -82,7 +125,9 @@ impl Handler<'_> {
 
     pub(super) async fn set_mode(self, scope: &Subject) -> Result<Outcome, Error> {
         require(self.caller, Operation::AlterConfigs, scope)?;
-        let mode = parse_mode(self.body)?;
+        let Some(mode) = parse_mode(self.body)? else {
+            return self.preview(Command::ClearMode { scope: scope.clone() }).await;
+        };
         // An import chooses its ids, so it can exhaust or reuse those of all other subjects.
         if mode == Mode::Import {
             require_on_cluster(self.caller, Operation::AlterConfigs)?;
@@ -97,6 +142,12 @@ impl Handler<'_> {
 
     pub(super) async fn delete_mode(self, scope: &Subject) -> Result<Outcome, Error> {
         require(self.caller, Operation::AlterConfigs, scope)?;
+        if scope.is_context() && self.target.query.flag("recursive") {
+            for subject in self.registry.scopes_with_mode(scope.context()) {
+                require(self.caller, Operation::AlterConfigs, subject)?;
+            }
+            return self.preview(Command::DeleteModesIn { context: scope.clone() }).await;
+        }
         self.preview(Command::DeleteMode { scope: scope.clone() }).await
     }
 }

@@ -25,7 +25,8 @@ impl<'a> Handler<'a> {
             Route::Guid(guid) => self.registry.versions_of_guid(guid).find(is_readable),
             _ => None,
         }?;
-        if self.rendering(version).is_some()
+        if self.rendering(version) != Ok(None)
+            || self.target.query.text("findTags").is_some()
             || self.has_qualified_references()
             || self.target.query.flag("fetchMaxId")
         {

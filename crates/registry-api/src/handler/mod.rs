@@ -5,17 +5,18 @@ mod ids;
 mod lists;
 mod subjects;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use vltava_access::Caller;
-use vltava_registry::{Error, Registry, SchemaType, Subject, Version};
+use vltava_registry::{Error, Reference, Registry, Store, Subject, Version};
 use vltava_schemas::{REFERENCES_MAX, Rendering, SchemaEngine};
 
-use crate::analyzer::{Analyzer, engine_error};
+use crate::analyzer::{Analyzer, rendering};
 use crate::command::Command;
-use crate::permissions::require_read;
+use crate::permissions::{Requester, require_read};
 use crate::route::{Part, Route, Target};
 use crate::views::{Dialect, SchemaView};
 
@@ -62,16 +63,21 @@ impl Workers {
 pub struct Handler<'a> {
     workers: &'a Workers,
     registry: &'a Registry,
-    caller: &'a Caller,
+    caller: Requester<'a>,
     target: &'a Target,
     body: &'a [u8],
     dialect: Dialect,
 }
 
 impl<'a> Handler<'a> {
-    pub fn new(workers: &'a Workers, registry: &'a Registry, request: Request<'a>) -> Self {
+    pub fn new(
+        workers: &'a Workers,
+        store: &'a Arc<dyn Store>,
+        registry: &'a Registry,
+        request: Request<'a>,
+    ) -> Self {
         let Request { caller, target, body, dialect } = request;
-        Self { workers, registry, caller, target, body, dialect }
+        Self { workers, registry, caller: Requester { identity: caller, store }, target, body, dialect }
     }
 
     pub async fn run(self) -> Result<Outcome, Error> {
@@ -107,30 +113,33 @@ impl<'a> Handler<'a> {
         Analyzer { engine: &self.workers.engine, registry: self.registry }
     }
 
-    /// A `format` that does not apply to the schema's type is ignored.
-    fn rendering(self, version: &Version) -> Option<Rendering> {
-        let format = self.target.query.text("format")?;
-        match version.schema.schema_type {
-            SchemaType::Protobuf if format.eq_ignore_ascii_case("serialized") => Some(Rendering::Serialized),
-            SchemaType::Avro if format.eq_ignore_ascii_case("resolved") => Some(Rendering::Resolved),
-            _ => None,
-        }
+    fn rendering(self, version: &Version) -> Result<Option<Rendering>, Error> {
+        rendering(self.target.query.text("format"), &version.schema)
     }
 
-    /// Applies the parameters `format` and `referenceFormat`.
+    /// A resolved schema contains the texts of all its dependencies.
+    fn require_dependencies(self, context: &str, references: &[Reference]) -> Result<(), Error> {
+        let dependencies = self.registry.dependencies(context, references, REFERENCES_MAX)?;
+        dependencies.iter().try_for_each(|dependency| require_read(self.caller, &dependency.version.subject))
+    }
+
+    /// Applies the parameters `format`, `referenceFormat` and `findTags`.
     async fn render(self, version: &Version, mut view: SchemaView<'_>, part: Part) -> Result<Bytes, Error> {
         let context = version.subject.context();
-        if let Some(rendering) = self.rendering(version) {
+        if let Some(rendering) = self.rendering(version)? {
             if matches!(rendering, Rendering::Resolved) {
-                for dependency in
-                    self.registry.dependencies(context, &version.schema.references, REFERENCES_MAX)?
-                {
-                    require_read(self.caller, &dependency.version.subject)?;
-                }
+                self.require_dependencies(context, &version.schema.references)?;
             }
             let _permit = self.workers.parsing_permit().await;
-            let texts = self.analyzer().stored_texts(version)?;
-            view.schema = self.workers.engine.render(&texts, rendering).await.map_err(engine_error)?.into();
+            view.schema = self.analyzer().render(version, rendering).await?.into();
+        }
+        let wanted: BTreeSet<&str> = self.target.query.all("findTags").collect();
+        if !wanted.is_empty() {
+            let _permit = self.workers.parsing_permit().await;
+            let mut tagged = self.analyzer().tags(version).await?;
+            tagged
+                .retain(|it| wanted.contains("*") || it.tags.iter().any(|tag| wanted.contains(tag.as_str())));
+            view.schema_tags = Some(tagged);
         }
         if self.has_qualified_references() {
             for reference in view.references.to_mut() {

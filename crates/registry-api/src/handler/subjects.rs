@@ -12,7 +12,7 @@ use crate::bodies::SchemaBody;
 use crate::candidate::{Candidate, Purpose, find_verbatim};
 use crate::compatibility::incompatibilities;
 use crate::permissions::{may_read, require, require_read};
-use crate::route::Part;
+use crate::route::{Part, Route};
 use crate::views::{self, SchemaView};
 
 impl<'a> Handler<'a> {
@@ -26,6 +26,11 @@ impl<'a> Handler<'a> {
     /// A reference reveals parts of its target and prevents its deletion, so the caller must be able to read it.
     pub(super) fn schema_body(self) -> Result<SchemaBody, Error> {
         let body = SchemaBody::parse(self.body)?;
+        if body.draft_references.is_some() && !matches!(self.target.route, Route::Compatibility(..)) {
+            return Err(Error::invalid_schema(
+                "only a compatibility check takes draftReferences. Register them first.",
+            ));
+        }
         for reference in body.references.iter().flatten() {
             require_read(self.caller, &Subject::new(&reference.subject))?;
         }
@@ -34,10 +39,13 @@ impl<'a> Handler<'a> {
 
     pub(super) fn versions(self, subject: &Subject) -> Result<Bytes, Error> {
         let subject = self.readable(subject)?;
-        let visibility = self.target.query.list_visibility();
+        let has_negatives = self.target.query.flag("deletedAsNegative");
+        let visibility = if has_negatives { Visibility::All } else { self.target.query.list_visibility() };
         let required = if visibility == Visibility::Live { Visibility::Live } else { Visibility::All };
         self.registry.select(&subject, VersionSelector::Latest, required)?;
-        let numbers = self.registry.versions(&subject, visibility).map(|version| version.number);
+        let numbers = self.registry.versions(&subject, visibility).map(|version| {
+            i64::from(version.number) * if has_negatives && version.is_deleted { -1 } else { 1 }
+        });
         views::list(self.target.query.page()?.of(numbers))
     }
 

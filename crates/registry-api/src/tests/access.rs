@@ -13,7 +13,8 @@ use vltava_security::sasl::{Mechanism, scram};
 use super::*;
 
 /// Each user has one permission on the topic `orders`.
-const USERS: [(&str, Operation); 6] = [
+const USERS: [(&str, Operation); 7] = [
+    ("ci", Operation::Alter),
     ("viewer", Operation::Describe),
     ("reader", Operation::Read),
     ("writer", Operation::Write),
@@ -201,4 +202,28 @@ async fn changes_and_refusals_are_audited() {
     for (line, parts) in log.lines().zip(expected) {
         assert!(parts.iter().all(|part| line.contains(part)), "{line}");
     }
+}
+
+#[tokio::test]
+async fn registering_can_be_a_separate_permission() {
+    let client = secured().await;
+    let [ci, writer] = ["ci", "writer"].map(|name| client.user(name));
+    ci.register("orders-value", record(&["a?"])).await.fails(40301);
+    client.store.is_alter_required.store(true, Ordering::Relaxed);
+    for body in [record(&["a?"]), json!({ "metadata": { "properties": { "k": "v" } } })] {
+        assert!(writer.register("orders-value", body).await.fails(40301).contains("requires.alter"));
+    }
+    let registered = ci.register("orders-value", record(&["a?"])).await.ok();
+    assert_eq!(writer.register("orders-value", record(&["a?"])).await.ok(), registered);
+    assert_eq!(ci.get("/subjects").await.ok(), json!(["orders-value"]));
+    ci.register("salaries-value", record(&["amount"])).await.fails(40301);
+}
+
+#[tokio::test]
+async fn forcing_needs_the_permission_to_change_the_level() {
+    let client = secured().await;
+    let url = "/subjects/orders-value/versions?force=true";
+    client.user("writer").post(url, record(&["a"])).await.fails(40301);
+    client.user("admin").register("orders-value", record(&["a"])).await.fails(409);
+    client.user("admin").post(url, record(&["a"])).await.ok();
 }

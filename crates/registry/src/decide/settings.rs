@@ -45,6 +45,13 @@ impl Registry {
         Ok(self.complete(vec![Record::mode(scope, mode)]))
     }
 
+    /// Deletes the modes of a context and of all its subjects. The result is the context's mode before that.
+    pub fn delete_modes_in(&self, context: &Subject) -> Change<Option<Mode>> {
+        let scopes = self.scopes_with_mode(context.context());
+        let records = scopes.flat_map(|scope| self.tombstones(&Key::Mode(scope.clone())));
+        Change { records: self.complete(records.collect()), result: self.reported_mode(context) }
+    }
+
     /// The result is the mode before the deletion.
     pub fn delete_mode(&self, scope: &Subject) -> Result<Change<Mode>, Error> {
         let result = self.reported_mode(scope).ok_or_else(|| Error::subject_not_found(scope))?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Context, Link};
-use crate::record::{DeleteSubjectValue, IdValue, Key, ModeValue, SchemaValue};
+use crate::record::{ConfigValue, DeleteSubjectValue, IdValue, Key, ModeValue, SchemaValue};
 use crate::{Mode, RecordError, Registry, Subject, Version};
 
 impl Registry {
@@ -15,11 +15,19 @@ impl Registry {
     /// # Errors
     /// If the record was skipped. The registry stays valid, and the caller continues with the next record.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), RecordError> {
-        let form = key;
-        let Some(key) = Key::decode(form)? else { return Ok(()) };
+        Key::decode(key)?.map_or(Ok(()), |decoded| self.apply_decoded(decoded, key, value))
+    }
+
+    pub(crate) fn apply_decoded(
+        &mut self,
+        key: Key,
+        form: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), RecordError> {
         let mut forms = self.forms(&key);
         forms.retain(|other| other[..] != *form);
         match value {
+            Some([]) => self.apply_empty_value(&key),
             Some(value) => {
                 self.apply_value(&key, value)?;
                 forms.push(Bytes::copy_from_slice(form));
@@ -30,13 +38,54 @@ impl Registry {
         Ok(())
     }
 
+    /// Karapace writes an empty value instead of a tombstone. It also removes a subject's config with the last
+    /// version, without a record for that.
+    fn apply_empty_value(&mut self, key: &Key) {
+        if let Key::Schema { subject, .. } = key
+            && self.has_key(key)
+            && self.all_versions(subject).len() == 1
+        {
+            self.remove_without_tombstone(Key::Config(subject.clone()));
+        }
+        self.apply_tombstone(key);
+    }
+
+    /// The next write adds the tombstones.
+    fn remove_without_tombstone(&mut self, key: Key) {
+        let forms = self.forms(&key);
+        self.apply_tombstone(&key);
+        self.set_forms(key, forms);
+    }
+
+    /// Notes a record that its writer has discarded, so that it is deleted with its key and its id is not reused.
+    /// Returns the version that applying it would have added.
+    pub(crate) fn discard(&mut self, key: Key, form: &[u8], value: &[u8]) -> Option<Version> {
+        let mut forms = self.forms(&key);
+        forms.insert(0, Bytes::copy_from_slice(form));
+        self.set_forms(key.clone(), forms);
+        let Key::Schema { subject, version } = key else { return None };
+        let version = self.read_version(&subject, version, value).ok()?;
+        self.reserve_id(&subject, version.id);
+        Some(version)
+    }
+
+    fn reserve_id(&mut self, subject: &Subject, id: u32) {
+        let context = self.context_mut(subject.context());
+        context.highest_id = context.highest_id.max(id);
+    }
+
     fn apply_value(&mut self, key: &Key, value: &[u8]) -> Result<(), RecordError> {
         match key {
-            Key::Schema { subject, version } => self.apply_schema(subject, *version, value)?,
+            Key::Schema { subject, version } => {
+                let version = self.read_version(subject, *version, value)?;
+                self.remove_version(subject, version.number);
+                self.insert_version(version);
+            }
             Key::DeleteSubject(subject) => self.apply_deletion(subject, &serde_json::from_slice(value)?),
             Key::ClearSubject(scope) => self.clear_deleted_versions(scope),
             Key::Config(scope) => {
-                self.configs.insert(scope.clone(), Arc::new(serde_json::from_slice(value)?));
+                let value: ConfigValue = serde_json::from_slice(value)?;
+                self.configs.insert(scope.clone(), Arc::new(value.into_config()));
             }
             Key::Mode(scope) => {
                 let value: ModeValue = serde_json::from_slice(value)?;
@@ -65,12 +114,11 @@ impl Registry {
         }
     }
 
-    fn apply_schema(&mut self, subject: &Subject, number: u32, bytes: &[u8]) -> Result<(), RecordError> {
+    fn read_version(&mut self, subject: &Subject, number: u32, bytes: &[u8]) -> Result<Version, RecordError> {
         let value: SchemaValue = serde_json::from_slice(bytes).inspect_err(|_| {
             // The id of an unreadable schema, such as one of a custom type, is still taken.
             if let Ok(IdValue { id }) = serde_json::from_slice(bytes) {
-                let context = self.context_mut(subject.context());
-                context.highest_id = context.highest_id.max(id);
+                self.reserve_id(subject, id);
             }
         })?;
         let version = Version {
@@ -89,9 +137,7 @@ impl Registry {
                 id: version.id,
             });
         }
-        self.remove_version(subject, number);
-        self.insert_version(version);
-        Ok(())
+        Ok(version)
     }
 
     /// The version that is being replaced does not count, because compaction will remove its record.
@@ -110,7 +156,7 @@ impl Registry {
         }
         if let Some(versions) = self.subjects.get_mut(subject) {
             for version in Arc::make_mut(versions) {
-                version.is_deleted |= version.number <= value.version;
+                version.is_deleted |= value.version.is_none_or(|last| version.number <= last);
             }
         }
     }
@@ -119,9 +165,7 @@ impl Registry {
         let deleted: Vec<Version> =
             self.versions_in_scope(scope).filter(|version| version.is_deleted).cloned().collect();
         for version in deleted.iter().rev() {
-            let forms = self.forms(&version.key());
-            self.remove_version(&version.subject, version.number);
-            self.set_forms(version.key(), forms);
+            self.remove_without_tombstone(version.key());
         }
     }
 
@@ -157,7 +201,7 @@ impl Registry {
 }
 
 /// Releases of other registries have printed one schema with different white space.
-fn is_same_text(left: &str, right: &str) -> bool {
+pub(crate) fn is_same_text(left: &str, right: &str) -> bool {
     left == right
         || left
             .split_ascii_whitespace()

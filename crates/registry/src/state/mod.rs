@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+pub(crate) use self::apply::is_same_text;
 use self::context::Context;
 use self::key_forms::KeyForms;
 pub use self::references::Dependency;
@@ -110,15 +111,11 @@ impl Registry {
 
     /// The sorted subjects of the prefix's context that start with it. The context `:*:` matches all.
     pub fn subjects(&self, prefix: &Subject, visibility: Visibility) -> Vec<&Subject> {
-        let in_any_context = prefix.as_str().strip_prefix(":*:");
-        let start = if in_any_context.is_some() { Subject::default() } else { prefix.clone() };
+        let start = if prefix.as_str().starts_with(":*:") { Subject::default() } else { prefix.clone() };
         self.subjects
             .range(start.clone()..)
             .take_while(|(subject, _)| subject.as_str().starts_with(start.as_str()))
-            .filter(|(subject, _)| match in_any_context {
-                Some(name) => subject.name().starts_with(name),
-                None => subject.context() == prefix.context(),
-            })
+            .filter(|(subject, _)| subject.has_prefix(prefix))
             .filter(|(_, versions)| visibility.includes(versions.iter().all(|version| version.is_deleted)))
             .map(|(subject, _)| subject)
             .collect()
@@ -191,6 +188,11 @@ impl Registry {
         }
     }
 
+    /// All configs, sorted by their scopes.
+    pub fn configs(&self) -> impl Iterator<Item = (&Subject, &Config)> {
+        self.configs.iter().map(|(scope, config)| (scope, &**config))
+    }
+
     /// The config that is set on exactly this subject or context.
     pub fn config(&self, scope: &Subject) -> Option<&Config> {
         self.configs.get(scope).map(|config| &**config)
@@ -220,6 +222,10 @@ impl Registry {
     /// The mode that is set on exactly this subject or context.
     pub fn mode(&self, scope: &Subject) -> Option<Mode> {
         self.modes.get(scope).copied()
+    }
+
+    pub fn scopes_with_mode(&self, context: &str) -> impl Iterator<Item = &Subject> {
+        self.modes.keys().filter(move |scope| scope.context() == context)
     }
 
     pub fn effective_mode(&self, scope: &Subject) -> Mode {

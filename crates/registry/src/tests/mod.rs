@@ -3,6 +3,7 @@
 mod compaction;
 mod merge;
 mod records;
+mod takeover;
 
 use std::collections::BTreeMap;
 

@@ -37,7 +37,7 @@ fn unreadable_records_are_skipped_but_their_ids_stay_taken() {
     for key in ["", "[]", "{}", r#"{"keytype":"NEW"}"#, r#"{"keytype":"SCHEMA","subject":"s"}"#] {
         assert!(matches!(log.registry.apply(key.as_bytes(), Some(b"{}")), Err(RecordError::Key(_))), "{key}");
     }
-    for value in ["", "{}", r#"{"id":-1,"schema":"a"}"#, r#"{"id":8,"schemaType":"XSD","schema":"a"}"#] {
+    for value in [" ", "{}", r#"{"id":-1,"schema":"a"}"#, r#"{"id":8,"schemaType":"XSD","schema":"a"}"#] {
         let result = log.registry.apply(schema_key("s", 1).as_bytes(), Some(value.as_bytes()));
         assert!(matches!(result, Err(RecordError::Value(_))), "{value}");
     }

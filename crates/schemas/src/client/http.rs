@@ -69,6 +69,10 @@ impl HttpTransport {
         let web_request = WebRequest {
             method: request.method.clone(),
             authorization: authorization.as_deref(),
+            // Versions then have their GUIDs. Lookups by id do without, because only the built-in registry's subjects
+            // are compared with a record's topic.
+            flag_header: (!request.path.starts_with("/schemas/"))
+                .then_some("confluent-accept-unknown-properties"),
             document: request.body.clone(),
         };
         match tokio::time::timeout(request.timeout, url.exchange(&dialer, web_request, RESPONSE_BYTES_MAX))

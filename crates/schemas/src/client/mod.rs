@@ -31,6 +31,8 @@ pub(crate) use self::types::StoredSchema;
 pub use self::types::{
     Config, Definition, Deleted, Reference, SubjectVersion, Verdict, Version, VersionKey, context_prefix,
 };
+use crate::registry::{self, FetchError};
+use crate::{NamedText, SchemaTexts};
 
 /// The defaults are short, because records wait for their schema.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -155,22 +157,43 @@ impl RegistryClient {
     /// Registers a schema with its id and version number, which requires the mode `IMPORT`.
     pub async fn import(&self, version: &SubjectVersion) -> RegistryResult<()> {
         let path = format!("/subjects/{}/versions", escape(&version.subject));
-        self.send(Method::POST, path, Some(json!(version))).await.map(drop)
+        match self.send(Method::POST, path.clone(), Some(json!(version))).await {
+            // Records carry the id, even if only their own clients can parse the schema.
+            Err(RegistryError::Rejected { code: 42201, .. }) => {
+                self.send(Method::POST, path + "?force=true", Some(json!(version))).await.map(drop)
+            }
+            result => result.map(drop),
+        }
     }
 
-    /// Without a version, applies the subject's compatibility level as a registration does.
+    /// The version's text with those of all its direct and indirect references.
+    pub async fn texts(&self, version: &SubjectVersion) -> RegistryResult<SchemaTexts> {
+        let texts = registry::resolve(self, &version.subject, version.definition.clone()).await;
+        texts.map_err(|error| match error {
+            FetchError::Unavailable(reason) => RegistryError::Unavailable(reason),
+            error => RegistryError::Unusable(format!("{}: {error}", version.key())),
+        })
+    }
+
+    /// Without a version, applies the subject's compatibility level as a registration does. `drafts` replace the references
+    /// with the same names, which only the built-in registry supports.
     pub async fn check(
         &self,
         subject: &str,
         version: Option<Version>,
         schema: &Definition,
+        drafts: &[NamedText],
         normalize: bool,
     ) -> RegistryResult<Verdict> {
         let version = version.map(|version| format!("/{version}")).unwrap_or_default();
         let subject = escape(subject);
         let path =
             format!("/compatibility/subjects/{subject}/versions{version}?verbose=true&normalize={normalize}");
-        self.post(path, json!(schema)).await
+        let mut document = json!(schema);
+        if !drafts.is_empty() {
+            document["draftReferences"] = json!(drafts);
+        }
+        self.post(path, document).await
     }
 
     /// Deletes one version or all. It succeeds if they are deleted already, so a retry is safe.

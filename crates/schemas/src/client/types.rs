@@ -37,6 +37,9 @@ pub struct SubjectVersion {
     pub subject: String,
     pub version: u32,
     pub id: u32,
+    /// Only newer registries have GUIDs.
+    #[serde(skip_serializing)]
+    pub guid: Option<String>,
     #[serde(flatten)]
     pub definition: Definition,
 }

@@ -20,6 +20,8 @@ pub enum Rendering {
     Serialized,
     /// Avro with the referenced types defined in place.
     Resolved,
+    /// Protobuf with nested messages after all fields, where Java prints them.
+    NestedLast,
     /// Indented, for people and for diffs.
     Pretty,
 }
@@ -57,7 +59,7 @@ pub fn analyze(schema: &SchemaTexts, validation: Validation) -> Result<Analysis,
     }
     match schema.kind {
         SchemaKind::Avro => avro::analyze(schema, validation),
-        SchemaKind::Protobuf => protobuf::analyze(schema),
+        SchemaKind::Protobuf => protobuf::analyze(schema, validation),
         SchemaKind::JsonSchema | SchemaKind::ConnectJson => json_schema::analyze(schema, validation),
     }
 }
@@ -65,6 +67,7 @@ pub fn analyze(schema: &SchemaTexts, validation: Validation) -> Result<Analysis,
 pub fn render(schema: &SchemaTexts, rendering: Rendering) -> Result<String, InvalidSchema> {
     match (schema.kind, rendering) {
         (SchemaKind::Protobuf, Rendering::Serialized) => protobuf::serialized(schema),
+        (SchemaKind::Protobuf, Rendering::NestedLast) => protobuf::nested_last(schema),
         (SchemaKind::Protobuf, Rendering::Pretty) => protobuf::pretty(schema),
         (SchemaKind::Avro, Rendering::Resolved) if !schema.references.is_empty() => avro::resolved(schema),
         (_, Rendering::Pretty) => Ok(pretty_json(&schema.text)),

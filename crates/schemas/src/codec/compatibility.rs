@@ -203,8 +203,11 @@ fn check_as<T: Comparable>(
     policy: Policy,
 ) -> Result<Findings, InvalidSchema> {
     let new = T::load(new)?;
-    let old =
-        T::load(old).map_err(|error| InvalidSchema::new(format!("the old schema is invalid: {error}")))?;
+    let old = T::load(old).map_err(|error| {
+        InvalidSchema::new(format!(
+            "the old schema is invalid, so register with force=true or the level NONE: {error}"
+        ))
+    })?;
     let mut findings = Findings::default();
     if direction != Direction::Forward {
         findings.add(new.read(&old, &mut Comparison::new(Direction::Backward, policy))?);

@@ -17,9 +17,13 @@ mod json_tree;
 mod json_writer;
 mod protobuf;
 #[cfg(test)]
+mod reflexivity_tests;
+pub mod tags;
+#[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
+mod text_edit;
 mod window;
 
 use serde::{Deserialize, Serialize};

@@ -12,6 +12,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde::de::DeserializeOwned;
 
 use self::service::{Command, EncodedDocument, Operation, Service};
+use crate::codec::tags::{Outline, TagChanges};
 use crate::codec::{
     Analysis, Direction, ENCODED_BYTES_MAX, Incompatibility, Policy, Rendering, SchemaTexts, Validation,
 };
@@ -89,6 +90,19 @@ impl SchemaEngine {
 
     pub async fn render(&self, schema: &SchemaTexts, rendering: Rendering) -> Result<String, EngineError> {
         self.run(schema, Operation::Render(rendering)).await
+    }
+
+    pub async fn outline(&self, schema: &SchemaTexts) -> Result<Outline, EngineError> {
+        self.run(schema, Operation::Outline).await
+    }
+
+    /// Returns the new text.
+    pub async fn change_tags(
+        &self,
+        schema: &SchemaTexts,
+        changes: TagChanges,
+    ) -> Result<String, EngineError> {
+        self.run(schema, Operation::ChangeTags(changes)).await
     }
 
     /// Encodes JSON documents, with the prefix of Confluent's serializers if there is an id. Returns the bytes, or the reason

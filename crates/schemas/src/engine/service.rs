@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 
+use crate::codec::tags::{self, TagChanges};
 use crate::codec::{self, Direction, Encoder, InvalidSchema, Policy, Rendering, SchemaTexts, Validation};
 use crate::process::protocol::{BATCH_OUTPUT_BYTES, BATCH_TIME};
 
@@ -32,6 +33,8 @@ pub enum Operation<'a> {
         policy: Policy,
     },
     Render(Rendering),
+    Outline,
+    ChangeTags(TagChanges),
     /// The documents are in base64. The response covers the first of them, and at least one.
     Encode {
         id: Option<u32>,
@@ -59,6 +62,8 @@ impl Service {
                 respond(codec::check(&schema, &old, direction, policy), response)
             }
             Operation::Render(rendering) => respond(codec::render(&schema, rendering), response),
+            Operation::Outline => respond(tags::outline(&schema), response),
+            Operation::ChangeTags(changes) => respond(tags::change(&schema, &changes), response),
             Operation::Encode { id, documents } => {
                 respond(self.encoder(&schema).map(|encoder| encode(encoder, id, &documents)), response)
             }

@@ -140,3 +140,38 @@ fn another_registrys_topic_is_followed_and_then_taken_over() {
     assert_eq!(register(&cluster, 1, "doomed", "new"), 41);
     cluster.assert_healthy();
 }
+
+#[test]
+fn health_reports_what_a_takeover_cannot_apply() {
+    let mut cluster = single();
+    create(&cluster, TOPIC, 1, 1, &[]);
+    let produce =
+        |line: &str| cluster.cli_with(&["produce", TOPIC, "--key-separator", "|"], line.as_bytes()).ok();
+    let write_as_redpanda = |seq: u32, node: u32, id: u32, name: &str| {
+        let key = json!({"keytype": "SCHEMA", "subject": "s", "version": id, "seq": seq, "node": node});
+        produce(&format!("{key}|{}", json!({"id": id, "schema": schema(name)})));
+    };
+    write_as_redpanda(0, 0, 1, "winner");
+    write_as_redpanda(0, 1, 1, "loser");
+    produce("junk|junk");
+    produce(r#"{"keytype":"CONFIG","magic":0}|{"validateFields":true}"#);
+    for text in
+        ["served it as id 1", "offset 2 was skipped", "warn.from.offset=3", "does not enforce validateFields"]
+    {
+        wait_for_warning(&cluster, text);
+    }
+    run(&cluster, "configs alter --cluster --add-config schema.registry.warn.from.offset=3");
+    run(&cluster, "schemas config :.: --validate-fields true");
+    cluster.eventually("the warnings end", || {
+        let health = cluster.cli(&["cluster", "health"]).out;
+        if health.contains("to review") || health.contains("validateFields") { Err(health) } else { Ok(()) }
+    });
+
+    run(&cluster, "configs alter --topic _schemas --delete-config schema.registry.owner");
+    write_as_redpanda(100, 0, 2, "moved");
+    assert_read_only(&cluster, "without its offsets");
+    for (id, name) in [(1, "winner"), (2, "moved")] {
+        assert_eq!(get(&cluster, 1, &format!("/schemas/ids/{id}"))["schema"], schema(name));
+    }
+    cluster.assert_healthy();
+}

@@ -57,7 +57,7 @@ fn an_import_keeps_ids_catches_up_and_refuses_conflicts() {
 
     register(&source, ":.eu:orders", "\"bytes\"");
     run(&target, "schemas config :.eu:orders --mode READONLY", "").ok();
-    assert_eq!(report(&target, &import)["imported_versions"], 1);
+    assert_eq!(report(&target, &format!("{import} --without-modes"))["imported_versions"], 1);
     assert_eq!(report(&target, "schemas config :.eu:orders")["mode"], "READONLY");
 
     // Both registries now give the next id to different schemas.
@@ -67,5 +67,41 @@ fn an_import_keeps_ids_catches_up_and_refuses_conflicts() {
     let before = contents(&target);
     assert_output(run(&target, &import, ""), 1, &["nothing was imported", "version 1 of clash"]);
     assert_eq!(contents(&target), before);
+    target.assert_healthy();
+}
+
+#[test]
+fn an_import_gives_the_same_levels_and_modes_or_fails() {
+    let source = single();
+    let mut target = single();
+    let import = format!("schemas import --from {}", url(&source));
+    let schemas = |line: &str| run(&source, &format!("schemas {line}"), "").ok();
+    schemas("config :.__GLOBAL: --compatibility NONE");
+    schemas("config --compatibility BACKWARD");
+    schemas("config odd --validate-new-schemas false");
+    register(&source, "odd", &order(&[r#"{"name":"a-b","type":"int"}"#]));
+    register(&source, "orders", &order(&[ID]));
+    register(&source, "orders", &order(&[ID, NOTE]));
+    let secret = json!({"schema": "\"int\"", "ruleSet": {"domainRules": [{"name": "r", "type": "ENCRYPT"}]}});
+    assert_eq!(
+        source.rest(1, "POST", "/subjects/:.eu:secret/versions", &secret).map(|it| it.status),
+        Ok(200)
+    );
+    let planned =
+        ["level of the registry to BACKWARD", "DEK registry", "validateNewSchemas", "version 1 of odd"];
+    assert_output(run(&target, &format!("{import} --dry-run"), ""), 0, &planned);
+    for change in [
+        "config :.eu: --mode READONLY",
+        "config orders --compatibility NONE --mode READONLY",
+        "config orders --reset",
+    ] {
+        schemas(change);
+        run(&target, &import, "").ok();
+        for line in ["odd", "orders", ":.eu:secret"].map(|subject| format!("schemas config {subject}")) {
+            assert_eq!(report(&target, &line), report(&source, &line), "{line} after {change}");
+        }
+    }
+    schemas("delete orders --version 2 --permanent --yes");
+    assert_output(run(&target, &import, ""), 1, &["version 2 of orders exists only in the target"]);
     target.assert_healthy();
 }

@@ -3,5 +3,6 @@
 mod backups;
 mod benchmarks;
 mod copied_records;
+mod files;
 mod import;
 mod permissions;

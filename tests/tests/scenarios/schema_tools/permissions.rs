@@ -42,3 +42,24 @@ fn a_user_sees_only_the_schemas_of_readable_topics() {
     assert_output(as_alice("find orders --json salary=1"), 1, &["403", "--value-format string"]);
     cluster.assert_healthy();
 }
+
+#[test]
+fn producers_cannot_register_once_the_cluster_requires_alter() {
+    let mut cluster = Cluster::with(ClusterOptions { closed: true, ..single_options() });
+    for (user, operation) in [("app", "write"), ("ci", "alter")] {
+        run(&cluster, &format!("users create {user}"), PASSWORD).ok();
+        run(&cluster, &format!("acls add --allow {user} --operation {operation} --topic orders"), "").ok();
+    }
+    let register_as = |user: &str, fields: &[&str]| {
+        cluster.wait_for_propagation();
+        let args = ["schemas", "register", "orders-value", "-", "--type", "avro"];
+        cluster.cli_as(Some(&cluster.login(user, PASSWORD)), &args, order(fields).as_bytes())
+    };
+    assert_output(register_as("app", &[ID]), 0, &["Registered version 1"]);
+    run(&cluster, "configs alter --cluster --add-config schema.registry.register.requires.alter=true", "")
+        .ok();
+    assert_output(register_as("app", &[ID, NOTE]), 1, &["403", "requires.alter"]);
+    assert_output(register_as("ci", &[ID, NOTE]), 0, &["Registered version 2"]);
+    assert_output(register_as("app", &[ID, NOTE]), 0, &["already version 2"]);
+    cluster.assert_healthy();
+}

@@ -1,10 +1,11 @@
 //! `vltava schemas import`: reads both registries, writes what the target lacks, and reads the target again to verify it.
 
 mod plan;
+mod settings;
 mod snapshot;
+mod warnings;
 mod writer;
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -30,7 +31,8 @@ Examples:
   vltava schemas import --from http://old-registry:8081 --dry-run
   vltava schemas import --from https://old-registry:8081 --from-config old.properties
 
-The command copies all versions with their ids, including soft-deleted ones, and the compatibility settings. The target is \
+The command copies all versions with their ids, including soft-deleted ones, the compatibility settings and the modes. It \
+exits with 1 if the source's subjects still differ afterwards. The target is \
 always the cluster's built-in registry, which refuses other new schemas during the import. If an id or a version has a \
 different schema there, nothing is written. Run the command again to resume it, or to copy newer versions.")]
 pub struct ImportArgs {
@@ -45,6 +47,10 @@ pub struct ImportArgs {
     /// Report what would be copied, and any conflicts, without changing anything
     #[arg(long)]
     dry_run: bool,
+
+    /// Neither copy nor compare modes, for a source that is read-only only for the move
+    #[arg(long)]
+    without_modes: bool,
 }
 
 #[derive(Serialize)]
@@ -56,6 +62,9 @@ struct ImportReport {
     imported_versions: usize,
     /// Deletions, configurations and id reservations that the target lacked.
     other_changes: usize,
+    /// Describes those in a dry run.
+    planned_changes: Vec<String>,
+    differences: Vec<String>,
     conflicts: Vec<String>,
     failures: Vec<String>,
     notes: Vec<String>,
@@ -69,14 +78,14 @@ pub async fn run(args: ImportArgs, urls: Option<&RegistryUrls>, context: &Contex
     }
     let file = args.from_config.as_deref();
     let properties = file.map(RegistryProperties::of_file).transpose()?.unwrap_or_default();
-    let source = schema_registry::connect_http(properties.options_of_file(args.from, file), context);
+    let source = schema_registry::connect_http(properties.options_of_file(args.from.clone(), file), context);
     let signals = Signals::handle()?;
     let target = tokio::select! {
         target = schema_registry::connect_built_in(context) => target?,
         signal = signals.first() => signal.exit(),
     };
     let report = tokio::select! {
-        report = import(&source, &target, args.dry_run, &signals) => report?,
+        report = import(&source, &target, &args, &signals) => report?,
         signal = signals.second() => signal.exit(),
     };
     output::print(context.format, &report, report_text)?;
@@ -87,7 +96,11 @@ pub async fn run(args: ImportArgs, urls: Option<&RegistryUrls>, context: &Contex
         )));
     }
     match report.failures.len() as u64 {
-        0 => Ok(()),
+        0 if report.differences.is_empty() => Ok(()),
+        0 => Err(CliError::failed(format!(
+            "the cluster answers differently than the source: {}",
+            counted(report.differences.len() as u64, "difference")
+        ))),
         count => Err(CliError::failed(format!(
             "the import is incomplete, because {} failed",
             counted(count, "change")
@@ -96,19 +109,26 @@ pub async fn run(args: ImportArgs, urls: Option<&RegistryUrls>, context: &Contex
 }
 
 async fn import(
-    source: &RegistryClient,
+    source_client: &RegistryClient,
     target: &RegistryClient,
-    dry_run: bool,
+    args: &ImportArgs,
     signals: &Signals,
 ) -> CliResult<ImportReport> {
-    let source = read(source, "reading the source", signals).await?;
-    let plan = Plan::new(&source, &read(target, "reading the target", signals).await?);
+    let dry_run = args.dry_run;
+    let mut source = read(source_client, None, "reading the source", signals).await?;
+    if args.without_modes {
+        source.modes.clear();
+    }
+    let mut current = read(target, Some(&source), "reading the target", signals).await?;
+    let plan = Plan::new(&source, &current);
     let mut report = ImportReport {
         dry_run,
         subjects: source.subjects().len(),
         versions: source.versions.len(),
         imported_versions: plan.registrations(),
         other_changes: plan.steps.len() - plan.registrations(),
+        planned_changes: Vec::new(),
+        differences: plan.differences,
         conflicts: plan.conflicts,
         failures: Vec::new(),
         notes: plan.notes,
@@ -116,43 +136,63 @@ async fn import(
     if !report.conflicts.is_empty() {
         return Ok(ImportReport { imported_versions: 0, other_changes: 0, ..report });
     }
-    if !dry_run && !plan.steps.is_empty() {
-        report.failures = writer::apply(target, &plan.steps, signals).await?;
-        report.verify(Plan::new(&source, &read(target, "verifying the target", signals).await?));
+    report.notes.extend(warnings::encryption(&source));
+    tokio::select! {
+        notes = warnings::defects(source_client, &plan.steps) => report.notes.extend(notes?),
+        signal = signals.first() => signal.exit(),
     }
-    // An earlier run that was killed could not restore the mode.
-    for context in BTreeSet::from_iter(source.subjects().into_iter().map(context_prefix)) {
-        if target.own_mode(context).await?.as_deref() == Some(writer::IMPORT) {
-            report.notes.push(writer::mode_warning(context));
+    if dry_run {
+        let others = plan.steps.iter().filter(|step| !matches!(step, Step::Register(_)));
+        report.planned_changes = others.map(Step::to_string).collect();
+    } else if !plan.steps.is_empty() {
+        report.failures = writer::apply(target, &plan.steps, signals).await?;
+        current = read(target, Some(&source), "verifying the target", signals).await?;
+        report.verify(Plan::new(&source, &current), &current);
+    }
+    // The mode may be the source's, or that of an earlier run that was killed.
+    for (scope, mode) in &current.modes {
+        if context_prefix(scope) == scope && mode.may_be_own && mode.effective != "READWRITE" {
+            report.notes.push(writer::mode_warning(scope, &mode.effective));
         }
     }
     Ok(report)
 }
 
-async fn read(registry: &RegistryClient, action: &str, signals: &Signals) -> CliResult<Snapshot> {
+async fn read(
+    registry: &RegistryClient,
+    source: Option<&Snapshot>,
+    action: &str,
+    signals: &Signals,
+) -> CliResult<Snapshot> {
     tokio::select! {
-        snapshot = Snapshot::read(registry, action) => snapshot.map_err(|error| CliError::from(error).context(action)),
+        snapshot = Snapshot::read(registry, source, action) => snapshot.map_err(|error| CliError::from(error).context(action)),
         signal = signals.first() => signal.exit(),
     }
 }
 
 impl ImportReport {
     /// `rest` is what still differs after the import.
-    fn verify(&mut self, rest: Plan<'_>) {
+    fn verify(&mut self, rest: Plan<'_>, target: &Snapshot) {
         self.imported_versions = self.imported_versions.saturating_sub(rest.registrations());
         self.other_changes = self.other_changes.saturating_sub(rest.steps.len() - rest.registrations());
         if self.failures.is_empty() {
             for step in rest.steps {
                 match step {
-                    Step::Configure { config, .. } => self.notes.push(format!(
-                        "the request to {step} had settings that the target ignores: {}",
-                        serde_json::json!(config)
-                    )),
+                    Step::Configure { scope, config }
+                        if target.levels.get(scope).map(|it| &it.effective)
+                            == config.compatibility.as_ref() =>
+                    {
+                        self.notes.push(format!(
+                            "the request to {step} had settings that the target ignores: {}",
+                            serde_json::json!(config)
+                        ))
+                    }
                     _ => self.failures.push(format!("the request to {step} had no effect")),
                 }
             }
         }
         self.failures.extend(rest.conflicts);
+        self.differences = rest.differences;
     }
 }
 
@@ -165,10 +205,14 @@ fn report_text(report: &ImportReport) -> String {
         counted(report.subjects as u64, "subject"),
         counted(report.other_changes as u64, "other change")
     );
-    if report.conflicts.is_empty() && report.failures.is_empty() && !report.dry_run {
+    if report.conflicts.is_empty()
+        && report.failures.is_empty()
+        && report.differences.is_empty()
+        && !report.dry_run
+    {
         text += "The cluster has every version with its original id.\n";
     }
-    for problems in [&report.conflicts, &report.failures] {
+    for problems in [&report.planned_changes, &report.conflicts, &report.failures, &report.differences] {
         text += &problem_lines(&problems[..problems.len().min(LISTED_MAX)]);
         if problems.len() > LISTED_MAX {
             text += &format!("- and {} more, which --output json lists\n", problems.len() - LISTED_MAX);

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use serde_json::Value;
 use vltava_schemas::client::{Config, SubjectVersion, VersionKey, context_prefix};
 
+use super::settings::{self, Change};
 use super::snapshot::{GLOBAL_CONTEXT, Snapshot};
 
 #[derive(Default, Debug)]
@@ -12,6 +14,8 @@ pub struct Plan<'a> {
     pub steps: Vec<Step<'a>>,
     /// Nothing may be written if there are any.
     pub conflicts: Vec<String>,
+    /// How the source's subjects differ in the target in ways that no step corrects.
+    pub differences: Vec<String>,
     pub notes: Vec<String>,
 }
 
@@ -28,11 +32,24 @@ pub enum Step<'a> {
         scope: &'a str,
         config: &'a Config,
     },
+    SetLevel {
+        scope: &'a str,
+        level: &'a str,
+    },
+    /// `None` makes the scope inherit its mode.
+    SetMode {
+        scope: &'a str,
+        mode: Option<&'a str>,
+    },
 }
 
 impl<'a> Plan<'a> {
     pub fn new(source: &'a Snapshot, target: &Snapshot) -> Self {
-        let mut plan = Self { conflicts: conflicts(source, target), ..Self::default() };
+        let mut plan = Self {
+            conflicts: conflicts(source, target),
+            differences: differences(source, target),
+            ..Self::default()
+        };
         let order = dependency_order(source);
         let missing = order.iter().filter(|key| !target.versions.contains_key(key));
         plan.steps.extend(missing.map(|key| Step::Register(&source.versions[key])));
@@ -56,27 +73,41 @@ impl<'a> Plan<'a> {
             redirected.map(|step| format!("cannot {step}: remove the subject's alias in the target first")),
         );
         // Last, because deleting a subject's last version removes its configuration.
-        plan.add_configs(source, target);
+        plan.add_settings(source, target);
         plan
     }
 
-    fn add_configs(&mut self, source: &'a Snapshot, target: &Snapshot) {
+    fn add_settings(&mut self, source: &'a Snapshot, target: &Snapshot) {
         let own_subjects = &target.subjects() - &source.subjects();
         let own_contexts = BTreeSet::from_iter(own_subjects.into_iter().map(context_prefix));
+        let is_shared = |scope: &str| {
+            own_contexts.contains(scope) || (scope == GLOBAL_CONTEXT && !own_contexts.is_empty())
+        };
+        let mut configured = BTreeSet::new();
         for (scope, config) in &source.configs {
             if target.configs.get(scope).is_some_and(|current| includes(current, config)) {
                 continue;
             }
-            if own_contexts.contains(scope.as_str()) || (scope == GLOBAL_CONTEXT && !own_contexts.is_empty())
-            {
+            if is_shared(scope) {
                 self.notes.push(format!(
                     "the configuration of {} was not copied, because it also applies to the target's own subjects; the source has {}",
                     scope_name(scope),
                     serde_json::json!(config)
                 ));
             } else {
+                configured.insert(scope.as_str());
                 self.steps.push(Step::Configure { scope, config });
             }
+        }
+        for Change { scope, value, .. } in settings::changes(&source.levels, &target.levels, is_shared) {
+            if !configured.contains(scope) {
+                self.steps.push(Step::SetLevel { scope, level: value });
+            }
+        }
+        for Change { scope, value, is_inherited } in
+            settings::changes(&source.modes, &target.modes, is_shared)
+        {
+            self.steps.push(Step::SetMode { scope, mode: (!is_inherited).then_some(value) });
         }
     }
 
@@ -91,7 +122,10 @@ impl<'a> Step<'a> {
         match self {
             Self::Register(version) => &version.subject,
             Self::SoftDelete(key) => &key.subject,
-            Self::ReserveIds { context: scope, .. } | Self::Configure { scope, .. } => scope,
+            Self::ReserveIds { context: scope, .. }
+            | Self::SetLevel { scope, .. }
+            | Self::SetMode { scope, .. }
+            | Self::Configure { scope, .. } => scope,
         }
     }
 }
@@ -104,7 +138,17 @@ impl fmt::Display for Step<'_> {
             Self::ReserveIds { context, highest } => {
                 write!(out, "reserve the ids up to {highest} in {}", scope_name(context))
             }
-            Self::Configure { scope, .. } => write!(out, "configure {}", scope_name(scope)),
+            Self::Configure { scope, config } => match &config.compatibility {
+                Some(level) => write!(out, "configure {} with the level {level}", scope_name(scope)),
+                None => write!(out, "configure {}", scope_name(scope)),
+            },
+            Self::SetLevel { scope, level } => {
+                write!(out, "set the level of {} to {level}", scope_name(scope))
+            }
+            Self::SetMode { scope, mode: Some(mode) } => {
+                write!(out, "set the mode of {} to {mode}", scope_name(scope))
+            }
+            Self::SetMode { scope, mode: None } => write!(out, "remove the mode of {}", scope_name(scope)),
         }
     }
 }
@@ -116,10 +160,56 @@ pub const fn scope_name(scope: &str) -> &str {
 /// An update merges settings, so the target may have more of them.
 fn includes(current: &Config, wanted: &Config) -> bool {
     (wanted.compatibility.is_none() || current.compatibility == wanted.compatibility)
-        && wanted
-            .others
-            .iter()
-            .all(|(name, value)| value.is_null() || current.others.get(name) == Some(value))
+        && wanted.others.iter().all(|(name, value)| {
+            value.is_null()
+                || current
+                    .others
+                    .get(name)
+                    .is_some_and(|current| without_defaults(current) == without_defaults(value))
+        })
+}
+
+/// Registries differ in whether they print empty and false members of metadata and rules.
+fn without_defaults(value: &Value) -> Option<Value> {
+    match value {
+        Value::Null | Value::Bool(false) => None,
+        Value::Array(items) => (!items.is_empty()).then(|| items.iter().map(without_defaults).collect()),
+        Value::Object(members) => {
+            let kept =
+                members.iter().filter_map(|(name, value)| Some((name.clone(), without_defaults(value)?)));
+            Some(serde_json::Map::from_iter(kept)).filter(|kept| !kept.is_empty()).map(Value::Object)
+        }
+        other => Some(other.clone()),
+    }
+}
+
+fn differences(source: &Snapshot, target: &Snapshot) -> Vec<String> {
+    let subjects = source.subjects();
+    let copies = target.versions.iter().filter(|(key, _)| subjects.contains(key.subject.as_str()));
+    let differences = copies.filter_map(|(key, copy)| {
+let problem = match source.versions.get(key) {
+None => "exists only in the target: delete it there permanently, or register it in the source",
+// That is a conflict.
+Some(original) if original.id != copy.id || !is_same_schema(original, copy) => return None,
+Some(_) if target.deleted.contains(key) && !source.deleted.contains(key) => {
+"is soft-deleted only in the target: delete it there permanently, and import again"
+}
+Some(original) if contract(original) != contract(copy) => {
+"has other metadata or rules in the target: delete it there permanently, and import again"
+}
+Some(original) if original.guid.is_some() && original.guid != copy.guid => {
+"has another GUID in the target, so records that name it in a header cannot be read: mirror _schemas instead"
+}
+Some(_) => return None,
+};
+Some(format!("{key} {problem}"))
+});
+    differences.collect()
+}
+
+fn contract(version: &SubjectVersion) -> [Option<Value>; 2] {
+    [&version.definition.metadata, &version.definition.rule_set]
+        .map(|part| part.as_ref().and_then(without_defaults))
 }
 
 fn conflicts(source: &Snapshot, target: &Snapshot) -> Vec<String> {
@@ -194,7 +284,7 @@ mod tests {
 
     fn version(subject: &str, version: u32, id: u32, schema: &str) -> SubjectVersion {
         let definition = Definition { schema: schema.to_owned(), ..Definition::default() };
-        SubjectVersion { subject: subject.to_owned(), version, id, definition }
+        SubjectVersion { subject: subject.to_owned(), version, id, guid: None, definition }
     }
 
     fn snapshot(versions: impl IntoIterator<Item = SubjectVersion>) -> Snapshot {
@@ -238,6 +328,31 @@ mod tests {
                 Plan::new(&source, &snapshot([existing.clone()])).conflicts.len(),
                 count,
                 "{existing:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn what_no_step_corrects_is_a_difference() {
+        let original = SubjectVersion { guid: Some("1".into()), ..version("a", 1, 1, "1") };
+        let with_rules = |rules: Value| {
+            let mut copy = original.clone();
+            copy.definition.rule_set = Some(serde_json::json!({ "domainRules": rules }));
+            snapshot([copy])
+        };
+        let source = snapshot([original.clone()]);
+        for (target, expected) in [
+            (snapshot([original.clone(), version("own", 1, 2, "2")]), ""),
+            (with_rules(serde_json::json!([])), ""),
+            (with_rules(serde_json::json!([{ "name": "mask" }])), "other metadata or rules"),
+            (snapshot([version("a", 2, 2, "2")]), "version 2 of a exists only"),
+            (Snapshot { deleted: [original.key()].into(), ..source.clone() }, "soft-deleted only"),
+            (snapshot([SubjectVersion { guid: Some("2".into()), ..original.clone() }]), "another GUID"),
+        ] {
+            let found = Plan::new(&source, &target).differences.concat();
+            assert!(
+                found.contains(expected) && found.is_empty() == expected.is_empty(),
+                "{expected}: {found}"
             );
         }
     }

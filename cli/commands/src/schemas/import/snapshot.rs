@@ -6,6 +6,7 @@ use std::time::Instant;
 use futures_util::{StreamExt, stream};
 use vltava_schemas::client::{
     Config, Deleted, RegistryClient, RegistryError, SubjectVersion, Version, VersionKey, context_prefix,
+    optional,
 };
 
 use crate::progress_line::ProgressLine;
@@ -25,14 +26,30 @@ pub struct Snapshot {
     pub configs: BTreeMap<String, Config>,
     /// By context prefix. It exceeds the ids in `versions` after a permanent deletion.
     pub highest_ids: BTreeMap<String, u32>,
+    /// By subject or context prefix, as far as the registry reports them.
+    pub levels: BTreeMap<String, Setting>,
+    pub modes: BTreeMap<String, Setting>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Setting {
+    pub effective: String,
+    /// Registries also report some inherited values as a scope's own, so only `false` is certain.
+    pub may_be_own: bool,
 }
 
 impl Snapshot {
-    /// `action` starts the progress message.
-    pub async fn read(registry: &RegistryClient, action: &str) -> Result<Self, RegistryError> {
+    /// `action` starts the progress message. The settings of the scopes of `source` are read even if they have no
+    /// versions here.
+    pub async fn read(
+        registry: &RegistryClient,
+        source: Option<&Self>,
+        action: &str,
+    ) -> Result<Self, RegistryError> {
         let start = Instant::now();
         let mut progress = ProgressLine::new();
-        let subjects = registry.subjects(Deleted::Include).await?;
+        let mut subjects = registry.subjects(Deleted::Include).await?;
+        subjects.extend(source.iter().flat_map(|source| source.subjects()).map(str::to_owned));
         let mut parts = stream::iter(&subjects)
             .map(|subject| Self::read_subject(registry, subject))
             .buffer_unordered(CONCURRENT_REQUESTS)
@@ -51,6 +68,8 @@ impl Snapshot {
             snapshot.versions.extend(part.versions);
             snapshot.deleted.extend(part.deleted);
             snapshot.configs.extend(part.configs);
+            snapshot.levels.extend(part.levels);
+            snapshot.modes.extend(part.modes);
             progress
                 .show(start.elapsed(), &format!("{action}: {} of {} subjects", index + 1, subjects.len()));
         }
@@ -61,24 +80,47 @@ impl Snapshot {
                 .highest_ids
                 .extend(registry.highest_id(sample).await?.map(|id| ((*context).to_owned(), id)));
         }
-        for context in BTreeSet::from_iter(samples.into_keys().chain(["", GLOBAL_CONTEXT])) {
-            let config = match registry.own_config(context).await {
+        for context in
+            BTreeSet::from_iter(subjects.iter().map(|it| context_prefix(it)).chain(["", GLOBAL_CONTEXT]))
+        {
+            match snapshot.read_settings(registry, context).await {
                 // Older registries reject the name.
                 Err(RegistryError::Rejected { status: 400 | 404 | 422, .. }) if context == GLOBAL_CONTEXT => {
-                    None
                 }
                 result => result?,
-            };
-            snapshot.configs.extend(config.map(|config| (context.to_owned(), config)));
+            }
         }
         Ok(snapshot)
     }
 
+    async fn read_settings(&mut self, registry: &RegistryClient, scope: &str) -> Result<(), RegistryError> {
+        let config = registry.own_config(scope).await?;
+        let may_be_own = config.is_some();
+        // To a registry without contexts, this name is an unknown subject.
+        if scope == GLOBAL_CONTEXT && !may_be_own {
+            return Ok(());
+        }
+        let level = optional(registry.effective_config(scope).await)?.and_then(|it| it.compatibility);
+        if let Some(config) = config {
+            // Without a level of its own, Confluent's default context reports the server's instead of the global one.
+            let compatibility = level.clone().or(config.compatibility);
+            self.configs.insert(scope.to_owned(), Config { compatibility, ..config });
+        }
+        self.levels.extend(level.map(|effective| (scope.to_owned(), Setting { effective, may_be_own })));
+        let effective = match registry.effective_mode(scope).await {
+            // Older releases of Karapace and Redpanda have no modes.
+            Err(RegistryError::Rejected { status: 404 | 405, .. }) => return Ok(()),
+            result => result?,
+        };
+        let may_be_own = registry.own_mode(scope).await?.is_some();
+        self.modes.insert(scope.to_owned(), Setting { effective, may_be_own });
+        Ok(())
+    }
+
     async fn read_subject(registry: &RegistryClient, subject: &str) -> Result<Self, RegistryError> {
         let mut part = Self::default();
-        let config = registry.own_config(subject).await?;
-        let is_alias = config.as_ref().and_then(Config::alias).is_some();
-        part.configs.extend(config.map(|config| (subject.to_owned(), config)));
+        part.read_settings(registry, subject).await?;
+        let is_alias = part.configs.get(subject).and_then(Config::alias).is_some();
         // The live versions are listed last, so that one that is registered meanwhile is not mistaken for a deleted one.
         let mut all = Vec::new();
         let live: BTreeSet<u32> = if is_alias {

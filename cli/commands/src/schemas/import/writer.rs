@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use futures_util::FutureExt;
-use vltava_schemas::client::{Definition, RegistryClient, RegistryError, SubjectVersion, context_prefix};
+use vltava_schemas::client::{
+    Config, Definition, RegistryClient, RegistryError, SubjectVersion, context_prefix,
+};
 
 use super::plan::{Step, scope_name};
 use super::snapshot::GLOBAL_CONTEXT;
@@ -30,21 +32,27 @@ struct Writer<'a> {
 pub async fn apply(target: &RegistryClient, steps: &[Step<'_>], signals: &Signals) -> CliResult<Vec<String>> {
     let mut writer = Writer { target, signals, earlier_modes: BTreeMap::new(), refusals: Vec::new() };
     let mut errors = FirstError::default();
-    if let Err(error) = writer.write(steps).await {
+    let (mode_steps, steps): (Vec<_>, Vec<_>) =
+        steps.iter().partition(|step| matches!(step, Step::SetMode { .. }));
+    if let Err(error) = writer.write(&steps).await {
         errors.add(error.context("the import is incomplete, and resumes when you run it again"));
     }
     for (scope, mode) in &writer.earlier_modes {
         if let Err(error) = target.set_mode(scope, mode.as_deref()).await {
-            errors.add(CliError::from(error).context(mode_warning(scope)));
+            errors.add(CliError::from(error).context(mode_warning(scope, IMPORT)));
         }
     }
-    errors.into_result().map(|()| writer.refusals)
+    errors.into_result()?;
+    for step in mode_steps {
+        writer.attempt(step).await?;
+    }
+    Ok(writer.refusals)
 }
 
-pub fn mode_warning(scope: &str) -> String {
+pub fn mode_warning(scope: &str, mode: &str) -> String {
     let operand = if scope.is_empty() { String::new() } else { format!(" {}", shell_word(scope)) };
     format!(
-        "{} is still in the mode IMPORT, and refuses new schemas until you run `vltava schemas config{operand} --mode READWRITE`",
+        "{} is in the mode {mode}, and refuses new schemas until you run `vltava schemas config{operand} --mode READWRITE`",
         one_line(scope_name(scope))
     )
 }
@@ -54,6 +62,10 @@ impl<'a> Writer<'a> {
         let start = Instant::now();
         let mut progress = ProgressLine::new();
         let mut prepared = BTreeSet::new();
+        // No narrower scope can leave this mode, which an earlier import may have copied.
+        if !steps.is_empty() && self.target.effective_mode(GLOBAL_CONTEXT).await? == "READONLY_OVERRIDE" {
+            self.enter_import_mode(GLOBAL_CONTEXT).await?;
+        }
         for (index, &step) in steps.iter().enumerate() {
             if let Some(signal) = self.signals.first().now_or_never() {
                 return Err(CliError::failed(format!("interrupted by {}", signal.name())));
@@ -63,13 +75,16 @@ impl<'a> Writer<'a> {
                     self.enter_import_mode(scope).await?;
                 }
             }
-            match self.run(step).await {
-                Err(error) if error.status().is_some() => {
-                    self.refusals.push(format!("cannot {step}: {error}"))
-                }
-                result => result?,
-            }
+            self.attempt(step).await?;
             progress.show(start.elapsed(), &format!("importing: {} of {} changes", index + 1, steps.len()));
+        }
+        Ok(())
+    }
+
+    async fn attempt(&mut self, step: Step<'_>) -> Result<(), RegistryError> {
+        match self.run(step).await {
+            Err(error) if error.status().is_some() => self.refusals.push(format!("cannot {step}: {error}")),
+            result => result?,
         }
         Ok(())
     }
@@ -94,13 +109,24 @@ impl<'a> Writer<'a> {
         match step {
             Step::Register(version) => self.target.import(version).await,
             Step::SoftDelete(key) => self.target.delete(&key.subject, Some(key.version), false).await,
-            Step::Configure { scope, config } => self.target.set_config(scope, Some(config)).await,
+            Step::Configure { scope, config } => {
+                // The target refuses it, and the verification notes that it is missing.
+                let mut config = config.clone();
+                config.others.remove("aliasForDeks");
+                self.target.set_config(scope, Some(&config)).await
+            }
+            Step::SetLevel { scope, level } => {
+                let config = Config { compatibility: Some(level.to_owned()), ..Config::default() };
+                self.target.set_config(scope, Some(&config)).await
+            }
+            Step::SetMode { scope, mode } => self.target.set_mode(scope, mode).await,
             Step::ReserveIds { context, highest } => {
                 let schema = r#"{"type":"fixed","name":"vltava.ReservedId","size":1}"#.to_owned();
                 let placeholder = SubjectVersion {
                     subject: format!("{context}{RESERVATION_SUBJECT}"),
                     version: 1,
                     id: highest,
+                    guid: None,
                     definition: Definition { schema, ..Definition::default() },
                 };
                 self.target.import(&placeholder).await?;

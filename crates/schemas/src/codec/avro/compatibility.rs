@@ -171,15 +171,24 @@ impl<'a> Pair<'a> {
         writer: &[Field],
         comparison: &mut Comparison,
     ) -> Result<Findings, InvalidSchema> {
-        let written: BTreeMap<_, _> = writer.iter().map(|field| (&field.name, field.index)).collect();
+        let written: BTreeMap<_, _> = writer.iter().map(|field| (&field.name, field)).collect();
         let mut findings = Findings::default();
-        for field in reader {
+        for (position, field) in reader.iter().enumerate() {
             let path = format!("{}.{}", self.reader().short_name(), field.name);
-            let aliases = field.aliases.iter().filter(|alias| **alias != field.name);
-            let mut sources = aliases.chain([&field.name]).filter_map(|name| written.get(name));
+            // Only the position tells apart the equal names that another registry may have accepted.
+            let namesake = writer
+                .get(position)
+                .filter(|other| other.name == field.name)
+                .or_else(|| written.get(&field.name).copied());
+            // An alias that the writer's field has too does not describe a rename between these two schemas.
+            let shared = BTreeSet::from_iter(namesake.iter().flat_map(|other| &other.aliases));
+            let aliases =
+                field.aliases.iter().filter(|alias| **alias != field.name && !shared.contains(alias));
+            let mut sources = aliases.filter_map(|name| written.get(name).copied()).chain(namesake);
             findings.add(match (sources.next(), sources.next()) {
-                (Some(&writer), None) => {
-                    Pair { reader: field.index, writer, path: &path, ..self }.compare(comparison)?
+                (Some(source), None) => {
+                    Pair { reader: field.index, writer: source.index, path: &path, ..self }
+                        .compare(comparison)?
                 }
                 (Some(_), Some(_)) => comparison.finding(
                     "AMBIGUOUS_FIELD_ALIAS",

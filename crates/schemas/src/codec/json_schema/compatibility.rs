@@ -53,11 +53,7 @@ impl<'a> Pair<'a> {
                 (Form::Intersection(parts), _) => {
                     compare_all(parts.iter().map(|part| self.with_reader(*part)), comparison)
                 }
-                (_, Form::Union { branches, .. }) => {
-                    let findings =
-                        compare_all(branches.iter().map(|branch| self.with_writer(*branch)), comparison)?;
-                    Ok(if findings.is_empty() { self.compare_unions(comparison) } else { findings })
-                }
+                (_, Form::Union { branches, .. }) => self.read_union(branches, comparison),
                 (Form::Union { .. }, _) | (_, Form::Intersection(_)) => self.find_alternative(comparison),
                 (Form::Typed(reader), Form::Typed(writer)) if reader.includes(*writer) => {
                     self.compare_keywords(*writer, comparison)
@@ -69,6 +65,24 @@ impl<'a> Pair<'a> {
                 _ => Ok(self.mismatch(comparison)),
             }
         })
+    }
+
+    fn read_union(self, written: &[usize], comparison: &mut Comparison) -> Verdict {
+        // The counterpart of a nested union is one of the reader's branches, and not the union around them.
+        let mut nested = self.alternatives();
+        nested.retain(|pair| matches!(pair.reader.term.form, Form::Union { .. }));
+        let in_place = nested.partition_point(|pair| pair.reader.node.path == pair.writer.node.path);
+        if is_any_compatible(&nested[..in_place], comparison)? {
+            return Ok(Findings::default());
+        }
+        let mut findings = compare_all(written.iter().map(|branch| self.with_writer(*branch)), comparison)?;
+        if findings.is_empty() {
+            findings = self.compare_unions(comparison);
+        }
+        if !findings.is_empty() && is_any_compatible(&nested[in_place..], comparison)? {
+            return Ok(Findings::default());
+        }
+        Ok(findings)
     }
 
     fn compare_values(self, comparison: &Comparison) -> Findings {
@@ -301,6 +315,15 @@ fn compare_all<'a>(pairs: impl Iterator<Item = Pair<'a>>, comparison: &mut Compa
         findings.add(pair.compare(comparison)?);
     }
     Ok(findings)
+}
+
+fn is_any_compatible(pairs: &[Pair<'_>], comparison: &mut Comparison) -> Result<bool, InvalidSchema> {
+    for pair in pairs {
+        if pair.compare(comparison)?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Explains the rule that surprises most users.

@@ -160,7 +160,10 @@ impl Checker<'_> {
             _ => {
                 // A singular field cannot read a packed list.
                 let loses_list = written.is_list() && !read.is_list();
-                let labels = [read, written].map(label);
+                let labels =
+                    [(read, self.reader_facts), (written, self.writer_facts)].map(|(field, facts)| {
+                        if field.is_list() || facts.has_presence(field) { label(field) } else { "" }
+                    });
                 (loses_list || (labels[0] != labels[1] && !labels.contains(&"")))
                     .then_some("FIELD_NUMERIC_LABEL_CHANGED")
             }

@@ -13,7 +13,7 @@ use prost_reflect::prost_types::{
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
-use super::{built_in, tokens};
+use super::{built_in, repairs, tokens};
 use crate::codec::{InvalidSchema, SchemaTexts};
 
 const MAIN_FILE: &str = "<schema>";
@@ -27,6 +27,11 @@ pub struct SourceFacts {
     pub generated_messages: BTreeSet<String>,
     features: BTreeMap<String, Features>,
     pub missing_imports: Vec<String>,
+    /// Why `protoc` refuses the main file.
+    pub defect: Option<InvalidSchema>,
+    has_repairs: bool,
+    /// The declared names of the packages that are compiled under another name, by that name.
+    pub renamed_packages: BTreeMap<String, String>,
 }
 
 /// How a field is encoded according to its options and to the features of an edition.
@@ -44,12 +49,32 @@ pub struct Compilation {
     pub facts: SourceFacts,
 }
 
+/// The files that are repaired.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repairs {
+    None,
+    References,
+    All,
+}
+
 struct Resolver {
+    repairs: Repairs,
     texts: BTreeMap<String, String>,
     facts: Rc<RefCell<SourceFacts>>,
 }
 
+/// Also accepts what only other registries accept, and reports that in [`SourceFacts::defect`].
 pub fn compile(schema: &SchemaTexts) -> Result<Compilation, InvalidSchema> {
+    compile_with(schema, Repairs::None).or_else(|_| compile_with(schema, Repairs::References)).or_else(
+        |defect| {
+            let mut compilation = compile_with(schema, Repairs::All)?;
+            compilation.facts.defect = Some(defect);
+            Ok(compilation)
+        },
+    )
+}
+
+fn compile_with(schema: &SchemaTexts, repairs: Repairs) -> Result<Compilation, InvalidSchema> {
     let mut texts: BTreeMap<_, _> =
         schema.references.iter().map(|file| (file.name.clone(), file.text.clone())).collect();
     texts.insert(MAIN_FILE.to_owned(), schema.text.clone());
@@ -57,7 +82,8 @@ pub fn compile(schema: &SchemaTexts) -> Result<Compilation, InvalidSchema> {
         return Err(InvalidSchema::new(format!("it is nested more than {NESTING_MAX} levels deep")));
     }
     let facts = Rc::new(RefCell::new(SourceFacts::default()));
-    let mut compiler = protox::Compiler::with_file_resolver(Resolver { texts, facts: facts.clone() });
+    let mut compiler =
+        protox::Compiler::with_file_resolver(Resolver { repairs, texts, facts: facts.clone() });
     if let Err(error) = compiler.open_file(MAIN_FILE) {
         // Only the debug format has the line and column.
         let reason = if error.is_parse() { format!("{error:?}") } else { error.to_string() };
@@ -84,13 +110,30 @@ impl FileResolver for Resolver {
             facts.missing_imports.push(name.to_owned());
             String::new()
         });
-        let mut file = parse(name, &text)?;
-        facts.strip_file(
-            &mut file,
-            Features { is_packed: tokens::edition(&text).and(Some(true)), ..Features::default() },
-        );
+        let is_main = name == MAIN_FILE;
+        let is_repaired = self.repairs == Repairs::All || (self.repairs == Repairs::References && !is_main);
+        let mut file = if is_repaired { parse_leniently(name, &text)? } else { parse(name, &text)? };
+        // A repair turns proto3 into proto2, so features have to preserve its encoding.
+        let is_implicit = is_repaired && file.syntax() == "proto3";
+        let is_packed = (is_implicit || tokens::edition(&text).is_some()).then_some(true);
+        facts.strip_file(&mut file, Features { is_implicit, is_packed, ..Features::default() });
+        if is_repaired {
+            let references =
+                Vec::from_iter(self.texts.keys().filter(|other| is_main && *other != name).cloned());
+            repairs::repair_file(&mut file, &references);
+            facts.has_repairs = true;
+            let declared = repairs::declared_package(&text);
+            if declared != file.package() && repairs::valid_name(&declared) == file.package() {
+                facts.renamed_packages.insert(file.package().to_owned(), declared);
+            }
+        }
         Ok(File::from_file_descriptor_proto(file))
     }
+}
+
+pub fn parse_leniently(name: &str, text: &str) -> Result<FileDescriptorProto, protox::Error> {
+    // The positions in the first error are those of the user's text.
+    parse(name, text).or_else(|error| parse(name, &repairs::repair_text(text)).or(Err(error)))
 }
 
 /// Neither resolves names nor interprets options. The nesting must have been checked.
@@ -119,6 +162,10 @@ impl Features {
 }
 
 impl SourceFacts {
+    pub fn wire_number(&self, field: &FieldDescriptor) -> u32 {
+        if self.has_repairs { repairs::declared_number(field.number()) } else { field.number() }
+    }
+
     pub fn has_presence(&self, field: &FieldDescriptor) -> bool {
         let may_be_implicit = field.kind().as_message().is_none() && field.containing_oneof().is_none();
         field.supports_presence() && !(may_be_implicit && self.features(field).is_implicit)

@@ -9,6 +9,7 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use super::compiler::{Compilation, SourceFacts, compile};
 use super::forms::as_text;
 use super::printer::json_name;
+use super::repairs::declared_name;
 use super::schema::{choose_message, effective_file};
 use super::well_known::WellKnown;
 use super::well_known_input;
@@ -135,10 +136,9 @@ impl Encoder {
                 return Err(EncodeError::new("it is also set under its other name").in_field(name));
             }
         }
-        match message
-            .fields()
-            .find(|field| self.facts.is_required(field) && !encoded.contains_key(&field.number()))
-        {
+        match message.fields().find(|field| {
+            self.facts.is_required(field) && !encoded.contains_key(&self.facts.wire_number(field))
+        }) {
             Some(field) => Err(EncodeError::new("it is required").in_field(field.name())),
             None => Ok(encoded.into_values().flatten().collect()),
         }
@@ -166,13 +166,15 @@ impl Encoder {
 
     fn slot(&self, field: &FieldDescriptor) -> Slot {
         Slot {
-            number: field.number(),
+            number: self.facts.wire_number(field),
             kind: field.kind(),
             is_list: field.is_list(),
             is_map: field.is_map(),
             is_packed: self.facts.is_packed(field),
             is_delimited: self.facts.is_delimited(field),
-            has_presence: self.facts.has_presence(field) || field.parent_message().is_map_entry(),
+            has_presence: self.facts.has_presence(field)
+                || field.parent_message().is_map_entry()
+                || field.kind().as_enum().is_some_and(|symbols| symbols.default_value().number() != 0),
             oneof: field.field_descriptor_proto().oneof_index,
         }
     }
@@ -259,9 +261,14 @@ fn encode_scalar(kind: &Kind, value: &Json) -> Result<Vec<u8>, EncodeError> {
         Kind::Sfixed64 => integer::<i64>(value, "an sfixed64")?.to_le_bytes().into(),
         Kind::Enum(_) if *value == Json::Null && has_null(kind) => vec![0],
         Kind::Enum(symbols) => {
-            let named = value.as_str().and_then(|name| symbols.get_value_by_name(name));
+            let named = value.as_str().and_then(|name| {
+                symbols
+                    .get_value_by_name(name)
+                    .or_else(|| symbols.values().find(|it| declared_name(it.name()) == name))
+            });
             let number = named.map(|symbol| symbol.number()).or(value.as_integer()).ok_or_else(|| {
-                let names: Vec<_> = symbols.values().map(|symbol| symbol.name().to_owned()).collect();
+                let names: Vec<_> =
+                    symbols.values().map(|symbol| declared_name(symbol.name()).to_owned()).collect();
                 EncodeError::expected(&format!("one of {}", names.join(", ")), value)
             })?;
             varint(i64::from(number).cast_unsigned())

@@ -9,11 +9,12 @@ use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto};
 use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage, Value};
 
-use super::compiler::{self, compile};
+use super::compiler::{self, Compilation, compile};
 use super::descriptor_types::file_type;
 use super::printer::{is_map_entry, json_name, print};
+use super::repairs::edit_imports;
 use super::{options, tokens};
-use crate::codec::{Analysis, Fingerprint, InvalidSchema, SchemaKind, SchemaTexts};
+use crate::codec::{Analysis, Fingerprint, InvalidSchema, SchemaKind, SchemaTexts, Validation};
 
 /// Schemas have no file name, and clients expect this one.
 const FILE_NAME: &str = "default";
@@ -26,9 +27,22 @@ enum MissingImports {
     Remove,
 }
 
-pub fn analyze(texts: &SchemaTexts) -> Result<Analysis, InvalidSchema> {
+pub fn analyze(texts: &SchemaTexts, validation: Validation) -> Result<Analysis, InvalidSchema> {
     let texts = as_text(texts)?;
-    let mut file = printable(describe(&texts, MissingImports::Keep)?)?;
+    let compilation = compile(&texts)?;
+    let defect = &compilation.facts.defect;
+    let mut file = describe_compiled(&texts, &compilation, MissingImports::Keep)?;
+    if validation == Validation::Strict {
+        defect.clone().map_or(Ok(()), Err)?;
+        visit(&mut file, "", &|element, _| match element.has_field_by_name(options::STATEMENTS) {
+            true => options::check_types(element),
+            false => Ok(()),
+        })?;
+    }
+    if defect.is_some() && compiler::parse(FILE_NAME, &texts.text).is_err() {
+        return Ok(analyze_tokens(&texts.text));
+    }
+    let mut file = printable(file)?;
     let fingerprint = Fingerprint::of(SchemaKind::Protobuf, &print(&file));
     normalize(&mut file);
     let normalized = print(&file);
@@ -40,6 +54,33 @@ pub fn analyze(texts: &SchemaTexts) -> Result<Analysis, InvalidSchema> {
         normalized_fingerprint,
         resolved_fingerprint: normalized_fingerprint,
     })
+}
+
+/// A text that was repaired for the parser has no normal form, which would make it equal to its corrected version.
+fn analyze_tokens(text: &str) -> Analysis {
+    let fingerprint = Fingerprint::of(SchemaKind::Protobuf, &Vec::from_iter(tokens::tokens(text)).join(" "));
+    Analysis {
+        text: text.to_owned(),
+        normalized: text.to_owned(),
+        fingerprint,
+        normalized_fingerprint: fingerprint,
+        resolved_fingerprint: fingerprint,
+    }
+}
+
+pub fn nested_last(texts: &SchemaTexts) -> Result<String, InvalidSchema> {
+    let mut file = printable(describe(&*as_text(texts)?, MissingImports::Keep)?)?;
+    // Java also prints public imports after the others.
+    let public = Vec::from_iter(
+        file.public_dependency.iter().filter_map(|index| file.dependency.get(*index as usize).cloned()),
+    );
+    edit_imports(&mut file, |imports| imports.sort_by_key(|name| public.contains(name)));
+    let mut pending = Vec::from_iter(&mut file.message_type);
+    while let Some(message) = pending.pop() {
+        message.nested_type.sort_by_key(|nested| !is_map_entry(nested));
+        pending.extend(&mut message.nested_type);
+    }
+    Ok(print(&file))
 }
 
 pub fn serialized(texts: &SchemaTexts) -> Result<String, InvalidSchema> {
@@ -79,9 +120,16 @@ pub fn as_text(texts: &SchemaTexts) -> Result<Cow<'_, SchemaTexts>, InvalidSchem
 
 /// The descriptor that `protoc` would produce, except that undefined options are kept as statements.
 fn describe(texts: &SchemaTexts, missing_imports: MissingImports) -> Result<DynamicMessage, InvalidSchema> {
-    let compilation = compile(texts)?;
+    describe_compiled(texts, &compile(texts)?, missing_imports)
+}
+
+fn describe_compiled(
+    texts: &SchemaTexts,
+    compilation: &Compilation,
+    missing_imports: MissingImports,
+) -> Result<DynamicMessage, InvalidSchema> {
     let pool = compilation.file.parent_pool();
-    let mut parsed = compiler::parse(FILE_NAME, &texts.text).map_err(InvalidSchema::new)?;
+    let mut parsed = compiler::parse_leniently(FILE_NAME, &texts.text).map_err(InvalidSchema::new)?;
     if missing_imports == MissingImports::Remove {
         edit_imports(&mut parsed, |imports| {
             imports.retain(|name| !compilation.facts.missing_imports.contains(name))
@@ -103,16 +151,19 @@ fn describe(texts: &SchemaTexts, missing_imports: MissingImports) -> Result<Dyna
                 let name = json_name(&text(element, "name"));
                 set(element, "json_name", Value::String(name))?;
             }
-            resolve(element, "extendee", scope, pool)?;
-            resolve(element, "type_name", scope, pool)
+            resolve(element, "extendee", scope, compilation)?;
+            resolve(element, "type_name", scope, compilation)
         }
         "MethodDescriptorProto" => {
-            resolve(element, "input_type", scope, pool)?;
-            resolve(element, "output_type", scope, pool)
+            resolve(element, "input_type", scope, compilation)?;
+            resolve(element, "output_type", scope, compilation)
         }
         name if name.ends_with("Options") => options::interpret(element, scope),
         _ => Ok(()),
     })?;
+    if let Some(declared) = compilation.facts.renamed_packages.get(parsed.package()) {
+        set(&mut file, "package", Value::String(declared.clone()))?;
+    }
     Ok(file)
 }
 
@@ -121,8 +172,9 @@ fn resolve(
     element: &mut DynamicMessage,
     member: &str,
     scope: &str,
-    pool: &DescriptorPool,
+    compilation: &Compilation,
 ) -> Result<(), InvalidSchema> {
+    let pool = compilation.file.parent_pool();
     if !element.has_field_by_name(member) {
         return Ok(());
     }
@@ -135,6 +187,10 @@ fn resolve(
         if member == "type_name" && !element.has_field_by_name("type") {
             set(element, "type", Value::EnumNumber(kind.into()))?;
         }
+        let declared = compilation.facts.renamed_packages.iter().rev().find_map(|(package, declared)| {
+            Some(format!("{declared}.{}", name.strip_prefix(package)?.strip_prefix('.')?))
+        });
+        let name = declared.unwrap_or(name);
         return set(element, member, Value::String(format!(".{name}")));
     }
     // The compiler has checked all fields, and services do not affect records.
@@ -189,17 +245,6 @@ fn text(element: &DynamicMessage, member: &str) -> String {
 
 fn set(element: &mut DynamicMessage, member: &str, value: Value) -> Result<(), InvalidSchema> {
     element.try_set_field_by_name(member, value).map_err(InvalidSchema::new)
-}
-
-fn edit_imports(file: &mut FileDescriptorProto, edit: impl FnOnce(&mut Vec<String>)) {
-    let before = file.dependency.clone();
-    edit(&mut file.dependency);
-    for indexes in [&mut file.public_dependency, &mut file.weak_dependency] {
-        let names = indexes.iter().filter_map(|index| before.get(*index as usize));
-        *indexes = names
-            .filter_map(|name| Some(file.dependency.iter().position(|other| other == name)? as i32))
-            .collect();
-    }
 }
 
 /// Messages keep their order, because records name them by their position.

@@ -30,6 +30,21 @@ pub fn interpret(options: &mut DynamicMessage, scope: &str) -> Result<(), Invali
     put_statements(options, &remaining)
 }
 
+/// Refuses a standard option that [`interpret`] has left as a statement, because its value has the wrong type.
+pub fn check_types(options: &DynamicMessage) -> Result<(), InvalidSchema> {
+    for statement in take_statements(&mut options.clone())? {
+        let field = options.descriptor().get_field_by_name(&name_text(&statement));
+        if let Some(field) = field.filter(|field| field.kind().as_message().is_none()) {
+            return Err(InvalidSchema::new(format!(
+                "the option `{}` needs a value of the type {:?}",
+                statement_text(&statement),
+                field.kind()
+            )));
+        }
+    }
+    Ok(())
+}
+
 fn parse(
     statement: &UninterpretedOption,
     options_type: &MessageDescriptor,
@@ -172,6 +187,13 @@ fn value_text(statement: &UninterpretedOption) -> String {
         UninterpretedOption { string_value: Some(bytes), .. } => quote(bytes),
         _ => format!("{{ {} }}", statement.aggregate_value()),
     }
+}
+
+/// The value of a string literal.
+pub fn unquote(literal: &str) -> Result<String, InvalidSchema> {
+    let holder = DynamicMessage::parse_text_format(String::new().descriptor(), &format!("value: {literal}"));
+    let value = holder.ok().and_then(|holder| holder.transcode_to().ok());
+    value.ok_or_else(|| InvalidSchema::new(format!("{literal:.100} is not a valid string")))
 }
 
 pub fn quote(bytes: &[u8]) -> String {

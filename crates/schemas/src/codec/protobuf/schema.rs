@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
 use super::compiler::{Compilation, SourceFacts, compile};
+use super::repairs::valid_name;
 use super::well_known::WellKnown;
 use crate::codec::json_writer::member_label;
 use crate::codec::{InvalidSchema, SchemaTexts};
@@ -85,7 +86,7 @@ impl Schema {
         let message = field.kind().as_message().and_then(|message| self.index(message));
         let oneof = field.containing_oneof();
         Field {
-            number: field.number(),
+            number: facts.wire_number(field),
             label: member_label(field.name()),
             kind: field.kind(),
             message,
@@ -106,7 +107,7 @@ pub fn choose_message(file: &FileDescriptor, name: Option<&str>) -> Result<Messa
     };
     let pool = file.parent_pool();
     pool.get_message_by_name(&format!("{}.{name}", file.package_name()))
-        .or(pool.get_message_by_name(name))
+        .or(pool.get_message_by_name(&valid_name(name)))
         .ok_or_else(|| {
             let names: Vec<_> = file.messages().map(|message| message.full_name().to_owned()).collect();
             InvalidSchema::new(format!("it has no message `{name}`; choose from {}", names.join(", ")))

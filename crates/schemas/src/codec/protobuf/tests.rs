@@ -7,7 +7,7 @@ use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DescriptorPool, DynamicMessage};
 
 use crate::codec::testing::*;
-use crate::codec::{Rendering, SchemaKind, SchemaTexts, render};
+use crate::codec::{Rendering, SchemaKind, SchemaTexts, Validation, analyze, render};
 
 fn schema(text: &str) -> SchemaTexts {
     SchemaTexts::new(SchemaKind::Protobuf, text.into())
@@ -216,4 +216,48 @@ fn documents_that_would_lose_data_are_refused() {
         assert_refused(&texts, &json(document), reason);
     }
     assert_refused(&schema("message M { required int32 a = 1; }"), "{}", "field `a`: it is required");
+}
+
+#[test]
+fn what_only_confluent_accepts_can_be_read_and_compared() {
+    for (text, document, bytes) in [
+        ("package my-db.1x; message M { .my-db.1x.M a = 1; }", "{'a':{}}", &b"\x0a\0"[..]),
+        (
+            "enum A { X = 0; M = 1; } enum B { X = 0; } message M { A a = 1; B b = 2; }",
+            "{'a':'M','b':'X'}",
+            b"\x08\x01",
+        ),
+        (
+            "message M { int32 a_b = 1; repeated int32 aB = 2; optional bool c = 3; }",
+            "{'a_b':0,'aB':[1]}",
+            b"\x12\x01\x01",
+        ),
+        ("enum E { A = 1; Z = 0; } message M { E a = 1; }", "{'a':'Z'}", b"\x08\0"),
+        ("enum E { A = 0; B = 0; C = 1; reserved 1; } message M { E a = 1; }", "{'a':'C'}", b"\x08\x01"),
+        ("message M { int32 a = 1; reserved 1; extensions 1 to 2; }", "{'a':1}", b"\x08\x01"),
+        ("message M { int32 a = 19000; }", "{'a':1}", b"\xc0\xa3\x09\x01"),
+        ("message M { int32 a = 1 [default = 5]; oneof o {} }", "{'a':1}", b"\x08\x01"),
+        ("message M { oneof a { int32 a = 1; } }", "{'a':0}", b"\x08\0"),
+        ("message M { google.protobuf.Int32Value a = 1; }", "{'a':1}", b"\x0a\x02\x08\x01"),
+        ("import 'x.proto'; import 'x.proto'; message M {}", "{}", b""),
+        (r"option (x).y = ['a\.b', 'c']; option (z) = [1e-5]; message M {}", "{}", b""),
+        ("option deprecated = 5; message M {}", "{}", b""),
+    ] {
+        let schema = proto3(text);
+        assert!(analyze(&schema, Validation::Strict).is_err(), "{text}");
+        let normalized = analyze(&schema, Validation::Lenient).expect(text).normalized;
+        analyze(&serialize(&schema), Validation::Lenient).expect(text);
+        assert_eq!(encode(&schema, &json(document)).expect(text), bytes, "{text}");
+        assert_eq!(round_trip(&schema, &json(document)), json(document), "{text}");
+        assert_change(&schema, &SchemaTexts { text: normalized, ..schema.clone() }, "", "");
+    }
+}
+
+#[test]
+fn a_repaired_package_keeps_its_name_and_can_be_corrected() {
+    let [old, new] = ["a-b", "a_b"].map(|name| proto3(&format!("package {name}; message M {{ M m = 1; }}")));
+    assert_eq!(descriptor(&old).package(), "a-b");
+    assert_eq!(descriptor(&old).message_type[0].field[0].type_name(), ".a-b.M");
+    assert_ne!(analyze(&old, Validation::Lenient).unwrap().fingerprint, analysis(&new).fingerprint);
+    assert_change(&old, &new, "", "");
 }

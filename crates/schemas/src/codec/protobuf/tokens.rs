@@ -3,7 +3,7 @@
 use crate::codec::json_text::string_length;
 
 /// Splits text into words, strings and punctuation, without comments. The tokens are subslices of `text`.
-fn tokens(text: &str) -> impl Iterator<Item = &str> {
+pub fn tokens(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = text;
     std::iter::from_fn(move || {
         loop {
@@ -26,8 +26,19 @@ fn tokens(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-fn is_word(c: char) -> bool {
+pub fn is_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_' || c == '.'
+}
+
+/// The number of tokens of the value that starts `tokens`: one, or a whole pair of brackets with its contents.
+pub fn value_length(tokens: &[&str]) -> usize {
+    let mut depth = 0_isize;
+    let last = tokens.iter().position(|token| {
+        depth +=
+            isize::from(matches!(*token, "{" | "[" | "<")) - isize::from(matches!(*token, "}" | "]" | ">"));
+        depth <= 0
+    });
+    last.map_or(tokens.len(), |last| last + 1)
 }
 
 /// The edition that a file declares instead of a syntax.

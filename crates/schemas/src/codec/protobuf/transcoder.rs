@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use prost_reflect::Kind;
 
+use super::repairs::declared_name;
 use super::schema::{Field, Message, Schema};
 use super::wire::WireValue::{Bytes, Fixed32, Fixed64, Varint};
 use super::wire::{self, Entry, WireValue};
@@ -199,7 +200,7 @@ fn write_scalar(kind: &Kind, value: WireValue<'_>, out: &mut JsonWriter) {
             out.raw(b"null")
         }
         (Kind::Enum(symbols), Varint(number)) => match symbols.get_value(number as i32) {
-            Some(symbol) => out.value(symbol.name()),
+            Some(symbol) => out.value(declared_name(symbol.name())),
             None => out.value(number as i32),
         },
         _ => out.failed_field(WRONG_WIRE_TYPE, &value.encode()),

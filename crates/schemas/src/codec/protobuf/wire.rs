@@ -40,6 +40,7 @@ impl<'a> WireValue<'a> {
             Kind::Float | Kind::Fixed32 | Kind::Sfixed32 => Self::Fixed32(0),
             Kind::Double | Kind::Fixed64 | Kind::Sfixed64 => Self::Fixed64(0),
             Kind::String | Kind::Bytes | Kind::Message(_) => Self::Bytes(&[]),
+            Kind::Enum(symbols) => Self::Varint(i64::from(symbols.default_value().number()).cast_unsigned()),
             _ => Self::Varint(0),
         }
     }

@@ -1,0 +1,78 @@
+//! What an import copies faithfully, but will not work as it did in the source.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use vltava_schemas::client::{RegistryClient, RegistryError, SubjectVersion};
+use vltava_schemas::{EngineError, SchemaEngine, Validation};
+
+use super::plan::{Step, scope_name};
+use super::snapshot::Snapshot;
+use crate::exit::{CliError, CliResult};
+
+const NAMES_LISTED: usize = 5;
+
+pub fn encryption(source: &Snapshot) -> Option<String> {
+    let versions = source.versions.values().filter(|it| it.definition.rule_set.iter().any(has_encryption));
+    let configs = source.configs.iter().filter(|(_, config)| config.others.values().any(has_encryption));
+    let mut scopes = Vec::from_iter(
+        versions.map(|it| it.subject.as_str()).chain(configs.map(|(scope, _)| scope_name(scope))),
+    );
+    scopes.sort_unstable();
+    scopes.dedup();
+    summary(
+        "encryption rules need a DEK registry, which the cluster lacks, so keep the clients of these at the source",
+        &scopes,
+    )
+}
+
+fn has_encryption(rule_set: &Value) -> bool {
+    let mut rules =
+        ["domainRules", "encodingRules"].into_iter().filter_map(|name| rule_set[name].as_array()).flatten();
+    rules.any(|rule| rule["type"].as_str().is_some_and(|name| name.starts_with("ENCRYPT")))
+}
+
+/// Parses the versions that the steps register.
+pub async fn defects(source: &RegistryClient, steps: &[Step<'_>]) -> CliResult<Vec<String>> {
+    let engine = SchemaEngine::new();
+    let mut by_advice = BTreeMap::<_, Vec<_>>::new();
+    for step in steps {
+        if let Step::Register(version) = step
+            && let Some(advice) = advice(source, &engine, version).await?
+        {
+            by_advice.entry(advice).or_default().push(version.key().to_string());
+        }
+    }
+    Ok(by_advice.iter().filter_map(|(advice, names)| summary(advice, names)).collect())
+}
+
+async fn advice(
+    source: &RegistryClient,
+    engine: &SchemaEngine,
+    version: &SubjectVersion,
+) -> CliResult<Option<&'static str>> {
+    const IRREGULAR: &str = "these schemas break their specification; their subjects can evolve, but a new subject with such \
+        a schema needs validateNewSchemas=false (`vltava schemas config --validate-new-schemas false`)";
+    const UNREADABLE: &str = "the cluster cannot parse these schemas, so it can neither decode their records nor compare new versions with them";
+    let texts = match source.texts(version).await {
+        Err(RegistryError::Unusable(_)) => return Ok(Some(UNREADABLE)),
+        texts => texts?,
+    };
+    for (validation, advice) in [(Validation::Strict, None), (Validation::Lenient, Some(IRREGULAR))] {
+        match engine.analyze(&texts, validation).await {
+            Ok(_) => return Ok(advice),
+            Err(EngineError::Unavailable(reason)) => return Err(CliError::failed(reason)),
+            Err(EngineError::Invalid(_) | EngineError::TooLarge(_)) => {}
+        }
+    }
+    Ok(Some(UNREADABLE))
+}
+
+fn summary(text: &str, names: &[impl AsRef<str>]) -> Option<String> {
+    let listed = Vec::from_iter(names.iter().take(NAMES_LISTED).map(AsRef::as_ref)).join(", ");
+    match names.len() {
+        0 => None,
+        1..=NAMES_LISTED => Some(format!("{text}: {listed}")),
+        count => Some(format!("{text}: {listed} and {} more", count - NAMES_LISTED)),
+    }
+}

@@ -1,0 +1,105 @@
+//! Logs in the dialects of Karapace, Redpanda and Confluent.
+
+use super::*;
+use crate::Replay;
+
+fn sequenced(seq: u64, node: u32, subject: &str, version: u32, id: u32, text: &str) -> Record {
+    let key =
+        json!({ "keytype": "SCHEMA", "subject": subject, "version": version, "seq": seq, "node": node });
+    Record { key: key.to_string().into(), value: Some(schema_value(id, text).into()) }
+}
+
+/// Applies the records as a broker does. `offset` maps their positions.
+fn replay(records: &[Record], offset: fn(u64) -> u64) -> (Registry, String) {
+    let mut replay = Replay::default();
+    let mut registry = Registry::default();
+    for _ in 0..2 {
+        replay = replay.restarted();
+        registry = Registry::default();
+        for (position, record) in (0..).zip(records) {
+            let result = replay.apply(&mut registry, offset(position), &record.key, record.value.as_deref());
+            assert_eq!(result.is_err(), record.key == "junk");
+        }
+    }
+    let warnings = Vec::from_iter(replay.warnings(&registry).map(|it| format!("{} {}", it.offset, it.text)));
+    (registry, warnings.join("\n"))
+}
+
+#[test]
+fn an_empty_value_deletes_a_key_of_any_type() {
+    let mut log = Log::default();
+    for (key, value) in [
+        (r#"{"keytype":"CONFIG","subject":"s"}"#, r#"{"compatibilityLevel":"NONE"}"#),
+        (r#"{"keytype":"MODE","subject":"s"}"#, r#"{"mode":"IMPORT"}"#),
+        (r#"{"keytype":"CONTEXT","context":".c"}"#, "{}"),
+    ] {
+        log.put(key, Some(value));
+        log.put(key, Some(""));
+        assert_eq!(log.registry.export(), [], "{key}");
+    }
+}
+
+#[test]
+fn karapace_deletes_the_config_with_the_last_version() {
+    let mut log = Log::default();
+    log.put(&schema_key("s", 1), Some(&schema_value(1, "a")));
+    log.put(r#"{"keytype":"CONFIG","subject":"s"}"#, Some(r#"{"compatibilityLevel":"NONE"}"#));
+    log.put(&schema_key("s", 1), Some(""));
+    assert!(log.registry.schema(".", 1).is_none());
+    assert_eq!(log.register("s", "b").unwrap().id, 2);
+    assert_eq!(log.compacted().registry.config(&Subject::new("s")), None);
+}
+
+#[test]
+fn a_write_that_lost_a_race_is_ignored_at_any_offsets() {
+    let records = [
+        sequenced(10, 0, "s", 1, 1, "first"),
+        sequenced(11, 0, "s", 2, 2, "winner"),
+        sequenced(11, 1, "s", 2, 2, "loser"),
+        sequenced(13, 1, "s", 3, 3, "loser"),
+        sequenced(13, 0, "t", 1, 3, "harmless loser"),
+        sequenced(15, 0, "t", 1, 4, "harmless loser"),
+        Record {
+            key: r#"{"keytype":"DELETE_SUBJECT","subject":"t","seq":16}"#.into(),
+            value: Some("{}".into()),
+        },
+        sequenced(17, 0, "t", 2, 5, "revived"),
+    ];
+    let layouts: [fn(u64) -> u64; 4] = [|n| n + 10, |n| n, |n| n + 11, |n| 2 * n + 10];
+    for (index, layout) in layouts.into_iter().enumerate() {
+        let (registry, warnings) = replay(&records, layout);
+        assert_eq!(
+            [1, 2, 3].map(|id| &*registry.schema(".", id).unwrap().text),
+            ["first", "winner", "loser"]
+        );
+        assert!(registry.versions(&Subject::new("t"), Visibility::Live).map(|it| it.number).eq([2]));
+        assert!(warnings.contains("as id 2 ") && !warnings.contains("as id 3 "), "{warnings}");
+        assert_eq!(warnings.contains("other offsets"), index > 0, "{warnings}");
+    }
+}
+
+#[test]
+fn a_tombstone_applies_whatever_its_seq() {
+    let record = sequenced(0, 0, "s", 1, 1, "a");
+    let (registry, warnings) = replay(&[record.clone(), Record { value: None, ..record }], |n| n);
+    assert_eq!((registry.counts().versions, warnings.as_str()), (0, ""));
+}
+
+#[test]
+fn a_stored_guid_survives_and_doubtful_records_are_reported() {
+    let value = json!({ "id": 1, "schema": "a", "md5": "AAAAAAAAAAAAAAAAAAABAg==", "metadata": { "properties": { "__enc__": "true" } } });
+    let encrypted = Record { key: schema_key("s", 1).into(), value: Some(value.to_string().into()) };
+    let (registry, warnings) = replay(&[encrypted, Record { key: "junk".into(), value: None }], |n| n);
+    assert!(warnings.starts_with("0 has metadata") && warnings.contains("1 was skipped"), "{warnings}");
+    assert!(Log::of(registry.export()).registry.has_guid("s", 0x0102));
+}
+
+#[test]
+fn an_id_that_karapace_has_reused_is_reported() {
+    let mut log = Log::default();
+    log.put(&schema_key("s", 1), Some(&schema_value(1, "a")));
+    log.put(&schema_key("s", 1), Some(""));
+    assert_eq!(replay(&log.records, |n| n).1, "");
+    log.put(&schema_key("t", 1), Some(&schema_value(1, "b")));
+    assert!(replay(&log.records, |n| n).1.starts_with("2 reuses id 1"));
+}
