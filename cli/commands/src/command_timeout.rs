@@ -141,10 +141,11 @@ mod tests {
         // These need the file or the context of a second cluster.
         let two_clusters = ["mirror check", "mirror verify", "mirror sync-access", "mirror reverse"];
         commands.retain(|command| !two_clusters.iter().any(|it| command.contains(it)));
-        // A test must not reach for somebody's bucket.
+        // A test must not contact a real bucket or registry.
         let store = tempfile::tempdir().unwrap();
         for command in &mut commands {
             *command = command.replace("s3://backups/vltava", store.path().to_str().unwrap());
+            *command = command.replace("old-registry:8081", &server);
             assert!(!command.starts_with("backup") || !command.contains("://"), "{command}");
         }
         let run = |command: &String| {
