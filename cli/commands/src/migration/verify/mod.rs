@@ -11,6 +11,7 @@ mod schedules;
 mod topic;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -153,7 +154,9 @@ async fn compare_progress(
 ) -> Result<(), ReadError> {
     let reader = QueueReader::new(clusters, selection, plans);
     let before = reader.read_source().await?;
-    if before.is_empty() && plans.iter().all(|plan| plan.delivered.is_empty()) {
+    let scheduled = plans.iter().filter(|plan| !plan.delivered.is_empty());
+    let delivered: BTreeMap<_, _> = scheduled.map(|plan| (plan.name.as_str(), &plan.delivered)).collect();
+    if before.is_empty() && delivered.is_empty() {
         return Ok(());
     }
     let is_following = plans.iter().any(|plan| plan.record.state() == MirrorState::Following);
@@ -164,7 +167,7 @@ async fn compare_progress(
         let queues = reader.compare(&before, &status).await;
         let queues =
             queues.unwrap_or_else(|error| Section([("*".to_owned(), error.findings("queues"))].into()));
-        let schedules = schedules::compare(clusters, plans).await;
+        let schedules = schedules::compare(clusters, &delivered).await;
         let has_failed = queues.0.values().chain(schedules.0.values()).any(Findings::has_failed);
         if !has_failed || !is_following || start.elapsed() >= wait {
             report.queues.merge(queues);

@@ -1,30 +1,28 @@
 //! Reads the progress of scheduled delivery from both clusters.
 
+use std::collections::BTreeMap;
+
 use vltava_migration::verify::schedules::{self, Deliveries};
-use vltava_migration::verify::{Findings, Readings, Section};
+use vltava_migration::verify::{Readings, Section};
 use vltava_proto::v1::ExportCatalogRequest;
 use vltava_proto::v1::mirror_export_request::Subject;
 
 use super::reader::{Clusters, ReadError, Side};
-use super::topic::TopicPlan;
 use crate::migration::source::export;
 
-pub async fn compare(clusters: &Clusters, plans: &[TopicPlan]) -> Section {
+/// Takes each topic's name with what the source had delivered at the start.
+pub async fn compare(clusters: &Clusters, topics: &BTreeMap<&str, &Vec<Deliveries>>) -> Section {
     let mut section = Section::default();
-    for plan in plans.iter().filter(|plan| !plan.delivered.is_empty()) {
-        let result = compare_topic(clusters, plan).await;
-        section.add(
-            &plan.name,
-            result.unwrap_or_else(|error| error.findings(&format!("schedule {}", plan.name))),
-        );
+    for (&topic, &before) in topics {
+        let local = read(clusters, Side::Local, topic).await;
+        let after = read(clusters, Side::Source, topic).await;
+        let findings = match (&local, &after) {
+            (Ok(local), Ok(after)) => schedules::compare(topic, &Readings { before, local, after }),
+            (Err(error), _) | (_, Err(error)) => error.findings(&format!("schedule {topic}")),
+        };
+        section.add(topic, findings);
     }
     section
-}
-
-async fn compare_topic(clusters: &Clusters, plan: &TopicPlan) -> Result<Findings, ReadError> {
-    let local = &read(clusters, Side::Local, &plan.name).await?;
-    let after = &read(clusters, Side::Source, &plan.name).await?;
-    Ok(schedules::compare(&plan.name, &Readings { before: &plan.delivered, local, after }))
 }
 
 /// By partition index.
