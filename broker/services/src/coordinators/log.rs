@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use vltava_broker_core::requests::append::{self, Append, AppendFailure, PendingAppend};
 use vltava_broker_core::requests::membership::Membership;
 use vltava_broker_core::requests::read::{self, Isolation, Limits, Position, ReadRole};
-use vltava_broker_core::requests::{Caller, TopicRef};
+use vltava_broker_core::requests::{Caller, TopicRef, target};
 use vltava_broker_core::shard::command::Acks;
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::state::BrokerState;
@@ -52,6 +52,10 @@ impl StateLog {
         mut replay: impl FnMut(&Batch, Record) -> Result<(), E>,
     ) -> Result<u64, Refusal> {
         let shared = self.handle.shared();
+        // The metadata can name an offline replica as the leader, and its offsets look like those of an empty log.
+        shared
+            .check_leader(Some(self.epoch))
+            .map_err(|code| target::explain(&self.state, self.handle.partition(), code))?;
         let mut next_offset = shared.log_start();
         let end = shared.log_end();
         let mut count = 0;
@@ -189,11 +193,22 @@ fn unreadable(error: impl fmt::Display) -> Refusal {
 #[cfg(test)]
 mod tests {
     use vltava_broker_core::shard::command::Command;
+    use vltava_broker_core::shard::shared::ReplicaRole;
     use vltava_broker_testing as testing;
     use vltava_model::Offset;
     use vltava_storage::{Fault, FaultPoint, MemoryStorage};
 
     use super::*;
+
+    #[tokio::test]
+    async fn an_offline_replica_is_not_loaded_as_an_empty_log() {
+        let (state, handle) = testing::lead_internal(&MemoryStorage::new(), "__state").await;
+        let log = StateLog { state, handle, epoch: LeaderEpoch::ZERO };
+        let replay = |_: &Batch, _| Ok::<_, String>(());
+        assert_eq!(log.read(replay).await, Ok(0));
+        log.handle.shared().set_role(ReplicaRole::Offline);
+        assert_eq!(log.read(replay).await.unwrap_err().code, ErrorCode::KafkaStorageError);
+    }
 
     #[tokio::test]
     async fn an_append_to_a_full_disk_is_rejected_not_in_doubt() {
