@@ -18,7 +18,7 @@ use vltava_tests::fixtures::support::{number, rng};
 use vltava_tests::{Cluster, cli};
 
 use self::ledger::{Entry, stored_values};
-use self::workload::{TOPICS, Workload};
+use self::workload::{GROUPS, TOPICS, Workload};
 
 /// Limits the load while a command runs.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
@@ -153,7 +153,7 @@ impl Drill {
     }
 
     /// The producers keep running against the old primary.
-    fn reverse(&mut self) {
+    fn try_reverse(&mut self) -> cli::CommandOutput {
         let servers = self.standby.servers();
         let line = self.reverse_command();
         let command = std::thread::spawn(move || cli::run(&servers, &Vec::from_iter(line.split(' ')), b""));
@@ -161,7 +161,19 @@ impl Drill {
             self.workload.produce(&self.primary);
             std::thread::sleep(WRITE_INTERVAL);
         }
-        command.join().expect("the command does not panic").ok();
+        command.join().expect("the command does not panic")
+    }
+
+    fn reverse(&mut self) {
+        let mut output = self.try_reverse();
+        // A group can have started just before a disaster, so that only the former primary knows it.
+        for (group, topic) in GROUPS {
+            if output.code == Some(1) && output.err.contains(&format!("group {group} has progress from")) {
+                run(&self.standby, &format!("groups delete-offsets {group} --topic {topic}")).ok();
+                output = self.try_reverse();
+            }
+        }
+        output.ok();
         self.workload.end_transaction(&self.primary);
         self.swap_roles();
         self.assert_only_primary_is_writable();

@@ -23,6 +23,8 @@ const EVENTS: &str = "events";
 const PAYMENTS: &str = "payments";
 const ACCOUNTS: &str = "accounts";
 pub const TOPICS: [&str; 7] = [EVENTS, PAYMENTS, ACCOUNTS, JOBS, FAILED, LATER, ORDERS];
+/// Each group with its topic.
+pub const GROUPS: [(&str, &str); 2] = [("billing", EVENTS), (WORKERS, JOBS)];
 const PARTITIONS: i32 = 2;
 
 pub struct Workload {
