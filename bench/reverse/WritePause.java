@@ -69,14 +69,16 @@ public class WritePause {
 
     public static void main(String[] args) throws Exception {
         int[] ports = {Integer.parseInt(args[1]), Integer.parseInt(args[2])};
+        // The gRPC ports follow the Kafka ports of all nodes.
+        int nodes = Integer.parseInt(args[4]);
         var running = new Application(ports[0]);
         running.warmUp();
         for (int round = 0; round < Integer.parseInt(args[3]); round++) {
             int primary = ports[round % 2];
             int standby = ports[1 - round % 2];
             var next = new Application(standby);
-            var command = new ProcessBuilder(args[0], "--server", "127.0.0.1:" + (standby + 1), "mirror", "reverse", "" + primary,
-                    "--primary-server", "127.0.0.1:" + (primary + 1), "--as", "" + standby);
+            var command = new ProcessBuilder(args[0], "--server", "127.0.0.1:" + (standby + nodes), "mirror", "reverse", "" + primary,
+                    "--primary-server", "127.0.0.1:" + (primary + nodes), "--as", "" + standby);
             if (command.inheritIO().redirectOutput(ProcessBuilder.Redirect.DISCARD).start().waitFor() != 0) System.exit(1);
             running.producer.close(Duration.ZERO);
             if (next.storedOffset() != running.commits) throw new IllegalStateException("the last commit was not copied");

@@ -11,7 +11,7 @@ use vltava_proto::v1::{
 
 use super::Session;
 use super::waiting::Waiting;
-use crate::exit::{CliError, CliResult};
+use crate::exit::{CliError, CliResult, Failure};
 
 /// Long enough for an election in either cluster.
 const RETRY_TIME: Duration = Duration::from_secs(30);
@@ -30,7 +30,14 @@ impl Undo<'_> {
         let Some(mirror) = self.primary.current(self.return_name).await? else { return Ok(change) };
         // The last request of an interrupted command can stop topics after they were found open.
         for _ in 0..2 {
-            let step = self.reopen(topics).await?;
+            let step = self.reopen(topics).await;
+            if step.as_ref().is_err_and(|error| error.failure() == Failure::NotFound)
+                && self.primary.current(self.return_name).await?.is_none()
+            {
+                // Another command has finished the undo, since a mirror with stopped topics cannot be deleted.
+                return Ok(change);
+            }
+            let step = step?;
             change.topics.extend(step.topics);
             change.blockers = step.blockers;
             if return_mirror::is_provisional(&mirror) || !change.topics.is_empty() {
