@@ -9,6 +9,7 @@ use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::mirror_control::local_status;
+use vltava_broker_services::queues::dead_letters::rounds;
 use vltava_broker_services::queues::status;
 use vltava_broker_services::schedules;
 use vltava_broker_services::services::Services;
@@ -151,7 +152,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
         throttled_clients: state.access().throttled_clients().into_iter().map(throttled_client).collect(),
         unwritten_dead_letters: status::unwritten_dead_letters(&services.queues),
         expiring_dead_letters: services.groups.open_dead_letters.load().expiring(state),
-        unlimited_retry_groups: services.groups.open_dead_letters.load().unlimited_retry_groups(state),
+        unlimited_retry_groups: rounds::unlimited_groups(state),
         delivery_problems: schedules::status::problems(&services.schedules),
         mirror_problems: local_status::all_problems(&services.mirror_control),
         read_only_partitions: local_status::read_only_partitions(&state.image()),

@@ -92,7 +92,7 @@ impl Client {
             return Ok(());
         }
         let message =
-            "the address now leads to another cluster, as after a failover or a restore: restart the client";
+            "the address moved to another cluster, as after a failover or a restore: restart the client";
         Err(ClientError::new(ErrorCode::InconsistentClusterId, message))
     }
 
@@ -187,5 +187,28 @@ impl Client {
                 format!("no topic is named '{name}'"),
             )),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_proto::v1::BrokerMetadata;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_younger_cluster_is_not_taken_for_a_stale_broker() {
+        let client = Client::connect("127.0.0.1:1").unwrap();
+        for (cluster, metadata_offset) in [("old", 90), ("new", 5)] {
+            let brokers = vec![BrokerMetadata::default()];
+            client.update_metadata(&MetadataResponse {
+                cluster_id: cluster.into(),
+                metadata_offset,
+                brokers,
+                ..MetadataResponse::default()
+            });
+        }
+        assert!(client.check_cluster(b"old").is_ok());
+        assert_eq!(client.check_cluster(b"new").unwrap_err().code(), ErrorCode::InconsistentClusterId);
     }
 }

@@ -235,8 +235,12 @@ impl Fetcher {
         let topic = &self.topic;
         let partition = self.partition;
         let position = self.position;
+        let remedy = match gone.code() {
+            ErrorCode::InconsistentClusterId => "",
+            _ => "; assign it again to read the topic that now has this name",
+        };
         let message = format!(
-            "{topic}-{partition} can't be read any further from offset {position}: {}; assign it again to read the topic that now has this name",
+            "{topic}-{partition} can't be read any further from offset {position}: {}{remedy}",
             gone.message()
         );
         ClientError::new(gone.code(), message)

@@ -356,14 +356,15 @@ fn expiring_dead_letters(conditions: &[BrokerCondition]) -> Option<Problem> {
 }
 
 fn unlimited_retries(conditions: &[BrokerCondition]) -> Option<Problem> {
-    let groups: Vec<_> = conditions.iter().flat_map(|broker| broker.unlimited_retry_groups.clone()).collect();
+    let groups: BTreeSet<_> =
+        conditions.iter().flat_map(|broker| broker.unlimited_retry_groups.clone()).collect();
     let remedy = format!(
         "set a limit: `{} --add-config errors.deadletterqueue.max.rounds=3`",
         CommandLine::new("configs alter").option("--group", groups.first()?)
     );
     let what = format!(
         "groups can retry a failed job forever, because their dead-letter topic has deliver.to: {}",
-        some_of(&groups)
+        some_of(&Vec::from_iter(groups))
     );
     Some(Problem::new("dead-letter-rounds", what, remedy))
 }

@@ -183,6 +183,7 @@ fn a_forwarding_topic_stops_after_the_last_round_whatever_headers_a_job_has() {
     reject(&cluster, WORKERS, 6);
     wait_position(&cluster, WORKERS, (6, 0));
     wait_waiting(&cluster, FAILED, 0);
-    assert_eq!(run(&cluster, "redrive", &["--reason", "no rounds left"])["done"], 2);
+    assert_eq!(run(&cluster, "list", &["--reason", "no rounds left"])["count"], 2);
+    assert_eq!(run(&cluster, "redrive", &[])["done"], 2);
     wait_position(&cluster, WORKERS, (6, 2));
 }

@@ -122,4 +122,12 @@ fn groups_return_to_the_newest_backup_that_loses_no_record() {
     assert_eq!(report(&new, "restore", &url, &["--until", &until])["unverified_groups"], json!([]));
     assert_eq!(positions(&new, "billing"), [(ORDERS.to_owned(), 0, 2)]);
     assert_eq!(positions(&new, "newcomer"), [(ORDERS.to_owned(), 0, 0)]);
+
+    let staged = single("");
+    let first = backup(&staged, "restore", &url, &["--until", &until, "--topic", ORDERS]).ok();
+    assert!(first.contains("not rewound for results in other topics"), "{first}");
+    assert_eq!(
+        report(&staged, "restore", &url, &["--until", &until])["unverified_groups"],
+        json!(["billing", "newcomer"])
+    );
 }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use vltava_broker_core::configs;
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::GroupId;
 use vltava_model::configs::TopicConfig;
@@ -39,18 +38,6 @@ struct PartitionReport {
 impl OpenDeadLetters {
     pub fn expiring(&self, state: &BrokerState) -> Vec<ExpiringDeadLetters> {
         self.reports(state).into_iter().filter_map(|report| report.expiring).take(REPORTED_MAX).collect()
-    }
-
-    /// The groups whose dead-letter topic forwards a failed job any number of times.
-    pub fn unlimited_retry_groups(&self, state: &BrokerState) -> Vec<String> {
-        let image = state.image();
-        let groups = self.0.keys().filter(|group| {
-            let config = configs::share_group(&image, &state.options, group.as_str());
-            let topic = config.dead_letter_topic.and_then(|name| image.topic_named(&name));
-            config.dead_letter_rounds_max.is_none()
-                && topic.is_some_and(|it| state.topic_config(it.id).delivery.is_some())
-        });
-        groups.take(REPORTED_MAX).map(GroupId::to_string).collect()
     }
 
     pub fn samples(&self, state: &BrokerState) -> Vec<Sample> {

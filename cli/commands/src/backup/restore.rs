@@ -236,7 +236,7 @@ fn report_text(report: &RestoreReport, options: &RestoreOptions) -> String {
             Vec::from_iter(report.unverified_groups.iter().take(LISTED_MAX).map(|name| one_line(name)));
         text += &format!(
             "Warning: the positions of {} may be newer than the restored records, so input may count as processed although \
-             its results are missing. If that input still exists, rewind them with `vltava groups reset-offsets`: {}\n",
+             its results are missing. Rewind them with `vltava groups reset-offsets` if needed: {}\n",
             counted(report.unverified_groups.len() as u64, "group"),
             names.join(", ")
         );

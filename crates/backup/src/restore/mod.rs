@@ -45,7 +45,7 @@ use self::records::Leader;
 pub use self::settings::RestoredSettings;
 use self::source::Source;
 use self::targets::{Target, unless_fatal};
-use crate::backup::{BackupId, is_tiered};
+use crate::backup::{BackupId, id_of, is_tiered};
 use crate::error::some_of;
 use crate::job::{PARTITIONS_AT_ONCE, REQUESTS_AT_ONCE, try_each};
 use crate::{BackupError, Job, schemas};
@@ -214,7 +214,21 @@ pub async fn restore(
              restore them with other options: {finished}"
         ));
     }
-    targets.retain(|target| target.plan.state != TopicState::Restored);
+    let earlier: Vec<_> =
+        targets.extract_if(.., |target| target.plan.state == TopicState::Restored).collect();
+    // The run that restored those topics may not have known about the cuts in the others.
+    let added: BTreeSet<_> = targets
+        .iter()
+        .filter(|it| it.plan.state == TopicState::New)
+        .map(|it| id_of(it.plan.source))
+        .collect();
+    if cuts.iter().any(|cut| added.contains(&id_of(cut.topic))) {
+        let rewound = groups::positions(&saved_groups, &rewind, &earlier).rewound;
+        report.unverified_groups.extend(rewound.into_iter().map(|it| it.group));
+    }
+    if options.until_ms.is_some() && !options.topics.is_empty() && !all.groups.is_empty() {
+        report.notes.push("groups are not rewound for results in other topics: restore an application's input and output in one command".to_owned());
+    }
     report.notes.extend(targets.iter().filter_map(|target| disk_note(target, &defaults)));
 
     missing.set_configs(job, admin, ConfigResource::Cluster, true).await?;

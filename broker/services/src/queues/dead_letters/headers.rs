@@ -27,6 +27,8 @@ pub struct Letter {
     pub transaction: Option<TransactionState>,
     /// The source topic's partition count when the record failed, if the group had key ordering.
     pub partition_count: Option<u32>,
+    /// Whether its group limited the rounds when it was written.
+    pub has_round: bool,
 }
 
 /// The state of a record's transaction, as `read_committed` consumers see it.
@@ -126,6 +128,7 @@ impl Letter {
             may_be_repeated: text(&own, "repeated").is_some(),
             transaction: text(&own, "transaction").map(TransactionState::parse),
             partition_count: parsed::<u32>(&own, "partition.count").filter(|count| *count > 0),
+            has_round: text(&own, "round").is_some(),
             copy: has_copy.then_some(record),
         })
     }

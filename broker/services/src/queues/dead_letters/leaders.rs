@@ -33,6 +33,8 @@ pub struct ReadRecords {
     pub bytes: usize,
     /// The offsets of the batches that belong to transactions.
     pub transactional: Vec<Range<Offset>>,
+    /// The offsets of the batches that `deliver.to` forwards.
+    pub scheduled: Vec<Range<Offset>>,
 }
 
 struct LeaderSlice {
@@ -152,6 +154,9 @@ fn decode(slice: Slice, from: Offset) -> Result<ReadRecords, BatchError> {
         }
         if header.is_transactional {
             read.transactional.push(header.base_offset..header.end_offset());
+        }
+        if header.is_scheduled {
+            read.scheduled.push(header.base_offset..header.end_offset());
         }
         let records = batch.records()?;
         read.bytes += records.decompressed_bytes();

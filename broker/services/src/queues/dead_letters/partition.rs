@@ -6,7 +6,7 @@ use std::sync::Arc;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::{DeadLetterChange, DeadLetterState, GroupId};
-use vltava_model::{ErrorCode, Offset, Refusal, TopicId, TopicPartition};
+use vltava_model::{ErrorCode, Offset, OffsetRanges, Refusal, TopicId, TopicPartition};
 
 use super::headers::Letter;
 use super::leaders;
@@ -83,8 +83,13 @@ impl DeadLetterPartition {
     pub async fn read(&self, range: Range<Offset>) -> Result<LetterPage, Refusal> {
         let read = leaders::read(self.broker(), self.partition, range.start).await?;
         let records = read.records.into_iter().take_while(|record| record.offset < range.end);
+        let letters = records.filter_map(|record| Letter::parse(record, &self.group));
+        let scheduled = OffsetRanges::default().with(read.scheduled);
         Ok(LetterPage {
-            letters: records.filter_map(|record| Letter::parse(record, &self.group)).collect(),
+            // A job that gets another round is not given up, and a redrive would run it twice.
+            letters: letters
+                .filter(|letter| !(letter.has_round && scheduled.contains(letter.offset)))
+                .collect(),
             next: read.next.min(range.end),
             log_start: read.log_start,
             bytes: read.bytes,
