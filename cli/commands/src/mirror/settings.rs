@@ -11,7 +11,7 @@ use vltava_mirror::Selection;
 use vltava_proto::v1::{DeleteMirrorRequest, KeptConfig, MirrorDescription, MirrorRecord, PutMirrorRequest};
 
 use super::Session;
-use super::report::{Report, confirm};
+use super::report::{Report, confirm, some_of};
 use super::selection::TopicArgs;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
@@ -53,7 +53,7 @@ pub struct SettingsArgs {
     /// Show which topics would be copied, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask before an override changes the cleanup policy of topics
+    /// Do not ask before an override changes the cleanup policy of topics, or before topics are released
     #[arg(long, short)]
     yes: bool,
 }
@@ -142,24 +142,43 @@ pub async fn alter(args: AlterArgs, context: &Context) -> CliResult {
     }
     old.configs.retain(|config| !args.delete_config.contains(&config.name));
     let request = PutMirrorRequest { release_excluded: args.release_excluded, ..args.settings.request(old) };
+    let settings = request.settings.clone().unwrap_or_default();
+    if args.release_excluded && !args.settings.dry_run && !args.settings.yes {
+        // A mistyped pattern would open the whole standby.
+        let topics = excluded_topics(&session.mirrors, &settings)?;
+        if !topics.is_empty() {
+            let consequences = format!(
+                "These topics become writable, and can follow again only after a full copy: {}.\n",
+                topics.join(", ")
+            );
+            let question = format!("Release {}?", output::counted(topics.len() as u64, "topic"));
+            confirm(&consequences, &[], &question).await?;
+        }
+    }
     put(&session, &args.settings, request, context).await
 }
 
+/// The mirror's read-only topics that `settings` do not select.
+fn excluded_topics(mirrors: &[MirrorDescription], settings: &MirrorRecord) -> CliResult<Vec<String>> {
+    let selection = Selection::new(&settings.topics, &settings.exclude_topics).map_err(CliError::usage)?;
+    let topics = mirrors
+        .iter()
+        .filter(|mirror| mirror.settings.as_ref().is_some_and(|it| it.name == settings.name))
+        .flat_map(|mirror| &mirror.topics)
+        .filter(|topic| state_of(topic).is_read_only() && !selection.matches_topic(&topic.name));
+    Ok(topics.map(|topic| topic.name.clone()).collect())
+}
+
 /// Brokers of release 0.4.0 ignore `release_excluded`.
-async fn check_released(session: &Session, name: &str) -> CliResult {
-    for mirror in session.admin.list_mirrors().await? {
-        let Some(settings) = mirror.settings.filter(|settings| settings.name == name) else { continue };
-        let selection = Selection::new(&settings.topics, &settings.exclude_topics)
-            .map_err(|refusal| CliError::failed(refusal.message))?;
-        let mut copies = mirror.topics.iter().filter(|topic| state_of(topic).is_read_only());
-        if let Some(topic) = copies.find(|topic| !selection.matches_topic(&topic.name)) {
-            return Err(CliError::failed(format!(
-                "topic {} was not released: finish its cutover, or upgrade all brokers, and repeat the command",
-                topic.name
-            )));
-        }
+async fn check_released(session: &Session, settings: &MirrorRecord) -> CliResult {
+    let topics = excluded_topics(&session.admin.list_mirrors().await?, settings)?;
+    if topics.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    Err(CliError::failed(format!(
+        "not released: {}. Finish their cutover, or upgrade all brokers, and repeat the command",
+        some_of(&topics, ", ")
+    )))
 }
 
 async fn put(
@@ -180,10 +199,10 @@ async fn put(
             confirm(hint, &preview.warnings, &format!("Change the cleanup policy of {topics}?")).await?;
         }
     }
-    let is_release = request.release_excluded && !args.dry_run;
+    let release = request.settings.clone().filter(|_| request.release_excluded && !args.dry_run);
     let mut change = session.admin.put_mirror(request).await?;
-    if is_release {
-        check_released(session, &args.name).await?;
+    if let Some(settings) = &release {
+        check_released(session, settings).await?;
     }
     if change.topics.is_empty() && change.blockers.is_empty() {
         let warning = "no topic matches yet: patterns match whole names, and the source's user needs Describe on its topics";

@@ -105,15 +105,18 @@ fn excluded_topics_are_released_on_request() {
     run(west, "mirror create east --topics .*").ok();
     catch_up(west, "east");
     assert_fails(
-        run(west, "mirror alter east --exclude jobs --release-excluded"),
+        run(west, "mirror alter east --exclude jobs --release-excluded --yes"),
         1,
         "exclude both or neither",
     );
     assert_warns(run(west, "mirror alter east --exclude heartbeats"), "--release-excluded: heartbeats");
     assert_warns(run(west, "mirror alter east --release-excluded --dry-run"), "from the source: heartbeats");
+    let mistyped = "mirror alter east --topics jbos --release-excluded";
+    assert_fails(run(west, mistyped), 2, "--yes");
+    assert!(on_terminal(west, mistyped, "n").out.contains("heartbeats, jobs, later"));
     assert_eq!(json_of(west, "mirror list")[0]["states"], json!({"following": 3}));
 
-    run(west, "mirror alter east --release-excluded").ok();
+    run(west, "mirror alter east --release-excluded --yes").ok();
     assert_eq!(json_of(west, "mirror list")[0]["states"], json!({"following": 2}));
     produce(east, "heartbeats", numbered(3..9));
     produce(west, "heartbeats", numbered(9..10));
