@@ -6,7 +6,7 @@ use crate::coordinator::Coordinator;
 use crate::group::Group;
 use crate::group_step::GroupStep;
 use crate::ids::{GroupId, MemberId};
-use crate::offsets::{OffsetAndMetadata, OffsetKey};
+use crate::offsets::{OffsetAndMetadata, OffsetKey, SourceOffset};
 use crate::open_transactions::VerificationGuard;
 use crate::output::Output;
 use crate::record::Record;
@@ -119,7 +119,10 @@ impl Coordinator {
                 expires_ms: expires,
                 topic_id: new.topic_id,
                 is_mirrored: false,
-                source: group.offsets.in_topic(&new.key, topic).and_then(|previous| previous.source),
+                source: group
+                    .offsets
+                    .in_topic(&new.key, topic)
+                    .and_then(|previous| Some(SourceOffset { is_assumed: false, ..previous.source? })),
             });
             let group_id = id.clone();
             let key = new.key.clone();

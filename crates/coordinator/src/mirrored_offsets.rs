@@ -88,6 +88,26 @@ impl Coordinator {
         !keys.is_empty() && self.delete_offsets(id, keys, output).is_ok()
     }
 
+    /// The groups and topics with progress from this cluster's time as the primary that no copy has replaced since.
+    pub fn unreplaced_progress(&self, is_selected: impl Fn(TopicId) -> bool) -> BTreeSet<(GroupId, TopicId)> {
+        let mut found = BTreeSet::new();
+        for (id, group) in &self.groups {
+            let offsets = group.offsets.committed().values();
+            let own =
+                offsets.filter(|it| it.offset > Offset::ZERO && it.source.is_some_and(|it| it.is_assumed));
+            found.extend(own.filter_map(|it| Some((id.clone(), it.topic_id?))));
+        }
+        for id in self.shares.groups.keys() {
+            // Only a partition's leader stores an epoch.
+            let own = self
+                .all_share_progress(id)
+                .filter(|(_, it)| it.records.end > Offset::ZERO && it.leader_epoch.is_some());
+            found.extend(own.map(|(partition, _)| (id.clone(), partition.topic)));
+        }
+        found.retain(|(_, topic)| is_selected(*topic));
+        found
+    }
+
     /// Whether a group has progress that no mirror maintains.
     pub fn has_own_progress(&self, id: &GroupId, is_copy: impl Fn(TopicId) -> bool) -> bool {
         self.all_committed(id).any(|(_, value)| !value.is_mirrored)
@@ -132,7 +152,8 @@ impl Coordinator {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             for (key, value) in group.offsets.committed().clone() {
                 if let Some(offset) = end_of(&key).filter(|end| *end < value.offset) {
-                    let source = Some(SourceOffset { offset, is_durable: false });
+                    // A truncation needs the feature level that makes this durable.
+                    let source = Some(SourceOffset { offset, is_durable: true, is_assumed: true });
                     put_mirrored(group, &id, key, OffsetAndMetadata { offset, source, ..value }, output);
                 }
             }
@@ -140,14 +161,18 @@ impl Coordinator {
     }
 
     /// Hands all groups' offsets in the selected partitions to a mirror, when a former primary begins to follow.
-    pub fn mark_offsets_mirrored(&mut self, is_selected: impl Fn(&OffsetKey) -> bool, output: &mut Output) {
+    pub fn mark_offsets_mirrored(
+        &mut self,
+        is_selected: impl Fn(&OffsetKey) -> bool,
+        is_durable: bool,
+        output: &mut Output,
+    ) {
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             for (key, value) in group.offsets.committed().clone() {
                 if !value.is_mirrored && is_selected(&key) && !group.offsets.is_pending(&key) {
-                    // The next round makes it durable if the feature level allows that.
-                    let source = Some(SourceOffset { offset: value.offset, is_durable: false });
+                    let source = Some(SourceOffset { offset: value.offset, is_durable, is_assumed: true });
                     put_mirrored(group, &id, key, OffsetAndMetadata { source, ..value }, output);
                 }
             }

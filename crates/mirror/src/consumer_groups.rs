@@ -47,11 +47,16 @@ pub enum Divergence {
     SourceAhead,
     /// A cutover would skip the records that only a stray consumer has read.
     CopyAhead,
+    /// A cutover would skip the records that were read in a drill, or on a primary whose results were then lost.
+    OnlyInCopy,
 }
 
 impl Divergence {
     pub fn explain(self, group: &str) -> String {
         let cause = match self {
+            Self::OnlyInCopy => {
+                "has progress from this cluster's time as the primary that the source lacks, so a cutover could skip records"
+            }
             Self::SourceAhead => {
                 "is further ahead at the source, but its offsets are not copied because it has also consumed here"
             }

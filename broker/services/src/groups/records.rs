@@ -19,6 +19,8 @@ const OFFSET_VERSION: i16 = 4;
 /// The last version that has an expiry time.
 const EXPIRING_OFFSET_VERSION: i16 = 1;
 const GROUP_VERSION: i16 = 3;
+/// Encodes [`SourceOffset::is_assumed`].
+const ASSUMED_SOURCE_OFFSET: i64 = -2;
 
 /// A record's key and value; a missing value is a tombstone.
 pub fn encode(record: Record) -> (Bytes, Option<Bytes>) {
@@ -55,7 +57,10 @@ fn offset_value(committed: OffsetAndMetadata) -> Bytes {
         expire_timestamp: committed.expires_ms.unwrap_or(-1),
         topic_id: committed.topic_id.map(TopicId::to_bytes).unwrap_or_default(),
         is_mirrored: committed.is_mirrored,
-        source_offset: committed.source.filter(|it| it.is_durable).map_or(-1, |it| it.offset.get() as i64),
+        source_offset: committed
+            .source
+            .filter(|it| it.is_durable)
+            .map_or(-1, |it| if it.is_assumed { ASSUMED_SOURCE_OFFSET } else { it.offset.get() as i64 }),
     };
     value.to_bytes(version)
 }
@@ -118,6 +123,7 @@ pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Record>, Decode
 
 fn read_offset(value: Bytes) -> Result<OffsetAndMetadata, DecodeError> {
     let value = OffsetCommitValue::from_bytes(value)?;
+    let is_assumed = value.source_offset == ASSUMED_SOURCE_OFFSET;
     Ok(OffsetAndMetadata {
         offset: Offset::new(u64::try_from(value.offset).unwrap_or_default()),
         leader_epoch: u32::try_from(value.leader_epoch).ok().map(LeaderEpoch::new),
@@ -126,8 +132,8 @@ fn read_offset(value: Bytes) -> Result<OffsetAndMetadata, DecodeError> {
         expires_ms: (value.expire_timestamp >= 0).then_some(value.expire_timestamp),
         topic_id: Some(value.topic_id).filter(|id| *id != [0; 16]).and_then(|id| TopicId::from_slice(&id)),
         is_mirrored: value.is_mirrored,
-        source: Offset::from_wire(value.source_offset)
-            .map(|offset| SourceOffset { offset, is_durable: true }),
+        source: Offset::from_wire(if is_assumed { value.offset } else { value.source_offset })
+            .map(|offset| SourceOffset { offset, is_durable: true, is_assumed }),
     })
 }
 

@@ -29,7 +29,8 @@ pub(super) struct Memory {
     pub state_turn: Semaphore,
     pub topic_turn: Semaphore,
     /// A hash of each group's configs at the source when they were last copied. It outlasts a pause.
-    pub group_configs: Mutex<BTreeMap<String, u64>>,
+    /// `None` has them copied again.
+    pub group_configs: Mutex<BTreeMap<String, Option<u64>>>,
     contents: Mutex<Contents>,
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vltava_model::{Backoff, MirrorState, Refusal, TopicId};
 use vltava_proto::v1::{MirrorGroupState, MirrorGroupStatus, MirrorProblem, MirrorProblemKind as Kind};
+use vltava_threads::lock;
 
 use super::memory::{Contents, Memory, StateRound};
 use super::state_sync::{self, RoundKind, log_start_moves};
@@ -43,6 +44,8 @@ async fn run_periodically(control: &MirrorControl, name: &Arc<str>) {
             }
             let following = following_topics(control, name);
             if !following.is_subset(&known) {
+                // A drill may have changed the local configs.
+                lock(&control.memories.of(name).group_configs).values_mut().for_each(|hash| *hash = None);
                 intervals.reset();
                 break;
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use vltava_model::{Offset, TopicPartition};
 
-use super::{DeadLetterState, ShareGroupFact, emit};
+use super::{DeadLetterState, Progress, ShareGroupFact, ShareState, emit};
 use crate::coordinator::Coordinator;
 use crate::ids::GroupId;
 use crate::output::Output;
@@ -27,7 +27,9 @@ impl Coordinator {
                 {
                     let mut records = progress.records.clone();
                     records.truncate(*end);
-                    group.reset(id, partition, records, at_ms, output);
+                    // The epoch stays, because it tells a mirror that the progress was made in this cluster.
+                    let progress = Some(Progress { records, leader_epoch: progress.leader_epoch, at_ms });
+                    group.put(id, partition, ShareState { fence: state.fence.revoked(), progress }, output);
                 }
             }
             for (partition, state) in group.dead_letters.clone() {

@@ -319,7 +319,7 @@ impl Fixture {
             expires_ms: None,
             topic_id: None,
             is_mirrored: true,
-            source: Some(SourceOffset { offset, is_durable }),
+            source: Some(SourceOffset { offset, is_durable, is_assumed: false }),
         };
         let offsets = (0..3).map(|partition| (key(partition), value.clone())).collect();
         self.run(|groups, _, output| groups.mirror_offsets(&group(), offsets, output))
@@ -364,7 +364,7 @@ fn a_mirror_replaces_only_its_own_offsets_and_they_do_not_expire() {
     fixture.end(1, true);
     assert_eq!([0, 1, 2].map(|partition| fixture.offset(partition)), [Some(6), Some(7), Some(2)]);
 
-    fixture.run(|groups, _, output| groups.mark_offsets_mirrored(|it| *it == key(1), output));
+    fixture.run(|groups, _, output| groups.mark_offsets_mirrored(|it| *it == key(1), true, output));
     fixture.run(|groups, _, output| groups.expire(i64::MAX, |_, _| false, output));
     assert_eq!([0, 1, 2].map(|partition| fixture.offset(partition)), [None, Some(7), Some(2)]);
 }

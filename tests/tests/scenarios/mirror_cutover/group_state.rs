@@ -198,6 +198,44 @@ fn a_stray_consumer_that_is_ahead_blocks_a_planned_cutover_even_after_a_restart(
 }
 
 #[test]
+fn progress_and_configs_from_a_drill_do_not_make_a_later_cutover_skip_work() {
+    let mut sites = Sites::start(1);
+    let Sites { east, west, .. } = &mut sites;
+    for topic in [JOBS, ORDERS] {
+        create(east, topic, 1, 1, &[]);
+        east.cli_with(&["produce", topic], b"real").ok();
+    }
+    configure(east, WORKERS, &[]);
+    consume(east, "billing", 1);
+    run(west, "mirror create east --topics .*").ok();
+    catch_up(west, "east");
+    wait_position(west, "billing", (1, 0));
+    run(west, "mirror failover east --yes").ok();
+    for topic in [JOBS, ORDERS] {
+        west.cli_with(&["produce", topic], b"drill").ok();
+    }
+    work(west, WORKERS, 2);
+    consume(west, "billing", 1);
+    consume(west, "audit", 1);
+    run(west, "mirror resync east --undo-failover --truncate --yes").ok();
+    west.kill(1);
+    west.spawn(1);
+    west.wait_ready();
+    catch_up(west, "east");
+
+    let reverse = reverse_command("east", east, "west");
+    for (group, topic) in [(WORKERS, JOBS), ("audit", ORDERS)] {
+        let warning = format!("group {group} has progress from");
+        wait_warning(west, &warning);
+        assert_fails(run(west, &reverse), 1, &warning);
+        run(west, &format!("groups delete-offsets {group} --topic {topic}")).ok();
+    }
+    run(west, &format!("configs alter --group {WORKERS} --delete-config share.auto.offset.reset")).ok();
+    run(west, &reverse).ok();
+    assert_eq!(work(west, WORKERS, 1), "real\n");
+}
+
+#[test]
 fn deleted_groups_are_removed_only_on_request() {
     let sites = Sites::start(1);
     let Sites { east, west, .. } = &sites;

@@ -149,7 +149,7 @@ async fn store(
             expires_ms: None,
             topic_id: Some(topic.image.id),
             is_mirrored: true,
-            source: Some(SourceOffset { offset: committed.offset, is_durable }),
+            source: Some(SourceOffset { offset: committed.offset, is_durable, is_assumed: false }),
         };
         offsets.push((OffsetKey { topic: topic.image.name.clone(), partition: index }, value));
         topics.insert(topic.image.id, topic.clone());

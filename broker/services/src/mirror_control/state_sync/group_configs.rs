@@ -13,7 +13,7 @@ use vltava_proto::v1::mirror_export_request::Subject;
 use vltava_proto::v1::{self, AlterConfigsRequest, ConfigResource, MirrorProblem, MirrorProblemKind as Kind};
 use vltava_threads::lock;
 
-use super::{Outcome, Round, group_error};
+use super::{Outcome, Round, RoundKind, group_error};
 use crate::groups::requests;
 use crate::mirror_control::source::{self, source_error};
 use crate::mirror_control::view::blocked;
@@ -80,19 +80,20 @@ async fn list_configured(round: &Round<'_>) -> Result<Option<BTreeSet<String>>, 
     }
 }
 
-/// Only changes are copied, because two clusters that mirror each other would otherwise undo each other's.
+/// Periodic rounds copy only changes, because two clusters that mirror each other would otherwise undo each other's.
 async fn copy_if_changed(round: &Round<'_>, group: &str, configs: &GroupConfigs) -> Result<(), Refusal> {
     let mut hasher = DefaultHasher::new();
     configs.hash(&mut hasher);
     let hash = configs.has_values().then(|| hasher.finish());
-    if lock(&round.memory.group_configs).get(group) == hash.as_ref() || has_own_progress(round, group).await?
-    {
+    let is_unchanged = lock(&round.memory.group_configs).get(group) == hash.map(Some).as_ref();
+    let is_forced = round.kind == RoundKind::Final && hash.is_some();
+    if (is_unchanged && !is_forced) || has_own_progress(round, group).await? {
         return Ok(());
     }
     store(round, group, configs).await?;
     let mut copied = lock(&round.memory.group_configs);
     match hash {
-        Some(hash) => copied.insert(group.to_owned(), hash),
+        Some(hash) => copied.insert(group.to_owned(), Some(hash)),
         None => copied.remove(group),
     };
     Ok(())

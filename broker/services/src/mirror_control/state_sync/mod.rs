@@ -9,6 +9,7 @@ pub(super) mod log_start_moves;
 mod schedules;
 mod share_groups;
 mod unlisted_groups;
+mod unreplaced_groups;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +25,8 @@ use super::memory::Memory;
 use super::source::{SourceEnds, source_error, source_partition};
 use super::view::{LocalTopic, MirrorView, TopicFilter, blocked, images, names};
 use super::{MirrorControl, brokers};
+use crate::groups::job::Turn;
+use crate::groups::requests;
 use crate::groups::topic::OFFSETS;
 
 /// How many groups are read or stored at once. Each read may need its own connection.
@@ -103,6 +106,7 @@ pub(super) async fn run(
         groups.into_iter().partition(|it| it.kind == GroupKind::Share);
     consumer_groups::copy(&round, &consumers, &mut outcome).await?;
     share_groups::copy(&round, &shares, &mut outcome).await?;
+    unreplaced_groups::report(&round, &selection, &mut outcome).await?;
     Ok(outcome)
 }
 
@@ -127,9 +131,27 @@ impl<'a> Round<'a> {
         }
     }
 
+    /// Asks this broker's group coordinators. Only the final round needs all of them to respond.
+    async fn ask_coordinators<T: Send + 'static>(
+        &self,
+        action: impl Fn(&mut Turn<'_>) -> T + Send + Clone + 'static,
+    ) -> Result<Vec<T>, Refusal> {
+        let mut responses = Vec::new();
+        for (_, result) in requests::ask_each(&self.control.groups, action).await {
+            match result {
+                Ok(response) => responses.push(response),
+                Err(_) if self.kind == RoundKind::Periodic => {}
+                Err(code) => return Err(blocked(format!("a group coordinator here is not ready: {code}"))),
+            }
+        }
+        Ok(responses)
+    }
+
     async fn read_ends(&self, mut topics: BTreeSet<String>) -> Result<LogEnds, Refusal> {
         topics.retain(|name| self.awaits(name));
-        let local_topics = images(&self.view.filter(|topic| topics.contains(topic.name())));
+        // The end of a former primary's log says nothing about the source's records.
+        let local_topics =
+            images(&self.view.filter(|topic| topics.contains(topic.name()) && !topic.record.is_demoted));
         let source =
             SourceEnds::read(&self.source, &Vec::from_iter(topics), OffsetKind::HighWatermark).await?;
         let state = &self.control.state;

@@ -260,10 +260,11 @@ async fn store(
         check_current(&state, &topics)?;
         let mut states = Vec::new();
         for (partition, source) in current.jobs {
-            let stored = turn.groups.share_progress(&group, partition).map(|progress| &progress.records);
-            let newest = confirmed.jobs.remove(&partition).or_else(|| stored.cloned());
+            let stored = turn.groups.share_progress(&group, partition);
+            let newest = confirmed.jobs.remove(&partition).or_else(|| stored.map(|it| it.records.clone()));
             let safe = safe_state(newest, &source, local_ends.get(&partition).copied());
-            if stored != Some(&safe) {
+            // A state with an epoch would be reported as one that the source lacks.
+            if stored.is_none_or(|it| it.records != safe || it.leader_epoch.is_some()) {
                 states.push((partition, safe));
             }
         }

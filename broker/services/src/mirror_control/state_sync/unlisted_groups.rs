@@ -14,7 +14,6 @@ use vltava_proto::v1::{MirrorGroupStatus, MirrorProblem, MirrorProblemKind};
 use super::{Outcome, Round, RoundKind, check_current};
 use crate::groups::requests;
 use crate::mirror_control::source::source_error;
-use crate::mirror_control::view::blocked;
 
 const GROUPS_PER_REQUEST: usize = 1_000;
 const CAUSE: &str = "the source's user may no longer describe it, so its offsets here may be stale";
@@ -109,20 +108,13 @@ async fn remove(round: &Round<'_>, ids: Vec<&String>, outcome: &mut Outcome) {
 async fn copied_groups(round: &Round<'_>) -> Result<BTreeSet<String>, Refusal> {
     let topics: Arc<BTreeSet<String>> = Arc::new(round.topics.keys().cloned().collect());
     let ids: Arc<BTreeSet<_>> = Arc::new(round.topics.values().map(|topic| topic.image.id).collect());
-    let results = requests::ask_each(&round.control.groups, move |turn| {
-        let mut groups = turn.groups.mirrored_groups(|key| topics.contains(&*key.topic));
-        // A read-only topic serves no share group, so all progress in it is copied.
-        groups.extend(turn.groups.share_groups_of(|id| ids.contains(&id)));
-        groups
-    })
-    .await;
-    let mut groups = BTreeSet::new();
-    for (_, result) in results {
-        match result {
-            Ok(ids) => groups.extend(ids.iter().map(ToString::to_string)),
-            Err(_) if round.kind == RoundKind::Periodic => {}
-            Err(code) => return Err(blocked(format!("a group coordinator here is not ready: {code}"))),
-        }
-    }
-    Ok(groups)
+    let results = round
+        .ask_coordinators(move |turn| {
+            let mut groups = turn.groups.mirrored_groups(|key| topics.contains(&*key.topic));
+            // A read-only topic serves no share group, so all progress in it is copied.
+            groups.extend(turn.groups.share_groups_of(|id| ids.contains(&id)));
+            groups
+        })
+        .await?;
+    Ok(results.iter().flatten().map(ToString::to_string).collect())
 }
