@@ -57,10 +57,13 @@ impl Candidate {
             texts.references.retain(|stored| drafts.iter().all(|draft| draft.name != stored.name));
             texts.references.extend_from_slice(drafts);
         }
+        let mut defect = None;
         let is_descriptor = is_serialized_protobuf(&schema);
         if body.has_explicit_tags() || (body.has_tag_changes() && !is_import) {
-            let changes = tag_changes(analyzer, body, latest.filter(|_| !is_import)).await?;
-            texts.text = analyzer.engine.change_tags(&texts, changes).await.map_err(engine_error)?;
+            let changes = tag_changes(analyzer, body, latest.filter(|_| !is_import))?;
+            let tagged = analyzer.engine.change_tags(&texts, changes).await.map_err(engine_error)?;
+            texts.text = tagged.text;
+            defect = tagged.problem.map(Error::invalid_schema);
             schema.text = texts.text.as_str().into();
         }
         let requested_contract = schema.contract.clone();
@@ -74,7 +77,7 @@ impl Candidate {
             texts,
             config,
             is_import,
-            defect: None,
+            defect,
             requested_contract,
             is_normalized,
             is_descriptor,
@@ -247,19 +250,27 @@ pub fn find_verbatim<'a>(versions: &[&'a Version], body: &SchemaBody) -> Option<
     })
 }
 
-async fn tag_changes(
+fn tag_changes(
     analyzer: Analyzer<'_>,
     body: &SchemaBody,
     previous: Option<&Version>,
 ) -> Result<TagChanges, Error> {
-    let inherited = match previous.filter(|_| body.propagate_schema_tags == Some(true)) {
-        Some(previous) => Some(analyzer.tags(previous).await?),
-        None => None,
-    };
+    let previous = previous.filter(|_| body.propagate_schema_tags == Some(true));
     Ok(TagChanges {
-        inherited,
+        previous: previous.map(|version| analyzer.stored_texts(version)).transpose()?,
         additions: body.schema_tags_to_add.clone().unwrap_or_default(),
         removals: body.schema_tags_to_remove.clone().unwrap_or_default(),
+    })
+}
+
+/// The schema of a request exactly as it was sent.
+pub fn verbatim_schema(body: &SchemaBody, text: &str) -> Result<Schema, Error> {
+    Ok(Schema {
+        schema_type: body.schema_type()?,
+        text: text.into(),
+        references: body.references.clone().unwrap_or_default(),
+        contract: Contract { metadata: body.metadata.clone(), rule_set: body.rule_set.clone() },
+        ..Schema::default()
     })
 }
 
@@ -291,13 +302,7 @@ fn requested_schema(registry: &Registry, subject: &Subject, body: &SchemaBody) -
     for reference in &mut references {
         reference.version = registry.resolve(subject.context(), reference)?.number.cast_signed();
     }
-    Ok(Schema {
-        schema_type: body.schema_type()?,
-        text: text.into(),
-        references,
-        contract,
-        ..Schema::default()
-    })
+    Ok(Schema { references, ..verbatim_schema(body, text)? })
 }
 
 /// Every statement of a `.proto` file has a character that base64 lacks.

@@ -1,11 +1,13 @@
 //! The steps of a registration.
 
 use serde::{Deserialize, Serialize};
-use vltava_registry::{Error, ErrorCode, Plan, Record, Registration, Registry, Subject, Version, Visibility};
+use vltava_registry::{
+    Error, ErrorCode, Mode, Plan, Record, Registration, Registry, Schema, Subject, Version, Visibility,
+};
 
 use crate::analyzer::{Analyzer, rendering};
 use crate::bodies::SchemaBody;
-use crate::candidate::{Candidate, Purpose, find_verbatim};
+use crate::candidate::{Candidate, Purpose, find_verbatim, verbatim_schema};
 use crate::command::Stage;
 use crate::compatibility::incompatibilities;
 use crate::views::{self, Dialect};
@@ -34,6 +36,21 @@ impl RegisterCommand {
         {
             return self.respond(analyzer, existing, Vec::new()).await;
         }
+        // The source may have lost a version that this one refers to, and its records still carry this id.
+        if self.is_forced
+            && registry.effective_mode(subject) == Mode::Import
+            && !self.body.has_explicit_tags()
+            && let Some(text) = self.body.text()
+        {
+            let schema = verbatim_schema(&self.body, text)?;
+            if analyzer
+                .texts(subject.context(), &schema)
+                .is_err_and(|error| error.code == ErrorCode::INVALID_SCHEMA)
+            {
+                let change = registry.register(self.registration(registry, schema, stage))?;
+                return self.respond(analyzer, &change.result, change.records).await;
+            }
+        }
         let candidate = Candidate::analyze(analyzer, subject, &self.body, self.normalize).await?;
         if let Some(existing) = candidate.find(analyzer, &acceptable, Purpose::Registration).await? {
             return self.respond(analyzer, existing, Vec::new()).await;
@@ -47,7 +64,7 @@ impl RegisterCommand {
         for version in deleted {
             analyzer.stored_fingerprints(version).await?;
         }
-        let change = registry.register(self.registration(registry, &candidate, stage))?;
+        let change = registry.register(self.registration(registry, candidate.schema.clone(), stage))?;
         // The comparison is the expensive step, and only the leader's result counts.
         if stage != Stage::Preview && !candidate.is_import && !self.is_forced {
             let problems = incompatibilities(analyzer, &candidate, &live).await?;
@@ -88,8 +105,7 @@ impl RegisterCommand {
         Ok(Plan { records, response: views::registered(analyzer.registry, version, text, self.dialect) })
     }
 
-    fn registration(&self, registry: &Registry, candidate: &Candidate, stage: Stage) -> Registration {
-        let mut schema = candidate.schema.clone();
+    fn registration(&self, registry: &Registry, mut schema: Schema, stage: Stage) -> Registration {
         let latest = registry.latest(&self.subject, Visibility::Live);
         // The version in the metadata gives a repeated schema an id of its own.
         let has_version = self.body.must_be_latest()
@@ -97,7 +113,7 @@ impl RegisterCommand {
             || schema.contract.has_version()
             || self.body.metadata.is_none()
                 && latest.is_some_and(|latest| latest.schema.contract.has_version());
-        if has_version && !candidate.is_import {
+        if has_version && registry.effective_mode(&self.subject) != Mode::Import {
             schema.contract.set_version(registry.next_version(&self.subject));
         }
         let timestamp_ms = match stage {

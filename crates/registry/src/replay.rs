@@ -18,9 +18,12 @@ const ENCRYPTION_MARKER: &str = "__enc__";
 /// The state of one pass over the log. Clones share their memory.
 #[derive(Clone, Default, Debug)]
 pub struct Replay {
-    /// The log is a copy with other offsets, so only a repeated `seq` reveals a lost race.
+    /// The log is a copy with other offsets, so only a collision reveals a lost race.
     has_moved_offsets: bool,
     highest_seq: Option<u64>,
+    /// Some record is at the offset that its writer expected.
+    has_winner: bool,
+    last_write: Option<Write>,
     last_writes: OrdMap<Option<i32>, Write>,
     /// The versions that Karapace has deleted, by id. It can assign such an id again after compaction.
     emptied: OrdMap<u32, EmptiedVersion>,
@@ -66,6 +69,11 @@ impl Replay {
         self.has_moved_offsets
     }
 
+    /// Whether the log has records of Redpanda that may not be at their original offsets.
+    pub const fn has_doubtful_offsets(&self) -> bool {
+        self.has_moved_offsets || (self.last_write.is_some() && !self.has_winner)
+    }
+
     #[must_use]
     pub fn restarted(&self) -> Self {
         Self { has_moved_offsets: self.has_moved_offsets, ..Self::default() }
@@ -95,6 +103,7 @@ impl Replay {
         // A tombstone repeats the key of an earlier record, so its `seq` never matches.
         if let Some(value) = value.filter(|value| !value.is_empty())
             && self.has_lost_race(offset, form)?
+            && (!self.has_moved_offsets || registry.collides(&key, value))
         {
             if let Some(version) = registry.discard(key, form, value) {
                 let text = format!(
@@ -162,7 +171,14 @@ impl Replay {
         let last = self.last_writes.insert(node, Write { seq, offset });
         self.has_moved_offsets |=
             seq > offset || last.is_some_and(|last| last.seq < seq && seq <= last.offset);
-        let is_repeated = Some(seq) <= self.highest_seq;
+        let previous = self.last_write.replace(Write { seq, offset });
+        self.has_winner |= seq == offset;
+        // Nor does the original start with writes that have all lost against each other.
+        self.has_moved_offsets |=
+            !self.has_winner && previous.is_some_and(|last| last.seq < seq && seq <= last.offset);
+        // Redpanda may have continued a copy, with numbers that are lower and correct again.
+        let is_repeated =
+            Some(seq) <= self.highest_seq && (seq != offset || previous.is_some_and(|last| last.seq == seq));
         self.highest_seq = self.highest_seq.max(Some(seq));
         Ok(if self.has_moved_offsets { is_repeated } else { seq != offset })
     }

@@ -161,7 +161,7 @@ fn unenforced_validation(state: &BrokerState) -> Option<String> {
     let (scope, _) = configs.next()?;
     Some(format!(
         "does not enforce validateFields for {:?} (scopes with this warning: {}), because it was stored while it had \
-         no effect: set it again with `vltava schemas config SCOPE --validate-fields true` or `false`{}",
+         no effect: set it again with `vltava schemas config SCOPE --validate-fields true`{}",
         if scope.as_str().is_empty() { ":.:" } else { scope.as_str() },
         configs.count() + 1,
         finalization_hint(state)

@@ -105,7 +105,7 @@ impl<'a> Writer<'a> {
                 "because topic {TOPIC} holds other records than schemas: move them, and delete it"
             )));
         }
-        if is_unowned && log.snapshot.replay.has_moved_offsets() {
+        if is_unowned && log.snapshot.replay.has_doubtful_offsets() {
             return Err(topic::read_only(&format!(
                 "because {TOPIC} was copied from Redpanda without its offsets, on which the ids depend: delete and purge \
                  the topic, and use `vltava schemas import` or `vltava mirror`"

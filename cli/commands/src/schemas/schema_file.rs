@@ -43,6 +43,10 @@ pub struct SchemaFileArgs {
     #[arg(long = "include", short = 'I', visible_alias = "proto-path", value_name = "DIR")]
     includes: Vec<PathBuf>,
 
+    /// Keep the tags of the subject's latest version, on which masking rules depend
+    #[arg(long)]
+    propagate_tags: bool,
+
     /// Normalize the schema, so that equivalent spellings get the same id
     #[arg(long)]
     pub normalize: bool,
@@ -83,6 +87,23 @@ struct ImportResolver<'a> {
 
 impl SchemaFileArgs {
     pub async fn load(&self, registry: &RegistryClient, new_imports: NewImports) -> CliResult<LoadedSchema> {
+        let mut schema = self.resolve(registry, new_imports).await?;
+        if self.propagate_tags {
+            schema.definition.propagate_schema_tags = Some(true);
+        } else if let Some(latest) =
+            optional(registry.version(&self.subject, Version::Latest, Deleted::Exclude).await)?
+            && count_tag_lists(&latest.definition) > count_tag_lists(&schema.definition)
+        {
+            eprintln!(
+                "Warning: {} has tags that the file lacks. Rules such as masking stop applying to untagged fields, \
+                 unless you add --propagate-tags.",
+                one_line(&latest.key().to_string())
+            );
+        }
+        Ok(schema)
+    }
+
+    async fn resolve(&self, registry: &RegistryClient, new_imports: NewImports) -> CliResult<LoadedSchema> {
         if let Some(path) = self.includes.iter().find(|path| !path.is_dir()) {
             return Err(CliError::usage(format!("--include: {} is not a directory", path.display())));
         }
@@ -192,6 +213,9 @@ impl ImportResolver<'_> {
         let normalize = self.args.normalize;
         let Some(text) = self.args.read_import(name)? else {
             let latest = optional(self.registry.version(&subject, Version::Latest, Deleted::Exclude).await)?;
+            if let Some(latest) = &latest {
+                eprintln!("Using {}, because there is no such file.", one_line(&latest.key().to_string()));
+            }
             return Ok(latest.map(|it| it.version));
         };
         let schema = self.resolve(text, depth + 1).await?;
@@ -218,6 +242,13 @@ impl ImportResolver<'_> {
         eprintln!("Registered the import {} with id {id}.", one_line(name));
         version_of_id(self.registry, &subject, id).await.map(Some)
     }
+}
+
+/// An estimate that needs no parser.
+fn count_tag_lists(definition: &Definition) -> usize {
+    let markers: &[&str] =
+        if definition.type_name() == PROTOBUF { &["tags:", "_meta).tags"] } else { &["\"confluent:tags\""] };
+    markers.iter().map(|marker| definition.schema.matches(marker).count()).sum()
 }
 
 fn has_draft(references: &[Reference]) -> bool {

@@ -1,6 +1,6 @@
 //! Compares two schema registries whose topic is not mirrored, as after `vltava schemas import`.
 
-use vltava_registry::{Registry, Subject, Visibility};
+use vltava_registry::{Registry, Replay, Subject, Visibility};
 
 use super::Findings;
 
@@ -14,17 +14,18 @@ pub struct TooLarge;
 #[derive(Default)]
 pub struct Schemas {
     registry: Registry,
+    replay: Replay,
     bytes: usize,
     unreadable: u64,
 }
 
 impl Schemas {
-    pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), TooLarge> {
+    pub fn apply(&mut self, offset: u64, key: &[u8], value: Option<&[u8]>) -> Result<(), TooLarge> {
         self.bytes += key.len() + value.map_or(0, <[u8]>::len);
         if self.bytes > BYTES_MAX {
             return Err(TooLarge);
         }
-        self.unreadable += u64::from(self.registry.apply(key, value).is_err());
+        self.unreadable += u64::from(self.replay.apply(&mut self.registry, offset, key, value).is_err());
         Ok(())
     }
 }
@@ -37,6 +38,10 @@ pub fn compare(source: &Schemas, local: &Schemas) -> Findings {
         findings
             .not_compared
             .push(format!("schemas: _schemas has {}", crate::counted(unreadable, "invalid record")));
+    }
+    if source.replay.has_doubtful_offsets() {
+        findings.not_compared.push("schemas: Redpanda's records are not at their original offsets: use `vltava schemas import --dry-run`".to_owned());
+        return findings;
     }
     let subjects = source.registry.subjects(&Subject::new(":*:"), Visibility::All);
     for version in subjects.into_iter().flat_map(|subject| source.registry.versions(subject, Visibility::All))
@@ -73,7 +78,7 @@ mod tests {
         let value =
             json!({ "subject": ":.eu:s", "version": 1, "id": id, "schema": text, "deleted": is_deleted });
         let mut schemas = Schemas::default();
-        schemas.apply(key.to_string().as_bytes(), Some(value.to_string().as_bytes())).unwrap();
+        schemas.apply(0, key.to_string().as_bytes(), Some(value.to_string().as_bytes())).unwrap();
         schemas
     }
 
@@ -89,7 +94,7 @@ mod tests {
         ] {
             assert!(compare(&source, &local).differences.concat().contains(expected), "{expected}");
         }
-        source.apply(b"?", None).unwrap();
+        source.apply(1, b"?", None).unwrap();
         assert_eq!(compare(&source, &source).result(), "incomplete");
     }
 }

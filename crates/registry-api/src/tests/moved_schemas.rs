@@ -46,3 +46,16 @@ async fn javas_reprint_is_not_a_new_version() {
         assert_eq!(client.register("s", proto(&format!("message M {{ {members} }}"))).await.ok()["id"], 1);
     }
 }
+
+#[tokio::test]
+async fn an_import_reproduces_broken_references() {
+    let client = Client::new();
+    client.register("item", record(&[])).await.ok();
+    client.register("order", referrer("item", 1)).await.ok();
+    client.put("/mode?force=true", json!({ "mode": "IMPORT" })).await.ok();
+    client.delete("/subjects/item/versions/1").await.ok();
+    let dangling = with(referrer("lost", 1), json!({ "id": 9 }));
+    client.register("s", dangling.clone()).await.fails(42201);
+    client.post("/subjects/s/versions?force=true", dangling).await.ok();
+    client.get("/schemas/ids/9").await.ok();
+}

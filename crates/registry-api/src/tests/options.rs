@@ -97,3 +97,12 @@ async fn what_is_not_implemented_is_refused() {
     assert!(client.get("/dek-registry/v1/keks/k").await.fails(404).contains("encryption"));
     assert_eq!(client.store.writes.load(Ordering::Relaxed), 0);
 }
+
+#[tokio::test]
+async fn propagation_finds_a_version_from_before_the_tagged_field() {
+    let client = Client::new();
+    let old = with(record(&[]), json!({ "propagateSchemaTags": true }));
+    client.register("s", old.clone()).await.ok();
+    client.register("s", with(record(&["ssn?"]), json!({ "schemaTagsToAdd": pii("Item.ssn") }))).await.ok();
+    assert_eq!(client.register("s", old).await.ok()["id"], 1);
+}

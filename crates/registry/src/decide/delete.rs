@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::record::Key;
-use crate::{Change, Error, ErrorCode, Record, Registry, Subject, Version, VersionSelector, Visibility};
+use crate::{
+    Change, Error, ErrorCode, Mode, Record, Registry, Subject, Version, VersionSelector, Visibility,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Deletion {
@@ -34,7 +36,10 @@ impl Registry {
     ) -> Result<Vec<Record>, Error> {
         let version = self.select(subject, VersionSelector::Number(number), Visibility::All)?;
         self.check_writable(subject)?;
-        self.check_unreferenced(version, deletion, None)?;
+        // An import reproduces its source, and a soft-deleted version still resolves.
+        if deletion == Deletion::Hard || self.effective_mode(subject) != Mode::Import {
+            self.check_unreferenced(version, deletion, None)?;
+        }
         let refusal =
             |code, hint: &str| Error::new(code, format!("Version {number} of subject '{subject}' {hint}"));
         let records = match (deletion, version.is_deleted) {

@@ -67,9 +67,9 @@ impl Registry {
                 format!("Subject '{subject}' is not in import mode. Send no id, or set the mode to IMPORT.")
             }));
         }
-        for reference in &schema.references {
+        for reference in schema.references.iter().filter(|_| !is_import) {
             let target = self.resolve(subject.context(), reference)?;
-            if target.is_deleted && !is_import {
+            if target.is_deleted {
                 return Err(Error::invalid_schema(format_args!(
                     "the reference {:?} names version {} of subject '{}', which is deleted.",
                     reference.name, target.number, target.subject

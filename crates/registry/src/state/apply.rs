@@ -69,6 +69,16 @@ impl Registry {
         Some(version)
     }
 
+    /// Whether a record would give an existing version another id, or an existing id another schema.
+    pub(crate) fn collides(&self, key: &Key, value: &[u8]) -> bool {
+        let Key::Schema { subject, version } = key else { return false };
+        let Ok(value) = serde_json::from_slice::<SchemaValue>(value) else { return false };
+        self.version(subject, *version).is_some_and(|old| old.id != value.id)
+            || self
+                .schema(subject.context(), value.id)
+                .is_some_and(|old| !is_same_text(&old.text, &value.into_schema().text))
+    }
+
     fn reserve_id(&mut self, subject: &Subject, id: u32) {
         let context = self.context_mut(subject.context());
         context.highest_id = context.highest_id.max(id);

@@ -103,3 +103,14 @@ fn an_id_that_karapace_has_reused_is_reported() {
     log.put(&schema_key("t", 1), Some(&schema_value(1, "b")));
     assert!(replay(&log.records, |n| n).1.starts_with("2 reuses id 1"));
 }
+
+#[test]
+fn a_copy_loses_no_record_that_collides_with_none() {
+    let records = |seqs: [u64; 4]| {
+        Vec::from_iter((1..).zip(seqs).map(|(id, seq)| sequenced(seq, id, "s", id, id, "a")))
+    };
+    for seqs in [[3, 5, 2, 3], [0, 99, 2, 3], [7, 8, 0, 1]] {
+        assert_eq!(replay(&records(seqs), |n| n).0.counts().versions, 4, "{seqs:?}");
+    }
+    assert_eq!(replay(&records([0, 1, 2, 3]), |n| n + 1).0.counts().versions, 4);
+}

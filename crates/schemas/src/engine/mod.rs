@@ -12,7 +12,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde::de::DeserializeOwned;
 
 use self::service::{Command, EncodedDocument, Operation, Service};
-use crate::codec::tags::{Outline, TagChanges};
+use crate::codec::tags::{Outline, TagChanges, TaggedText};
 use crate::codec::{
     Analysis, Direction, ENCODED_BYTES_MAX, Incompatibility, Policy, Rendering, SchemaTexts, Validation,
 };
@@ -96,12 +96,11 @@ impl SchemaEngine {
         self.run(schema, Operation::Outline).await
     }
 
-    /// Returns the new text.
     pub async fn change_tags(
         &self,
         schema: &SchemaTexts,
         changes: TagChanges,
-    ) -> Result<String, EngineError> {
+    ) -> Result<TaggedText, EngineError> {
         self.run(schema, Operation::ChangeTags(changes)).await
     }
 

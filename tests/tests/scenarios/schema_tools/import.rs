@@ -101,7 +101,12 @@ fn an_import_gives_the_same_levels_and_modes_or_fails() {
             assert_eq!(report(&target, &line), report(&source, &line), "{line} after {change}");
         }
     }
+    run(&target, "schemas config odd --policy LENIENT", "").ok();
     schemas("delete orders --version 2 --permanent --yes");
-    assert_output(run(&target, &import, ""), 1, &["version 2 of orders exists only in the target"]);
+    assert_output(
+        run(&target, &import, ""),
+        1,
+        &["version 2 of orders exists only in the target", "odd has another compatibilityPolicy"],
+    );
     target.assert_healthy();
 }

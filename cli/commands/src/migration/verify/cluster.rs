@@ -52,11 +52,13 @@ async fn compare_schemas(clusters: &Clusters) -> Result<Findings, ReadError> {
     let mut reader = logs.read(Side::Source, logs.range(Side::Source).await?);
     let mut original = Schemas::default();
     while let Some(record) = reader.next().await? {
-        original.apply(&record.key.unwrap_or_default(), record.value.as_deref()).map_err(ReadError::fatal)?;
+        original
+            .apply(record.offset.get(), &record.key.unwrap_or_default(), record.value.as_deref())
+            .map_err(ReadError::fatal)?;
     }
     let mut local = Schemas::default();
-    for record in admin.export_schemas().await? {
-        local.apply(&record.key, Some(&record.value)).map_err(ReadError::fatal)?;
+    for (offset, record) in (0..).zip(admin.export_schemas().await?) {
+        local.apply(offset, &record.key, Some(&record.value)).map_err(ReadError::fatal)?;
     }
     Ok(schemas::compare(&original, &local))
 }

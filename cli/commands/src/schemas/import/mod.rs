@@ -62,8 +62,8 @@ struct ImportReport {
     imported_versions: usize,
     /// Deletions, configurations and id reservations that the target lacked.
     other_changes: usize,
-    /// Describes those in a dry run.
-    planned_changes: Vec<String>,
+    /// Describes those that change a config or a mode.
+    setting_changes: Vec<String>,
     differences: Vec<String>,
     conflicts: Vec<String>,
     failures: Vec<String>,
@@ -127,7 +127,7 @@ async fn import(
         versions: source.versions.len(),
         imported_versions: plan.registrations(),
         other_changes: plan.steps.len() - plan.registrations(),
-        planned_changes: Vec::new(),
+        setting_changes: Vec::new(),
         differences: plan.differences,
         conflicts: plan.conflicts,
         failures: Vec::new(),
@@ -141,10 +141,13 @@ async fn import(
         notes = warnings::defects(source_client, &plan.steps) => report.notes.extend(notes?),
         signal = signals.first() => signal.exit(),
     }
-    if dry_run {
-        let others = plan.steps.iter().filter(|step| !matches!(step, Step::Register(_)));
-        report.planned_changes = others.map(Step::to_string).collect();
-    } else if !plan.steps.is_empty() {
+    let settings = plan
+        .steps
+        .iter()
+        .filter(|step| matches!(step, Step::Configure { .. } | Step::SetLevel { .. } | Step::SetMode { .. }));
+    report.setting_changes = settings.map(Step::to_string).collect();
+    report.notes.extend(warnings::read_only(&plan.steps));
+    if !dry_run && !plan.steps.is_empty() {
         report.failures = writer::apply(target, &plan.steps, signals).await?;
         current = read(target, Some(&source), "verifying the target", signals).await?;
         report.verify(Plan::new(&source, &current), &current);
@@ -212,7 +215,7 @@ fn report_text(report: &ImportReport) -> String {
     {
         text += "The cluster has every version with its original id.\n";
     }
-    for problems in [&report.planned_changes, &report.conflicts, &report.failures, &report.differences] {
+    for problems in [&report.setting_changes, &report.conflicts, &report.failures, &report.differences] {
         text += &problem_lines(&problems[..problems.len().min(LISTED_MAX)]);
         if problems.len() > LISTED_MAX {
             text += &format!("- and {} more, which --output json lists\n", problems.len() - LISTED_MAX);

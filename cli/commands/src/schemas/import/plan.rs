@@ -9,6 +9,17 @@ use vltava_schemas::client::{Config, SubjectVersion, VersionKey, context_prefix}
 use super::settings::{self, Change};
 use super::snapshot::{GLOBAL_CONTEXT, Snapshot};
 
+/// Like the level, they decide which versions are accepted and which rules these get.
+const COMPARED_SETTINGS: [&str; 7] = [
+    "compatibilityPolicy",
+    "compatibilityGroup",
+    "normalize",
+    "defaultMetadata",
+    "overrideMetadata",
+    "defaultRuleSet",
+    "overrideRuleSet",
+];
+
 #[derive(Default, Debug)]
 pub struct Plan<'a> {
     pub steps: Vec<Step<'a>>,
@@ -104,6 +115,29 @@ impl<'a> Plan<'a> {
                 self.steps.push(Step::SetLevel { scope, level: value });
             }
         }
+        for subject in source.subjects() {
+            let own = |scope: &str| source.configs.get(scope).filter(|_| configured.contains(scope));
+            let scopes = [subject, context_prefix(subject), GLOBAL_CONTEXT];
+            let differing = Vec::from_iter(COMPARED_SETTINGS.into_iter().filter(|name| {
+                inherited(name, scopes.iter().filter_map(|scope| source.configs.get(*scope)))
+                    != inherited(
+                        name,
+                        scopes
+                            .iter()
+                            .flat_map(|scope| own(scope).into_iter().chain(target.configs.get(*scope))),
+                    )
+            }));
+            if !differing.is_empty() {
+                self.differences.push(format!(
+                    "{subject} has another {} in the target: change that with PUT or DELETE /config",
+                    differing.join(", ")
+                ));
+            }
+        }
+        // An import that was killed has left this mode behind, so it is not the choice of the target's own subjects.
+        let is_shared = |scope: &str| {
+            is_shared(scope) && target.modes.get(scope).is_none_or(|mode| mode.effective != "IMPORT")
+        };
         for Change { scope, value, is_inherited } in
             settings::changes(&source.modes, &target.modes, is_shared)
         {
@@ -157,6 +191,12 @@ pub const fn scope_name(scope: &str) -> &str {
     if scope.is_empty() { "the registry" } else { scope }
 }
 
+/// The first value that `configs` give a setting, unless that is the default.
+fn inherited<'a>(name: &str, mut configs: impl Iterator<Item = &'a Config>) -> Option<Value> {
+    let value = configs.find_map(|config| config.others.get(name).filter(|value| !value.is_null()))?;
+    without_defaults(value).filter(|value| value != "STRICT")
+}
+
 /// An update merges settings, so the target may have more of them.
 fn includes(current: &Config, wanted: &Config) -> bool {
     (wanted.compatibility.is_none() || current.compatibility == wanted.compatibility)
@@ -188,14 +228,14 @@ fn differences(source: &Snapshot, target: &Snapshot) -> Vec<String> {
     let copies = target.versions.iter().filter(|(key, _)| subjects.contains(key.subject.as_str()));
     let differences = copies.filter_map(|(key, copy)| {
 let problem = match source.versions.get(key) {
-None => "exists only in the target: delete it there permanently, or register it in the source",
+None => "exists only in the target: that is expected if its producers have moved already",
 // That is a conflict.
 Some(original) if original.id != copy.id || !is_same_schema(original, copy) => return None,
 Some(_) if target.deleted.contains(key) && !source.deleted.contains(key) => {
-"is soft-deleted only in the target: delete it there permanently, and import again"
+"is soft-deleted only in the target: to replace it, delete it permanently and import again at once"
 }
 Some(original) if contract(original) != contract(copy) => {
-"has other metadata or rules in the target: delete it there permanently, and import again"
+"has other metadata or rules in the target: to replace it, delete it permanently and import again at once"
 }
 Some(original) if original.guid.is_some() && original.guid != copy.guid => {
 "has another GUID in the target, so records that name it in a header cannot be read: mirror _schemas instead"

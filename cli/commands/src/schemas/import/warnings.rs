@@ -26,6 +26,17 @@ pub fn encryption(source: &Snapshot) -> Option<String> {
     )
 }
 
+pub fn read_only(steps: &[Step<'_>]) -> Option<String> {
+    let frozen = steps
+        .iter()
+        .filter(|step| matches!(step, Step::SetMode { mode: Some(mode), .. } if *mode != "READWRITE"));
+    summary(
+        "these get the source's mode and refuse new schemas, which --without-modes avoids and \
+         `DELETE /mode?recursive=true` undoes",
+        &Vec::from_iter(frozen.map(|step| scope_name(step.scope()))),
+    )
+}
+
 fn has_encryption(rule_set: &Value) -> bool {
     let mut rules =
         ["domainRules", "encodingRules"].into_iter().filter_map(|name| rule_set[name].as_array()).flatten();

@@ -1,13 +1,14 @@
 //! The forms of a `.proto` file: its text, the serialized descriptor that some clients send and request, and the normal form.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto};
-use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage, Value};
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, ReflectMessage, Value};
 
 use super::compiler::{self, Compilation, compile};
 use super::descriptor_types::file_type;
@@ -135,6 +136,9 @@ fn describe_compiled(
             imports.retain(|name| !compilation.facts.missing_imports.contains(name))
         });
     }
+    if missing_imports == MissingImports::Remove && compilation.facts.defect.is_some() {
+        add_needed_imports(&mut parsed, compilation);
+    }
     let mut file = DynamicMessage::new(file_type(pool)?);
     file.transcode_from(&parsed).map_err(InvalidSchema::new)?;
     if let Some(edition) = tokens::edition(&texts.text) {
@@ -165,6 +169,22 @@ fn describe_compiled(
         set(&mut file, "package", Value::String(declared.clone()))?;
     }
     Ok(file)
+}
+
+/// Clients cannot load a descriptor that repeats an import, or uses a type without importing it.
+fn add_needed_imports(parsed: &mut FileDescriptorProto, Compilation { file, .. }: &Compilation) {
+    edit_imports(parsed, |imports| {
+        for message in file.parent_pool().all_messages().filter(|message| message.parent_file() == *file) {
+            let used = message.fields().filter_map(|field| match field.kind() {
+                Kind::Message(used) => Some(used.parent_file()),
+                Kind::Enum(used) => Some(used.parent_file()),
+                _ => None,
+            });
+            imports.extend(used.filter(|other| other != file).map(|other| other.name().to_owned()));
+        }
+        let mut seen = BTreeSet::new();
+        imports.retain(|name| seen.insert(name.clone()));
+    });
 }
 
 /// Replaces the name of a type by its full name.

@@ -256,6 +256,10 @@ fn what_only_confluent_accepts_can_be_read_and_compared() {
 #[test]
 fn a_repaired_package_keeps_its_name_and_can_be_corrected() {
     let [old, new] = ["a-b", "a_b"].map(|name| proto3(&format!("package {name}; message M {{ M m = 1; }}")));
+    assert_eq!(
+        descriptor(&proto3("message M { google.protobuf.Any a = 1; }")).dependency,
+        ["google/protobuf/any.proto"]
+    );
     assert_eq!(descriptor(&old).package(), "a-b");
     assert_eq!(descriptor(&old).message_type[0].field[0].type_name(), ".a-b.M");
     assert_ne!(analyze(&old, Validation::Lenient).unwrap().fingerprint, analysis(&new).fingerprint);

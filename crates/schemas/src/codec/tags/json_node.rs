@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::{Entity, Site};
+use super::{Entity, Place, Site};
 use crate::codec::json_text::tokens;
 use crate::codec::text_edit::{Edit, span};
 
@@ -85,6 +85,12 @@ impl<'a> Node<'a> {
             let member = format!("{before}\"{TAGS}\":{}{after}", serde_json::json!(tags));
             vec![Edit::new(range.clone(), if tags.is_empty() { "" } else { &member })]
         };
-        Site { entity, alias, tags: self.strings(TAGS), write: Box::new(write) }
+        Site {
+            place: Place::of(&entity),
+            entity,
+            aliases: vec![alias],
+            tags: self.strings(TAGS),
+            write: Box::new(write),
+        }
     }
 }

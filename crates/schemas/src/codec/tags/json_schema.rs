@@ -1,51 +1,86 @@
 //! The subschemas of a JSON Schema, with Confluent's paths such as `object.lines.array.object.price`.
 
+use std::rc::Rc;
+
 use super::EntityType::{Field, Record};
-use super::Sites;
 use super::json_node::Node;
+use super::{Place, Site, Sites};
 
 const COMBINATIONS: [&str; 3] = ["allOf", "anyOf", "oneOf"];
 
 pub fn sites(root: &Node<'_>) -> Sites<'static> {
     let names = root.children_of("properties").iter().map(|property| property.name.clone());
     let mut sites = Sites { all: Vec::new(), top_level_fields: names.collect() };
-    visit(root, "", false, &mut sites);
+    visit(root, &Location::default(), false, &mut sites);
     sites
 }
 
-fn visit(node: &Node<'_>, path: &str, is_property: bool, sites: &mut Sites<'static>) {
+#[derive(Default)]
+struct Location {
+    path: String,
+    place: Place,
+}
+
+impl Location {
+    fn step(&self, step: &str) -> Self {
+        let place = Place { path: format!("{}.{step}", self.place.path), traits: self.place.traits.clone() };
+        Self { path: format!("{}.{step}", self.path), place }
+    }
+
+    fn branch(&self, keyword: &str, index: usize, branch: &Node<'_>) -> Self {
+        let mut location = self.step(&keyword.to_ascii_lowercase());
+        location.path += &format!(".{index}");
+        let traits = Rc::make_mut(&mut location.place.traits);
+        let depth = location.place.path.len();
+        for node in branch.children_of("properties").iter().chain([branch]) {
+            let values = ["type", "title", "description", "const", "enum", "$ref"]
+                .into_iter()
+                .filter_map(|name| node.get(name));
+            traits.extend(
+                values
+                    .map(|value| value.text)
+                    .chain([""])
+                    .map(|value| format!("{depth} {} {value}", node.name)),
+            );
+        }
+        location
+    }
+}
+
+fn visit(node: &Node<'_>, at: &Location, is_property: bool, sites: &mut Sites<'static>) {
     if !node.is_object() {
         for (index, item) in node.children.iter().enumerate() {
-            visit(item, &format!("{path}.{index}"), false, sites);
+            visit(item, &at.step(&index.to_string()), false, sites);
         }
         return;
     }
-    let field = Field.at(path);
-    let record = Record.at(&format!("{path}.object"));
-    sites.all.push(if is_property { node.site(field, record) } else { node.site(record, field) });
+    let field = Field.at(&at.path);
+    let record = Record.at(&format!("{}.object", at.path));
+    let site = if is_property { node.site(field, record) } else { node.site(record, field) };
+    sites.all.push(Site { place: at.place.clone(), ..site });
     for member in &node.children {
         match member.name.as_str() {
             "properties" => {
                 for property in &member.children {
-                    visit(property, &format!("{path}.object.{}", property.name), true, sites);
+                    visit(property, &at.step(&format!("object.{}", property.name)), true, sites);
                 }
             }
             keyword @ ("definitions" | "$defs" | "patternProperties" | "dependencies"
             | "dependentSchemas") => {
                 for child in &member.children {
-                    visit(child, &format!("{path}.object.{keyword}.{}", child.name), false, sites);
+                    visit(child, &at.step(&format!("object.{keyword}.{}", child.name)), false, sites);
                 }
             }
             keyword if COMBINATIONS.contains(&keyword) => {
                 let mut branches = Vec::from_iter(&member.children);
                 branches.sort_by_cached_key(|branch| BranchOrder::of(branch));
                 for (index, branch) in branches.into_iter().enumerate() {
-                    visit(branch, &format!("{path}.{}.{index}", keyword.to_ascii_lowercase()), false, sites);
+                    visit(branch, &at.branch(keyword, index, branch), false, sites);
                 }
             }
-            "items" => visit(member, &format!("{path}.array"), false, sites),
+            "items" => visit(member, &at.step("array"), false, sites),
             keyword @ ("if" | "then" | "else") => {
-                visit(member, &format!("{path}.conditional.{keyword}"), false, sites)
+                visit(member, &at.step(&format!("conditional.{keyword}")), false, sites)
             }
             keyword @ ("not"
             | "additionalProperties"
@@ -53,7 +88,7 @@ fn visit(node: &Node<'_>, path: &str, is_property: bool, sites: &mut Sites<'stat
             | "prefixItems"
             | "additionalItems"
             | "unevaluatedItems"
-            | "contains") => visit(member, &format!("{path}.{keyword}"), false, sites),
+            | "contains") => visit(member, &at.step(keyword), false, sites),
             _ => {}
         }
     }

@@ -10,6 +10,7 @@ mod protobuf;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 
@@ -43,8 +44,8 @@ pub struct EntityTags {
 /// Removals are applied last.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub struct TagChanges {
-    /// The tags of the previous version, if they are propagated.
-    pub inherited: Option<Vec<EntityTags>>,
+    /// The version whose tags are propagated.
+    pub previous: Option<SchemaTexts>,
     pub additions: Vec<EntityTags>,
     pub removals: Vec<EntityTags>,
 }
@@ -55,16 +56,39 @@ pub struct Outline {
     pub top_level_fields: BTreeSet<String>,
 }
 
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TaggedText {
+    pub text: String,
+    /// Why the propagation is incomplete. The text can then find an existing version, but must not become a new one.
+    pub problem: Option<String>,
+}
+
 /// Returns the edits that give a site exactly these tags.
 type TagWriter<'a> = Box<dyn Fn(&[String]) -> Vec<Edit> + 'a>;
 
 /// A record or a field in the text.
 struct Site<'a> {
     entity: Entity,
-    /// Another name that requests can use.
-    alias: Entity,
+    /// Other names that requests can use.
+    aliases: Vec<Entity>,
+    place: Place,
     tags: Vec<String>,
     write: TagWriter<'a>,
+}
+
+/// Identifies a site across versions, in which the branches of a JSON Schema can get other numbers.
+#[derive(Clone, Default)]
+struct Place {
+    /// Without the numbers of branches.
+    path: String,
+    /// What distinguishes the enclosing branches, such as their titles and property names.
+    traits: Rc<BTreeSet<String>>,
+}
+
+impl Place {
+    fn of(entity: &Entity) -> Self {
+        Self { path: entity.path.clone(), traits: Rc::default() }
+    }
 }
 
 #[derive(Default)]
@@ -98,31 +122,59 @@ pub fn outline(schema: &SchemaTexts) -> Result<Outline, InvalidSchema> {
 }
 
 /// Returns the new text. A tag without a place is an error, because its rule would silently stop applying.
-pub fn change(schema: &SchemaTexts, changes: &TagChanges) -> Result<String, InvalidSchema> {
+pub fn change(schema: &SchemaTexts, changes: &TagChanges) -> Result<TaggedText, InvalidSchema> {
     let text = analyze(schema, Validation::Lenient)?.text;
+    let old_text;
+    let old_sites = match &changes.previous {
+        Some(previous) => {
+            old_text = analyze(previous, Validation::Lenient)?.text;
+            sites(previous.kind, &old_text)?.all
+        }
+        None => Vec::new(),
+    };
+    let old_index = SiteIndex::new(&old_sites);
     let sites = sites(schema.kind, &text)?.all;
     let index = SiteIndex::new(&sites);
     let mut tags = Vec::from_iter(sites.iter().map(|site| site.tags.clone()));
-    let removed = BTreeSet::from_iter(
-        changes.removals.iter().flat_map(|it| it.tags.iter().map(|tag| (&it.entity, tag))),
-    );
-    for old in changes.inherited.iter().flatten() {
-        if old.tags.iter().any(|tag| !removed.contains(&(&old.entity, tag))) {
-            let remedy = "it has tags in the previous version, so list them in schemaTagsToRemove";
-            tags[index.find(&old.entity, remedy)?].extend_from_slice(&old.tags);
+    let remedy = format!("its paths look like `{:.80}`", sites.last().map_or("", |site| &site.entity.path));
+    let mut problem = None;
+    let mut removed = BTreeSet::new();
+    let mut released = BTreeSet::new();
+    for EntityTags { entity, tags } in &changes.removals {
+        let old = old_index.find(entity, "").ok();
+        // The path of a tagged site of the previous version keeps that meaning.
+        let tagged = old.filter(|old| !old_sites[*old].tags.is_empty());
+        released.extend(tags.iter().filter_map(|tag| Some((tagged?, tag))));
+        let new = match (tagged, index.find(entity, &remedy)) {
+            (Some(old), _) => index.successor(&old_index, old),
+            (None, Err(error)) if changes.previous.is_some() => {
+                problem = Some(error.to_string());
+                None
+            }
+            (None, found) => Some(found?),
+        };
+        removed.extend(tags.iter().filter_map(|tag| Some((new?, tag))));
+    }
+    for (position, old) in old_sites.iter().enumerate() {
+        if old.tags.iter().all(|tag| released.contains(&(position, tag))) {
+            continue;
+        }
+        match index.successor(&old_index, position) {
+            Some(new) => tags[new].extend_from_slice(&old.tags),
+            None => {
+                problem = Some(format!(
+                    "`{:.300}` has tags in the previous version, and no clear counterpart in this one; list them in \
+                     schemaTagsToRemove, and tag its replacement",
+                    old.entity.path
+                ))
+            }
         }
     }
-    let remedy = format!("its paths look like `{:.80}`", sites.last().map_or("", |site| &site.entity.path));
     for addition in &changes.additions {
         tags[index.find(&addition.entity, &remedy)?].extend_from_slice(&addition.tags);
     }
-    for removal in &changes.removals {
-        match index.find(&removal.entity, &remedy) {
-            Ok(site) => tags[site].retain(|tag| !removed.contains(&(&removal.entity, tag))),
-            // It may name a field that only an earlier version has.
-            Err(_) if changes.inherited.is_some() => {}
-            Err(error) => return Err(error),
-        }
+    for (position, tags) in tags.iter_mut().enumerate() {
+        tags.retain(|tag| !removed.contains(&(position, tag)));
     }
     let mut edits = Vec::new();
     for (site, mut tags) in sites.iter().zip(tags).filter(|(site, tags)| site.tags != *tags) {
@@ -132,11 +184,13 @@ pub fn change(schema: &SchemaTexts, changes: &TagChanges) -> Result<String, Inva
             edits.extend((site.write)(&tags));
         }
     }
-    Ok(text_edit::apply(&text, edits))
+    Ok(TaggedText { text: text_edit::apply(&text, edits), problem })
 }
 
 #[derive(Default)]
 struct SiteIndex<'a> {
+    places: Vec<&'a Place>,
+    by_place: BTreeMap<&'a str, Vec<usize>>,
     by_entity: BTreeMap<&'a Entity, Vec<usize>>,
     by_alias: BTreeMap<&'a Entity, Vec<usize>>,
 }
@@ -146,9 +200,26 @@ impl<'a> SiteIndex<'a> {
         let mut index = Self::default();
         for (position, site) in sites.iter().enumerate() {
             index.by_entity.entry(&site.entity).or_default().push(position);
-            index.by_alias.entry(&site.alias).or_default().push(position);
+            index.places.push(&site.place);
+            index.by_place.entry(&site.place.path).or_default().push(position);
+            for alias in &site.aliases {
+                index.by_alias.entry(alias).or_default().push(position);
+            }
         }
         index
+    }
+
+    /// The counterpart of an older version's site. Each must be the other's closest match.
+    fn successor(&self, old: &SiteIndex<'_>, position: usize) -> Option<usize> {
+        self.closest(old.places[position]).filter(|new| old.closest(self.places[*new]) == Some(position))
+    }
+
+    /// `None` for a tie.
+    fn closest(&self, place: &Place) -> Option<usize> {
+        let distance = |site: &&usize| self.places[**site].traits.symmetric_difference(&place.traits).count();
+        let candidates = self.by_place.get(place.path.as_str())?;
+        let first = candidates.iter().min_by_key(distance)?;
+        (candidates.iter().rev().min_by_key(distance)? == first).then_some(*first)
     }
 
     fn find(&self, entity: &Entity, remedy: &str) -> Result<usize, InvalidSchema> {

@@ -1,9 +1,9 @@
 //! The messages and fields of a `.proto` text, as `Outer.Inner.field`. The package is optional. Tags are a member of
 //! the options `confluent.message_meta` and `confluent.field_meta`.
 
-use super::{EntityType, Site, Sites, TagWriter};
+use super::{EntityType, Place, Site, Sites, TagWriter};
 use crate::codec::InvalidSchema;
-use crate::codec::protobuf::tokens::{tokens, value_length};
+use crate::codec::protobuf::tokens::{is_word, tokens, value_length};
 use crate::codec::protobuf::{declared_package, quote, unquote};
 use crate::codec::text_edit::{Edit, span};
 
@@ -43,7 +43,14 @@ impl<'a> Scanner<'a> {
                 ["group", name, ..] | [_, "group", name, ..] => {
                     self.add_message(block, &format!("{scope}.{name}"))?
                 }
-                ["oneof", ..] => self.scan_block(contents(block), scope)?,
+                ["oneof", name, ..] => {
+                    let first = self.sites.all.len();
+                    self.scan_block(contents(block), scope)?;
+                    for site in &mut self.sites.all[first..] {
+                        let member = site.entity.path.get(scope.len()..).unwrap_or_default();
+                        site.aliases.push(site.entity.kind.at(&format!("{scope}.{name}.{member}")));
+                    }
+                }
                 _ => {}
             }
         }
@@ -80,6 +87,8 @@ impl<'a> Scanner<'a> {
         let text = self.text;
         let (declaration, rest) = statement.split_at(find(statement, "[").unwrap_or(statement.len() - 1));
         let ([.., name, "=", _], [list @ .., end]) = (declaration, rest) else { return Ok(()) };
+        // An imported name can have hyphens, which separate tokens.
+        let name = text[..span(text, &[name]).end].rsplit(|c| !is_word(c) && c != '-').next().unwrap_or(name);
         let mut meta = Meta::default();
         let mut other_options = Vec::new();
         let mut list = contents(list);
@@ -92,7 +101,7 @@ impl<'a> Scanner<'a> {
         }
         let depth = scope.matches('.').count();
         if depth == 1 {
-            self.sites.top_level_fields.insert((*name).to_owned());
+            self.sites.top_level_fields.insert(name.to_owned());
         }
         let range = span(text, declaration).end..span(text, &[end]).start;
         let tags = meta.tags.clone();
@@ -107,7 +116,13 @@ impl<'a> Scanner<'a> {
 
     fn add(&mut self, kind: EntityType, path: &str, tags: Vec<String>, write: TagWriter<'a>) {
         let alias = kind.at(&format!("{}{path}", self.package));
-        self.sites.all.push(Site { entity: kind.at(path), alias, tags, write });
+        self.sites.all.push(Site {
+            place: Place::of(&kind.at(path)),
+            entity: kind.at(path),
+            aliases: vec![alias],
+            tags,
+            write,
+        });
     }
 }
 

@@ -30,7 +30,7 @@ fn samples() -> [(SchemaTexts, &'static str); 3] {
 }
 
 fn changed(schema: &SchemaTexts, changes: TagChanges) -> SchemaTexts {
-    let new = SchemaTexts::new(schema.kind, change(schema, &changes).unwrap());
+    let new = SchemaTexts::new(schema.kind, change(schema, &changes).unwrap().text);
     analyze(&new, Validation::Strict).expect(&new.text);
     assert_eq!(new.text.matches("kept").count(), schema.text.matches("kept").count(), "{}", new.text);
     new
@@ -44,7 +44,7 @@ fn tags_are_found_removed_and_inherited() {
         assert!(tagged.iter().all(|it| it.tags == ["OLD"]), "{tagged:?}");
         let bare = changed(&schema, TagChanges { removals: tagged.clone(), ..TagChanges::default() });
         assert!(!bare.text.contains("tags"), "{}", bare.text);
-        let heir = changed(&bare, TagChanges { inherited: Some(tagged.clone()), ..TagChanges::default() });
+        let heir = changed(&bare, TagChanges { previous: Some(schema), ..TagChanges::default() });
         assert_eq!(outline(&heir).unwrap().tagged, tagged);
     }
 }
@@ -55,7 +55,8 @@ fn every_site_can_be_tagged_by_its_alias_and_restored() {
     for (schema, _) in samples() {
         let before = analyze(&schema, Validation::Strict).unwrap();
         for site in sites(schema.kind, &before.text).unwrap().all {
-            let request = vec![EntityTags { entity: site.alias, tags: vec![tag.clone()] }];
+            let request =
+                vec![EntityTags { entity: site.aliases.last().unwrap().clone(), tags: vec![tag.clone()] }];
             let new = changed(&schema, TagChanges { additions: request.clone(), ..TagChanges::default() });
             let found = outline(&new).unwrap().tagged.into_iter().filter(|it| it.tags.contains(&tag));
             assert_eq!(Vec::from_iter(found.map(|it| it.entity)), [site.entity]);
@@ -63,4 +64,17 @@ fn every_site_can_be_tagged_by_its_alias_and_restored() {
             assert_eq!(analyze(&restored, Validation::Strict).unwrap().fingerprint, before.fingerprint);
         }
     }
+}
+
+#[test]
+fn a_tag_follows_its_branch_to_another_number_but_never_to_another_branch() {
+    let union = |title: &str, id: &str| {
+        let company = "{'title':'Company','properties':{'id':{},'vat':{}}}";
+        let text = format!("{{'oneOf':[{{'title':'{title}','properties':{{{id}'age':{{}}}}}},{company}]}}");
+        SchemaTexts::new(SchemaKind::JsonSchema, json(&text))
+    };
+    let tagged = "'id':{'confluent:tags':['PII']},";
+    let changes = TagChanges { previous: Some(union("A person", tagged)), ..TagChanges::default() };
+    assert_eq!(change(&union("Person", "'id':{},"), &changes).unwrap().text, union("Person", tagged).text);
+    assert!(change(&union("Person", ""), &changes).unwrap().problem.is_some());
 }
