@@ -3,6 +3,7 @@
 //! deleted and copied again.
 
 mod cut_steps;
+mod lost_results;
 mod replacement;
 mod surplus_topic;
 mod truncation;
@@ -11,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vltava_broker_core::configs;
-use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_kafka_client::{Cluster, Configs, Error, OffsetKind};
 use vltava_metadata::{ConfigTarget, TopicImage};
-use vltava_mirror::resync::{FAILOVER_ADVICE, Role, RoleError, TopicHistory};
+use vltava_mirror::resync::{FAILOVER_ADVICE, Role, RoleError, TopicHistory, surplus_origin};
 use vltava_mirror::retention::deletes_sooner;
 use vltava_model::configs::table::DELETE_PROTECTION;
 use vltava_model::{ErrorCode, Level, MirrorState, Refusal, TopicId};
@@ -99,7 +100,11 @@ async fn run(
         resync.check_confirmed();
         Box::pin(resync.save_surpluses(&candidates)).await;
         resync.rewind_groups(&mut candidates, false).await?;
+        Box::pin(resync.reset_lost_results())
+            .await
+            .map_err(|it| blocked(format!("{}: repeat the command", it.message)))?;
         resync.follow(&candidates).await?;
+        resync.end_pause(&candidates).await?;
         Box::pin(resync.replace(&candidates)).await?;
     }
     let keeps_deleted =
@@ -131,9 +136,16 @@ impl Resync<'_> {
         let mut names: BTreeSet<String> =
             self.request.topics.iter().map(|topic| topic.name.clone()).collect();
         if names.is_empty() && self.request.undo_failover {
-            names.extend(
-                self.view.filter(|topic| topic.record.is_failover).iter().map(|it| it.name().to_owned()),
-            );
+            let image = &self.view.image;
+            for record in image.mirrors().topics().filter(|record| record.is_failover) {
+                // The mirror may have been deleted and created again since.
+                let is_ours = |name: &str| {
+                    record.belongs_to(self.view.name()) || (record.mirror.is_none() && filter.matches(name))
+                };
+                names.extend(
+                    image.topic(record.id).map(|it| it.name.to_string()).filter(|name| is_ours(name)),
+                );
+            }
         } else if names.is_empty() {
             names.extend(self.view.topics.keys().map(ToString::to_string));
             names.extend(lineages.keys().filter(|name| filter.matches(name)).cloned());
@@ -163,6 +175,21 @@ impl Resync<'_> {
             }
         }
         self.change.warnings.extend(has_failover.then(|| FAILOVER_ADVICE.to_owned()));
+        for topic in self.view.image.stored_topics().filter(|it| !it.is_deleted() && !it.is_internal) {
+            let name = &*topic.name;
+            let is_only_here = filter.matches(name)
+                && !metadata.topics.contains_key(name)
+                && !self.view.image.mirrors().is_read_only(topic.id)
+                && surplus_origin(name).is_none();
+            if is_only_here
+                && !self.is_explicit()
+                && may(self.caller, Operation::Describe, &Resource::Topic(name))
+            {
+                self.change.warnings.push(format!(
+                    "topic {name} exists only here, and stays writable: copy its records to the source, or delete it"
+                ));
+            }
+        }
         for name in metadata.topics.keys().filter(|name| filter.matches(name)) {
             let is_unrelated = self.view.image.topic_named(name).is_some()
                 && !self.view.topics.contains_key(name.as_str())
@@ -404,6 +431,19 @@ impl Resync<'_> {
                 "another request has changed topic {}: repeat the command",
                 changed.name
             )));
+        }
+        Ok(())
+    }
+
+    /// A pause from before a cutover, or that of an unfinished reversal, would keep new topics from being copied.
+    async fn end_pause(&self, candidates: &[Candidate]) -> Result<(), Refusal> {
+        let state = &self.control.state;
+        let view = MirrorView::find(state, self.view.name())?;
+        let ends_cutover = self.request.undo_failover || candidates.iter().any(|it| it.cutover.is_some());
+        if ends_cutover && view.has_only_discovery_paused() {
+            let settings = v1::MirrorRecord { paused: false, ..view.mirror.to_record() };
+            crate::mirror::change(state, view.name(), v1::change_mirror_request::Change::Put(settings))
+                .await?;
         }
         Ok(())
     }

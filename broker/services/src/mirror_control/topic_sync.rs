@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use vltava_kafka_client::{Cluster, Configs, Metadata, Topic};
 use vltava_mirror::Overrides;
 use vltava_mirror::configs::{CopiedConfigs, copied_configs};
-use vltava_mirror::resync::LocalSettings;
+use vltava_mirror::resync::{LocalSettings, surplus_origin};
 use vltava_model::configs::RestoreSource;
 use vltava_model::configs::table::{
     CLEANUP_POLICY, DELIVER_TO, KEY_SCHEMA_VALIDATION, RESTORE_IN_PROGRESS, RESTORE_SOURCE,
@@ -81,7 +81,10 @@ impl<'a> TopicSync<'a> {
         let is_wanted = |name: &&String| match self.view.topics.get(name.as_str()) {
             Some(topic) => topic.record.state == MirrorState::Following,
             None => {
-                !self.view.mirror.is_paused && self.filter.matches(name) && !self.follows_this_cluster(name)
+                !self.view.mirror.is_paused
+                    && self.filter.matches(name)
+                    && !self.follows_this_cluster(name)
+                    && !self.is_surplus(name)
             }
         };
         let names: Vec<String> = self.metadata.topics.keys().filter(is_wanted).cloned().collect();
@@ -157,6 +160,12 @@ impl<'a> TopicSync<'a> {
 
     fn lineage(&self, name: &str) -> Option<&Lineage> {
         self.lineages.as_ref()?.get(name)
+    }
+
+    /// A copy of the former primary's surplus would keep the mirror that has failed over from being deleted.
+    fn is_surplus(&self, name: &str) -> bool {
+        let origin = surplus_origin(name).and_then(|origin| self.view.topics.get(origin));
+        origin.is_some_and(|topic| topic.record.state == MirrorState::Promoted)
     }
 
     /// Mirrors in both directions must not copy a topic back to its origin.

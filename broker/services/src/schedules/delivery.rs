@@ -217,7 +217,10 @@ impl Leadership {
         let (epochs, log_end) =
             inspect::log(state, &self.handle, |log: &Log| (log.epochs().clone(), log.log_end())).await?;
         self.check()?;
-        let (compacted_to, start) = (log.reader.compacted_to(), (log.start(), rand::random()));
+        // A mirror can move the state back, so an index from before the saved state may lack any record.
+        let was_mirrored = state.image().mirrors().topic(partition.topic).is_some();
+        let compacted_to = if was_mirrored { Offset::MAX } else { log.reader.compacted_to() };
+        let start = (log.start(), rand::random());
         let open = move |files| {
             let end_of = |earlier| epochs.end_for_reader(earlier, log_end).map_or(log_end, |it| it.end);
             let log = LeaderLog { partition: partition.partition, epoch, end_of: &end_of, compacted_to };

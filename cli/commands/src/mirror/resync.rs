@@ -1,5 +1,6 @@
 //! `vltava mirror resync`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -8,16 +9,18 @@ use vltava_health::shell::CommandLine;
 use vltava_mirror::cutover::is_pending;
 use vltava_mirror::resync::is_failed_over;
 use vltava_proto::v1::{
-    MirrorChange, MirrorDescription, MirrorTopicChange, MirrorTopicsRequest, MissedOffsets,
+    MirrorChange, MirrorDescription, MirrorState, MirrorTopicChange, MirrorTopicsRequest, MissedOffsets,
 };
 
-use super::Session;
 use super::report::{Report, confirm};
 use super::selection::TopicArgs;
+use super::waiting::Waiting;
+use super::{Refresh, Session};
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
 use crate::output;
 
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(15);
 const TRUNCATION_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 #[derive(Args, Debug)]
@@ -87,6 +90,9 @@ pub async fn run(args: ResyncArgs, context: &Context) -> CliResult {
         let blockers = std::mem::take(&mut change.blockers);
         let mut warnings = std::mem::take(&mut change.warnings);
         change = send(MirrorTopicsRequest { allow_deletion: true, ..request }).await?;
+        if args.truncate {
+            check_following(&session, &selection.name, &mut change).await;
+        }
         change.blockers.extend(blockers);
         warnings.retain(|warning| !change.warnings.contains(warning));
         change.warnings.extend(warnings);
@@ -94,6 +100,37 @@ pub async fn run(args: ResyncArgs, context: &Context) -> CliResult {
     let report = Report::new(&selection.name, selection.dry_run, &change);
     output::print(context.format, &report, |report| render(&change) + &report.summary("resynced"))?;
     report.finish()
+}
+
+/// Waits until the leaders have compared their last records with the source's. They differ if this cluster had lost
+/// records below the common offset.
+async fn check_following(session: &Session, mirror: &str, change: &mut MirrorChange) {
+    let mut pending: BTreeSet<_> =
+        change.topics.iter().filter(|it| !it.is_replaced).map(|it| it.name.clone()).collect();
+    let mut waiting = Waiting::new(COMPARISON_TIMEOUT);
+    while !pending.is_empty() {
+        let mut reasons = Vec::new();
+        let described = session.describe(mirror, Refresh::Nothing).await;
+        for topic in described.map_err(|error| reasons.push(error.to_string())).unwrap_or_default().topics {
+            let record = topic.record.unwrap_or_default();
+            if record.state() == MirrorState::Failed && pending.remove(&topic.name) {
+                change.blockers.push(format!(
+                    "topic {} has failed ({}), so more of its records may exist only here: resync it again, and keep \
+                     them with `vltava topics undelete --as`",
+                    topic.name, record.reason
+                ));
+            } else if topic.partitions.iter().all(|it| it.source_end_offset.is_some()) {
+                pending.remove(&topic.name);
+            }
+        }
+        reasons
+            .extend(pending.iter().map(|name| format!("topic {name} is not compared with the source yet")));
+        if !reasons.is_empty()
+            && let Err(error) = waiting.blocked_by(&reasons).await
+        {
+            return change.warnings.push(format!("{error}: see `vltava mirror status`"));
+        }
+    }
 }
 
 /// An empty plan is a success only for a repeated command, which finds its topics following.

@@ -5,7 +5,7 @@ use vltava_proto::v1::{LeaderCutLimits, ReplicaCutLimits};
 /// Why a topic has to be copied again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
-    #[error("the source's topic was not promoted from it, so no common offset is known")]
+    #[error("no offset is known up to which it equals the source's topic")]
     NoCutover,
     #[error("it was opened for writes again after an earlier truncation")]
     Reopened,

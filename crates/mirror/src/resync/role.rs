@@ -68,7 +68,13 @@ impl TopicHistory<'_> {
         if self.other.is_some_and(|other| other.state() != MirrorState::Promoted) {
             return Err(RoleError::MirroredFromHere);
         }
-        match self.own.filter(|own| self.is_primary(own)) {
+        // After its mirror was deleted, only the source's topic id shows where a topic has come from.
+        let is_from_source = |own: &MirroredTopicRecord| {
+            undoes_failover
+                && self.other.is_none()
+                && self.source_id.is_some_and(|id| own.source_topic_id == id)
+        };
+        match self.own.filter(|own| self.is_primary(own) || is_from_source(own)) {
             Some(own) if own.failover && undoes_failover => self.undo(own),
             _ if undoes_failover => Err(RoleError::NoFailover),
             Some(own) if own.failover => Err(RoleError::FailedOver),

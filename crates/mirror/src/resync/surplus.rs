@@ -16,6 +16,12 @@ pub fn surplus_topic_name(topic: &str, id: TopicId, cutover_version: u64, ends: 
     format!("{topic:.PREFIX_CHARS_MAX$}-surplus-{:08x}", murmur2(&identity))
 }
 
+/// The topic whose surplus a topic of this name keeps, or the beginning of a very long name.
+pub fn surplus_origin(name: &str) -> Option<&str> {
+    let (origin, hash) = name.rsplit_once("-surplus-")?;
+    (hash.len() == 8 && hash.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(origin)
+}
+
 /// The committed records from an offset on, as batches for an import. Every batch keeps its end, so two concurrent
 /// copies append the same batches.
 pub fn surplus_batches(
@@ -50,6 +56,8 @@ mod tests {
         assert_eq!(name(1, 5).len(), 249);
         assert_ne!(name(1, 5), name(2, 5));
         assert_ne!(name(1, 5), name(1, 6));
+        assert_eq!(surplus_origin(&surplus_topic_name("orders", TopicId::new(7), 1, &[5])), Some("orders"));
+        assert_eq!(surplus_origin("stock-surplus-europe"), None);
     }
 
     #[test]

@@ -92,7 +92,8 @@ impl Partitions {
                 "partition epoch: {partition} went from partition epoch {from} to {to} by {records} records"
             ));
         }
-        if elections < 0 || elections > raised {
+        // A promotion or the end of a restore takes its epoch from the clock.
+        if elections < 0 || (elections > raised && after.leader_epoch < LeaderEpoch::FIRST_TAKEOVER) {
             return Err(format!(
                 "one leader an epoch: {partition} went from leader epoch {} to {} while its partition epoch \
                  went from {from} to {to}",

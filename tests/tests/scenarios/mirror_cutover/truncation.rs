@@ -1,10 +1,14 @@
 //! `resync --truncate`, and the topics that it has to copy again.
 
 use serde_json::{Value, json};
-use vltava_client::AcknowledgeType::Accept;
+use vltava_client::AcknowledgeType::{Accept, Reject};
 use vltava_tests::Cluster;
 use vltava_tests::fixtures::backups::{assert_fails, directory, numbered, positions, produce, records};
-use vltava_tests::fixtures::mirror_cutover::{Background, Sites, catch_up, json_of, named, run};
+use vltava_tests::fixtures::dead_letters::{TOPIC_NAME, create_dead_letter_topic};
+use vltava_tests::fixtures::mirror_cutover::{
+    Background, Sites, assert_warns, catch_up, json_of, named, run,
+};
+use vltava_tests::fixtures::scheduled_delivery::{self, LATER, ORDERS, TO_ORDERS};
 use vltava_tests::fixtures::share_consumers::Worker;
 use vltava_tests::fixtures::share_groups::{self, JOBS, WORKERS, configure, wait_position};
 use vltava_tests::fixtures::support::create;
@@ -117,6 +121,9 @@ fn a_cut_splits_no_transaction() {
     assert_eq!(Vec::from_iter(saved(east, &report, "orders").iter().map(|it| it["offset"].clone())), [4]);
     catch_up(east, "west");
     assert_eq!(records(east, "orders"), records(west, "orders"));
+    // The former mirror does not pick up the surplus topic.
+    catch_up(west, "east");
+    run(west, "mirror delete east").ok();
 }
 
 #[test]
@@ -171,5 +178,46 @@ fn topics_that_were_compacted_or_tiered_beyond_the_cut_are_replaced_and_keep_the
         east.eventually("equal compaction", || {
             (records(east, topic) == records(west, topic)).then_some(()).ok_or(topic.to_owned())
         });
+    }
+}
+
+#[test]
+fn work_whose_results_a_resync_removes_runs_again_after_the_next_failover() {
+    for flags in ["--truncate --yes", "--yes"] {
+        let sites = Sites::start(1);
+        let Sites { east, west, .. } = &sites;
+        create(east, JOBS, 1, 1, &[]);
+        create(east, ORDERS, 1, 1, &[]);
+        create(east, LATER, 1, 1, &[TO_ORDERS]);
+        create_dead_letter_topic(east);
+        configure(east, WORKERS, &[TOPIC_NAME]);
+        // Open transactions keep the source's results from being copied.
+        for topic in [ORDERS, TOPIC_NAME.split_once('=').unwrap().1] {
+            Producer::begin(east, Protocol::V2, topic, topic).write(east, 1, "open");
+        }
+        let reject = |cluster: &Cluster| {
+            let mut worker = Worker::join(cluster, WORKERS, JOBS);
+            worker.work(1, |_| Reject);
+            worker.close();
+            wait_position(cluster, WORKERS, (1, 0));
+        };
+        share_groups::produce(east, "bad\n");
+        reject(east);
+        east.cli_with(&["produce", LATER, "--header", "deliver-after=0s"], b"due\n").ok();
+        run(west, "mirror create east --topics .*").ok();
+        run(west, &format!("mirror status east --topic {JOBS},{LATER} --wait 60s")).ok();
+        wait_position(west, WORKERS, (0, 1));
+        run(west, "mirror failover east --yes").ok();
+        reject(west);
+        scheduled_delivery::records(west, ORDERS, 1);
+        create(west, "fresh", 1, 1, &[]);
+
+        assert_warns(
+            run(west, &format!("mirror resync east --undo-failover {flags}")),
+            "fresh exists only here",
+        );
+        run(west, "mirror failover east --yes").ok();
+        wait_position(west, WORKERS, (0, 1));
+        assert_eq!(scheduled_delivery::records(west, ORDERS, 1)[0]["value"], "due");
     }
 }

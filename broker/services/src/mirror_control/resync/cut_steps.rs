@@ -26,6 +26,7 @@ use vltava_proto::v1::{
 };
 use vltava_threads::{joined, offload};
 
+use super::lost_results;
 use crate::backup::import::import_batches;
 use crate::groups::requests;
 use crate::mirror_control::MirrorControl;
@@ -232,7 +233,8 @@ async fn rewind(control: &MirrorControl, request: &GroupRewind) -> Result<CutSte
     let results = requests::ask_each(&control.groups, move |turn| {
         let image = state.image();
         let name_of = |partition: &TopicPartition| Some(image.topic(partition.topic)?.name.clone());
-        let readers = turn.groups.active_readers(&BTreeSet::from_iter(ends.keys().filter_map(name_of)));
+        let names = BTreeSet::from_iter(ends.keys().filter_map(name_of));
+        let readers = turn.groups.active_readers(&names);
         if !is_dry_run {
             let mut ends = ends.clone();
             ends.retain(|it, _| {
@@ -243,15 +245,16 @@ async fn rewind(control: &MirrorControl, request: &GroupRewind) -> Result<CutSte
                 turn.output,
             );
             turn.groups.rewind_share_groups(&ends, turn.context.wall_ms, turn.output);
+            lost_results::reset_queues(&state, turn, &names)?;
         }
-        readers
+        Ok::<_, Refusal>(readers)
     });
     let mut response = CutStepResponse::default();
     for (index, readers) in results.await {
         // The caller retries until every partition is covered.
         let Ok(readers) = readers else { continue };
         response.group_partitions.push(index.get());
-        response.active_groups.extend(readers.iter().map(|(topic, id)| (topic.to_string(), id.to_string())));
+        response.active_groups.extend(readers?.iter().map(|(topic, id)| (topic.to_string(), id.to_string())));
     }
     Ok(response)
 }

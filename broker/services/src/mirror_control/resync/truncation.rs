@@ -9,13 +9,13 @@ use vltava_broker_core::requests::{Operation, Resource, authorise, may, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::{BrokerState as RegistrationState, TopicImage};
 use vltava_mirror::resync::{Obstacle, PartitionSurvey, check_ends, surplus_topic_name};
-use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal, TopicPartition};
+use vltava_model::{ErrorCode, Level, NodeId, Offset, PartitionIndex, Refusal, TopicPartition};
 use vltava_proto::v1::cut_step_request::Step;
 use vltava_proto::v1::{GroupRewind, LogCut, MirrorTopicChange, MirroredTopicRecord};
 
 use super::cut_steps::{self, partition_offset};
 use super::surplus_topic::SurplusTopic;
-use super::{Candidate, Resync};
+use super::{Candidate, Resync, lost_results};
 use crate::groups::topic::OFFSETS;
 use crate::mirror_control::source::SourceEnds;
 use crate::mirror_control::view::{blocked, surplus};
@@ -111,6 +111,29 @@ impl Resync<'_> {
         }
     }
 
+    /// Resets the schedules that deliver to truncated or replaced topics, and the queues of the replaced ones.
+    pub(super) async fn reset_lost_results(&self) -> Result<(), Refusal> {
+        let mut changed = BTreeSet::new();
+        let mut request = GroupRewind::default();
+        for plan in self.change.topics.iter().filter(|plan| plan.is_replaced || !plan.cut_ends.is_empty()) {
+            changed.insert(plan.name.clone());
+            if let Some(topic) = self.view.image.topic_named(&plan.name).filter(|_| plan.is_replaced) {
+                // Its own groups need no rewind, because the replacement has another id.
+                request
+                    .ends
+                    .push(partition_offset(topic.topic_partition(PartitionIndex::new(0)), Offset::MAX.get()));
+            }
+        }
+        // Brokers of earlier releases do not know this step.
+        if !request.ends.is_empty() && self.view.image.level() >= Level::LOG_CUTS {
+            cut_steps::retry(|| rewind(&self.control.state, &request)).await?;
+        }
+        let replaced = self.planned(true);
+        let kept =
+            self.view.filter(|topic| topic.record.state.is_read_only() && !replaced.contains(topic.name()));
+        lost_results::reset_schedules(&self.control.schedules, kept, &changed).await
+    }
+
     /// Drops the topics that a consumer group still reads: its members would keep their positions beyond the cut.
     pub(super) async fn rewind_groups(
         &mut self,
@@ -196,8 +219,7 @@ async fn rewind(state: &BrokerState, request: &GroupRewind) -> Result<BTreeMap<S
         covered.extend(response.group_partitions);
     }
     if covered.len() < offsets.partition_count() as usize {
-        let message =
-            "some groups have no coordinator, so nothing was truncated: see `vltava cluster health`";
+        let message = "some groups have no coordinator, so nothing was removed: see `vltava cluster health`";
         return Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, message));
     }
     Ok(readers)

@@ -752,6 +752,8 @@ fn a_scheduled_log_loses_only_what_is_delivered_or_replaced() {
 #[test]
 fn an_interrupted_pass_records_how_far_its_keys_reach() {
     let storage = MemoryStorage::new();
+    storage.create_dir_all(Path::new("/logs")).unwrap();
+    storage.sync_dir(Path::new("/")).unwrap();
     let mut log = open(&storage, RecoveryInput::default());
     for n in 0..100 {
         append(&mut log, 1, &[(&format!("{}", n % 85), Some("value"))]);

@@ -40,7 +40,7 @@ fn a_cut_is_durable_and_spares_later_records() {
 #[test]
 fn a_replica_that_missed_a_cut_applies_it_before_it_leads() {
     let before = before_cut();
-    let mut replica = Follower::on(before.survivor(CrashMode::LoseUnsynced), state, 1);
+    let mut replica = Follower::on(before.survivor(CrashMode::Kill), state, 1);
     replica.cuts.clone_from(&before.cuts);
     replica.assign_led_by(ME, vec![ME], 7);
     assert!(
