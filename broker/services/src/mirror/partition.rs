@@ -45,6 +45,8 @@ pub(super) struct PartitionTask {
     status: Arc<Mutex<PartitionStatus>>,
     /// When the copy of an empty log began. It cannot need tombstones that were removed before.
     empty_at: Option<Instant>,
+    /// When the oldest local segment was created. It stands in for `empty_at` after a pause or a leader change.
+    created_ms: Option<i64>,
     suspicious_since: Option<Instant>,
 }
 
@@ -63,6 +65,7 @@ impl PartitionTask {
             link,
             status: mirrors.status(partition),
             empty_at: (shared.log_start() == shared.log_end()).then(Instant::now),
+            created_ms: None,
             suspicious_since: None,
         }
     }
@@ -127,6 +130,9 @@ impl PartitionTask {
                         memory = vec![Arc::new(self.link.budget.unchecked_bytes.acquire(bytes).await)];
                         Box::pin(self.check_configs(offsets)).await?;
                         gate.record_check(offsets.high_watermark);
+                    }
+                    if copier.has_cleaned_offsets() && self.empty_at.is_none() && self.created_ms.is_none() {
+                        self.created_ms = Some(Box::pin(self.log.created_ms()).await?);
                     }
                     self.record_progress(&copier, offsets, &batches);
                     if lock(&self.status).may_lack_tombstones {
@@ -230,7 +236,11 @@ impl PartitionTask {
             let config = self.state.topic_config(self.topic.id);
             let lag_ms = status.progress(high_watermark, self.state.clock.now_ms()).lag_ms.unwrap_or(0);
             let copy_ms = self.empty_at.map_or(u64::MAX, |at| at.elapsed().as_millis() as u64);
-            if config.cleanup.compact && lag_ms.min(copy_ms) > config.delete_retention_ms {
+            let replica_age_ms = self.created_ms.map_or(copy_ms, |at| self.state.clock.now_ms().abs_diff(at));
+            let is_late = config.cleanup.compact && lag_ms.min(copy_ms) > config.delete_retention_ms;
+            if is_late && replica_age_ms <= config.delete_retention_ms {
+                status.relies_on_replica_age = true;
+            } else if is_late {
                 status.may_lack_tombstones = true;
                 tracing::warn!(mirror = %self.link.name, partition = %self.source,
                     "the lag exceeds delete.retention.ms, so tombstones may be missing: run `vltava mirror verify`");

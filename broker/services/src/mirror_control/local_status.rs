@@ -120,6 +120,11 @@ pub(super) fn problems(control: &MirrorControl, view: &MirrorView) -> Vec<Mirror
         let cause = "it has no topics, but keeps matching names from being auto-created: delete it if it is not needed";
         problems.push(view.problem(Kind::Warning, "", cause));
     }
+    if view.has_only_discovery_paused() && view.topics.values().any(|it| it.is_synced()) {
+        let cause =
+            "the mirror is paused, so the source's new topics are not copied: run `vltava mirror resume`";
+        problems.push(view.problem(Kind::Warning, "", cause));
+    }
     problems.dedup();
     // A diverged group blocks a cutover, so other warnings must not displace it.
     problems.sort_by_key(|problem| (problem.kind() == Kind::Warning).then_some(problem.group_id.is_empty()));
@@ -142,6 +147,11 @@ fn fetch_problem(control: &MirrorControl, view: &MirrorView, topic: &TopicImage)
                 return Some(view.problem(Kind::Stalled, &topic.name, "the source does not respond"));
             }
             _ if progress.may_lack_tombstones => warning = Some(evidence::MISSED_TOMBSTONES),
+            _ if progress.relies_on_replica_age => {
+                warning = warning.or(Some(
+                    "if the copy began more than delete.retention.ms ago, it may lack tombstones: run `vltava mirror verify`",
+                ));
+            }
             _ if progress.is_uncompared => {
                 warning =
                     warning.or(Some("the last record was not compared, because the source no longer has it"));

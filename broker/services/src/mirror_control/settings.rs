@@ -242,8 +242,8 @@ async fn set_state(
         let current = topic.record.state;
         if topic.record.is_demoted {
             change.blockers.push(format!(
-                "topic {name} was stopped as a primary: repeat `vltava mirror reverse` or `resync`, or reopen it with \
-                 `vltava mirror failover`"
+                "topic {name} was stopped as a primary: repeat `vltava mirror reverse` or `resync`, or undo the \
+                 reversal with `reverse --abort` on the standby"
             ));
         } else if current == MirrorState::Promoted || (is_pause && current == MirrorState::Failed) {
             if !request.topics.is_empty() {

@@ -104,6 +104,11 @@ impl MirrorView {
         })
     }
 
+    /// Whether the mirror looks for no new topics, although no topic's state shows a pause.
+    pub fn has_only_discovery_paused(&self) -> bool {
+        self.mirror.is_paused && self.topics.values().all(|topic| topic.record.state != MirrorState::Paused)
+    }
+
     /// Whether the cutover is complete, so that nothing depends on the source any more.
     pub fn is_promoted(&self) -> bool {
         !self.topics.is_empty()

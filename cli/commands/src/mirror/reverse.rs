@@ -197,7 +197,12 @@ impl<'a> Reversal<'a> {
             Ok(outline) => outline,
             Err(not_found) => {
                 let finished = earlier.filter(|it| return_mirror::is_following(it)).ok_or(not_found)?;
-                return Ok(change_of(finished.topics.iter().map(|topic| topic.name.clone())));
+                let mut change = change_of(finished.topics.iter().map(|topic| topic.name.clone()));
+                change.warnings.push(format!(
+                    "there is no mirror {} here, so nothing was changed: these topics were reversed earlier",
+                    self.selection.name
+                ));
+                return Ok(change);
             }
         };
         let topics = self.selection.for_cutover(outline).unwrap_or_default();

@@ -193,12 +193,13 @@ fn a_rebuilt_source_replaces_the_copy_only_by_the_steps_that_resync_names() {
 fn evidence_of_loss_survives_a_restart_and_blocks_a_promotion_until_it_is_accepted() {
     let mut fixture = Fixture::start(1, false, "");
     fixture.create_topics(&["orders"]);
-    let compacted = ["accepted", "recopied"];
+    let compacted = ["accepted", "recopied", "young"];
     for topic in compacted {
+        let retention_ms = if topic == "young" { "3600000" } else { "4000" };
         fixture.source.state().create(
             topic,
             1,
-            &[("cleanup.policy", "compact"), ("delete.retention.ms", "60000")],
+            &[("cleanup.policy", "compact"), ("delete.retention.ms", retention_ms)],
         );
         fixture.source.state().log(topic, 0).produce(5);
     }
@@ -211,8 +212,10 @@ fn evidence_of_loss_survives_a_restart_and_blocks_a_promotion_until_it_is_accept
     }
     fixture.source.state().log("orders", 0).produce(10);
     fixture.source.state().log("orders", 0).start = 17;
+    // The pause must outlast delete.retention.ms.
+    std::thread::sleep(std::time::Duration::from_secs(4));
     fixture.run("mirror resume old");
-    for topic in ["orders", "accepted", "recopied"] {
+    for topic in ["orders", "young", "accepted", "recopied"] {
         fixture.wait_until_equal(topic);
     }
     fixture.cluster.kill(1);
@@ -229,7 +232,7 @@ fn evidence_of_loss_survives_a_restart_and_blocks_a_promotion_until_it_is_accept
         assert_warns(run(&fixture.cluster, "mirror failover old --dry-run"), evidence);
     }
     fixture.run("mirror resync old --topic recopied --yes");
-    fixture.run(&format!("{promote} --topic recopied"));
+    fixture.run(&format!("{promote} --topic recopied,young"));
     fixture.run("mirror resume old");
     fixture.assert_refused(promote, "topic accepted: the lag exceeded");
     assert_warns(run(&fixture.cluster, &format!("{promote} --accept-loss")), "tombstones");

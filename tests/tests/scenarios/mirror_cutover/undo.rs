@@ -123,11 +123,16 @@ fn a_drill_is_undone_without_touching_the_primary() {
     for (flags, is_replaced) in [("--yes --truncate", false), ("--yes --truncate", false), ("--yes", true)] {
         catch_up(west, "east");
         run(west, "mirror failover east --yes").ok();
+        if is_replaced {
+            run(west, "mirror delete east").ok();
+            run(west, "mirror create east --topics .*").ok();
+        }
         produce(west, "orders", numbered(100..103));
         run(west, "consume orders --group billing --max-messages 11").ok();
-        for command in ["resume", "resync"] {
+        for command in ["resume", "resync"].iter().filter(|_| !is_replaced) {
             assert_warns(run(west, &format!("mirror {command} east")), "--undo-failover");
         }
+        run(west, "mirror pause east").ok();
         let undo = format!("mirror resync east --undo-failover {flags}");
         let topics = json_of(west, &undo)["topics"].take();
         assert_eq!([&topics[0]["replaced"], &topics[1]["replaced"]], [false, is_replaced]);
@@ -135,4 +140,10 @@ fn a_drill_is_undone_without_touching_the_primary() {
         assert_east_is_primary(&sites);
         assert_eq!(positions(west, "billing"), positions(east, "billing"));
     }
+    create(east, "new", 1, 1, &[]);
+    catch_up(west, "east");
+    assert!(west.describe("new").is_ok(), "the undo has ended the pause");
+    run(west, "mirror pause east").ok();
+    run(west, "mirror resume east --topic orders,idle,new").ok();
+    assert_warns(run(west, &reverse_command("east", east, "west")), "new topics are not copied");
 }
