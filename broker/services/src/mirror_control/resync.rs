@@ -5,6 +5,7 @@
 mod cut_steps;
 mod lost_results;
 mod replacement;
+mod retry;
 mod surplus_topic;
 mod truncation;
 

@@ -15,8 +15,7 @@ use vltava_mirror::fillers;
 use vltava_mirror::resync::surplus_batches;
 use vltava_model::batch::Batch;
 use vltava_model::{
-    Backoff, ErrorClass, ErrorCode, MetadataOffset, NodeId, Offset, PartitionIndex, Refusal, TopicId,
-    TopicPartition,
+    ErrorCode, MetadataOffset, NodeId, Offset, PartitionIndex, Refusal, TopicId, TopicPartition,
 };
 use vltava_proto::v1::cut_step_request::Step;
 use vltava_proto::v1::mirror_peer_client::MirrorPeerClient;
@@ -33,9 +32,6 @@ use crate::mirror_control::MirrorControl;
 use crate::mirror_control::view::id_bytes;
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Long enough for an election.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 const READ_BYTES: usize = 1 << 20;
 
 pub(super) fn partition_offset(partition: TopicPartition, offset: u64) -> PartitionOffset {
@@ -55,26 +51,6 @@ pub(super) async fn request(
             .await
     };
     state.peers.request(node, STEP_TIMEOUT, call).await
-}
-
-/// Repeats an attempt while leaders or coordinators are changing.
-pub(super) async fn retry<T, F>(attempt: impl Fn() -> F) -> Result<T, Refusal>
-where
-    F: Future<Output = Result<T, Refusal>>,
-{
-    let started_at = tokio::time::Instant::now();
-    let mut backoff = BACKOFF;
-    loop {
-        match attempt().await {
-            Err(refusal) if is_transient(refusal.code) && started_at.elapsed() < RETRY_TIMEOUT => {}
-            result => return result,
-        }
-        tokio::time::sleep(backoff.next_delay()).await;
-    }
-}
-
-fn is_transient(code: ErrorCode) -> bool {
-    code == ErrorCode::BrokerNotAvailable || code.class() != ErrorClass::GiveUp
 }
 
 pub async fn run_cut_step(

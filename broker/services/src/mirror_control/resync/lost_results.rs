@@ -10,6 +10,7 @@ use vltava_coordinator::share_partition::StoredState;
 use vltava_model::{LeaderEpoch, Offset, OffsetRanges, Refusal, TopicPartition};
 use vltava_schedule::ScheduleState;
 
+use super::retry::retry;
 use crate::groups::job::Turn;
 use crate::mirror_control::view::LocalTopic;
 use crate::schedules::{Schedules, state_requests};
@@ -71,5 +72,5 @@ async fn reset_schedule(
         state_requests::store(schedules, partition, (generation, 1), &empty).await
     };
     // The leader loads the state once after the stop, which can fence the first attempt.
-    if attempt().await.is_ok() { Ok(()) } else { super::cut_steps::retry(attempt).await }
+    if attempt().await.is_ok() { Ok(()) } else { retry(attempt).await }
 }

@@ -14,6 +14,7 @@ use vltava_proto::v1::{
 };
 
 use super::cut_steps::{self, partition_offset};
+use super::retry::retry;
 use crate::mirror_control::brokers;
 use crate::mirror_control::view::{blocked, id_bytes};
 
@@ -30,7 +31,7 @@ impl SurplusTopic<'_> {
         let topic = self.find_or_create(caller).await?;
         if self.state.topic_config(topic.id).is_restoring {
             for range in &self.ranges {
-                while cut_steps::retry(|| self.copy_part(&topic, range)).await? < range.end {}
+                while retry(|| self.copy_part(&topic, range)).await? < range.end {}
             }
             self.open().await?;
         }

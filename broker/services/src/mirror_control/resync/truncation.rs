@@ -14,6 +14,7 @@ use vltava_proto::v1::cut_step_request::Step;
 use vltava_proto::v1::{GroupRewind, LogCut, MirrorTopicChange, MirroredTopicRecord};
 
 use super::cut_steps::{self, partition_offset};
+use super::retry::retry;
 use super::surplus_topic::SurplusTopic;
 use super::{Candidate, Resync, lost_results};
 use crate::groups::topic::OFFSETS;
@@ -72,7 +73,7 @@ impl Resync<'_> {
             for range in ranges {
                 let partition = topic.topic_partition(PartitionIndex::new(range.partition));
                 let source_start = *starts.get(range.partition as usize).ok_or(Obstacle::Grown)?;
-                surveys.push(cut_steps::retry(move || survey(state, partition, range.start, source_start)));
+                surveys.push(retry(move || survey(state, partition, range.start, source_start)));
             }
             for (range, survey) in ranges.iter().zip(try_join_all(surveys).await?) {
                 cut_ends[range.partition as usize] = survey.cut_end()?;
@@ -126,7 +127,7 @@ impl Resync<'_> {
         }
         // Brokers of earlier releases do not know this step.
         if !request.ends.is_empty() && self.view.image.level() >= Level::LOG_CUTS {
-            cut_steps::retry(|| rewind(&self.control.state, &request)).await?;
+            retry(|| rewind(&self.control.state, &request)).await?;
         }
         let replaced = self.planned(true);
         let kept =
@@ -154,9 +155,8 @@ impl Resync<'_> {
             return Ok(());
         }
         // A client would retry the original error for its whole timeout.
-        let readers = cut_steps::retry(|| rewind(&self.control.state, &request))
-            .await
-            .map_err(|it| blocked(it.message))?;
+        let readers =
+            retry(|| rewind(&self.control.state, &request)).await.map_err(|it| blocked(it.message))?;
         self.change.topics.retain(|plan| !readers.contains_key(&plan.name));
         candidates.retain(|candidate| !readers.contains_key(&candidate.name));
         for (topic, group) in readers {
