@@ -88,11 +88,21 @@ struct ImportResolver<'a> {
 impl SchemaFileArgs {
     pub async fn load(&self, registry: &RegistryClient, new_imports: NewImports) -> CliResult<LoadedSchema> {
         let mut schema = self.resolve(registry, new_imports).await?;
+        self.protect_tags(registry, &self.subject, &mut schema.definition).await?;
+        Ok(schema)
+    }
+
+    async fn protect_tags(
+        &self,
+        registry: &RegistryClient,
+        subject: &str,
+        schema: &mut Definition,
+    ) -> CliResult {
         if self.propagate_tags {
-            schema.definition.propagate_schema_tags = Some(true);
+            schema.propagate_schema_tags = Some(true);
         } else if let Some(latest) =
-            optional(registry.version(&self.subject, Version::Latest, Deleted::Exclude).await)?
-            && count_tag_lists(&latest.definition) > count_tag_lists(&schema.definition)
+            optional(registry.version(subject, Version::Latest, Deleted::Exclude).await)?
+            && count_tag_lists(&latest.definition) > count_tag_lists(schema)
         {
             eprintln!(
                 "Warning: {} has tags that the file lacks. Rules such as masking stop applying to untagged fields, \
@@ -100,7 +110,7 @@ impl SchemaFileArgs {
                 one_line(&latest.key().to_string())
             );
         }
-        Ok(schema)
+        Ok(())
     }
 
     async fn resolve(&self, registry: &RegistryClient, new_imports: NewImports) -> CliResult<LoadedSchema> {
@@ -218,7 +228,8 @@ impl ImportResolver<'_> {
             }
             return Ok(latest.map(|it| it.version));
         };
-        let schema = self.resolve(text, depth + 1).await?;
+        let mut schema = self.resolve(text, depth + 1).await?;
+        self.args.protect_tags(self.registry, &subject, &mut schema).await?;
         if !has_draft(schema.references())
             && let Some(found) = self.registry.look_up(&subject, &schema, normalize).await?
         {

@@ -1,5 +1,6 @@
 //! Schema files with imports in other directories, and input files with blank lines.
 
+use serde_json::json;
 use vltava_tests::fixtures::schema_tools::{
     ID, assert_output, contents, order, register, run, single, write_file,
 };
@@ -42,6 +43,17 @@ fn a_changed_import_is_found_in_an_include_path_and_checked() {
         &["- import money.proto: version 1: Money.cents", "- version 1: Money.cents"],
     );
     assert_eq!(contents(&cluster), before);
+
+    money("int64 cents = 2;");
+    let entity = json!({"entityPath": "Money.cents", "entityType": "sr_field"});
+    let tagging = json!({"schemaTagsToAdd": [{"schemaEntity": entity, "tags": ["PII"]}]});
+    assert_eq!(
+        cluster.rest(1, "POST", "/subjects/money.proto/versions", &tagging).map(|it| it.status),
+        Ok(200)
+    );
+    assert_output(schemas("check"), 0, &["money.proto has tags that the file lacks"]);
+    schemas("register --propagate-tags").ok();
+    assert_output(run(&cluster, "schemas show line.proto", ""), 0, &["version 2 of money.proto"]);
     cluster.assert_healthy();
 }
 

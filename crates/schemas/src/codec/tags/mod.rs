@@ -216,7 +216,11 @@ impl<'a> SiteIndex<'a> {
 
     /// `None` for a tie.
     fn closest(&self, place: &Place) -> Option<usize> {
-        let distance = |site: &&usize| self.places[**site].traits.symmetric_difference(&place.traits).count();
+        // Shared traits count first, so that a branch that has grown is closer than a new one of its old size.
+        let distance = |site: &&usize| {
+            let traits = &self.places[**site].traits;
+            (place.traits.difference(traits).count(), traits.len())
+        };
         let candidates = self.by_place.get(place.path.as_str())?;
         let first = candidates.iter().min_by_key(distance)?;
         (candidates.iter().rev().min_by_key(distance)? == first).then_some(*first)

@@ -76,5 +76,7 @@ fn a_tag_follows_its_branch_to_another_number_but_never_to_another_branch() {
     let tagged = "'id':{'confluent:tags':['PII']},";
     let changes = TagChanges { previous: Some(union("A person", tagged)), ..TagChanges::default() };
     assert_eq!(change(&union("Person", "'id':{},"), &changes).unwrap().text, union("Person", tagged).text);
+    let grown = |id: &str| union("A person", &format!("{id}'a':{{}},'b':{{}},'c':{{}},'d':{{}},'e':{{}},"));
+    assert_eq!(change(&grown("'id':{},"), &changes).unwrap().text, grown(tagged).text);
     assert!(change(&union("Person", ""), &changes).unwrap().problem.is_some());
 }
