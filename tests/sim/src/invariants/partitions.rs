@@ -42,7 +42,9 @@ impl Partitions {
         let records = delta.after().offset().get() - delta.before().offset().get();
         for (partition, change) in delta.partitions() {
             if let Change::Changed { before, after } = change {
-                Self::check_transition(*partition, before, after, records)?;
+                let is_copy = |image: &Image| image.mirrors().is_read_only(partition.topic);
+                let is_promotion = is_copy(delta.before()) && !is_copy(delta.after());
+                Self::check_transition(*partition, before, after, records, is_promotion)?;
             }
             if let Some(after) = change.after() {
                 self.check_state(*partition, after)?;
@@ -82,6 +84,7 @@ impl Partitions {
         before: &PartitionImage,
         after: &PartitionImage,
         records: u64,
+        is_promotion: bool,
     ) -> CheckResult {
         let raised = i64::from(after.partition_epoch.get()) - i64::from(before.partition_epoch.get());
         let elections = i64::from(after.leader_epoch.get()) - i64::from(before.leader_epoch.get());
@@ -92,8 +95,8 @@ impl Partitions {
                 "partition epoch: {partition} went from partition epoch {from} to {to} by {records} records"
             ));
         }
-        // A promotion or the end of a restore takes its epoch from the clock.
-        if elections < 0 || (elections > raised && after.leader_epoch < LeaderEpoch::FIRST_TAKEOVER) {
+        // A promotion takes its epoch from the clock.
+        if elections < 0 || (elections > raised && !is_promotion) {
             return Err(format!(
                 "one leader an epoch: {partition} went from leader epoch {} to {} while its partition epoch \
                  went from {from} to {to}",
@@ -190,11 +193,14 @@ mod tests {
     fn a_replica_that_is_dropped_within_an_epoch_is_reported() {
         let before = state(1, 5, 9);
         let mut after = state(1, 5, 10);
-        Partitions::check_transition(PARTITION, &before, &after, 1).unwrap();
+        Partitions::check_transition(PARTITION, &before, &after, 1, false).unwrap();
         Arc::make_mut(&mut after).replicas.pop();
-        assert_violation(Partitions::check_transition(PARTITION, &before, &after, 1), "dropped replica");
+        assert_violation(
+            Partitions::check_transition(PARTITION, &before, &after, 1, false),
+            "dropped replica",
+        );
         Arc::make_mut(&mut after).leader_epoch = LeaderEpoch::new(6);
-        Partitions::check_transition(PARTITION, &before, &after, 1).unwrap();
+        Partitions::check_transition(PARTITION, &before, &after, 1, false).unwrap();
     }
 
     #[test]
@@ -203,7 +209,13 @@ mod tests {
         partitions.check_state(PARTITION, &state(1, 5, 9)).unwrap();
         assert_violation(partitions.check_state(PARTITION, &state(2, 6, 9)), "partition epoch");
         let check_transition = |from: (u32, u32), to: (u32, u32), records| {
-            Partitions::check_transition(PARTITION, &state(1, from.0, from.1), &state(1, to.0, to.1), records)
+            Partitions::check_transition(
+                PARTITION,
+                &state(1, from.0, from.1),
+                &state(1, to.0, to.1),
+                records,
+                false,
+            )
         };
         check_transition((5, 9), (6, 10), 1).unwrap();
         check_transition((5, 9), (5, 12), 3).unwrap();
