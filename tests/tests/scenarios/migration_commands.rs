@@ -77,6 +77,8 @@ fn verify_finds_work_that_a_failover_would_skip_or_repeat() {
 
     run(west, "consume jobs --group billing --max-messages 5").ok();
     expect(west, &strict, 0, &["group billing has moved"]);
+    run(west, "consume jobs --group stray --from-beginning --max-messages 1").ok();
+    expect(west, &strict, 1, &["Warning: group stray has offsets in jobs here"]);
     run(east, "consume jobs --group billing --max-messages 1").ok();
     expect(west, &verify, 1, &["Different: jobs: group billing"]);
 }

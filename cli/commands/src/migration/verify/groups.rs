@@ -10,7 +10,7 @@ use vltava_model::ErrorCode;
 use vltava_proto::v1::{MirrorGroupState, MirrorRecord};
 
 use super::reader::Clusters;
-use crate::exit::CliResult;
+use crate::exit::{CliError, CliResult};
 use crate::migration::source::SourceCluster;
 
 pub async fn compare(
@@ -53,7 +53,35 @@ pub async fn compare(
             }
         }
     }
+    let is_local = |group: &str| selection.matches(group) && !before.contains_key(group);
+    if let Err(error) = warn_about_local_groups(clusters, is_local, topics, report).await {
+        report.groups.entry("*").warnings.push(format!("this cluster's groups could not be read: {error}"));
+    }
     Ok(())
+}
+
+/// After a cutover, a group with offsets only in this cluster would skip the records before them.
+async fn warn_about_local_groups(
+    clusters: &Clusters,
+    is_local: impl Fn(&str) -> bool,
+    topics: &BTreeSet<&str>,
+    report: &mut Report,
+) -> CliResult {
+    let listed = clusters.admin.list_groups().await?;
+    for group in listed.groups.iter().filter(|group| group.r#type != "share" && is_local(&group.group_id)) {
+        let id = &group.group_id;
+        let partitions = clusters.admin.describe_group(id).await?.partitions;
+        if let Some(found) =
+            partitions.iter().find(|it| it.committed_offset.is_some() && topics.contains(it.topic.as_str()))
+        {
+            report.groups.entry(id).warnings.push(format!(
+                "group {id} has offsets in {} here, but none at the source: remove them with `vltava groups \
+                 delete-offsets`, or leave the group out with `vltava mirror alter --exclude-groups`",
+                found.topic
+            ));
+        }
+    }
+    listed.error.map_or(Ok(()), |error| Err(CliError::failed(error.message)))
 }
 
 /// The selected groups with their current coordinators.
