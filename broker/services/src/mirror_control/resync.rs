@@ -94,7 +94,9 @@ async fn run(
     resync.check_retention(&mut candidates).await?;
     resync.plan(&mut candidates).await?;
     resync.rewind_groups(&mut candidates, true).await?;
-    if !request.dry_run {
+    if request.dry_run {
+        resync.warn_about_writable_inputs();
+    } else {
         resync.stop_primaries(&candidates).await?;
         // Only now are the ends final.
         resync.plan(&mut candidates).await?;

@@ -212,6 +212,10 @@ fn work_whose_results_a_resync_removes_runs_again_after_the_next_failover() {
         scheduled_delivery::records(west, ORDERS, 1);
         create(west, "fresh", 1, 1, &[]);
 
+        for topic in [ORDERS, TOPIC_NAME.split_once('=').unwrap().1] {
+            let partial = format!("mirror resync east --undo-failover {flags} --dry-run --topic {topic}");
+            assert_warns(run(west, &partial), "in the same command");
+        }
         assert_warns(
             run(west, &format!("mirror resync east --undo-failover {flags}")),
             "fresh exists only here",

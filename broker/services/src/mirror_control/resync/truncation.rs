@@ -135,6 +135,33 @@ impl Resync<'_> {
         lost_results::reset_schedules(&self.control.schedules, kept, &changed).await
     }
 
+    /// Progress in writable topics is not reset, so it would outlast the results that this resync removes.
+    pub(super) fn warn_about_writable_inputs(&mut self) {
+        let state = &self.control.state;
+        let image = &self.view.image;
+        let planned: BTreeSet<_> = self.change.topics.iter().map(|plan| plan.name.as_str()).collect();
+        let mut targets = BTreeSet::new();
+        let mut may_omit_queue = false;
+        for topic in image.stored_topics().filter(|topic| !topic.is_deleted() && !topic.is_internal) {
+            if !planned.contains(&*topic.name) && !image.mirrors().is_read_only(topic.id) {
+                may_omit_queue = self.is_explicit() || !self.change.blockers.is_empty();
+                targets
+                    .extend(state.topic_config(topic.id).delivery.as_ref().map(|it| it.target.to_string()));
+            }
+        }
+        for plan in self.change.topics.iter().filter(|plan| plan.is_replaced || !plan.cut_ends.is_empty()) {
+            let takes_dead_letters =
+                image.topic_named(&plan.name).is_some_and(|it| state.topic_config(it.id).takes_dead_letters);
+            if targets.contains(&plan.name) || (takes_dead_letters && may_omit_queue) {
+                self.change.warnings.push(format!(
+                    "topic {} loses the results of queues or schedules: resync their topics in the same command, or a \
+                     failover skips that work until the source's results are copied",
+                    plan.name
+                ));
+            }
+        }
+    }
+
     /// Drops the topics that a consumer group still reads: its members would keep their positions beyond the cut.
     pub(super) async fn rewind_groups(
         &mut self,
