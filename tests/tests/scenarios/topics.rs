@@ -169,7 +169,7 @@ fn topics_are_deleted_while_they_are_written() {
         }
         std::thread::scope(|scope| {
             let writers = DOOMED.map(|doomed| {
-                let args = ["perf", "produce", doomed, "--records", "100000000", "--rate", "4000"];
+                let args = ["perf", "produce", doomed, "--records", "100000000", "--rate", "1000"];
                 let servers = cluster.servers();
                 scope.spawn(move || cli::run(&servers, &args, b""))
             });
@@ -187,7 +187,11 @@ fn topics_are_deleted_while_they_are_written() {
                     }
                 });
                 busy.unwrap_or_else(|error| panic!("round {round}: {error}\n{}", cluster.logs()));
-                cluster.cli(&["topics", "delete", doomed, "--now"]).ok();
+                // On a busy machine the controller can fail over, which leaves the outcome unknown.
+                cluster.eventually("the deletion", || {
+                    let output = cluster.cli(&["topics", "delete", doomed, "--now", "--if-exists"]);
+                    if output.code == Some(5) { Err(output.err) } else { Ok(output.ok()) }
+                });
             }
             for writer in writers {
                 let ended = writer.join().expect("the command line ran");
