@@ -60,7 +60,11 @@ impl Candidate {
         let mut defect = None;
         let is_descriptor = is_serialized_protobuf(&schema);
         if body.has_explicit_tags() || (body.has_tag_changes() && !is_import) {
-            let changes = tag_changes(analyzer, body, latest.filter(|_| !is_import))?;
+            let source = match latest.filter(|_| !is_import) {
+                Some(latest) => Some(tag_source(analyzer, body, &texts, latest).await?),
+                None => None,
+            };
+            let changes = tag_changes(analyzer, body, source)?;
             let tagged = analyzer.engine.change_tags(&texts, changes).await.map_err(engine_error)?;
             texts.text = tagged.text;
             defect = tagged.problem.map(Error::invalid_schema);
@@ -248,6 +252,58 @@ pub fn find_verbatim<'a>(versions: &[&'a Version], body: &SchemaBody) -> Option<
             && body.metadata == stored.contract.metadata
             && body.rule_set == stored.contract.rule_set
     })
+}
+
+/// The version whose tags a request propagates. A repetition of the request that created `latest` starts from the
+/// version before it again, because the paths of its removals can name other branches in `latest`.
+async fn tag_source<'a>(
+    analyzer: Analyzer<'a>,
+    body: &SchemaBody,
+    texts: &SchemaTexts,
+    latest: &'a Version,
+) -> Result<&'a Version, Error> {
+    let has_removals = body.schema_tags_to_remove.as_ref().is_some_and(|removals| !removals.is_empty());
+    if !has_removals || body.propagate_schema_tags != Some(true) || body.text().is_none() {
+        return Ok(latest);
+    }
+    // The predecessor may have been soft-deleted before or after the first attempt.
+    let mut predecessors = Vec::new();
+    for visibility in [Visibility::Live, Visibility::All] {
+        predecessors.extend(
+            analyzer
+                .registry
+                .versions(&latest.subject, visibility)
+                .rfind(|version| version.number < latest.number),
+        );
+    }
+    predecessors.dedup_by_key(|version| version.number);
+    for previous in predecessors {
+        match reproduces(analyzer, body, texts, previous, latest).await {
+            Ok(true) => return Ok(previous),
+            Err(error) if error.code != ErrorCode::INVALID_SCHEMA => return Err(error),
+            // A request that is invalid after this version has not created the next one.
+            Ok(false) | Err(_) => {}
+        }
+    }
+    Ok(latest)
+}
+
+/// Whether the request results in the text of `latest` if it propagates the tags of `previous`.
+async fn reproduces(
+    analyzer: Analyzer<'_>,
+    body: &SchemaBody,
+    texts: &SchemaTexts,
+    previous: &Version,
+    latest: &Version,
+) -> Result<bool, Error> {
+    let changes = tag_changes(analyzer, body, Some(previous))?;
+    let tagged = analyzer.engine.change_tags(texts, changes).await.map_err(engine_error)?;
+    if tagged.problem.is_some() {
+        return Ok(false);
+    }
+    let texts = SchemaTexts { text: tagged.text, ..texts.clone() };
+    let analysis = analyzer.engine.analyze(&texts, Validation::Lenient).await.map_err(engine_error)?;
+    Ok(analysis.text == *latest.schema.text || analysis.normalized == *latest.schema.text)
 }
 
 fn tag_changes(

@@ -106,3 +106,29 @@ async fn propagation_finds_a_version_from_before_the_tagged_field() {
     client.register("s", with(record(&["ssn?"]), json!({ "schemaTagsToAdd": pii("Item.ssn") }))).await.ok();
     assert_eq!(client.register("s", old).await.ok()["id"], 1);
 }
+
+#[tokio::test]
+async fn a_repeated_removal_keeps_the_tags_of_a_renumbered_branch() {
+    let union = |titles: &[&str]| {
+        let branches = titles.iter().map(
+            |title| json!({ "type": "object", "title": title, "properties": { "id": { "type": "string" } } }),
+        );
+        json!({ "schemaType": "JSON", "schema": json!({ "oneOf": Vec::from_iter(branches) }).to_string() })
+    };
+    let first = pii("oneof.0.object.id");
+    let additions = json!({ "schemaTagsToAdd": [first[0], pii("oneof.1.object.id")[0]] });
+    let removal = json!({ "propagateSchemaTags": true, "schemaTagsToRemove": first });
+    for normalize in [false, true] {
+        let client = Client::new();
+        client.put("/config", json!({ "compatibility": "NONE", "normalize": normalize })).await.ok();
+        client.register("s", with(union(&["a", "b", "c"]), additions.clone())).await.ok();
+        let request = with(union(&["b", "c"]), removal.clone());
+        for _retry in 0..2 {
+            assert_eq!(client.register("s", request.clone()).await.ok()["id"], 2);
+        }
+        client.delete("/subjects/s/versions/1").await.ok();
+        assert_eq!(client.register("s", request).await.ok()["id"], 2);
+        assert_eq!(client.get("/schemas/ids/2?findTags=PII").await.ok()["schemaTags"], first);
+        assert_eq!(client.register("s", removal.clone()).await.ok()["id"], 3);
+    }
+}
