@@ -40,7 +40,7 @@ pub struct Warning {
 #[derive(Clone, Debug)]
 struct Finding {
     warning: Warning,
-    /// A discarded version matters unless its retry got the same id.
+    /// A discarded or replaced version matters unless its schema has the same id again.
     discarded: Option<Version>,
 }
 
@@ -72,6 +72,13 @@ impl Replay {
     /// Whether the log has records of Redpanda that may not be at their original offsets.
     pub const fn has_doubtful_offsets(&self) -> bool {
         self.has_moved_offsets || (self.last_write.is_some() && !self.has_winner)
+    }
+
+    /// The state with which to apply a complete log again, if none of Redpanda's records is at its offset. Compaction
+    /// can remove all other evidence of a copy. Only for a log that this registry owns, where no winner can follow.
+    pub fn restarted_as_copy(&self) -> Option<Self> {
+        (self.has_doubtful_offsets() && !self.has_moved_offsets)
+            .then(|| Self { has_moved_offsets: true, ..Self::default() })
     }
 
     #[must_use]
@@ -122,8 +129,20 @@ impl Replay {
             self.emptied
                 .insert(version.id, EmptiedVersion { key: key.clone(), guid: registry.guid(version) });
         }
+        // Release 0.4.0 skipped a winner whose id a loser had taken, and then assigned its version number again.
+        let replaced = self.last_write.and_then(|_| version_of(registry, &key)).cloned();
         registry.apply_decoded(key.clone(), form, value)?;
         if let Some(version) = version_of(registry, &key) {
+            if let Some(old) = replaced.filter(|old| registry.schema(old.subject.context(), old.id).is_none())
+            {
+                let text = format!(
+                    "replaces id {} of subject {:?}, so records with that id cannot be decoded: register its schema \
+                     with that id and an unused version in the mode IMPORT",
+                    old.id,
+                    old.subject.as_str()
+                );
+                self.report(offset, &text, Some(old));
+            }
             self.review(registry, offset, version);
         }
         Ok(())

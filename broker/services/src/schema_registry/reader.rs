@@ -107,6 +107,14 @@ async fn advance(
         }
         progress.snapshot = after;
     }
+    if response.next_offset >= response.high_watermark
+        && let Some(replay) = progress.snapshot.replay.restarted_as_copy()
+        && !state.topic_config(leader.topic).schema_registry_owner.is_empty()
+    {
+        *progress = Progress::new(leader);
+        progress.snapshot.replay = Arc::new(replay);
+        return Ok(());
+    }
     progress.fetched_at = Instant::now();
     progress.snapshot.epoch = leader.epoch;
     progress.snapshot.next_offset = Offset::new(response.next_offset);

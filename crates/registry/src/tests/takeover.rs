@@ -14,7 +14,7 @@ fn replay(records: &[Record], offset: fn(u64) -> u64) -> (Registry, String) {
     let mut replay = Replay::default();
     let mut registry = Registry::default();
     for _ in 0..2 {
-        replay = replay.restarted();
+        replay = replay.restarted_as_copy().unwrap_or_else(|| replay.restarted());
         registry = Registry::default();
         for (position, record) in (0..).zip(records) {
             let result = replay.apply(&mut registry, offset(position), &record.key, record.value.as_deref());
@@ -113,4 +113,25 @@ fn a_copy_loses_no_record_that_collides_with_none() {
         assert_eq!(replay(&records(seqs), |n| n).0.counts().versions, 4, "{seqs:?}");
     }
     assert_eq!(replay(&records([0, 1, 2, 3]), |n| n + 1).0.counts().versions, 4);
+}
+
+#[test]
+fn a_copy_is_recognized_after_compaction() {
+    let records = [sequenced(0, 0, "a", 1, 1, "a"), sequenced(2, 0, "c", 1, 3, "c")];
+    let (registry, warnings) = replay(&records, |n| 2 * n + 1);
+    assert_eq!(registry.counts().versions, 2);
+    assert!(warnings.contains("other offsets"), "{warnings}");
+    // One winner shows that this is the original.
+    assert_eq!(replay(&records, |n| 3 * n).0.counts().versions, 1);
+}
+
+#[test]
+fn a_replaced_id_is_reported_until_it_is_registered_again() {
+    let own = |version, id| Record {
+        key: schema_key("w", version).into(),
+        value: Some(schema_value(id, "w").into()),
+    };
+    let records = [sequenced(0, 0, "w", 1, 2, "w"), own(1, 5), own(2, 2)];
+    assert!(replay(&records[..2], |n| n).1.starts_with("1 replaces id 2 of subject \"w\""));
+    assert_eq!(replay(&records, |n| n).1, "");
 }
