@@ -50,8 +50,8 @@ pub fn connect_http(options: RegistryOptions, context: &Context) -> RegistryClie
 
 pub async fn connect_built_in(context: &Context) -> CliResult<RegistryClient> {
     let client = client::connect(context)?;
-    // This also reports a wrong address or password at once.
-    if !client::admin_of(client.clone(), context).has_schema_registry().await? {
+    // This also reports a wrong address or password at once, and discovers the brokers to fail over to.
+    if !client::admin_of(client.clone(), context).with_failover().has_schema_registry().await? {
         return Err(RegistryError::NotConfigured.into());
     }
     Ok(RegistryClient::new(ClusterRegistry(client)).with_timeout(context.timeout.unwrap_or(TIMEOUT)))

@@ -3,8 +3,8 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::client::{
-    Definition, Deleted, Reference, RegistryClient, RegistryError, StoredSchema, Version, context_prefix,
-    escape, escape_query,
+    Definition, Deleted, Reference, RegistryClient, RegistryError, StoredSchema, SubjectVersion, Version,
+    context_prefix, escape, escape_query,
 };
 use crate::codec::{NamedText, SchemaKind, SchemaTexts};
 use crate::wire::SchemaId;
@@ -94,6 +94,34 @@ pub async fn resolve(
     subject: &str,
     definition: Definition,
 ) -> Result<SchemaTexts, FetchError> {
+    resolve_with(subject, definition, |subject, version| {
+        client.get(format!("/subjects/{}/versions/{version}?deleted=true", escape(subject)))
+    })
+    .await
+}
+
+/// Resolves references without requests: `find` gets a qualified subject and a version number. Returns `None` if the
+/// type is unknown, a reference is missing or a limit is exceeded.
+pub async fn resolve_locally<'a>(
+    version: &SubjectVersion,
+    find: impl Fn(&str, i64) -> Option<&'a SubjectVersion>,
+) -> Option<SchemaTexts> {
+    let texts = resolve_with(&version.subject, version.definition.clone(), |subject, number| {
+        let stored = find(subject, number).map(|found| StoredSchema {
+            subject: None,
+            max_id: None,
+            definition: found.definition.clone(),
+        });
+        std::future::ready(stored.ok_or(FetchError::Missing))
+    });
+    texts.await.ok()
+}
+
+async fn resolve_with<E: Into<FetchError>, F: Future<Output = Result<StoredSchema, E>>>(
+    subject: &str,
+    definition: Definition,
+    get: impl Fn(&str, i64) -> F,
+) -> Result<SchemaTexts, FetchError> {
     let type_name = definition.type_name();
     let kind = SchemaKind::from_registry_name(type_name)
         .ok_or_else(|| FetchError::Unusable(format!("it has the unknown type {type_name:.40}")))?;
@@ -109,8 +137,7 @@ pub async fn resolve(
         if !seen.insert(name.clone()) {
             continue;
         }
-        let path = format!("/subjects/{}/versions/{version}?deleted=true", escape(&subject));
-        let referred: StoredSchema = client.get(path).await.map_err(|error| match error.into() {
+        let referred = get(&subject, version).await.map_err(|error| match error.into() {
             FetchError::Missing => FetchError::Unusable(format!(
                 "the registry lacks version {version} of {subject}, to which it refers"
             )),

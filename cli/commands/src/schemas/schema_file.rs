@@ -98,12 +98,21 @@ impl SchemaFileArgs {
         subject: &str,
         schema: &mut Definition,
     ) -> CliResult {
+        schema.propagate_schema_tags = self.propagate_tags.then_some(true);
+        let Some(latest) = optional(registry.version(subject, Version::Latest, Deleted::Exclude).await)?
+        else {
+            return Ok(());
+        };
+        let tag_lists = count_tag_lists(&latest.definition);
         if self.propagate_tags {
-            schema.propagate_schema_tags = Some(true);
-        } else if let Some(latest) =
-            optional(registry.version(subject, Version::Latest, Deleted::Exclude).await)?
-            && count_tag_lists(&latest.definition) > count_tag_lists(schema)
-        {
+            if tag_lists > 0 && !registry.supports_tags(&latest.key()).await? {
+                return Err(CliError::failed(format!(
+                    "the registry does not support --propagate-tags, so the tags of {} would be lost: upgrade all its \
+                     servers, or write the tags into the file and omit the flag",
+                    one_line(&latest.key().to_string())
+                )));
+            }
+        } else if tag_lists > count_tag_lists(schema) {
             eprintln!(
                 "Warning: {} has tags that the file lacks. Rules such as masking stop applying to untagged fields, \
                  unless you add --propagate-tags.",
@@ -321,7 +330,47 @@ fn reference(text: &str) -> Result<ReferenceFlag, &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+    use vltava_schemas::client::{RegistryError, Request, Transport};
+
     use super::*;
+
+    struct OneVersion {
+        schema: &'static str,
+        supports_tags: bool,
+    }
+
+    #[async_trait::async_trait]
+    impl Transport for OneVersion {
+        async fn send(&self, request: &Request) -> Result<bytes::Bytes, RegistryError> {
+            let mut version = json!({"subject": "s", "version": 1, "id": 1, "schema": self.schema});
+            if self.supports_tags && request.path.contains("findTags") {
+                version["schemaTags"] = json!([]);
+            }
+            Ok(version.to_string().into())
+        }
+    }
+
+    #[tokio::test]
+    async fn propagation_fails_if_the_registry_would_drop_tags() {
+        let args = SchemaFileArgs {
+            subject: "s".into(),
+            file: "-".into(),
+            schema_type: None,
+            references: Vec::new(),
+            includes: Vec::new(),
+            propagate_tags: true,
+            normalize: false,
+        };
+        let tagged = r#"{"confluent:tags":["PII"]}"#;
+        for (schema, supports_tags, is_safe) in
+            [(tagged, true, true), (tagged, false, false), ("{}", false, true)]
+        {
+            let registry = RegistryClient::new(OneVersion { schema, supports_tags });
+            let result = args.protect_tags(&registry, "s", &mut Definition::default()).await;
+            assert_eq!(result.is_ok(), is_safe, "{schema}, {supports_tags}");
+        }
+    }
 
     #[test]
     fn references_may_contain_urls_and_contexts() {

@@ -31,6 +31,7 @@ pub(crate) use self::types::StoredSchema;
 pub use self::types::{
     Config, Definition, Deleted, Reference, SubjectVersion, Verdict, Version, VersionKey, context_prefix,
 };
+pub use crate::registry::resolve_locally;
 use crate::registry::{self, FetchError};
 use crate::{NamedText, SchemaTexts};
 
@@ -99,6 +100,12 @@ impl RegistryClient {
     ) -> RegistryResult<SubjectVersion> {
         let has_deleted = deleted == Deleted::Include;
         self.get(format!("/subjects/{}/versions/{version}?deleted={has_deleted}", escape(subject))).await
+    }
+
+    /// Whether the registry lists the tags of a version. One without that feature ignores all options for tags.
+    pub async fn supports_tags(&self, known: &VersionKey) -> RegistryResult<bool> {
+        let path = format!("/subjects/{}/versions/{}?findTags=*", escape(&known.subject), known.version);
+        Ok(self.get::<Value>(path).await?["schemaTags"].is_array())
     }
 
     /// The subject's own versions. If it is an alias, all other requests return those of its target.

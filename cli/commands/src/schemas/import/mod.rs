@@ -10,10 +10,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
-use vltava_schemas::client::{RegistryClient, context_prefix};
+use vltava_schemas::client::RegistryClient;
 
 use self::plan::{Plan, Step};
-use self::snapshot::Snapshot;
+use self::snapshot::{Side, Snapshot};
 use super::check::problem_lines;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
@@ -115,11 +115,9 @@ async fn import(
     signals: &Signals,
 ) -> CliResult<ImportReport> {
     let dry_run = args.dry_run;
-    let mut source = read(source_client, None, "reading the source", signals).await?;
-    if args.without_modes {
-        source.modes.clear();
-    }
-    let mut current = read(target, Some(&source), "reading the target", signals).await?;
+    let side = if args.without_modes { Side::SourceWithoutModes } else { Side::Source };
+    let source = read(source_client, side, "reading the source", signals).await?;
+    let mut current = read(target, Side::TargetOf(&source), "reading the target", signals).await?;
     let plan = Plan::new(&source, &current);
     let mut report = ImportReport {
         dry_run,
@@ -138,7 +136,7 @@ async fn import(
     }
     report.notes.extend(warnings::encryption(&source));
     tokio::select! {
-        notes = warnings::defects(source_client, &plan.steps) => report.notes.extend(notes?),
+        notes = warnings::defects(&source, &plan.steps) => report.notes.extend(notes?),
         signal = signals.first() => signal.exit(),
     }
     let settings = plan
@@ -149,26 +147,21 @@ async fn import(
     report.notes.extend(warnings::read_only(&plan.steps));
     if !dry_run && !plan.steps.is_empty() {
         report.failures = writer::apply(target, &plan.steps, signals).await?;
-        current = read(target, Some(&source), "verifying the target", signals).await?;
+        current = read(target, Side::TargetOf(&source), "verifying the target", signals).await?;
         report.verify(Plan::new(&source, &current), &current);
     }
-    // The mode may be the source's, or that of an earlier run that was killed.
-    for (scope, mode) in &current.modes {
-        if context_prefix(scope) == scope && mode.may_be_own && mode.effective != "READWRITE" {
-            report.notes.push(writer::mode_warning(scope, &mode.effective));
-        }
-    }
+    report.notes.extend(warnings::remaining_modes(&current));
     Ok(report)
 }
 
 async fn read(
     registry: &RegistryClient,
-    source: Option<&Snapshot>,
+    side: Side<'_>,
     action: &str,
     signals: &Signals,
 ) -> CliResult<Snapshot> {
     tokio::select! {
-        snapshot = Snapshot::read(registry, source, action) => snapshot.map_err(|error| CliError::from(error).context(action)),
+        snapshot = Snapshot::read(registry, side, action) => snapshot.map_err(|error| CliError::from(error).context(action)),
         signal = signals.first() => signal.exit(),
     }
 }

@@ -10,10 +10,11 @@ use super::settings::{self, Change};
 use super::snapshot::{GLOBAL_CONTEXT, Snapshot};
 
 /// Like the level, they decide which versions are accepted and which rules these get.
-const COMPARED_SETTINGS: [&str; 7] = [
+const COMPARED_SETTINGS: [&str; 8] = [
     "compatibilityPolicy",
     "compatibilityGroup",
     "normalize",
+    "validateFields",
     "defaultMetadata",
     "overrideMetadata",
     "defaultRuleSet",
@@ -39,6 +40,10 @@ pub enum Step<'a> {
         context: &'a str,
         highest: u32,
     },
+    /// Cleans up after an import that was killed during `ReserveIds`.
+    DeletePlaceholder {
+        context: &'a str,
+    },
     Configure {
         scope: &'a str,
         config: &'a Config,
@@ -61,6 +66,21 @@ impl<'a> Plan<'a> {
             differences: differences(source, target),
             ..Self::default()
         };
+        let own_subjects = &target.subjects() - &source.subjects();
+        for context in BTreeSet::from_iter(source.subjects().into_iter().map(context_prefix)) {
+            if own_subjects.contains(placeholder_subject(context).as_str()) {
+                plan.steps.push(Step::DeletePlaceholder { context });
+            }
+        }
+        // The highest ids come first, so that producers cannot take the source's ids after an interruption. A placeholder
+        // never gets the id of an existing schema, because a consumer could cache it.
+        for (context, &highest) in &source.highest_ids {
+            let ids =
+                source.versions.values().filter(|it| context_prefix(&it.subject) == context).map(|it| it.id);
+            if ids.chain(target.highest_ids.get(context).copied()).all(|id| id < highest) {
+                plan.steps.push(Step::ReserveIds { context, highest });
+            }
+        }
         let order = dependency_order(source);
         let missing = order.iter().filter(|key| !target.versions.contains_key(key));
         plan.steps.extend(missing.map(|key| Step::Register(&source.versions[key])));
@@ -70,13 +90,6 @@ impl<'a> Plan<'a> {
             .rev()
             .filter(|key| source.deleted.contains(key) && !target.deleted.contains(key));
         plan.steps.extend(deleted.map(Step::SoftDelete));
-        for (context, &highest) in &source.highest_ids {
-            let ids =
-                source.versions.values().filter(|it| context_prefix(&it.subject) == context).map(|it| it.id);
-            if ids.chain(target.highest_ids.get(context).copied()).all(|id| id < highest) {
-                plan.steps.push(Step::ReserveIds { context, highest });
-            }
-        }
         let is_alias =
             |subject: &str| target.configs.get(subject).is_some_and(|config| config.alias().is_some());
         let redirected = plan.steps.iter().filter(|step| is_alias(step.scope()));
@@ -84,12 +97,12 @@ impl<'a> Plan<'a> {
             redirected.map(|step| format!("cannot {step}: remove the subject's alias in the target first")),
         );
         // Last, because deleting a subject's last version removes its configuration.
-        plan.add_settings(source, target);
+        plan.add_settings(source, target, own_subjects);
         plan
     }
 
-    fn add_settings(&mut self, source: &'a Snapshot, target: &Snapshot) {
-        let own_subjects = &target.subjects() - &source.subjects();
+    fn add_settings(&mut self, source: &'a Snapshot, target: &Snapshot, mut own_subjects: BTreeSet<&str>) {
+        own_subjects.retain(|subject| *subject != placeholder_subject(context_prefix(subject)));
         let own_contexts = BTreeSet::from_iter(own_subjects.into_iter().map(context_prefix));
         let is_shared = |scope: &str| {
             own_contexts.contains(scope) || (scope == GLOBAL_CONTEXT && !own_contexts.is_empty())
@@ -139,7 +152,7 @@ impl<'a> Plan<'a> {
             is_shared(scope) && target.modes.get(scope).is_none_or(|mode| mode.effective != "IMPORT")
         };
         for Change { scope, value, is_inherited } in
-            settings::changes(&source.modes, &target.modes, is_shared)
+            settings::mode_changes(&source.modes, &target.modes, is_shared)
         {
             self.steps.push(Step::SetMode { scope, mode: (!is_inherited).then_some(value) });
         }
@@ -157,6 +170,7 @@ impl<'a> Step<'a> {
             Self::Register(version) => &version.subject,
             Self::SoftDelete(key) => &key.subject,
             Self::ReserveIds { context: scope, .. }
+            | Self::DeletePlaceholder { context: scope }
             | Self::SetLevel { scope, .. }
             | Self::SetMode { scope, .. }
             | Self::Configure { scope, .. } => scope,
@@ -172,6 +186,7 @@ impl fmt::Display for Step<'_> {
             Self::ReserveIds { context, highest } => {
                 write!(out, "reserve the ids up to {highest} in {}", scope_name(context))
             }
+            Self::DeletePlaceholder { context } => write!(out, "delete {}", placeholder_subject(context)),
             Self::Configure { scope, config } => match &config.compatibility {
                 Some(level) => write!(out, "configure {} with the level {level}", scope_name(scope)),
                 None => write!(out, "configure {}", scope_name(scope)),
@@ -185,6 +200,11 @@ impl fmt::Display for Step<'_> {
             Self::SetMode { scope, mode: None } => write!(out, "remove the mode of {}", scope_name(scope)),
         }
     }
+}
+
+/// The API raises the highest id only by a registration, so this subject exists for a moment.
+pub fn placeholder_subject(context: &str) -> String {
+    format!("{context}vltava-import-reserved-id")
 }
 
 pub const fn scope_name(scope: &str) -> &str {
@@ -225,25 +245,28 @@ fn without_defaults(value: &Value) -> Option<Value> {
 
 fn differences(source: &Snapshot, target: &Snapshot) -> Vec<String> {
     let subjects = source.subjects();
+    let ids = BTreeSet::from_iter(source.versions.values().map(|it| (&it.subject, it.id)));
     let copies = target.versions.iter().filter(|(key, _)| subjects.contains(key.subject.as_str()));
     let differences = copies.filter_map(|(key, copy)| {
-let problem = match source.versions.get(key) {
-None => "exists only in the target: that is expected if its producers have moved already",
-// That is a conflict.
-Some(original) if original.id != copy.id || !is_same_schema(original, copy) => return None,
-Some(_) if target.deleted.contains(key) && !source.deleted.contains(key) => {
-"is soft-deleted only in the target: to replace it, delete it permanently and import again at once"
-}
-Some(original) if contract(original) != contract(copy) => {
-"has other metadata or rules in the target: to replace it, delete it permanently and import again at once"
-}
-Some(original) if original.guid.is_some() && original.guid != copy.guid => {
-"has another GUID in the target, so records that name it in a header cannot be read: mirror _schemas instead"
-}
-Some(_) => return None,
-};
-Some(format!("{key} {problem}"))
-});
+        let problem = match source.versions.get(key) {
+            // Registering a soft-deleted schema again removes its old version.
+            None if target.deleted.contains(key) && ids.contains(&(&key.subject, copy.id)) => return None,
+            None => "exists only in the target: that is expected if its producers have moved already",
+            // That is a conflict.
+            Some(original) if original.id != copy.id || !is_same_schema(original, copy) => return None,
+            Some(_) if target.deleted.contains(key) && !source.deleted.contains(key) => {
+                "is soft-deleted only in the target: to replace it, delete it permanently and import again at once"
+            }
+            Some(original) if contract(original) != contract(copy) => {
+                "has other metadata or rules in the target: to replace it, delete it permanently and import again at once"
+            }
+            Some(original) if original.guid.is_some() && original.guid != copy.guid => {
+                "has another GUID in the target, so records that name it in a header cannot be read: mirror _schemas instead"
+            }
+            Some(_) => return None,
+        };
+        Some(format!("{key} {problem}"))
+    });
     differences.collect()
 }
 
@@ -290,11 +313,19 @@ fn referenced_keys(version: &SubjectVersion) -> impl Iterator<Item = VersionKey>
     })
 }
 
-/// Puts each version after its references and its subject's earlier versions. Chains can be long, so it does not recurse.
+/// Puts each version after its references and its subject's earlier versions, and the highest id of each context as early
+/// as that allows. Chains can be long, so it does not recurse.
 fn dependency_order(source: &Snapshot) -> Vec<&VersionKey> {
     let mut order = Vec::new();
     let mut visited = BTreeSet::new();
-    for root in source.versions.keys() {
+    let mut highest = BTreeMap::new();
+    for (key, version) in &source.versions {
+        let best = highest.entry(context_prefix(&key.subject)).or_insert(key);
+        if version.id > source.versions[*best].id {
+            *best = key;
+        }
+    }
+    for root in highest.into_values().chain(source.versions.keys()) {
         let mut path = Vec::from_iter(visited.insert(root).then_some(root));
         while let Some(&key) = path.last() {
             let previous = VersionKey { version: key.version.saturating_sub(1), ..key.clone() };
@@ -344,12 +375,12 @@ mod tests {
         assert_eq!(
             Vec::from_iter(Plan::new(&source, &Snapshot::default()).steps.iter().map(Step::to_string)),
             [
+                "reserve the ids up to 20 in :.c:",
                 "register version 2 of :.c:z with id 9",
                 "register version 4 of :.c:z with id 7",
                 "register version 1 of :.c:a with id 1",
                 "soft-delete version 1 of :.c:a",
                 "soft-delete version 4 of :.c:z",
-                "reserve the ids up to 20 in :.c:",
             ]
         );
         assert!(Plan::new(&source, &source).steps.is_empty());
@@ -404,5 +435,51 @@ mod tests {
         assert_eq!(Plan::new(&source, &Snapshot::default()).steps.len(), 1);
         let plan = Plan::new(&source, &snapshot([version("own", 1, 1, "1")]));
         assert!(plan.steps.is_empty() && plan.notes[0].contains("NONE"), "{plan:?}");
+    }
+
+    #[test]
+    fn the_highest_id_of_each_context_is_registered_first() {
+        let source = snapshot(
+            [(":.c:a", 1), (":.c:b", 2), ("a", 1), ("b", 2)]
+                .map(|(subject, id)| version(subject, 1, id, "1")),
+        );
+        let steps = Plan::new(&source, &Snapshot::default()).steps;
+        assert_eq!(Vec::from_iter(steps.into_iter().map(Step::scope)), ["b", ":.c:b", ":.c:a", "a"]);
+    }
+
+    #[test]
+    fn a_leftover_placeholder_is_deleted_and_does_not_make_the_context_shared() {
+        let copied = version("a", 1, 1, "1");
+        let target = snapshot([copied.clone(), version(&placeholder_subject(""), 1, 2, "2")]);
+        let source = Snapshot { configs: [(String::new(), Config::default())].into(), ..snapshot([copied]) };
+        assert_eq!(
+            Vec::from_iter(Plan::new(&source, &target).steps.iter().map(Step::to_string)),
+            ["delete vltava-import-reserved-id", "configure the registry"]
+        );
+    }
+
+    #[test]
+    fn a_deleted_version_that_the_source_registered_again_is_no_difference() {
+        let old = version("a", 1, 1, "1");
+        let target = Snapshot { deleted: [old.key()].into(), ..snapshot([old]) };
+        assert!(differences(&snapshot([version("a", 2, 1, "1")]), &target).is_empty());
+        assert_eq!(differences(&snapshot([version("a", 2, 2, "2")]), &target).len(), 1);
+    }
+
+    #[test]
+    fn field_validation_that_a_shared_context_lacks_is_a_difference() {
+        let mut config = Config::default();
+        config.others.insert("validateFields".into(), true.into());
+        let source =
+            Snapshot { configs: [(String::new(), config)].into(), ..snapshot([version("a", 1, 1, "1")]) };
+        let plan = Plan::new(&source, &snapshot([version("own", 1, 2, "2")]));
+        assert!(plan.differences.concat().contains("validateFields"), "{plan:?}");
+    }
+
+    #[test]
+    fn references_are_found_in_the_snapshot() {
+        let source = snapshot([version("a", 1, 7, "1"), version("a", 3, 8, "2"), version("b", 1, 9, "3")]);
+        let ids = [1, 2, -1].map(|number| source.referenced(":.:a", number).map(|it| it.id));
+        assert_eq!(ids, [Some(7), None, Some(8)]);
     }
 }

@@ -6,6 +6,8 @@ use vltava_schemas::client::context_prefix;
 
 use super::snapshot::{GLOBAL_CONTEXT, Setting};
 
+const READONLY: &str = "READONLY";
+
 #[derive(PartialEq, Eq, Debug)]
 pub struct Change<'a> {
     pub scope: &'a str,
@@ -38,6 +40,27 @@ pub fn changes<'a>(
             changes.push(Change { scope, value, is_inherited });
         }
         after.insert(scope.as_str(), value.as_str());
+    }
+    changes
+}
+
+/// Like [`changes`], but a locked subject keeps its own mode in a frozen context, so that it outlasts the freeze.
+pub fn mode_changes<'a>(
+    source: &'a BTreeMap<String, Setting>,
+    target: &BTreeMap<String, Setting>,
+    is_shared: impl Fn(&str) -> bool,
+) -> Vec<Change<'a>> {
+    let mut changes = changes(source, target, is_shared);
+    let is_subject = |scope: &str| context_prefix(scope) != scope;
+    // Otherwise the source may be one that reports every inherited mode as the subject's own.
+    if source.iter().any(|(scope, mode)| is_subject(scope) && !mode.may_be_own) {
+        let is_locked = |modes: &BTreeMap<String, Setting>, scope: &str| {
+            is_subject(scope)
+                && modes.get(scope).is_some_and(|mode| mode.may_be_own && mode.effective == READONLY)
+        };
+        changes.retain(|change| !is_locked(source, change.scope));
+        let missing = source.keys().filter(|scope| is_locked(source, scope) && !is_locked(target, scope));
+        changes.extend(missing.map(|scope| Change { scope, value: READONLY, is_inherited: false }));
     }
     changes
 }
@@ -82,5 +105,18 @@ mod tests {
                 assert_eq!(changes(&source, &reported(after), is_shared), []);
             }
         }
+    }
+
+    #[test]
+    fn a_locked_subject_keeps_its_own_mode_in_a_frozen_registry() {
+        let target = reported([None, Some(READONLY), None]);
+        let mut source = reported([None, Some(READONLY), Some(READONLY)]);
+        assert_eq!(mode_changes(&source, &target, |_| false), []);
+        source.insert("inherits".into(), target["s"].clone());
+        assert_eq!(
+            mode_changes(&source, &target, |_| false),
+            [Change { scope: "s", value: READONLY, is_inherited: false }]
+        );
+        assert_eq!(mode_changes(&source, &source, |_| false), []);
     }
 }

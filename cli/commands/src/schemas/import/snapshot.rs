@@ -38,20 +38,29 @@ pub struct Setting {
     pub may_be_own: bool,
 }
 
+#[derive(Clone, Copy)]
+pub enum Side<'a> {
+    Source,
+    SourceWithoutModes,
+    /// The settings of this source's scopes are read even if they have no versions in the target.
+    TargetOf(&'a Snapshot),
+}
+
 impl Snapshot {
-    /// `action` starts the progress message. The settings of the scopes of `source` are read even if they have no
-    /// versions here.
+    /// `action` starts the progress message.
     pub async fn read(
         registry: &RegistryClient,
-        source: Option<&Self>,
+        side: Side<'_>,
         action: &str,
     ) -> Result<Self, RegistryError> {
         let start = Instant::now();
         let mut progress = ProgressLine::new();
         let mut subjects = registry.subjects(Deleted::Include).await?;
-        subjects.extend(source.iter().flat_map(|source| source.subjects()).map(str::to_owned));
+        if let Side::TargetOf(source) = side {
+            subjects.extend(source.subjects().into_iter().map(str::to_owned));
+        }
         let mut parts = stream::iter(&subjects)
-            .map(|subject| Self::read_subject(registry, subject))
+            .map(|subject| Self::read_subject(registry, side, subject))
             .buffer_unordered(CONCURRENT_REQUESTS)
             .enumerate();
         let mut snapshot = Self::default();
@@ -83,7 +92,7 @@ impl Snapshot {
         for context in
             BTreeSet::from_iter(subjects.iter().map(|it| context_prefix(it)).chain(["", GLOBAL_CONTEXT]))
         {
-            match snapshot.read_settings(registry, context).await {
+            match snapshot.read_settings(registry, side, context).await {
                 // Older registries reject the name.
                 Err(RegistryError::Rejected { status: 400 | 404 | 422, .. }) if context == GLOBAL_CONTEXT => {
                 }
@@ -93,7 +102,12 @@ impl Snapshot {
         Ok(snapshot)
     }
 
-    async fn read_settings(&mut self, registry: &RegistryClient, scope: &str) -> Result<(), RegistryError> {
+    async fn read_settings(
+        &mut self,
+        registry: &RegistryClient,
+        side: Side<'_>,
+        scope: &str,
+    ) -> Result<(), RegistryError> {
         let config = registry.own_config(scope).await?;
         let may_be_own = config.is_some();
         // To a registry without contexts, this name is an unknown subject.
@@ -107,9 +121,19 @@ impl Snapshot {
             self.configs.insert(scope.to_owned(), Config { compatibility, ..config });
         }
         self.levels.extend(level.map(|effective| (scope.to_owned(), Setting { effective, may_be_own })));
+        if matches!(side, Side::SourceWithoutModes) {
+            return Ok(());
+        }
         let effective = match registry.effective_mode(scope).await {
             // Older releases of Karapace and Redpanda have no modes.
             Err(RegistryError::Rejected { status: 404 | 405, .. }) => return Ok(()),
+            Err(error @ RegistryError::Rejected { .. })
+                if matches!(side, Side::Source) && scope != GLOBAL_CONTEXT =>
+            {
+                return Err(RegistryError::Unusable(format!(
+                    "GET /mode was refused, so allow it or add --without-modes: {error}"
+                )));
+            }
             result => result?,
         };
         let may_be_own = registry.own_mode(scope).await?.is_some();
@@ -117,9 +141,13 @@ impl Snapshot {
         Ok(())
     }
 
-    async fn read_subject(registry: &RegistryClient, subject: &str) -> Result<Self, RegistryError> {
+    async fn read_subject(
+        registry: &RegistryClient,
+        side: Side<'_>,
+        subject: &str,
+    ) -> Result<Self, RegistryError> {
         let mut part = Self::default();
-        part.read_settings(registry, subject).await?;
+        part.read_settings(registry, side, subject).await?;
         let is_alias = part.configs.get(subject).and_then(Config::alias).is_some();
         // The live versions are listed last, so that one that is registered meanwhile is not mistaken for a deleted one.
         let mut all = Vec::new();
@@ -140,6 +168,17 @@ impl Snapshot {
             part.versions.insert(version.key(), version);
         }
         Ok(part)
+    }
+
+    /// The version that a reference names. A negative number stands for the latest one.
+    pub fn referenced(&self, subject: &str, number: i64) -> Option<&SubjectVersion> {
+        let subject = subject.strip_prefix(":.:").unwrap_or(subject);
+        let key = |version| VersionKey { subject: subject.to_owned(), version };
+        if let Ok(number) = u32::try_from(number) {
+            return self.versions.get(&key(number));
+        }
+        let mut versions = self.versions.range(key(0)..=key(u32::MAX));
+        versions.rfind(|(key, _)| !self.deleted.contains(key)).map(|(_, version)| version)
     }
 
     pub fn subjects(&self) -> BTreeSet<&str> {

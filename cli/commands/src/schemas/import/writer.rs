@@ -8,17 +8,15 @@ use vltava_schemas::client::{
     Config, Definition, RegistryClient, RegistryError, SubjectVersion, context_prefix,
 };
 
-use super::plan::{Step, scope_name};
+use super::plan::{Step, placeholder_subject, scope_name};
 use super::snapshot::GLOBAL_CONTEXT;
 use crate::client::FirstError;
 use crate::exit::{CliError, CliResult};
 use crate::progress_line::ProgressLine;
 use crate::signals::Signals;
-use crate::text::{one_line, shell_word};
+use crate::text::one_line;
 
 pub const IMPORT: &str = "IMPORT";
-/// The API raises the highest id only by a registration, so this subject exists for a moment.
-const RESERVATION_SUBJECT: &str = "vltava-import-reserved-id";
 
 struct Writer<'a> {
     target: &'a RegistryClient,
@@ -39,7 +37,10 @@ pub async fn apply(target: &RegistryClient, steps: &[Step<'_>], signals: &Signal
     }
     for (scope, mode) in &writer.earlier_modes {
         if let Err(error) = target.set_mode(scope, mode.as_deref()).await {
-            errors.add(CliError::from(error).context(mode_warning(scope, IMPORT)));
+            errors.add(CliError::from(error).context(format!(
+                "{} is still in the mode IMPORT and refuses new schemas, so run the import again",
+                one_line(scope_name(scope))
+            )));
         }
     }
     errors.into_result()?;
@@ -47,14 +48,6 @@ pub async fn apply(target: &RegistryClient, steps: &[Step<'_>], signals: &Signal
         writer.attempt(step).await?;
     }
     Ok(writer.refusals)
-}
-
-pub fn mode_warning(scope: &str, mode: &str) -> String {
-    let operand = if scope.is_empty() { String::new() } else { format!(" {}", shell_word(scope)) };
-    format!(
-        "{} is in the mode {mode}, and refuses new schemas until you run `vltava schemas config{operand} --mode READWRITE`",
-        one_line(scope_name(scope))
-    )
 }
 
 impl<'a> Writer<'a> {
@@ -120,10 +113,13 @@ impl<'a> Writer<'a> {
                 self.target.set_config(scope, Some(&config)).await
             }
             Step::SetMode { scope, mode } => self.target.set_mode(scope, mode).await,
+            Step::DeletePlaceholder { context } => {
+                self.target.delete(&placeholder_subject(context), None, true).await
+            }
             Step::ReserveIds { context, highest } => {
                 let schema = r#"{"type":"fixed","name":"vltava.ReservedId","size":1}"#.to_owned();
                 let placeholder = SubjectVersion {
-                    subject: format!("{context}{RESERVATION_SUBJECT}"),
+                    subject: placeholder_subject(context),
                     version: 1,
                     id: highest,
                     guid: None,
