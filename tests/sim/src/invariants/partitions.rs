@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use vltava_metadata::{Change, Delta, Image, LeaderRecovery, PartitionImage};
+use vltava_metadata::{Change, ConfigTarget, Delta, Image, LeaderRecovery, PartitionImage};
+use vltava_model::configs::table::RESTORE_IN_PROGRESS;
 use vltava_model::{LeaderEpoch, NodeId, PartitionEpoch, TopicPartition};
 
 use super::CheckResult;
@@ -30,6 +31,13 @@ fn check_handed_over(partition: TopicPartition, known: &PartitionImage, node: No
     Ok(())
 }
 
+/// Whether a mirror or a restore writes the partition. A resync saves its surplus as a restore does.
+fn is_copy(image: &Image, partition: TopicPartition) -> bool {
+    let target = image.topic(partition.topic).map(|topic| ConfigTarget::Topic(topic.name.clone()));
+    image.mirrors().is_read_only(partition.topic)
+        || target.is_some_and(|target| image.configs().value(&target, RESTORE_IN_PROGRESS.name()).is_some())
+}
+
 #[derive(Default)]
 pub struct Partitions {
     leaders: BTreeMap<(TopicPartition, LeaderEpoch), Option<NodeId>>,
@@ -42,9 +50,8 @@ impl Partitions {
         let records = delta.after().offset().get() - delta.before().offset().get();
         for (partition, change) in delta.partitions() {
             if let Change::Changed { before, after } = change {
-                let is_copy = |image: &Image| image.mirrors().is_read_only(partition.topic);
-                let is_promotion = is_copy(delta.before()) && !is_copy(delta.after());
-                Self::check_transition(*partition, before, after, records, is_promotion)?;
+                let is_takeover = is_copy(delta.before(), *partition) && !is_copy(delta.after(), *partition);
+                Self::check_transition(*partition, before, after, records, is_takeover)?;
             }
             if let Some(after) = change.after() {
                 self.check_state(*partition, after)?;
@@ -84,7 +91,7 @@ impl Partitions {
         before: &PartitionImage,
         after: &PartitionImage,
         records: u64,
-        is_promotion: bool,
+        is_takeover: bool,
     ) -> CheckResult {
         let raised = i64::from(after.partition_epoch.get()) - i64::from(before.partition_epoch.get());
         let elections = i64::from(after.leader_epoch.get()) - i64::from(before.leader_epoch.get());
@@ -95,8 +102,8 @@ impl Partitions {
                 "partition epoch: {partition} went from partition epoch {from} to {to} by {records} records"
             ));
         }
-        // A promotion takes its epoch from the clock.
-        if elections < 0 || (elections > raised && !is_promotion) {
+        // A promotion or the end of a restore takes its epoch from the clock.
+        if elections < 0 || (elections > raised && !is_takeover) {
             return Err(format!(
                 "one leader an epoch: {partition} went from leader epoch {} to {} while its partition epoch \
                  went from {from} to {to}",
