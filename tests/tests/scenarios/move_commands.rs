@@ -5,7 +5,7 @@ use std::process::Child;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use vltava_tests::fixtures::move_commands::{TOPIC, ask, grown, refused};
-use vltava_tests::fixtures::support::{RECOVERY, wait_in_sync};
+use vltava_tests::fixtures::support::{RECOVERY, create, three, wait_in_sync};
 use vltava_tests::{cli, wait};
 
 fn interrupt(command: Child) -> (Option<i32>, String) {
@@ -64,4 +64,19 @@ fn an_interrupted_move_goes_on_by_itself_until_it_is_cancelled() {
         "{moved}"
     );
     cluster.assert_healthy();
+}
+
+#[test]
+fn a_topic_that_is_never_fsynced_can_be_moved() {
+    let mut cluster = three("");
+    create(&cluster, TOPIC, 1, 1, &["flush.messages=1000000"]);
+    cluster.cli(&["perf", "produce", TOPIC, "--records", "10000"]).ok();
+    // Only records that are no longer in memory wait for the follower's progress.
+    let leader = cluster.leader(TOPIC, 0);
+    assert_eq!(cluster.terminate(leader), Some(0));
+    cluster.spawn(leader);
+    cluster.wait_ready();
+    wait_in_sync(&cluster, TOPIC, 1, 1);
+    cluster.cli(&["topics", "alter", TOPIC, "--replication-factor", "2"]).ok();
+    wait_in_sync(&cluster, TOPIC, 1, 2);
 }

@@ -215,7 +215,13 @@ impl StreamReader {
     async fn progress(&self, progress: Progress, is_short_message: bool) {
         // An unknown slot was just unfollowed.
         let Some(accepted) = self.slots.get(&progress.slot) else { return };
-        self.in_flight.synced(progress.slot, Offset::new(progress.synced_end_offset));
+        // Usually no copy is running.
+        if self.in_flight.has_pieces() {
+            // With `flush.messages`, the follower may never fsync a piece, and does not report it if it does.
+            let is_synced = self.state.topic_config(accepted.handle.partition().topic).is_synced();
+            let end = if is_synced { progress.synced_end_offset } else { progress.log_end_offset };
+            self.in_flight.synced(progress.slot, Offset::new(end));
+        }
         let log_start = Offset::new(progress.log_start_offset);
         let reads = ReadStatus { is_readable: progress.is_readable, has_readers: progress.has_readers };
         let progress = FollowerProgress {

@@ -67,12 +67,12 @@ impl InFlightCopies {
         Self { inner: Mutex::new(pieces), ..Self::default() }
     }
 
-    /// The follower has synced a partition up to `end`.
+    pub(super) fn has_pieces(&self) -> bool {
+        self.has_pieces.load(Ordering::Acquire)
+    }
+
+    /// The follower has stored a partition up to `end`, as durably as its topic requires.
     pub(super) fn synced(&self, slot: u32, end: Offset) {
-        // Usually no copy is running.
-        if !self.has_pieces.load(Ordering::Acquire) {
-            return;
-        }
         let now = Instant::now();
         let InFlightPieces { congestion, by_slot } = &mut *lock(&self.inner);
         let Some(pieces) = by_slot.get_mut(&slot) else { return };
