@@ -130,7 +130,7 @@ pub fn command(servers: &str, args: &[&str]) -> Command {
 pub fn set_environment(command: &mut Command, servers: &str) {
     command.env("VLTAVA_SERVER", servers);
     remove_kafka_variables(command);
-    command.env_remove("VLTAVA_COMMAND_CONFIG").env_remove("VLTAVA_LOG");
+    command.env_remove("VLTAVA_COMMAND_CONFIG").env_remove("VLTAVA_GRPC_CA_FILE").env_remove("VLTAVA_LOG");
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests lie below the workspace");
     command.env("VLTAVA_HOME", target(root).join("test-home")).env_remove("VLTAVA_CONTEXT");
 }

@@ -1,5 +1,6 @@
 //! DescribeCluster and UnregisterBroker.
 
+use vltava_broker_core::channel::GRPC;
 use vltava_broker_core::requests::admin;
 use vltava_kafka::messages::describe_cluster_request::DescribeClusterRequest;
 use vltava_kafka::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
@@ -17,25 +18,35 @@ use super::{authorized_operations, errors};
 /// The endpoint type of brokers. Type 2 means controllers, whose addresses this listener does not know.
 const BROKERS: i8 = 1;
 
+/// Vltava's own endpoint type, `G` in ASCII, by which the command line discovers the gRPC listeners.
+const GRPC_LISTENERS: i8 = 71;
+
 /// As with Metadata, the brokers' addresses need no permission.
 pub async fn describe(context: &Context, request: DescribeClusterRequest) -> DescribeClusterResponse {
-    if request.endpoint_type != BROKERS {
+    let is_grpc = request.endpoint_type == GRPC_LISTENERS;
+    if request.endpoint_type != BROKERS && !is_grpc {
         return DescribeClusterResponse {
             error_code: ErrorCode::MismatchedEndpointType.number(),
             error_message: Some("this listener knows brokers' addresses, not controllers'".to_owned()),
             ..DescribeClusterResponse::default()
         };
     }
+    let listener: &str = if is_grpc { GRPC } else { &context.caller.listener };
+    let cluster_id = context.state.cluster_id();
     let image = context.state.image();
     let brokers = image.brokers().filter(|broker| request.include_fenced_brokers || !is_fenced(broker.state));
     let brokers = brokers.filter_map(|broker| {
-        let BrokerEndpoint { id, host, port, rack } = BrokerEndpoint::new(broker, &context.caller.listener)?;
+        let BrokerEndpoint { id, host, port, rack } = BrokerEndpoint::new(broker, listener)?;
         Some(DescribeClusterBroker { broker_id: id, host, port, rack, is_fenced: is_fenced(broker.state) })
     });
     DescribeClusterResponse {
         error_message: None,
-        endpoint_type: BROKERS,
-        cluster_id: context.state.cluster_id().to_string(),
+        endpoint_type: request.endpoint_type,
+        cluster_id: match is_grpc {
+            // The bytes that the gRPC API has, whatever the text of the id.
+            true => format!("{:032x}", u128::from_be_bytes(cluster_id.to_bytes())),
+            false => cluster_id.to_string(),
+        },
         controller_id: fields::node_id(context.state.node_id),
         brokers: brokers.collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {

@@ -4,7 +4,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, EXIT_CODES};
-use crate::global_flags::{GlobalFlags, Invocation, hide_command_config, read_command_config};
+use crate::global_flags::{GlobalFlags, Invocation, hide_command_config};
 use crate::output::OutputFlag;
 use crate::{
     acls, brokers, cluster, completions, configs, connections, consume, groups, inspect, node_args, perf,
@@ -21,12 +21,14 @@ Examples:
   echo 'hello' | vltava produce orders
   vltava consume orders --from-beginning --max-messages 1
   vltava --server a:7092,b:7092 topics describe orders --output json
+  vltava --bootstrap-server localhost:9092 topics list
   vltava --server a:7092 --command-config alice.properties topics list
 
 Environment:
   VLTAVA_SERVER          default for --server
   VLTAVA_COMMAND_CONFIG  default for --command-config
   VLTAVA_CONTEXT         default for --context, unless VLTAVA_SERVER is set
+  VLTAVA_GRPC_CA_FILE    authority of a gRPC listener that is discovered from a Kafka address
   VLTAVA_HOME            directory for contexts, saved offsets and query history
   VLTAVA_LOG             server log filter, for example info,vltava_broker=debug";
 
@@ -185,12 +187,8 @@ impl Cli {
             context.name = selection.name;
             context.schema_registry = selection.connection.schema_registry;
             context.servers = selection.connection.servers;
-            if let Some(file) = &selection.connection.command_config {
-                let config = read_command_config(file).map_err(|error| context.named(error))?;
-                context.security = config.security;
-                context.rack = config.rack;
-            }
             context.command_config = selection.connection.command_config;
+            context.load_security().map_err(|error| context.named(error))?;
         }
         Ok(context)
     }
@@ -212,6 +210,9 @@ mod tests {
     fn global_flags_go_before_and_after_the_command() {
         let before = Cli::try_parse_from(["vltava", "--server", "a:1,b:2", "topics", "list"]).unwrap();
         assert_eq!(before.context().servers, ["a:1", "b:2"]);
+        let alias =
+            Cli::try_parse_from(["vltava", "topics", "list", "--bootstrap-server", "PLAINTEXT://a:1"]);
+        assert_eq!(alias.unwrap().context().servers, ["a:1"]);
         let after = Cli::try_parse_from(["vltava", "topics", "list", "--output", "json"]).unwrap();
         assert_eq!(after.context().format, Format::Json);
         assert_eq!(after.context().servers, ["127.0.0.1:7092"]);

@@ -133,7 +133,7 @@ impl From<ClientError> for CliError {
                 ADVERTISED_HINT
             }
             ErrorCode::NetworkException => {
-                "\n  is the cluster running, and is --server (or VLTAVA_SERVER) the address of a GRPC listener?"
+                "\n  is the cluster running, and is --server (or VLTAVA_SERVER) the address of a GRPC or Kafka listener?"
             }
             // With a detail, it is a server's error about the configs of a topic.
             ErrorCode::InvalidConfig if error.detail().is_none() => LOGIN_HINT,

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use vltava_client::{Client, Security, Waiting};
 
-use crate::exit::CliError;
+use crate::discovery::Discovery;
+use crate::exit::{CliError, CliResult};
+use crate::global_flags::read_command_config;
 use crate::home::Home;
 use crate::output::Format;
 use crate::text::shell_word;
@@ -22,6 +24,8 @@ pub struct Context {
     /// `--timeout`; `None` for the default of each request.
     pub timeout: Option<Duration>,
     pub security: Security,
+    /// `None` if all servers are known to be gRPC listeners.
+    pub discovery: Option<Discovery>,
     /// The file that `security` is from.
     pub command_config: Option<PathBuf>,
     /// `client.rack` of that file. As in Kafka, it alone does not make producers rack-aware.
@@ -35,6 +39,19 @@ pub struct Context {
 impl Context {
     fn clients(&self) -> MutexGuard<'_, Vec<Client>> {
         self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Prepares the connections to `servers` with the settings in `command_config`. Reads files.
+    pub fn load_security(&mut self) -> CliResult {
+        let config = self.command_config.as_deref().map(read_command_config).transpose()?;
+        self.security = config.as_ref().map(|config| config.security.clone()).unwrap_or_default();
+        self.rack = config.as_ref().and_then(|config| config.rack.clone());
+        self.discovery =
+            Discovery::new(&self.servers, &self.security, config.map(|config| config.properties));
+        if let Some(discovery) = &self.discovery {
+            self.security = discovery.routed_security();
+        }
+        Ok(())
     }
 
     /// For commands that apply `--timeout` themselves. It has the same clients, and so knows why they wait.

@@ -49,7 +49,7 @@ Exit codes:
       74 data of another cluster or node, 75 node.id in use, 76 lost task, 77 bug,
       78 controller, 79 broker";
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct CliError {
     failure: Failure,
     message: String,

@@ -7,7 +7,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use vltava_client::Security;
-use vltava_client::security::read_properties;
+use vltava_kafka_client::PropertiesFile;
 use vltava_node::config::parse_duration;
 
 use crate::exit::{CliError, CliResult};
@@ -17,9 +17,10 @@ use crate::output::OutputFlag;
 
 #[derive(Args, Debug)]
 pub struct GlobalFlags {
-    /// Bootstrap servers (gRPC addresses), comma-separated; one reachable node is enough
+    /// Bootstrap servers (gRPC or Kafka addresses), comma-separated; one reachable node is enough
     #[arg(
         long,
+        visible_alias = "bootstrap-server",
         global = true,
         value_name = "HOST:PORT",
         env = "VLTAVA_SERVER",
@@ -121,17 +122,18 @@ pub struct CommandConfig {
     pub security: Security,
     /// `client.rack`.
     pub rack: Option<String>,
+    pub properties: PropertiesFile,
 }
 
 /// Reads the file only once, because it may be a pipe.
 pub fn read_command_config(file: &Path) -> CliResult<CommandConfig> {
     let base = file.parent().unwrap_or(Path::new(""));
     let text = files::read_properties(file)?;
-    let read = Security::from_properties(&text, base).and_then(|security| {
-        let rack = read_properties(&text)?.get("client.rack").map(|rack| rack.trim().to_owned());
-        Ok(CommandConfig { security, rack })
-    });
-    read.map_err(|error| CliError::usage(format!("{}: {error}", file.display())))
+    let security = Security::from_properties(&text, base)
+        .map_err(|error| CliError::usage(format!("{}: {error}", file.display())))?;
+    let properties = PropertiesFile::new(file.to_owned(), text).map_err(CliError::usage)?;
+    let rack = properties.get("client.rack").map(str::to_owned);
+    Ok(CommandConfig { security, rack, properties })
 }
 
 /// Parses a duration in seconds, or with a unit.
@@ -145,7 +147,7 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 /// Hides `--server` in the help of a command that uses no cluster. The command still accepts it.
 pub fn hide_server_flag() -> clap::Arg {
     // A command's own argument replaces the global one of that name.
-    clap::Arg::new("server").long("server").global(true).hide(true)
+    clap::Arg::new("server").long("server").alias("bootstrap-server").global(true).hide(true)
 }
 
 /// Hides `--command-config` and `--context` wherever `--server` is hidden.
@@ -161,7 +163,9 @@ pub fn hide_command_config(command: clap::Command) -> clap::Command {
 
 pub fn server_address(text: &str) -> Result<String, String> {
     let text = text.trim();
-    let bare = text.strip_prefix("http://").unwrap_or(text);
+    // Kafka's tools print and accept addresses with `PLAINTEXT://`.
+    let prefixes = ["http://", "PLAINTEXT://"];
+    let bare = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(text);
     let address = vltava_node::config::Address::parse(bare)?;
     match address.host.is_empty() || address.port == 0 {
         true => Err(format!("`{text}` is not of the form HOST:PORT")),

@@ -23,6 +23,7 @@ mod contexts;
 mod csv;
 mod dead_letters;
 mod decoding;
+mod discovery;
 mod disk_usage;
 pub mod exit;
 mod files;
@@ -132,10 +133,10 @@ fn dispatch(program: &Program, cli: Cli, context: &Context, on_wait: impl FnMut(
         Command::Security(args) => return security::run(args, context.format),
         // These continue while the cluster is unavailable, and report that themselves.
         Command::Top(args) if args.is_live(context) => {
-            return block_on(top::show_live(args, context, on_wait));
+            return block_on(context, top::show_live(args, context, on_wait));
         }
         Command::Cluster(args) if args.runs_until_stopped() => {
-            return block_on(exit_on_signal(cluster::run(args, context)));
+            return block_on(context, exit_on_signal(cluster::run(args, context)));
         }
 
         Command::Topics(args) if args.moves_replicas() => {
@@ -185,14 +186,18 @@ fn dispatch(program: &Program, cli: Cli, context: &Context, on_wait: impl FnMut(
         }
         Command::Perf(args) => (Stream, exit_on_signal(perf::run(args, context))),
     };
-    block_on(run_with_timeout(context, mode, command, on_wait))
+    block_on(context, run_with_timeout(context, mode, command, on_wait))
 }
 
 /// Runs a client command on its own runtime.
-fn block_on(command: impl Future<Output = CliResult>) -> CliResult {
+fn block_on(context: &Context, command: impl Future<Output = CliResult>) -> CliResult {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| CliError::failed(format!("threads cannot be started: {error}")))?;
-    let result = runtime.block_on(command);
+    let command: LocalBoxFuture<'_, CliResult> = Box::pin(command);
+    let result = match &context.discovery {
+        Some(discovery) => runtime.block_on(discovery.supervise(command)),
+        None => runtime.block_on(command),
+    };
     // Does not wait for a thread that still reads standard input.
     runtime.shutdown_background();
     result

@@ -51,6 +51,13 @@ pub(super) async fn fetch_metadata(
 }
 
 impl Client {
+    /// Asks one server for its cluster's id and brokers, once, and without caching the response.
+    #[doc(hidden)]
+    pub async fn brokers_at(&self, address: &str) -> Result<MetadataResponse, ClientError> {
+        let request = MetadataRequest { topics: Vec::new(), brokers_only: true };
+        fetch_metadata(self.clone(), address.to_owned(), request).await
+    }
+
     /// A guard for the topic that has this name now, from the cache or from a broker.
     ///
     /// # Errors

@@ -164,6 +164,19 @@ impl Security {
         self.credentials.refresh()
     }
 
+    /// For the command line, which routes connections itself.
+    #[doc(hidden)]
+    pub fn dialer(&self) -> &Dialer {
+        &self.dialer
+    }
+
+    /// For the command line. The caller must not route credentials to a connection with weaker protection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_dialer(self, dialer: Dialer) -> Self {
+        Self { dialer, ..self }
+    }
+
     /// Whether there is anything that [`Self::refresh`] would read.
     pub(crate) fn has_files(&self) -> bool {
         self.tls.is_some() || self.credentials.has_file()

@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 use vltava_kafka::ApiKey;
 use vltava_kafka::client::{Call, decode_response_within, frame_request};
 use vltava_kafka::messages::api_versions_request::ApiVersionsRequest;
+use vltava_kafka::messages::api_versions_response::ApiVersionsResponse;
 use vltava_transport::ByteStream;
 
 use crate::budget::{FRAME_BYTES_MAX, ResponseBudget};
@@ -31,7 +32,7 @@ pub(crate) struct ResponseLimits {
 }
 
 impl ResponseLimits {
-    fn of(key: ApiKey) -> Self {
+    pub fn of(key: ApiKey) -> Self {
         let decoded_bytes = match key {
             ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => 128 << 10,
             // Enough for the metadata of 200,000 partitions.
@@ -79,26 +80,10 @@ impl Connection {
         budget: Option<Arc<ResponseBudget>>,
     ) -> Result<Self, Error> {
         let stream = within(CONNECT_TIMEOUT, settings.dialer.dial(address)).await;
-        let mut connection = Self {
-            address: address.to_owned(),
-            client_id: client_id.to_owned(),
-            stream: Mutex::new(stream.map_err(|error| Error::unreachable(address, error))?),
-            // Every broker answers version 0, which lists all that is needed.
-            broker_versions: BTreeMap::from([(ApiKey::ApiVersions.number(), 0..=0)]),
-            request_timeout: settings.request_timeout,
-            correlation_id: 0,
-            has_pending_response: false,
-            reconnect_at: None,
-            budget,
-        };
+        let stream = stream.map_err(|error| Error::unreachable(address, error))?;
+        let mut connection = Self::new(address, client_id, stream, settings.request_timeout, budget);
         let versions = connection.call(&ApiVersionsRequest::default()).await.map_err(explain_first_error)?;
-        Error::check(versions.error_code, "ApiVersions")?;
-        connection.broker_versions = versions
-            .api_keys
-            .iter()
-            .filter(|api| ApiKey::ALL.iter().any(|key| key.number() == api.api_key))
-            .map(|api| (api.api_key, api.min_version..=api.max_version))
-            .collect();
+        connection.set_versions(&versions)?;
         if let Some(login) = &settings.login {
             let start = Instant::now();
             let lifetime = sasl::authenticate(&mut connection, login).await?;
@@ -106,6 +91,39 @@ impl Connection {
             connection.reconnect_at = lifetime.and_then(|lifetime| start.checked_add(lifetime / 5 * 4));
         }
         Ok(connection)
+    }
+
+    /// A connection on which only ApiVersions can be called, until [`Self::set_versions`].
+    pub(crate) fn new(
+        address: &str,
+        client_id: &str,
+        stream: Box<dyn ByteStream>,
+        request_timeout: Duration,
+        budget: Option<Arc<ResponseBudget>>,
+    ) -> Self {
+        Self {
+            address: address.to_owned(),
+            client_id: client_id.to_owned(),
+            stream: Mutex::new(stream),
+            // Every broker answers version 0, which lists all that is needed.
+            broker_versions: BTreeMap::from([(ApiKey::ApiVersions.number(), 0..=0)]),
+            request_timeout,
+            correlation_id: 0,
+            has_pending_response: false,
+            reconnect_at: None,
+            budget,
+        }
+    }
+
+    pub(crate) fn set_versions(&mut self, versions: &ApiVersionsResponse) -> Result<(), Error> {
+        Error::check(versions.error_code, "ApiVersions")?;
+        self.broker_versions = versions
+            .api_keys
+            .iter()
+            .filter(|api| ApiKey::ALL.iter().any(|key| key.number() == api.api_key))
+            .map(|api| (api.api_key, api.min_version..=api.max_version))
+            .collect();
+        Ok(())
     }
 
     pub fn address(&self) -> &str {

@@ -11,6 +11,7 @@
 //! | `connection`, `sasl` | framing, version negotiation and authentication |
 //! | `cluster` | bootstrapping, the cluster id check and idle connections |
 //! | `budget` | the memory that the responses of several clients share |
+//! | `discovery` | for the command line: recognises a Kafka listener, and asks it for the gRPC listeners |
 //! | `fetch` | fetch sessions |
 //! | `metadata`, `offsets`, `configs`, `groups` | typed requests that hide the differences between versions |
 
@@ -18,6 +19,7 @@ mod budget;
 mod cluster;
 mod configs;
 mod connection;
+mod discovery;
 mod error;
 mod fetch;
 mod groups;
@@ -32,12 +34,13 @@ pub use budget::{Reservation, ResponseBudget};
 pub use cluster::Cluster;
 pub use configs::{ConfigValue, Configs};
 pub use connection::Connection;
+pub use discovery::{BrokerListeners, GrpcListeners, KafkaListener, Protocol};
 pub use error::Error;
 pub use fetch::{FetchLimits, FetchPosition, FetchSession, Fetched, FetchedRecords, LogEnds};
 pub use groups::{CommittedOffset, Group, GroupKind};
 pub use metadata::{Metadata, Partition, Topic, TopicPartition};
 pub use offsets::OffsetKind;
-pub use source::Source;
+pub use source::{PropertiesFile, Source};
 pub use vltava_kafka::messages::fetch_response::AbortedTransaction;
 
 /// How many brokers are asked at once. This bounds the memory of their responses.

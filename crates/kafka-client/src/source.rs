@@ -6,10 +6,10 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use vltava_client_config::{Sasl, read_properties, read_security, read_text};
+use vltava_client_config::{Sasl, SecuritySettings, read_properties, read_security, read_text};
 use vltava_security::sasl::Login;
 use vltava_threads::{joined, offload};
-use vltava_transport::{ClientTls, Dialer};
+use vltava_transport::{ClientTls, ClientTlsOptions, Dialer};
 
 use crate::Error;
 
@@ -54,7 +54,7 @@ impl Source {
     pub async fn bootstrap_servers(&self) -> Result<Vec<String>, Error> {
         match self.0.clone() {
             Location::File(path) => {
-                joined(offload(move || SourceFile::read(path)?.bootstrap_servers())).await
+                joined(offload(move || PropertiesFile::read(path)?.bootstrap_servers())).await
             }
             Location::Plaintext(servers) => Ok(servers),
         }
@@ -63,7 +63,7 @@ impl Source {
     pub(crate) async fn connection_settings(&self) -> Result<ConnectionSettings, Error> {
         match self.0.clone() {
             Location::File(path) => {
-                joined(offload(move || SourceFile::read(path)?.connection_settings())).await
+                joined(offload(move || PropertiesFile::read(path)?.connection_settings())).await
             }
             Location::Plaintext(_) => Ok(ConnectionSettings {
                 dialer: Dialer::default(),
@@ -74,7 +74,8 @@ impl Source {
     }
 }
 
-struct SourceFile {
+/// A client's properties file. Has no `Debug`, because it may contain a password.
+pub struct PropertiesFile {
     path: PathBuf,
     text: String,
     properties: BTreeMap<String, String>,
@@ -84,18 +85,53 @@ fn invalid(path: &Path, reason: impl Display) -> Error {
     Error::Properties(format!("{}: {reason}", path.display()))
 }
 
-impl SourceFile {
+impl PropertiesFile {
     fn read(path: PathBuf) -> Result<Self, Error> {
         if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             return Err(invalid(&path, "it must be a regular file, because it is read for each connection"));
         }
         let text = read_text(&path).map_err(|error| invalid(&path, error))?;
+        Self::new(path, text)
+    }
+
+    /// For a file that has been read already.
+    pub fn new(path: PathBuf, text: String) -> Result<Self, Error> {
         let properties = read_properties(&text).map_err(|error| invalid(&path, error))?;
         Ok(Self { path, text, properties })
     }
 
-    fn get(&self, name: &str) -> Option<&str> {
+    /// The trimmed value, unless it is blank.
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.properties.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
+    }
+
+    /// Resolves a path in the file.
+    pub fn resolve(&self, path: &str) -> PathBuf {
+        self.path.parent().unwrap_or(Path::new("")).join(path)
+    }
+
+    /// Whether the file selects SCRAM, which never reveals the password to the server.
+    pub fn has_scram(&self) -> bool {
+        self.mechanism().is_some_and(|mechanism| mechanism.starts_with("SCRAM"))
+            && self.get("security.protocol").is_some_and(|name| name.to_ascii_uppercase().starts_with("SASL"))
+    }
+
+    fn mechanism(&self) -> Option<&str> {
+        self.get("sasl.mechanism").or(self.get("sasl.mechanisms"))
+    }
+
+    /// May block while it reads the files that this one names.
+    pub fn tls_options(&self) -> Result<Option<ClientTlsOptions>, Error> {
+        Ok(self.security()?.tls)
+    }
+
+    fn security(&self) -> Result<SecuritySettings, Error> {
+        read_security(&self.text, &self.resolve("")).map_err(|error| invalid(&self.path, error))
+    }
+
+    /// May block, like [`Self::tls_options`].
+    pub(crate) fn credentials(&self) -> Result<Option<Login>, Error> {
+        self.security()?.sasl.map(|sasl| self.login(sasl)).transpose()
     }
 
     fn bootstrap_servers(&self) -> Result<Vec<String>, Error> {
@@ -119,8 +155,7 @@ impl SourceFile {
                 "config.providers is not supported: write the values into this file",
             ));
         }
-        let directory = self.path.parent().unwrap_or(Path::new(""));
-        let security = read_security(&self.text, directory).map_err(|error| invalid(&self.path, error))?;
+        let security = self.security()?;
         let tls = security.tls.map(ClientTls::new).transpose().map_err(|error| invalid(&self.path, error))?;
         let request_timeout = match self.get("request.timeout.ms").map(str::parse::<u32>) {
             None => DEFAULT_REQUEST_TIMEOUT,
@@ -137,7 +172,7 @@ impl SourceFile {
     fn login(&self, sasl: Sasl) -> Result<Login, Error> {
         let login = match sasl {
             // PLAIN sends the password itself, so it is never chosen by default.
-            Sasl::Password { .. } if self.get("sasl.mechanism").or(self.get("sasl.mechanisms")).is_none() => {
+            Sasl::Password { .. } if self.mechanism().is_none() => {
                 return Err(invalid(
                     &self.path,
                     "set sasl.mechanism to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512",

@@ -1,12 +1,14 @@
 //! Outgoing connections.
 
 use std::error::Error;
+use std::fmt::Debug;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
@@ -61,15 +63,64 @@ pub async fn probe(address: &str) -> io::Result<()> {
     dial(address).await.map(drop)
 }
 
+/// The route that [`Router::route`] will return.
+pub type RouteFuture = Pin<Box<dyn Future<Output = io::Result<Route>> + Send>>;
+
+/// Decides where the connections of a channel go, before any of its bytes are sent.
+pub trait Router: Debug + Send + Sync {
+    /// The route of a new connection for the channel to `HOST:PORT`.
+    fn route(&self, address: &str) -> RouteFuture;
+}
+
+/// The way to a server.
+#[derive(Clone, Debug)]
+pub struct Route {
+    /// The `HOST:PORT` to connect to.
+    pub address: String,
+    /// The server's own `HOST:PORT`, whose host is in its certificate. It differs behind a published port.
+    pub advertised: String,
+    /// Only its TLS settings apply.
+    pub dialer: Dialer,
+}
+
+impl Route {
+    pub fn direct(address: &str, dialer: Dialer) -> Self {
+        Self { address: address.to_owned(), advertised: address.to_owned(), dialer }
+    }
+
+    async fn connect(&self, origin: &str) -> io::Result<Box<dyn ByteStream>> {
+        let stream = dial(&self.address).await;
+        let stream = stream.map_err(|error| connect_error(&self.address, origin, &error))?;
+        match &self.dialer.tls {
+            Some(tls) => tls.connect(stream, &self.advertised, &[b"h2"]).await,
+            None => Ok(stream),
+        }
+    }
+}
+
+/// A route that is used for every address.
+impl Router for Route {
+    fn route(&self, _: &str) -> RouteFuture {
+        Box::pin(std::future::ready(Ok(self.clone())))
+    }
+}
+
 /// Opens connections to other processes, with or without TLS.
 #[derive(Clone, Default, Debug)]
 pub struct Dialer {
     tls: Option<ClientTls>,
+    router: Option<Arc<dyn Router>>,
 }
 
 impl Dialer {
     pub fn tls(tls: ClientTls) -> Self {
-        Self { tls: Some(tls) }
+        Self { tls: Some(tls), router: None }
+    }
+
+    /// Applies to channels only.
+    #[must_use]
+    pub fn with_router(self, router: Arc<dyn Router>) -> Self {
+        Self { router: Some(router), ..self }
     }
 
     pub fn is_encrypted(&self) -> bool {
@@ -84,8 +135,14 @@ impl Dialer {
     /// As [`Self::connect_lazy`], for an address that came from somebody else: `origin` follows the address
     /// in the error of a failed connection.
     pub fn connect_lazy_from(&self, endpoint: &Endpoint, origin: &'static str) -> Channel {
+        if let Some(router) = self.router.clone() {
+            // The endpoint's own connect timeout would include the time to find the route.
+            let timeout = endpoint.get_connect_timeout().unwrap_or(Duration::MAX);
+            let endpoint = endpoint.clone().connect_timeout(Duration::MAX);
+            return endpoint.connect_with_connector_lazy(RoutedConnector { router, timeout, origin });
+        }
         if self.tls.is_some() || HAS_NETWORK.load(Ordering::Relaxed) {
-            return endpoint.connect_with_connector_lazy(Connector { tls: self.tls.clone(), origin });
+            return endpoint.connect_with_connector_lazy(Connector { dialer: self.clone(), origin });
         }
         endpoint.connect_with_connector_lazy(TcpConnector::new(endpoint, origin))
     }
@@ -157,7 +214,7 @@ fn connect_error(address: &str, origin: &str, error: &(dyn Error + 'static)) -> 
 
 /// Connects a channel by TLS, or through another network than TCP.
 struct Connector {
-    tls: Option<ClientTls>,
+    dialer: Dialer,
     origin: &'static str,
 }
 
@@ -170,23 +227,49 @@ impl Service<Uri> for Connector {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, address: Uri) -> Self::Future {
-        let (tls, origin) = (self.tls.clone(), self.origin);
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let (dialer, origin) = (self.dialer.clone(), self.origin);
+        Box::pin(
+            async move { Route::direct(authority(&uri)?, dialer).connect(origin).await.map(TokioIo::new) },
+        )
+    }
+}
+
+/// Connects a channel as a [`Router`] decides.
+struct RoutedConnector {
+    router: Arc<dyn Router>,
+    timeout: Duration,
+    origin: &'static str,
+}
+
+impl Service<Uri> for RoutedConnector {
+    type Response = TokioIo<Box<dyn ByteStream>>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let router = self.router.clone();
+        let timeout = self.timeout;
+        let origin = self.origin;
         Box::pin(async move {
-            let Some(authority) = address.authority() else {
-                return Err(io::Error::new(
-                    io::ErrorKind::InvalidInput,
-                    format!("'{address}' names no host"),
-                ));
-            };
-            let stream = dial(authority.as_str()).await;
-            let stream = stream.map_err(|error| connect_error(authority.as_str(), origin, &error))?;
-            Ok(TokioIo::new(match tls {
-                Some(tls) => tls.connect(stream, authority.as_str(), &[b"h2"]).await?,
-                None => stream,
-            }))
+            let route = router.route(authority(&uri)?).await?;
+            match tokio::time::timeout(timeout, route.connect(origin)).await {
+                Ok(stream) => stream.map(TokioIo::new),
+                Err(_) => {
+                    Err(connect_error(&route.address, origin, &io::Error::from(io::ErrorKind::TimedOut)))
+                }
+            }
         })
     }
+}
+
+fn authority(uri: &Uri) -> io::Result<&str> {
+    let authority = uri.authority().map(|authority| authority.as_str());
+    authority.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("'{uri}' names no host")))
 }
 
 #[cfg(test)]

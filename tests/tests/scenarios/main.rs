@@ -98,6 +98,7 @@ mod dead_letters;
 mod deleted_topics;
 mod descriptors;
 mod disaster_recovery;
+mod discovery;
 mod disks;
 mod feature_pairs;
 mod follower_reads;

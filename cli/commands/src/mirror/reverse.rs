@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use vltava_client::Security;
 use vltava_mirror::configs::copied_configs;
 use vltava_mirror::cutover::abort_plan::AbortPlan;
 use vltava_mirror::cutover::catch_up::Backlog;
@@ -31,7 +30,7 @@ use super::{Refresh, Session, checks};
 use crate::context::Context;
 use crate::contexts;
 use crate::exit::{CliError, CliResult};
-use crate::global_flags::{read_command_config, seconds, server_address};
+use crate::global_flags::{seconds, server_address};
 use crate::signals::{EndSignal, Signals};
 
 /// Bounds the size of a response with configs.
@@ -82,10 +81,7 @@ impl ReverseArgs {
             context.servers = connection.servers;
             context.command_config = context.command_config.or(connection.command_config);
         }
-        context.security = match &context.command_config {
-            Some(file) => read_command_config(file)?.security,
-            None => Security::default(),
-        };
+        context.load_security()?;
         Ok(context)
     }
 
