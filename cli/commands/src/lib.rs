@@ -23,6 +23,7 @@ mod contexts;
 mod csv;
 mod dead_letters;
 mod decoding;
+pub mod dev_topics;
 mod discovery;
 mod disk_usage;
 pub mod exit;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use vltava_node::telemetry;
 
+use crate::dev_topics::TopicSpec;
 use crate::text;
 
 /// Run one node: controller, broker or both
@@ -68,20 +69,37 @@ impl From<LogFormat> for telemetry::LogFormat {
     long_about = "\
 Runs a development cluster in this process. Each node is both controller and broker, and has its own \
 ports. The command prints the addresses and some commands to try. Ctrl-C stops the cluster; its data is \
-kept for the next start.",
+kept for the next start.
+
+With --ephemeral it is a broker for tests: see docs/developing/test-broker.md.",
     after_help = "\
 Examples:
   vltava dev
   vltava dev --nodes 1 --data-dir /tmp/vltava
   vltava dev --port-offset 200 --data-dir ./second      a second cluster on the same machine
   vltava dev --first-port 20000 --data-dir ./third      a third, on the ports from 20000 to 20011
+  vltava dev --ephemeral --topic orders:3 --override auto.create.topics.enable=false
 
 Node I, counted from 0, uses these ports: Kafka 9092+I, gRPC 7092+I, controller 7193+I, HTTP 8092+I. With \
 --first-port, the Kafka ports of all nodes come first, followed by the gRPC, controller and HTTP ports."
 )]
 pub struct DevArgs {
-    /// Number of nodes
-    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
+    /// Run for a test: use free ports and a temporary directory, print the addresses as one line of JSON when
+    /// ready, and stop when the parent process ends
+    #[arg(long, conflicts_with_all = ["data_dir", "port_offset", "first_port"])]
+    pub ephemeral: bool,
+
+    /// Create this topic at the start unless it exists, as in orders, orders:3 or users:1:cleanup.policy=compact
+    /// (repeatable)
+    #[arg(long = "topic", value_name = "NAME[:PARTITIONS][:CONFIG=VALUE]...")]
+    pub topics: Vec<TopicSpec>,
+
+    /// Set a property of every node's configuration (repeatable)
+    #[arg(long = "override", value_name = "NAME=VALUE", value_parser = text::pair)]
+    pub overrides: Vec<(String, String)>,
+
+    /// Number of nodes; one by default with --ephemeral
+    #[arg(long, default_value_t = 3, default_value_if("ephemeral", "true", "1"), value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
     pub nodes: u16,
 
     /// Data directory for all nodes
@@ -96,7 +114,7 @@ pub struct DevArgs {
     #[arg(long, value_name = "PORT", conflicts_with = "port_offset", value_parser = clap::value_parser!(u16).range(1..=65_500))]
     pub first_port: Option<u16>,
 
-    /// Port of the schema registry [default: 8081 plus the offset, if that is free; any free port with --first-port]
+    /// Port of the schema registry [default: 8081 plus the offset, if that is free; any free port with --first-port or --ephemeral]
     #[arg(long, value_name = "PORT")]
     pub schema_registry_port: Option<u16>,
 

@@ -30,6 +30,21 @@ const LISTENERS: [(ListenerName, u16); 4] = [
     (ListenerName::Http, 8092),
 ];
 
+/// A node's ports, in the order of [`LISTENERS`].
+pub type NodePorts = [u16; LISTENERS.len()];
+
+/// The properties that differ between nodes, or tie them together.
+const RESERVED_PROPERTIES: [&str; 8] = [
+    "node.id",
+    "process.roles",
+    "listeners",
+    "advertised.listeners",
+    "controller.quorum.voters",
+    "log.dirs",
+    "log.dir",
+    "metadata.log.dir",
+];
+
 /// Index of the controllers' listener in [`LISTENERS`].
 const CONTROLLER: usize = 2;
 
@@ -45,6 +60,16 @@ impl DevCluster {
             Some(first) => first + listener as u16 * self.nodes + i,
             None => LISTENERS[listener].1 + self.port_offset + i,
         }
+    }
+
+    pub fn ports(self) -> Vec<NodePorts> {
+        (0..self.nodes).map(|i| std::array::from_fn(|listener| self.port(listener, i))).collect()
+    }
+
+    /// The registry's port, unless the user chooses one.
+    pub fn schema_registry_port(self) -> u16 {
+        // The port after a consecutive range may be the first one of another cluster.
+        if self.first_port.is_some() { 0 } else { SCHEMA_REGISTRY_PORT + self.port_offset }
     }
 
     /// The flags that start this cluster.
@@ -92,50 +117,69 @@ pub fn claim(dir: &Path, cluster: DevCluster) -> CliResult {
     }
 }
 
-/// The config of each node. The nodes share `memory`, in bytes.
-pub fn configs(dir: &Path, cluster: DevCluster, memory: Option<u64>) -> Result<Vec<Config>, ConfigErrors> {
-    let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
-    let memory = memory.map(|memory| memory / u64::from(cluster.nodes));
-    (0..cluster.nodes).map(|i| config(&dir, cluster, i, memory)).collect()
+/// Refuses properties that `vltava dev` must choose itself.
+pub fn check_overrides(overrides: &[(String, String)]) -> CliResult {
+    match overrides.iter().find(|(name, _)| RESERVED_PROPERTIES.contains(&name.as_str())) {
+        Some((name, _)) => Err(CliError::usage(format!(
+            "--override {name}: `vltava dev` chooses the nodes' ids, addresses and directories; see its other flags, \
+             or use `vltava server`"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The config of each node. The nodes share `memory`, in bytes. Later overrides replace earlier ones.
+pub fn configs(
+    dir: &Path,
+    ports: &[NodePorts],
+    overrides: &[(String, String)],
+    memory: Option<u64>,
+) -> Result<Vec<Config>, ConfigErrors> {
+    let environment =
+        Environment { memory: memory.map(|memory| memory / ports.len() as u64), ..Environment::default() };
+    // Paths in overrides are relative to the working directory.
+    let base = std::env::current_dir().unwrap_or_default();
+    let config = |i: usize| {
+        let mut settings = settings(&base.join(dir).join(format!("node{}", i + 1)), ports, i);
+        settings.extend(overrides.iter().map(|(name, value)| (name.clone(), Setting::from_text(value))));
+        let origin = format!("node {} of vltava dev", i + 1);
+        let mut config = Config::from_settings(&origin, &base, settings, &environment)?;
+        // Kafka itself may use the port on this machine.
+        config.needs_kafka_port = false;
+        Ok(config)
+    };
+    (0..ports.len()).map(config).collect()
 }
 
 /// Adds a registry listener to a node. Only a port that the user has chosen must be free.
-pub fn add_schema_registry(config: &mut Config, cluster: DevCluster, port: Option<u16>) {
-    // The port after a consecutive range may be the first one of another cluster.
-    let default = if cluster.first_port.is_some() { 0 } else { SCHEMA_REGISTRY_PORT + cluster.port_offset };
-    let address = Address::new("127.0.0.1", port.unwrap_or(default));
+pub fn add_schema_registry(config: &mut Config, default_port: u16, port: Option<u16>) {
+    let address = Address::new("127.0.0.1", port.unwrap_or(default_port));
     config.listeners.set(ListenerName::SchemaRegistry, address.clone());
     config.advertised.set(ListenerName::SchemaRegistry, address);
     config.needs_registry_port = port.is_some();
 }
 
-fn config(dir: &Path, cluster: DevCluster, i: u16, memory: Option<u64>) -> Result<Config, ConfigErrors> {
+fn settings(log_dir: &Path, ports: &[NodePorts], i: usize) -> Vec<(String, Setting)> {
     let voters: Vec<String> =
-        (0..cluster.nodes).map(|i| format!("{}@127.0.0.1:{}", i + 1, cluster.port(CONTROLLER, i))).collect();
+        (1..).zip(ports).map(|(id, ports)| format!("{id}@127.0.0.1:{}", ports[CONTROLLER])).collect();
     let listeners: Vec<String> = LISTENERS
         .iter()
-        .enumerate()
-        .map(|(listener, (name, _))| format!("{name}://127.0.0.1:{}", cluster.port(listener, i)))
+        .zip(ports[i])
+        .map(|((name, _), port)| format!("{name}://127.0.0.1:{port}"))
         .collect();
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let threads = (processors / usize::from(cluster.nodes)).max(1);
-    let settings = vec![
-        ("node.id".to_owned(), Setting::from(i64::from(i) + 1)),
-        ("log.dirs".to_owned(), Setting::from(vec![format!("node{}", i + 1)])),
+    let number = |value: usize| Setting::from(i64::try_from(value).unwrap_or(1));
+    vec![
+        ("node.id".to_owned(), number(i + 1)),
+        ("log.dirs".to_owned(), Setting::from(vec![log_dir.display().to_string()])),
         ("controller.quorum.voters".to_owned(), Setting::from(voters)),
         ("listeners".to_owned(), Setting::from(listeners)),
-        ("default.replication.factor".to_owned(), Setting::from(i64::from(cluster.nodes.min(3)))),
-        ("num.io.threads".to_owned(), Setting::from(i64::try_from(threads).unwrap_or(1))),
+        ("default.replication.factor".to_owned(), number(ports.len().min(3))),
+        ("num.io.threads".to_owned(), number((processors / ports.len()).max(1))),
         ("log.journal.file.bytes".to_owned(), Setting::from("16MiB")),
         ("console.changes.enable".to_owned(), Setting::from(true)),
         ("console.cluster.name".to_owned(), Setting::from("dev")),
-    ];
-    let environment = Environment { memory, variables: Vec::new() };
-    let origin = format!("node {} of vltava dev", i + 1);
-    let mut config = Config::from_settings(&origin, dir, settings, &environment)?;
-    // Kafka itself may use the port on this machine.
-    config.needs_kafka_port = false;
-    Ok(config)
+    ]
 }
 
 #[cfg(test)]
@@ -146,7 +190,7 @@ mod tests {
 
     #[test]
     fn nodes_have_their_own_ports_and_directories() {
-        let configs = configs(Path::new("/base"), CLUSTER, None).unwrap();
+        let configs = configs(Path::new("/base"), &CLUSTER.ports(), &[], None).unwrap();
         assert_eq!(configs.len(), 3);
         for (i, config) in configs.iter().enumerate() {
             let port = |name| usize::from(config.listeners.get(&name).unwrap().port);
@@ -192,17 +236,27 @@ mod tests {
         for (cluster, chosen, expected) in
             [(shifted, None, 8181), (consecutive, None, 0), (consecutive, Some(7), 7)]
         {
-            let mut config = configs(Path::new("/base"), cluster, None).unwrap().remove(0);
-            add_schema_registry(&mut config, cluster, chosen);
+            let mut config = configs(Path::new("/base"), &cluster.ports(), &[], None).unwrap().remove(0);
+            add_schema_registry(&mut config, cluster.schema_registry_port(), chosen);
             assert_eq!(config.listeners.get(&ListenerName::SchemaRegistry).unwrap().port, expected);
             assert_eq!(config.needs_registry_port, chosen.is_some());
         }
     }
 
     #[test]
+    fn the_last_override_wins_and_addresses_cannot_be_overridden() {
+        let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        let overrides = [pair("default.replication.factor", "1"), pair("default.replication.factor", "2")];
+        let configs = configs(Path::new("/base"), &CLUSTER.ports(), &overrides, None).unwrap();
+        assert_eq!(configs[2].cluster.default_replication_factor, 2);
+        assert!(check_overrides(&overrides).is_ok());
+        assert!(check_overrides(&[pair("listeners", "KAFKA://:9092")]).is_err());
+    }
+
+    #[test]
     fn ports_may_be_consecutive() {
         let cluster = DevCluster { first_port: Some(20_000), ..CLUSTER };
-        let configs = configs(Path::new("/base"), cluster, None).unwrap();
+        let configs = configs(Path::new("/base"), &cluster.ports(), &[], None).unwrap();
         let mut ports: Vec<u16> = configs
             .iter()
             .flat_map(|config| config.listeners.iter().map(|listener| listener.address.port))

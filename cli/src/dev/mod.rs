@@ -1,10 +1,13 @@
 //! `vltava dev`: a whole cluster in one process, to learn and to develop against.
 
 mod dev_cluster;
+mod ephemeral;
+mod temporary_dir;
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
+use vltava_commands::dev_topics::{self, TopicSpec};
 use vltava_commands::exit::{CliError, CliResult};
 use vltava_commands::node_args::DevArgs;
 use vltava_commands::output::{self, Rows};
@@ -27,48 +30,84 @@ const GRPC_PORT: u16 = 7092;
 pub fn run(args: DevArgs) -> CliResult {
     // Short stalls are normal here: the build is usually unoptimized, and all nodes share one runtime.
     telemetry::init(args.log_format.into(), "warn,vltava_node::watchdog=error").map_err(CliError::usage)?;
+    limits::refuse_huge_pages();
+    dev_cluster::check_overrides(&args.overrides)?;
+    if args.ephemeral {
+        return ephemeral::run(&args);
+    }
     let cluster = dev_cluster::DevCluster {
         nodes: args.nodes,
         port_offset: args.port_offset,
         first_port: args.first_port,
     };
-    dev_cluster::claim(&args.data_dir, cluster)?;
     let mut configs =
-        dev_cluster::configs(&args.data_dir, cluster, memory::limit()).map_err(CliError::failed)?;
-    for config in &mut configs {
-        config.storage.mirror_sources_dir.clone_from(&args.mirror_sources);
+        dev_cluster::configs(&args.data_dir, &cluster.ports(), &args.overrides, memory::limit())
+            .map_err(CliError::usage)?;
+    add_services(&mut configs, &args, cluster.schema_registry_port());
+    dev_cluster::claim(&args.data_dir, cluster)?;
+    let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    block_on(processors.max(2), serve(&args, configs))
+}
+
+fn add_services(configs: &mut [Config], args: &DevArgs, default_registry_port: u16) {
+    if let Some(dir) = &args.mirror_sources {
+        configs.iter_mut().for_each(|config| config.storage.mirror_sources_dir = Some(dir.clone()));
     }
     if let Some(first) = configs.first_mut() {
-        dev_cluster::add_schema_registry(first, cluster, args.schema_registry_port);
+        dev_cluster::add_schema_registry(first, default_registry_port, args.schema_registry_port);
     }
-    limits::refuse_huge_pages();
+}
+
+fn block_on(threads: usize, serve: impl Future<Output = CliResult>) -> CliResult {
     allocator::start_purging().map_err(server::thread_error)?;
-    let connections_max = configs.iter().map(|config| config.limits.connections_max).min().unwrap_or(0);
-    let descriptors = Descriptors::share(limits::raise_open_files(), configs.len(), connections_max);
-    let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let runtime = server::runtime(processors.max(2))?;
-    let result = runtime.block_on(serve(&args, configs, descriptors));
+    let runtime = server::runtime(threads)?;
+    let result = runtime.block_on(serve);
     runtime.shutdown_timeout(Duration::from_secs(5));
     result
 }
 
-async fn serve(args: &DevArgs, configs: Vec<Config>, descriptors: Descriptors) -> CliResult {
-    let shutdown = Shutdown::new();
-    shutdown.on_signals().map_err(|error| CliError::failed(format!("signals cannot be handled: {error}")))?;
-    let begun = Instant::now();
+fn signal_error(error: io::Error) -> CliError {
+    CliError::failed(format!("signals cannot be handled: {error}"))
+}
+
+async fn start(configs: Vec<Config>, fatal: FatalHandler) -> Result<Vec<NodeHandle>, StartError> {
+    let connections_max = configs.iter().map(|config| config.limits.connections_max).min().unwrap_or(0);
+    let descriptors = Descriptors::share(limits::raise_open_files(), configs.len(), connections_max);
     let mut nodes = Vec::new();
     for config in configs {
-        match run_node(config, crate::VERSION, descriptors, FatalHandler::process()).await {
+        match run_node(config, crate::VERSION, descriptors, fatal.clone()).await {
             Ok(node) => nodes.push(node),
             Err(error) => {
                 stop(nodes).await;
-                return Err(start_error(error, args));
+                return Err(error);
             }
         }
     }
+    Ok(nodes)
+}
+
+/// Waits until the nodes are ready, and creates the topics.
+async fn prepare(nodes: &[NodeHandle], topics: &[TopicSpec]) -> CliResult {
+    wait_ready(nodes).await;
+    dev_topics::create(addresses(nodes, &ListenerName::Grpc), topics).await
+}
+
+fn addresses(nodes: &[NodeHandle], listener: &ListenerName) -> Vec<String> {
+    nodes.iter().filter_map(|node| node.listeners().get(listener)).map(ToString::to_string).collect()
+}
+
+async fn serve(args: &DevArgs, configs: Vec<Config>) -> CliResult {
+    let shutdown = Shutdown::new();
+    shutdown.on_signals().map_err(signal_error)?;
+    let begun = Instant::now();
+    let nodes = start(configs, FatalHandler::process()).await.map_err(|error| start_error(error, args))?;
     output::write_out(introduction(args, &nodes).as_bytes())?;
     tokio::select! {
-        () = wait_ready(&nodes) => {
+        prepared = prepare(&nodes, &args.topics) => {
+            if prepared.is_err() {
+                stop(nodes).await;
+                return prepared;
+            }
             let ready = format!("Ready after {:.1} s. Ctrl-C stops the cluster.\n", begun.elapsed().as_secs_f64());
             output::write_out(ready.as_bytes())?;
             shutdown.requested().await;

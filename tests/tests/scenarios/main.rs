@@ -100,6 +100,7 @@ mod descriptors;
 mod disaster_recovery;
 mod discovery;
 mod disks;
+mod ephemeral;
 mod feature_pairs;
 mod follower_reads;
 mod groups;
