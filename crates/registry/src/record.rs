@@ -115,6 +115,11 @@ impl Key {
     }
 }
 
+/// Whether a key may be Redpanda's. This spares other registries' keys from being parsed a second time.
+pub(crate) fn has_sequence(key: &[u8]) -> bool {
+    key.windows(5).any(|window| window == b"\"seq\"")
+}
+
 fn scoped_key(keytype: &'static str, scope: &Subject) -> KeyFields<'static> {
     KeyFields { keytype, subject: stored_scope(scope), ..KeyFields::default() }
 }

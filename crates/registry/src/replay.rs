@@ -6,7 +6,7 @@
 use imbl::{OrdMap, Vector};
 use serde::Deserialize;
 
-use crate::record::Key;
+use crate::record::{Key, has_sequence};
 use crate::state::is_same_text;
 use crate::{RecordError, Registry, Version};
 
@@ -40,8 +40,16 @@ pub struct Warning {
 #[derive(Clone, Debug)]
 struct Finding {
     warning: Warning,
-    /// A discarded or replaced version matters unless its schema has the same id again.
-    discarded: Option<Version>,
+    lifetime: Lifetime,
+}
+
+/// How long a finding matters.
+#[derive(Clone, Debug)]
+enum Lifetime {
+    Permanent,
+    /// Until the schema of this discarded or replaced version has the same id again.
+    UntilRegistered(Version),
+    UntilRewritten(Key),
 }
 
 #[derive(Clone, Debug)]
@@ -95,8 +103,9 @@ impl Replay {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), RecordError> {
-        self.try_apply(registry, offset, key, value)
-            .inspect_err(|error| self.report(offset, &format!("was skipped, because {error}"), None))
+        self.try_apply(registry, offset, key, value).inspect_err(|error| {
+            self.report(offset, &format!("was skipped, because {error}"), Lifetime::Permanent)
+        })
     }
 
     fn try_apply(
@@ -112,14 +121,21 @@ impl Replay {
             && self.has_lost_race(offset, form)?
             && (!self.has_moved_offsets || registry.collides(&key, value))
         {
-            if let Some(version) = registry.discard(key, form, value) {
+            let was_shadowed = registry.is_shadowed(&key);
+            if let Some(version) = registry.discard(key.clone(), form, value) {
                 let text = format!(
                     "lost a race in Redpanda and is ignored, but release 0.4.0 served it as id {} of subject {:?}: \
-                     check the records that were written or read with this id through that release",
+                     check the records that were written or read with this id through that release, and if Redpanda \
+                     still serves this schema, copy it with `vltava schemas import`",
                     version.id,
                     version.subject.as_str()
                 );
-                self.report(offset, &text, Some(version));
+                self.report(offset, &text, Lifetime::UntilRegistered(version));
+            }
+            if !was_shadowed && registry.is_shadowed(&key) {
+                let text = "repeats the key of an earlier record of Redpanda, which compaction would lose: the registry \
+                            writes that value again once the mirror is promoted, or with its first change";
+                self.report(offset, text, Lifetime::UntilRewritten(key));
             }
             return Ok(());
         }
@@ -141,7 +157,7 @@ impl Replay {
                     old.id,
                     old.subject.as_str()
                 );
-                self.report(offset, &text, Some(old));
+                self.report(offset, &text, Lifetime::UntilRegistered(old));
             }
             self.review(registry, offset, version);
         }
@@ -161,7 +177,7 @@ impl Replay {
                 version.id,
                 subject.as_str()
             );
-            self.report(offset, &text, None);
+            self.report(offset, &text, Lifetime::Permanent);
         }
         if version.schema.contract.property(ENCRYPTION_MARKER).is_some() {
             let text = format!(
@@ -170,13 +186,12 @@ impl Replay {
                 version.id,
                 subject.as_str()
             );
-            self.report(offset, &text, None);
+            self.report(offset, &text, Lifetime::Permanent);
         }
     }
 
     fn has_lost_race(&mut self, offset: u64, key: &[u8]) -> Result<bool, RecordError> {
-        // Other registries' keys are not parsed a second time.
-        if !key.windows(5).any(|window| window == b"\"seq\"") {
+        if !has_sequence(key) {
             return Ok(false);
         }
         let sequence = serde_json::from_slice(key).map_err(|error| RecordError::Key(error.to_string()))?;
@@ -184,7 +199,7 @@ impl Replay {
         if self.has_moved_offsets && self.highest_seq.is_none() {
             let text = "starts a copy of Redpanda's records at other offsets, so an id may stand for a write that \
                         Redpanda discarded: compare the registries with `vltava schemas import --from URL --dry-run`";
-            self.report(offset, text, None);
+            self.report(offset, text, Lifetime::Permanent);
         }
         // In the original, no record precedes its `seq`, and a node has read its last record before it writes again.
         let last = self.last_writes.insert(node, Write { seq, offset });
@@ -202,21 +217,23 @@ impl Replay {
         Ok(if self.has_moved_offsets { is_repeated } else { seq != offset })
     }
 
-    fn report(&mut self, offset: u64, text: &str, discarded: Option<Version>) {
+    fn report(&mut self, offset: u64, text: &str, lifetime: Lifetime) {
         if self.findings.len() == FINDINGS_MAX {
             self.findings.pop_front();
         }
         self.findings
-            .push_back(Finding { warning: Warning { offset, text: format!("{text:.500}") }, discarded });
+            .push_back(Finding { warning: Warning { offset, text: format!("{text:.500}") }, lifetime });
     }
 
     /// In the order of their offsets.
     pub fn warnings<'a>(&'a self, registry: &'a Registry) -> impl Iterator<Item = &'a Warning> {
-        let current = self.findings.iter().filter(|finding| {
-            finding.discarded.as_ref().is_none_or(|version| {
+        let current = self.findings.iter().filter(|finding| match &finding.lifetime {
+            Lifetime::Permanent => true,
+            Lifetime::UntilRewritten(key) => registry.is_shadowed(key),
+            Lifetime::UntilRegistered(version) => {
                 let schema = registry.schema(version.subject.context(), version.id);
                 schema.is_none_or(|schema| !is_same_text(&schema.text, &version.schema.text))
-            })
+            }
         });
         current.map(|finding| &finding.warning)
     }

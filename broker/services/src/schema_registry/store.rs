@@ -132,8 +132,14 @@ impl TopicStore {
         if config.cleanup.delete && state.schemas.registry().is_some_and(|it| it.counts().versions > 0) {
             topic::enable_compaction(state).await?;
         }
+        // Another tool may still be filling any other topic, and an append would shift the offsets of its records.
+        let is_complete =
+            !config.schema_registry_owner.is_empty() || state.image().mirrors().topic(leader.topic).is_some();
+        let must_rewrite = is_complete && state.schemas.registry().is_some_and(|it| it.has_shadowed_values());
         // A backup or a mirror of this cluster must carry the skipped ids even if nothing is registered here.
-        if Takeover::pending(state, leader.topic).is_some_and(|takeover| takeover.is_incomplete_copy) {
+        if must_rewrite
+            || Takeover::pending(state, leader.topic).is_some_and(|takeover| takeover.is_incomplete_copy)
+        {
             return self.submit(Change::Takeover).await.map(drop);
         }
         Ok(())

@@ -31,7 +31,7 @@ pub enum Change {
     Command(Bytes),
     /// A backup to merge.
     Merge(Arc<Registry>),
-    /// Nothing but a pending [`Takeover`].
+    /// Nothing but a pending [`Takeover`], and the values that compaction would lose.
     Takeover,
 }
 
@@ -81,7 +81,7 @@ impl<'a> Writer<'a> {
             Change::Merge(backup) => {
                 merge(current, backup).await.map(|records| Plan { records, response: Bytes::new() })
             }
-            Change::Takeover => return Ok(Ok(Bytes::new())),
+            Change::Takeover => Ok(Plan { records: current.rewrite_records(&[]), response: Bytes::new() }),
         };
         match &plan {
             Ok(plan) if !plan.records.is_empty() => {

@@ -31,6 +31,7 @@ impl Registry {
             all.extend(outdated.map(|(name, context)| Record::highest_id(name, context.highest_id)));
         }
         all.extend(orphans);
+        all.extend(self.rewrite_records(&records));
         all.extend(records);
         all
     }

@@ -30,6 +30,7 @@ impl Registry {
             Some([]) => self.apply_empty_value(&key),
             Some(value) => {
                 self.apply_value(&key, value)?;
+                self.rewrites.shadowed.remove(&key);
                 forms.push(Bytes::copy_from_slice(form));
             }
             None => self.apply_tombstone(&key),
@@ -61,7 +62,12 @@ impl Registry {
     /// Returns the version that applying it would have added.
     pub(crate) fn discard(&mut self, key: Key, form: &[u8], value: &[u8]) -> Option<Version> {
         let mut forms = self.forms(&key);
-        forms.insert(0, Bytes::copy_from_slice(form));
+        if self.has_key(&key) && forms.last().is_some_and(|newest| newest[..] == *form) {
+            self.rewrites.shadowed.insert(key.clone());
+        }
+        if forms.iter().all(|other| other[..] != *form) {
+            forms.insert(0, Bytes::copy_from_slice(form));
+        }
         self.set_forms(key.clone(), forms);
         let Key::Schema { subject, version } = key else { return None };
         let version = self.read_version(&subject, version, value).ok()?;
@@ -89,6 +95,12 @@ impl Registry {
             Key::Schema { subject, version } => {
                 let version = self.read_version(subject, *version, value)?;
                 self.remove_version(subject, version.number);
+                if self.schema(subject.context(), version.id).is_some_and(|it| it.text != version.schema.text)
+                {
+                    self.rewrites.respelled.insert(key.clone());
+                } else {
+                    self.rewrites.respelled.remove(key);
+                }
                 self.insert_version(version);
             }
             Key::DeleteSubject(subject) => self.apply_deletion(subject, &serde_json::from_slice(value)?),
@@ -108,6 +120,7 @@ impl Registry {
     }
 
     fn apply_tombstone(&mut self, key: &Key) {
+        self.rewrites.remove(key);
         match key {
             Key::Schema { subject, version } => self.remove_version(subject, *version),
             Key::DeleteSubject(subject) => {
@@ -154,7 +167,7 @@ impl Registry {
     fn is_id_taken(&self, new: &Version) -> bool {
         self.versions_of_id(new.subject.context(), new.id)
             .find(|old| old.subject != new.subject || old.number != new.number)
-            .is_some_and(|old| !is_same_text(&old.schema.text, &new.schema.text))
+            .is_some_and(|old| !is_same_document(&old.schema.text, &new.schema.text))
     }
 
     fn apply_deletion(&mut self, subject: &Subject, value: &DeleteSubjectValue) {
@@ -217,4 +230,10 @@ pub(crate) fn is_same_text(left: &str, right: &str) -> bool {
             .split_ascii_whitespace()
             .flat_map(str::bytes)
             .eq(right.split_ascii_whitespace().flat_map(str::bytes))
+}
+
+/// Karapace also sorts the members of JSON objects and escapes their strings when it writes another registry's id again.
+fn is_same_document(left: &str, right: &str) -> bool {
+    let parse = |text| serde_json::from_str::<serde_json::Value>(text).ok();
+    is_same_text(left, right) || parse(left).is_some_and(|left| Some(left) == parse(right))
 }

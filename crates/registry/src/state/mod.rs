@@ -5,6 +5,7 @@ mod context;
 mod ids;
 mod key_forms;
 mod references;
+mod rewrites;
 
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use self::context::Context;
 use self::key_forms::KeyForms;
 pub use self::references::Dependency;
 use self::references::Link;
+use self::rewrites::Rewrites;
 use crate::record::Key;
 use crate::subject::GLOBAL_CONTEXT;
 use crate::{Config, DEFAULT_CONTEXT, Error, Mode, Schema, Subject};
@@ -31,6 +33,7 @@ pub struct Registry {
     deletion_markers: OrdSet<Subject>,
     links: OrdSet<Link>,
     key_forms: KeyForms,
+    rewrites: Rewrites,
 }
 
 #[derive(Clone, Debug)]

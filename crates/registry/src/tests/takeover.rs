@@ -135,3 +135,75 @@ fn a_replaced_id_is_reported_until_it_is_registered_again() {
     assert!(replay(&records[..2], |n| n).1.starts_with("1 replaces id 2 of subject \"w\""));
     assert_eq!(replay(&records, |n| n).1, "");
 }
+
+/// Keeps the offsets of the records that survive compaction.
+fn replay_compacted(records: &[Record]) -> Registry {
+    let mut replay = Replay::default();
+    let mut registry = Registry::default();
+    for (offset, record) in records.iter().enumerate() {
+        if record.value.is_some() && records[offset + 1..].iter().all(|later| later.key != record.key) {
+            replay.apply(&mut registry, offset as u64, &record.key, record.value.as_deref()).unwrap();
+        }
+    }
+    registry
+}
+
+/// Redpanda's log, in which a record of each type was produced twice.
+fn log_with_repeated_records() -> Vec<Record> {
+    let setting = |keytype: &str, seq: u64, value: &str| Record {
+        key: json!({ "keytype": keytype, "subject": "s", "seq": seq, "node": 0 }).to_string().into(),
+        value: Some(value.to_owned().into()),
+    };
+    let repeated = [
+        setting("DELETE_SUBJECT", 1, "{}"),
+        sequenced(3, 0, "s", 2, 2, "b"),
+        setting("CONFIG", 5, r#"{"compatibilityLevel":"FULL"}"#),
+        setting("MODE", 7, r#"{"mode":"READWRITE"}"#),
+    ];
+    let mut records = vec![sequenced(0, 0, "s", 1, 1, "a")];
+    records.extend(repeated.into_iter().flat_map(|record| [record.clone(), record]));
+    records
+}
+
+#[test]
+fn a_record_that_redpanda_produced_twice_is_reported_and_written_again() {
+    let mut records = log_with_repeated_records();
+    let (before, warnings) = replay(&records, |n| n);
+    assert_eq!(warnings.matches("repeats the key").count(), 4, "{warnings}");
+    assert_ne!(replay_compacted(&records).export(), before.export());
+
+    records.extend(before.rewrite_records(&[]));
+    let (after, warnings) = replay(&records, |n| n);
+    assert_eq!(warnings, "");
+    assert_eq!(after.rewrite_records(&[]), []);
+    assert_eq!(after.export(), before.export());
+    assert_eq!(replay_compacted(&records).export(), before.export());
+}
+
+#[test]
+fn a_rewrite_does_not_outlive_a_deletion_in_the_same_change() {
+    let mut records = log_with_repeated_records();
+    let registry = replay(&records, |n| n).0;
+    records.extend(registry.delete_version(&Subject::new("s"), 1, Deletion::Hard).unwrap());
+    let restarted = replay_compacted(&records);
+    assert!(restarted.versions(&Subject::new("s"), Visibility::All).map(|it| it.number).eq([2]));
+}
+
+#[test]
+fn karapaces_spelling_of_an_id_is_applied_and_never_changes_its_guid() {
+    const ORIGINAL: &str = r#"{"type":"fixed","name":"F","size":1,"doc":"é"}"#;
+    const SORTED: &str = r#"{"doc":"\u00e9","name":"F","size":1,"type":"fixed"}"#;
+    let mut log = Log::default();
+    log.put(&schema_key("first", 1), Some(&schema_value(1, ORIGINAL)));
+    for subject in ["second", "third"] {
+        let key = format!(r#"{{"subject":"{subject}","version":1,"magic":1,"keytype":"SCHEMA"}}"#);
+        log.put(&key, Some(&schema_value(1, SORTED)));
+    }
+    assert_eq!(log.numbers("third", Visibility::Live), [1]);
+    let other = schema_value(1, &SORTED.replace('1', "2"));
+    assert!(log.registry.apply(schema_key("other", 1).as_bytes(), Some(other.as_bytes())).is_err());
+
+    log.purge("first");
+    assert_eq!(log.registry.rewrite_records(&[]), []);
+    assert_eq!(&*log.compacted().registry.schema(".", 1).unwrap().text, ORIGINAL);
+}

@@ -131,3 +131,25 @@ fn a_mirror_warns_until_it_includes_the_schemas() {
     assert_eq!(target.describe("checked").unwrap()["configs"][strategy], by_record);
     assert_eq!(warnings("alter primary --topics .*"), "[]");
 }
+
+#[test]
+fn a_record_that_redpanda_produced_twice_is_written_again_after_a_promotion() {
+    let source = single();
+    create(&source, TOPIC, 1, 1, &["cleanup.policy=compact"]);
+    let key = json!({"keytype": "SCHEMA", "subject": "s", "version": 1, "seq": 0, "node": 0}).to_string();
+    let line = format!("{}\n", json!({"id": 1, "schema": schema("a")}));
+    source.cli_with(&["produce", TOPIC, "--key", &key], line.repeat(2).as_bytes()).ok();
+    let target = start_mirror(&source);
+    let wait_for_warning = |is_expected: bool| {
+        target.eventually("the warning changes", || {
+            let health = target.cli(&["cluster", "health"]).out;
+            (health.contains("offset 1 repeats the key") == is_expected).then_some(()).ok_or(health)
+        })
+    };
+    wait_for_warning(true);
+    run(&target, "mirror promote primary --quiet-period 1s");
+    wait_for_warning(false);
+    let values = run(&target, "consume _schemas --from-beginning --to-end");
+    assert_eq!(values.matches(r#""id":1,"#).count(), 3, "{values}");
+    assert_eq!(get(&target, 1, "/schemas/ids/1")["schema"], schema("a"));
+}
