@@ -131,9 +131,12 @@ impl RegistryClient {
 
     /// The versions that have this id, including soft-deleted ones. `scope` selects the context.
     pub async fn versions_of_id(&self, id: u32, scope: &str) -> RegistryResult<Vec<VersionKey>> {
-        let scope =
-            if scope.is_empty() { String::new() } else { format!("&subject={}", escape_query(scope)) };
-        self.get(format!("/schemas/ids/{id}/versions?deleted=true{scope}")).await
+        self.get(format!("/schemas/ids/{id}/versions?deleted=true{}", scope_parameter('&', scope))).await
+    }
+
+    /// What consumers get for this id. `scope` selects the context.
+    pub async fn schema_of_id(&self, id: u32, scope: &str) -> RegistryResult<Definition> {
+        self.get(format!("/schemas/ids/{id}{}", scope_parameter('?', scope))).await
     }
 
     /// The highest id ever allocated in the context of `known`, if the registry reports it.
@@ -319,6 +322,10 @@ pub(crate) fn escape(name: &str) -> PercentEncode<'_> {
 
 pub(crate) fn escape_query(name: &str) -> PercentEncode<'_> {
     utf8_percent_encode(name, QUERY_ESCAPES)
+}
+
+fn scope_parameter(separator: char, scope: &str) -> String {
+    if scope.is_empty() { String::new() } else { format!("{separator}subject={}", escape_query(scope)) }
 }
 
 fn scoped(resource: &str, scope: &str) -> String {

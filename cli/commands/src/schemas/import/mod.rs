@@ -3,13 +3,16 @@
 mod plan;
 mod settings;
 mod snapshot;
+mod spellings;
 mod warnings;
 mod writer;
 
 use std::path::PathBuf;
 
 use clap::Args;
+use futures_util::TryFutureExt;
 use serde::Serialize;
+use vltava_schemas::SchemaEngine;
 use vltava_schemas::client::RegistryClient;
 
 use self::plan::{Plan, Step};
@@ -116,17 +119,27 @@ async fn import(
 ) -> CliResult<ImportReport> {
     let dry_run = args.dry_run;
     let side = if args.without_modes { Side::SourceWithoutModes } else { Side::Source };
-    let source = read(source_client, side, "reading the source", signals).await?;
-    let mut current = read(target, Side::TargetOf(&source), "reading the target", signals).await?;
+    let engine = SchemaEngine::new();
+    let action = "reading the source";
+    let mut source = read(action, signals, Snapshot::read(source_client, side, action).err_into()).await?;
+    let omissions =
+        read(action, signals, spellings::unify_source(&engine, source_client, &mut source)).await?;
+    let read_target = async |action: &str| {
+        let snapshot = Snapshot::read(target, Side::TargetOf(&source), action).err_into();
+        let mut snapshot = read(action, signals, snapshot).await?;
+        read(action, signals, spellings::unify_target(&engine, &source, &mut snapshot)).await?;
+        CliResult::Ok(snapshot)
+    };
+    let mut current = read_target("reading the target").await?;
     let plan = Plan::new(&source, &current);
     let mut report = ImportReport {
         dry_run,
         subjects: source.subjects().len(),
-        versions: source.versions.len(),
+        versions: source.versions.len() + omissions.len(),
         imported_versions: plan.registrations(),
         other_changes: plan.steps.len() - plan.registrations(),
         setting_changes: Vec::new(),
-        differences: plan.differences,
+        differences: [&omissions[..], &plan.differences].concat(),
         conflicts: plan.conflicts,
         failures: Vec::new(),
         notes: plan.notes,
@@ -136,7 +149,7 @@ async fn import(
     }
     report.notes.extend(warnings::encryption(&source));
     tokio::select! {
-        notes = warnings::defects(&source, &plan.steps) => report.notes.extend(notes?),
+        notes = warnings::defects(&engine, &source, &plan.steps) => report.notes.extend(notes?),
         signal = signals.first() => signal.exit(),
     }
     let settings = plan
@@ -147,21 +160,18 @@ async fn import(
     report.notes.extend(warnings::read_only(&plan.steps));
     if !dry_run && !plan.steps.is_empty() {
         report.failures = writer::apply(target, &plan.steps, signals).await?;
-        current = read(target, Side::TargetOf(&source), "verifying the target", signals).await?;
+        current = read_target("verifying the target").await?;
+        report.differences = omissions;
         report.verify(Plan::new(&source, &current), &current);
     }
     report.notes.extend(warnings::remaining_modes(&current));
     Ok(report)
 }
 
-async fn read(
-    registry: &RegistryClient,
-    side: Side<'_>,
-    action: &str,
-    signals: &Signals,
-) -> CliResult<Snapshot> {
+/// Runs work that changes nothing, so that a signal can end it at once.
+async fn read<T>(action: &str, signals: &Signals, work: impl Future<Output = CliResult<T>>) -> CliResult<T> {
     tokio::select! {
-        snapshot = Snapshot::read(registry, side, action) => snapshot.map_err(|error| CliError::from(error).context(action)),
+        result = work => result.map_err(|error| error.context(action)),
         signal = signals.first() => signal.exit(),
     }
 }
@@ -188,7 +198,7 @@ impl ImportReport {
             }
         }
         self.failures.extend(rest.conflicts);
-        self.differences = rest.differences;
+        self.differences.extend(rest.differences);
     }
 }
 

@@ -296,11 +296,15 @@ fn conflicts(source: &Snapshot, target: &Snapshot) -> Vec<String> {
 }
 
 /// Registries differ in how they print metadata and rules, which do not affect the encoding.
-fn is_same_schema(left: &SubjectVersion, right: &SubjectVersion) -> bool {
+pub fn is_same_schema(left: &SubjectVersion, right: &SubjectVersion) -> bool {
     left.definition.type_name() == right.definition.type_name()
-        && referenced_keys(left).eq(referenced_keys(right))
+        && has_same_references(left, right)
         && (left.definition.schema == right.definition.schema
             || left.definition.pretty_text() == right.definition.pretty_text())
+}
+
+pub fn has_same_references(left: &SubjectVersion, right: &SubjectVersion) -> bool {
+    referenced_keys(left).eq(referenced_keys(right))
 }
 
 fn referenced_keys(version: &SubjectVersion) -> impl Iterator<Item = VersionKey> {

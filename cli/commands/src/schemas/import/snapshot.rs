@@ -181,6 +181,18 @@ impl Snapshot {
         versions.rfind(|(key, _)| !self.deleted.contains(key)).map(|(_, version)| version)
     }
 
+    /// A subject's settings go with its last version.
+    pub fn remove(&mut self, key: &VersionKey) {
+        self.versions.remove(key);
+        self.deleted.remove(key);
+        let bound = |version| VersionKey { version, ..key.clone() };
+        if self.versions.range(bound(0)..=bound(u32::MAX)).next().is_none() {
+            self.configs.remove(&key.subject);
+            self.levels.remove(&key.subject);
+            self.modes.remove(&key.subject);
+        }
+    }
+
     pub fn subjects(&self) -> BTreeSet<&str> {
         self.versions.keys().map(|key| key.subject.as_str()).collect()
     }

@@ -65,15 +65,14 @@ fn has_encryption(rule_set: &Value) -> bool {
 }
 
 /// Parses the versions that the steps register.
-pub async fn defects(source: &Snapshot, steps: &[Step<'_>]) -> CliResult<Vec<String>> {
-    let engine = SchemaEngine::new();
+pub async fn defects(engine: &SchemaEngine, source: &Snapshot, steps: &[Step<'_>]) -> CliResult<Vec<String>> {
     let mut by_advice = BTreeMap::<_, Vec<_>>::new();
     let start = Instant::now();
     let mut progress = ProgressLine::new();
     for (index, step) in steps.iter().enumerate() {
         progress.show(start.elapsed(), &format!("checking: {} of {} changes", index + 1, steps.len()));
         if let Step::Register(version) = step
-            && let Some(advice) = advice(source, &engine, version).await?
+            && let Some(advice) = advice(source, engine, version).await?
         {
             by_advice.entry(advice).or_default().push(version.key().to_string());
         }
