@@ -5,8 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use vltava_commands::exit::{CliError, CliResult};
 use vltava_commands::node_args::ServerArgs;
+use vltava_commands::node_config::{self, NodeConfig};
 use vltava_commands::output;
-use vltava_node::config::{Config, Environment, Setting};
+use vltava_node::config::Config;
 use vltava_node::fatal::FatalHandler;
 use vltava_node::limits::Descriptors;
 use vltava_node::shutdown::Shutdown;
@@ -16,30 +17,33 @@ use vltava_server::{Security, SecurityError, StartError, run_node};
 use crate::allocator;
 
 pub fn run(args: ServerArgs) -> CliResult {
-    let overrides = args.overrides.iter().map(|(name, value)| (name.clone(), Setting::from_text(value)));
-    let environment = Environment::of_process();
-    let config =
-        Config::load_with(&args.config, overrides.collect(), &environment).map_err(CliError::usage)?;
+    let loaded = node_config::load(&args, |config| Security::check(config).is_ok())?;
     if args.check {
-        let security = Security::check(&config).map_err(|error| config_error(&config, &error))?;
-        let ending = security.certificates.warning(SystemTime::now());
-        let warnings = config
-            .warnings
-            .iter()
-            .chain(&security.warnings)
-            .chain(&ending)
-            .map(|warning| format!("warning: {warning}\n"));
-        let text = warnings.chain([format!("{} is in order\n", config.origin)]).collect::<String>();
-        return output::write_out(text.as_bytes());
+        return check(&loaded, args.print_toml);
     }
+    let is_translated = loaded.toml.is_some();
+    let config = loaded.config;
     telemetry::init(args.log_format.into(), "info").map_err(CliError::usage)?;
     limits::refuse_huge_pages();
     allocator::start_purging().map_err(thread_error)?;
     let descriptors = Descriptors::share(limits::raise_open_files(), 1, config.limits.connections_max);
     let runtime = runtime(config.limits.network_threads)?;
-    let result = runtime.block_on(serve(config, descriptors));
+    let result = runtime.block_on(serve(config, descriptors, is_translated));
     runtime.shutdown_timeout(Duration::from_secs(5));
     result
+}
+
+fn check(NodeConfig { config, toml, .. }: &NodeConfig, prints_toml: bool) -> CliResult {
+    let security = Security::check(config).map_err(|error| config_error(config, &error))?;
+    let ending = security.certificates.warning(SystemTime::now());
+    let warnings = config.warnings.iter().chain(&security.warnings).chain(&ending);
+    let warnings: String = warnings.map(|warning| format!("warning: {warning}\n")).collect();
+    if !prints_toml {
+        return output::write_out(format!("{warnings}{} is in order\n", config.origin).as_bytes());
+    }
+    let toml = toml.as_ref().ok_or_else(|| CliError::usage(format!("{} is TOML already", config.origin)))?;
+    eprint!("{warnings}");
+    output::write_out(toml.as_bytes())
 }
 
 /// The runtime that serves connections.
@@ -62,11 +66,12 @@ fn config_error(config: &Config, error: &SecurityError) -> CliError {
     CliError::usage(format!("{}: {error}", config.origin))
 }
 
-async fn serve(config: Config, descriptors: Descriptors) -> CliResult {
+async fn serve(config: Config, descriptors: Descriptors, is_translated: bool) -> CliResult {
     let shutdown = Shutdown::new();
     shutdown.on_signals().map_err(|error| CliError::failed(format!("signals cannot be handled: {error}")))?;
-    let (node, version) = (config.node_id, crate::VERSION);
-    tracing::info!(%node, version, config = %config.origin, roles = ?config.roles, "starting");
+    let node_id = config.node_id;
+    let version = crate::VERSION;
+    tracing::info!(node = %node_id, version, config = %config.origin, roles = ?config.roles, "starting");
     let started = run_node(config.clone(), version, descriptors, FatalHandler::process());
     let node = tokio::select! {
         node = started => node.map_err(|error| match error {
@@ -84,6 +89,13 @@ async fn serve(config: Config, descriptors: Descriptors) -> CliResult {
     tokio::select! {
         () = node.health().wait_ready() => {
             tracing::info!("ready");
+            if is_translated {
+                // Testcontainers and start-up scripts wait for one of these phrases.
+                tracing::info!(
+                    "ready, in Kafka's words: Transitioning from RECOVERY to RUNNING; Kafka Server started; \
+                     [KafkaServer id={node_id}] started"
+                );
+            }
             notify::status("ready");
             shutdown.requested().await;
         }
@@ -109,7 +121,14 @@ mod tests {
         let file = "node.id = 1\nlog.dirs = [\"d\"]\ncontroller.quorum.voters = [\"1@127.0.0.1:7093\"]\n\
                     listener.security.protocol.map = \"KAFKA:SSL\"\nssl.keystore.location = \"node.pem\"\n";
         std::fs::write(&config, file).unwrap();
-        let args = ServerArgs { config, overrides: Vec::new(), log_format: LogFormat::Human, check: true };
+        let args = ServerArgs {
+            config: Some(config),
+            kafka_environment: false,
+            print_toml: false,
+            overrides: Vec::new(),
+            log_format: LogFormat::Human,
+            check: true,
+        };
         let error = run(args).unwrap_err();
         assert_eq!(error.failure(), Failure::Usage);
         assert!(error.to_string().contains("KAFKA: ") && error.to_string().contains("node.pem"), "{error}");

@@ -135,6 +135,7 @@ pub fn broker(
     BrokerOptions {
         node_id: config.node_id,
         cluster_id: config.cluster_id,
+        cluster_id_text: config.cluster_id_text.clone(),
         rack: config.rack.clone(),
         files,
         connections_max,

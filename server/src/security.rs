@@ -1,17 +1,18 @@
 //! Converts the security settings of the config file for controller, broker and HTTP: certificates,
 //! permissions, logins and the first user.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use vltava_access::{
-    Access, AccessSettings, Caller, InvalidKeySource, KeySource, ListenerAccess, Operation, Resource,
-    TokenSettings, authorise,
+    Access, AccessSettings, Caller, ConfiguredUsers, InvalidKeySource, KeySource, ListenerAccess, Operation,
+    Resource, TokenSettings, authorise,
 };
 use vltava_controller::FirstUser;
 use vltava_model::ErrorCode;
-use vltava_model::access::ScramMechanism;
-use vltava_node::config::{self, Config, ListenerName, SecurityConfig};
+use vltava_model::access::{ScramCredential, ScramMechanism};
+use vltava_node::config::{Config, ListenerName, PasswordUser, SecurityConfig};
 use vltava_node::http::{AccessCheck, AccessDenial, Peer};
 use vltava_security::acls;
 use vltava_security::principal::Principal;
@@ -47,6 +48,7 @@ pub struct Security {
     config: SecurityConfig,
     settings: AccessSettings,
     first_user: Option<FirstUser>,
+    users: BTreeMap<ListenerName, ConfiguredUsers>,
     pub certificates: Certificates,
     /// In addition to the warnings of the config file.
     pub warnings: Vec<String>,
@@ -60,7 +62,7 @@ impl Security {
         Ok(security)
     }
 
-    /// Reads certificates and hashes the first user's password, which blocks.
+    /// Reads certificates and hashes the configured passwords, which blocks.
     pub fn open(config: &Config) -> Result<Self, SecurityError> {
         let security = config.security.clone();
         let certificates = Certificates::open(&security)?;
@@ -79,7 +81,12 @@ impl Security {
         let unreachable = certificates.test_handshakes(&config.advertised).err();
         warnings.extend(unreachable.map(|error| SecurityError::from(error).to_string()));
         let first_user = security.first_user.as_ref().filter(|_| config.roles.controller());
+        let users = security
+            .listeners
+            .iter()
+            .map(|(name, listener)| Ok((name.clone(), hash_users(&listener.users)?)));
         Ok(Self {
+            users: users.collect::<Result<_, ScramCredentialError>>()?,
             settings: settings(&security)?,
             first_user: first_user.map(hash_first_user).transpose()?,
             certificates,
@@ -103,6 +110,7 @@ impl Security {
         ListenerAccess {
             listener: name.as_str().into(),
             mechanisms: listener.map(|listener| listener.mechanisms.clone()).unwrap_or_default(),
+            users: self.users.get(name).cloned().unwrap_or_default(),
             names: listener.map(|listener| listener.names.clone()).unwrap_or_default(),
             access: access.clone(),
         }
@@ -143,7 +151,7 @@ async fn log_in(
         listener_access.audit_login(host, mechanism, Err(&reason.into()));
         return Err(AccessDenial::MechanismDisabled(mechanism.name()));
     }
-    match listener_access.access.authenticate(authorization).await {
+    match listener_access.access.authenticate(authorization, &listener_access.users).await {
         Ok(login) => Ok(Principal::user(&login.name)),
         Err(LoginFailure::Busy) => Err(AccessDenial::Unavailable),
         Err(refusal) => {
@@ -227,13 +235,24 @@ fn why_no_super_user(config: &SecurityConfig, subject: &str) -> Option<String> {
     })
 }
 
-/// Derives the credentials of the first user for each mechanism.
-fn hash_first_user(user: &config::FirstUser) -> Result<FirstUser, SecurityError> {
+/// Derives a user's credential for each mechanism.
+fn hash(user: &PasswordUser) -> Result<Vec<ScramCredential>, ScramCredentialError> {
     let credential = |mechanism: &ScramMechanism| {
         scram::credential(*mechanism, &user.password, scram::salt(rand::random()), scram::ITERATIONS)
     };
-    let credentials = ScramMechanism::ALL.iter().map(credential).collect::<Result<_, _>>()?;
-    let user = FirstUser { name: user.name.clone(), credentials };
+    ScramMechanism::ALL.iter().map(credential).collect()
+}
+
+fn hash_users(users: &[PasswordUser]) -> Result<ConfiguredUsers, ScramCredentialError> {
+    users
+        .iter()
+        .map(|user| Ok((user.name.clone(), hash(user)?)))
+        .collect::<Result<_, _>>()
+        .map(ConfiguredUsers::new)
+}
+
+fn hash_first_user(user: &PasswordUser) -> Result<FirstUser, SecurityError> {
+    let user = FirstUser { name: user.name.clone(), credentials: hash(user)? };
     user.check().map_err(|refusal| SecurityError::Name(refusal.message))?;
     Ok(user)
 }

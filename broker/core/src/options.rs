@@ -68,6 +68,8 @@ pub struct BrokerOptions {
     pub node_id: NodeId,
     /// `cluster.id`, when the config file pins it.
     pub cluster_id: Option<ClusterId>,
+    /// `cluster.id.text`.
+    pub cluster_id_text: Option<String>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// The storage that holds `log_dirs`, and the limit on its open files.

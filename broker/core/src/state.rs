@@ -187,6 +187,11 @@ impl BrokerState {
         self.registration.cluster().unwrap_or_default()
     }
 
+    /// The cluster's id as Kafka clients see it.
+    pub fn cluster_id_text(&self) -> String {
+        self.options.cluster_id_text.clone().unwrap_or_else(|| self.cluster_id().to_string())
+    }
+
     /// The cluster, if this broker has ever belonged to one.
     pub fn known_cluster_id(&self) -> Option<ClusterId> {
         self.registration.cluster()

@@ -197,7 +197,7 @@ async fn log_in(
             LoginAction::Accept(session) => {
                 caller.principal = session.principal.clone();
                 caller.expires = session.expires;
-                caller.session = listener_access.access.session(session.principal.name(), session.mechanism);
+                caller.session = listener_access.session(session.principal.name(), session.mechanism);
                 return Ok(AuthenticatedClient { caller, session: Some(session) });
             }
             LoginAction::Refuse(cause) => {
@@ -285,7 +285,7 @@ async fn step(
         let (response, next) = login::unexpected();
         return (Some(response), next);
     };
-    let step = listener_access.access.step(exchange, message).await;
+    let step = listener_access.access.step(exchange, message, &listener_access.users).await;
     match &step {
         ExchangeStep::Continue { .. } => {}
         ExchangeStep::Done { name, .. } => listener_access.audit_login(host, mechanism, Ok(name)),

@@ -32,7 +32,6 @@ pub async fn describe(context: &Context, request: DescribeClusterRequest) -> Des
         };
     }
     let listener: &str = if is_grpc { GRPC } else { &context.caller.listener };
-    let cluster_id = context.state.cluster_id();
     let image = context.state.image();
     let brokers = image.brokers().filter(|broker| request.include_fenced_brokers || !is_fenced(broker.state));
     let brokers = brokers.filter_map(|broker| {
@@ -44,8 +43,8 @@ pub async fn describe(context: &Context, request: DescribeClusterRequest) -> Des
         endpoint_type: request.endpoint_type,
         cluster_id: match is_grpc {
             // The bytes that the gRPC API has, whatever the text of the id.
-            true => format!("{:032x}", u128::from_be_bytes(cluster_id.to_bytes())),
-            false => cluster_id.to_string(),
+            true => context.state.cluster_id().to_string(),
+            false => context.state.cluster_id_text(),
         },
         controller_id: fields::node_id(context.state.node_id),
         brokers: brokers.collect(),

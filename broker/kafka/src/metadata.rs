@@ -111,7 +111,7 @@ pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResp
                 rack: node.rack,
             })
             .collect(),
-        cluster_id: Some(context.state.cluster_id().to_string()),
+        cluster_id: Some(context.state.cluster_id_text()),
         // Every broker forwards admin requests to the controller, so clients need no other one.
         controller_id: node_id(context.state.node_id),
         topics,

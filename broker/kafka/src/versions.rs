@@ -131,7 +131,9 @@ fn check(
     }
     // Some clients name a node by mistake, without a cluster: ignore that.
     let Some(expected) = request.cluster_id.as_ref().filter(|_| version >= NAMES_NODE) else { return Ok(()) };
-    match *expected == cluster.to_string() && [ANY_NODE, fields::node_id(node)].contains(&request.node_id) {
+    match ClusterId::of_text(expected) == cluster
+        && [ANY_NODE, fields::node_id(node)].contains(&request.node_id)
+    {
         true => Ok(()),
         false => Err(ErrorCode::RebootstrapRequired),
     }

@@ -59,6 +59,7 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
     BrokerOptions {
         node_id: ME,
         cluster_id: None,
+        cluster_id_text: None,
         rack: None,
         files: files(storage),
         connections_max: 100,

@@ -38,6 +38,7 @@ mod migration;
 mod mirror;
 mod moves;
 pub mod node_args;
+pub mod node_config;
 pub mod output;
 mod perf;
 mod produce;

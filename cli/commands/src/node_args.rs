@@ -18,18 +18,27 @@ exits immediately.
 
 The config file is TOML with Kafka's property names. See docs/reference/configuration.md for all \
 properties and deploy/examples/ for a three-node cluster. There is no format step: the cluster forms when \
-all voters first start.",
+all voters first start.
+
+The node can also start from a configuration that was written for Kafka. See \
+docs/operating/kafka-configuration.md.",
     after_help = "\
 Examples:
   vltava server --config deploy/examples/node1.toml
   vltava server --config /etc/vltava/node.toml --log-format json
   vltava server --config node.toml --override broker.rack=r1 --override log.retention.ms=1d
-  vltava server --config node.toml --check"
+  vltava server --config node.toml --check
+  vltava server --config server.properties
+  vltava server --config server.properties --check --print-toml"
 )]
 pub struct ServerArgs {
-    /// The node's config file
-    #[arg(long, short, value_name = "FILE")]
-    pub config: PathBuf,
+    /// The node's config file: TOML, or Kafka's server.properties
+    #[arg(long, short, value_name = "FILE", required_unless_present = "kafka_environment")]
+    pub config: Option<PathBuf>,
+
+    /// Take the configuration from the variables of the Apache, Confluent or Bitnami image, which override --config
+    #[arg(long)]
+    pub kafka_environment: bool,
 
     /// Override a property of the config file (repeatable)
     #[arg(long = "override", value_name = "NAME=VALUE", value_parser = text::pair)]
@@ -42,6 +51,10 @@ pub struct ServerArgs {
     /// Validate the config file and its certificates, print warnings and exit
     #[arg(long)]
     pub check: bool,
+
+    /// With --check: print the TOML that is equivalent to Kafka's configuration, including its passwords
+    #[arg(long, requires = "check")]
+    pub print_toml: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]

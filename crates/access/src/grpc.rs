@@ -190,7 +190,7 @@ impl ListenerAccess {
             )));
         }
         let AuthenticatedUser { name, expires } =
-            self.access.authenticate(text).await.map_err(|refusal| {
+            self.access.authenticate(text, &self.users).await.map_err(|refusal| {
                 self.audit_login(host, mechanism, Err(&refusal));
                 match (refusal, mechanism) {
                     (sasl::LoginFailure::Busy, _) => {
@@ -200,7 +200,7 @@ impl ListenerAccess {
                     _ => Status::unauthenticated("the user's name or the password is wrong"),
                 }
             })?;
-        let session = self.access.session(&name, mechanism);
+        let session = self.session(&name, mechanism);
         Ok(Caller { session, ..self.caller(Principal::user(&name), host, expires) })
     }
 }

@@ -118,14 +118,14 @@ mod tests {
         let access = Access::new(AccessSettings { tokens: Some(tokens), ..AccessSettings::default() });
 
         let (header, expires) = token();
-        let refused = access.authenticate(&header).await;
+        let refused = access.authenticate(&header, &crate::ConfiguredUsers::default()).await;
         assert!(matches!(refused, Err(LoginFailure::Token(TokenError::UnknownKey { .. }))), "{refused:?}");
         std::fs::write(&path, KEYS).unwrap();
         let alice = Ok(AuthenticatedUser { name: "alice".into(), expires: Some(expires) });
-        assert_eq!(access.authenticate(&header).await, alice);
+        assert_eq!(access.authenticate(&header, &crate::ConfiguredUsers::default()).await, alice);
 
         std::fs::remove_file(&path).unwrap();
         access.keys.as_ref().unwrap().renew().await;
-        assert_eq!(access.authenticate(&header).await, alice);
+        assert_eq!(access.authenticate(&header, &crate::ConfiguredUsers::default()).await, alice);
     }
 }

@@ -10,6 +10,7 @@
 //! | [`grpc`] | the layer that identifies the caller of each gRPC call |
 //! | `http` | identifies the caller of an HTTP request by the same rules |
 //! | `logins` | logins by SASL and by the header `authorization` |
+//! | `configured_users` | the users in a node's config file |
 //! | `sessions` | logins that outlast a request, and end when their user is deleted |
 //! | `keys`, `source` | the keys that verify tokens, and where they are read from |
 //! | `unauthenticated` | the limit on connections that have not logged in |
@@ -20,6 +21,7 @@
 mod access;
 mod audit;
 mod caller;
+mod configured_users;
 pub mod grpc;
 mod http;
 mod keys;
@@ -36,6 +38,7 @@ mod unauthenticated;
 
 pub use access::{Access, AccessCounters, AccessSettings, ExplainedDecision};
 pub use caller::{Caller, Resource, authorise, authorise_any_topic, may};
+pub use configured_users::ConfiguredUsers;
 pub use http::HttpLoginError;
 pub use keys::TokenSettings;
 pub use listener_access::ListenerAccess;

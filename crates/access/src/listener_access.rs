@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use vltava_security::principal::{MappingRules, Principal, UnmappedName};
 use vltava_security::sasl::{LoginFailure, Mechanism};
 
-use crate::Access;
+use crate::{Access, ConfiguredUsers, Session};
 
 /// The security of one listener.
 #[derive(Clone, Debug)]
@@ -14,6 +14,8 @@ pub struct ListenerAccess {
     pub listener: Arc<str>,
     /// The mechanisms by which clients can log in. If there is any, they have to.
     pub mechanisms: Vec<Mechanism>,
+    /// The users that this listener accepts in addition to those of the cluster.
+    pub users: ConfiguredUsers,
     /// Maps the names in certificates to users.
     pub names: MappingRules,
     /// The rules for all clients of this listener.
@@ -24,7 +26,13 @@ impl ListenerAccess {
     /// A listener without any security.
     pub fn open(listener: &str) -> Self {
         let (mechanisms, names) = (Vec::new(), MappingRules::default());
-        Self { listener: listener.into(), mechanisms, names, access: Access::open() }
+        Self {
+            listener: listener.into(),
+            mechanisms,
+            users: ConfiguredUsers::default(),
+            names,
+            access: Access::open(),
+        }
     }
 
     /// Whether clients have to log in.
@@ -38,6 +46,16 @@ impl ListenerAccess {
     /// If no rule maps the certificate's name. The connection must be closed then.
     pub fn principal_of(&self, certificate: Option<&str>) -> Result<Principal, UnmappedName> {
         certificate.map_or_else(|| Ok(anonymous()), |subject| Ok(Principal::user(&self.names.name(subject)?)))
+    }
+
+    /// As [`Access::session`]. A login with a configured password has none, because it cannot be revoked at run time.
+    pub fn session(&self, user: &str, mechanism: Mechanism) -> Option<Session> {
+        let is_stored =
+            || mechanism != Mechanism::Plain && !self.access.rules().image.credentials(user).is_empty();
+        if self.users.contains(user) && !is_stored() {
+            return None;
+        }
+        self.access.session(user, mechanism)
     }
 
     /// Writes the result of a login into the audit log. To be called at the end of a login with

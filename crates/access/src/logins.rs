@@ -12,14 +12,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
-use vltava_metadata::AccessImage;
-use vltava_model::access::{ScramCredential, ScramMechanism};
 use vltava_security::sasl::{
-    self, Exchange, ExchangeStep, LoginFailure, MalformedMessage, Mechanism, Nonce, PasswordVerifier,
-    ServerContext,
+    Exchange, ExchangeStep, LoginFailure, MalformedMessage, Mechanism, Nonce, PasswordVerifier, ServerContext,
 };
 
-use crate::Access;
+use crate::configured_users::ListenerUsers;
+use crate::{Access, ConfiguredUsers};
 
 /// How many headers with passwords may wait to be checked, so that each is checked within seconds.
 /// Connections with SASL need no limit here, because the number of unauthenticated connections is limited.
@@ -43,15 +41,6 @@ pub struct AuthenticatedUser {
     pub name: String,
     /// When the user has to log in again; `None` for never.
     pub expires: Option<SystemTime>,
-}
-
-/// The users in the metadata.
-struct Users<'a>(&'a AccessImage);
-
-impl sasl::Users for Users<'_> {
-    fn credential(&self, name: &str, mechanism: ScramMechanism) -> Option<ScramCredential> {
-        self.0.credential(name, mechanism).cloned()
-    }
 }
 
 impl Logins {
@@ -90,13 +79,18 @@ impl Access {
     /// Processes a client's message. Passwords are hashed outside of the runtime's workers. At the end of a
     /// login, the caller has to write the result into the audit log:
     /// [`ListenerAccess::audit_login`](crate::ListenerAccess::audit_login).
-    pub async fn step(self: &Arc<Self>, exchange: Exchange, message: Bytes) -> ExchangeStep {
-        let mut step = self.advance(exchange, &message).await;
+    pub async fn step(
+        self: &Arc<Self>,
+        exchange: Exchange,
+        message: Bytes,
+        users: &ConfiguredUsers,
+    ) -> ExchangeStep {
+        let mut step = self.advance(exchange, &message, users).await;
         if step.lacks_key()
             && let Some(keys) = &self.keys
         {
             keys.renew().await;
-            step = self.advance(self.begin(Mechanism::OAuthBearer), &message).await;
+            step = self.advance(self.begin(Mechanism::OAuthBearer), &message, users).await;
         }
         match &mut step {
             ExchangeStep::Continue { .. } => {}
@@ -117,9 +111,10 @@ impl Access {
     pub async fn authenticate(
         self: &Arc<Self>,
         authorization: &str,
+        users: &ConfiguredUsers,
     ) -> Result<AuthenticatedUser, LoginFailure> {
         let login = match Credentials::parse(authorization) {
-            Ok(Credentials::Password(message)) => self.check_password(message).await,
+            Ok(Credentials::Password(message)) => self.check_password(message, users).await,
             Ok(Credentials::Token(token)) => self.check_token(token).await,
             Err(malformed) => Err(malformed.into()),
         };
@@ -130,14 +125,18 @@ impl Access {
         Ok(login)
     }
 
-    async fn check_password(self: &Arc<Self>, message: Bytes) -> Result<AuthenticatedUser, LoginFailure> {
+    async fn check_password(
+        self: &Arc<Self>,
+        message: Bytes,
+        users: &ConfiguredUsers,
+    ) -> Result<AuthenticatedUser, LoginFailure> {
         let exchange = self.begin(Mechanism::Plain);
-        let _queue_permit = if self.is_slow(&exchange, &message) {
+        let _queue_permit = if self.is_slow(&exchange, &message, users) {
             Some(self.logins.queue_permits.try_acquire().map_err(|_| LoginFailure::Busy)?)
         } else {
             None
         };
-        match self.advance(exchange, &message).await {
+        match self.advance(exchange, &message, users).await {
             ExchangeStep::Done { name, .. } => Ok(AuthenticatedUser { name, expires: None }),
             ExchangeStep::Refused(refusal) => Err(refusal),
             ExchangeStep::Continue { .. } => unreachable!("PLAIN has one message"),
@@ -146,7 +145,7 @@ impl Access {
 
     async fn check_token(&self, token: &str) -> Result<AuthenticatedUser, LoginFailure> {
         let check = || -> Result<AuthenticatedUser, LoginFailure> {
-            self.with_server(|server| {
+            self.with_server(&ConfiguredUsers::default(), false, |server| {
                 let token = server.tokens.ok_or(LoginFailure::NoTokens)?.check(token, server.now)?;
                 Ok(AuthenticatedUser { name: token.subject, expires: Some(token.expires) })
             })
@@ -161,19 +160,27 @@ impl Access {
     }
 
     /// Processes a message, waiting for a permit if it is slow.
-    async fn advance(self: &Arc<Self>, exchange: Exchange, message: &Bytes) -> ExchangeStep {
+    async fn advance(
+        self: &Arc<Self>,
+        exchange: Exchange,
+        message: &Bytes,
+        users: &ConfiguredUsers,
+    ) -> ExchangeStep {
         if exchange.needs_users() && !self.rules().has_metadata {
             return ExchangeStep::Refused(LoginFailure::Busy);
         }
-        if !self.is_slow(&exchange, message) {
-            return self.with_server(|server| exchange.step(message, server));
+        let is_plain = exchange.is_plain();
+        if !self.is_slow(&exchange, message, users) {
+            return self.with_server(users, is_plain, |server| exchange.step(message, server));
         }
         let permit = self.logins.check_permits.clone().acquire_owned().await.expect("nobody closes it");
-        let (access, message) = (self.clone(), message.clone());
+        let access = self.clone();
+        let message = message.clone();
+        let users = users.clone();
         // The permit stays with the work, which continues even if the client disconnects.
         let check = vltava_threads::offload(move || {
             let _permit = permit;
-            access.with_server(|server| exchange.step(&message, server))
+            access.with_server(&users, is_plain, |server| exchange.step(&message, server))
         });
         check.await.unwrap_or_else(|error| match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
@@ -182,15 +189,20 @@ impl Access {
         })
     }
 
-    fn is_slow(&self, exchange: &Exchange, message: &[u8]) -> bool {
-        self.with_server(|server| exchange.is_slow(message, server))
+    fn is_slow(&self, exchange: &Exchange, message: &[u8], users: &ConfiguredUsers) -> bool {
+        self.with_server(users, exchange.is_plain(), |server| exchange.is_slow(message, server))
     }
 
-    fn with_server<T>(&self, use_context: impl FnOnce(&ServerContext<'_, Users<'_>>) -> T) -> T {
+    fn with_server<T>(
+        &self,
+        configured: &ConfiguredUsers,
+        is_plain: bool,
+        use_context: impl FnOnce(&ServerContext<'_, ListenerUsers<'_>>) -> T,
+    ) -> T {
         let rules = self.rules();
         let tokens = self.keys.as_ref().and_then(|keys| keys.tokens());
         use_context(&ServerContext {
-            users: &Users(&rules.image),
+            users: &ListenerUsers { stored: &rules.image, configured, is_plain },
             passwords: &rules.passwords,
             tokens: tokens.as_deref(),
             now: SystemTime::now(),
@@ -239,6 +251,7 @@ pub(crate) fn mechanism_of(scheme: &str) -> Option<Mechanism> {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use vltava_model::access::ScramMechanism;
     use vltava_security::sasl::client::{ClientExchange, ClientStep};
     use vltava_security::sasl::{Login, MAX_PASSWORD};
 
@@ -255,10 +268,18 @@ mod tests {
 
     /// Logs a client in as a connection does.
     async fn log_in(access: &Arc<Access>, login: &Login) -> Result<(String, Option<Duration>), LoginFailure> {
+        log_in_with(access, login, &ConfiguredUsers::default()).await
+    }
+
+    async fn log_in_with(
+        access: &Arc<Access>,
+        login: &Login,
+        users: &ConfiguredUsers,
+    ) -> Result<(String, Option<Duration>), LoginFailure> {
         let (mut client, mut message) = ClientExchange::begin(login, &Nonce::new(rand::random()));
         let mut exchange = access.begin(login.mechanism());
         loop {
-            match access.step(exchange, message.into()).await {
+            match access.step(exchange, message.into(), users).await {
                 ExchangeStep::Done { name, session_lifetime, .. } => return Ok((name, session_lifetime)),
                 ExchangeStep::Refused(refusal) => return Err(refusal),
                 ExchangeStep::Continue { exchange: next_exchange, response } => {
@@ -294,17 +315,58 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn configured_users_authenticate_on_their_listener_only() {
+        let access = access();
+        let configured = image(&[], &[("alice", "configured"), ("bob", "configured")], &[]);
+        let credentials = |name: &str| {
+            let all = ScramMechanism::ALL.iter().map(|it| configured.credential(name, *it).unwrap().clone());
+            (name.to_owned(), all.collect())
+        };
+        let users = ConfiguredUsers::new(["alice", "bob"].map(credentials).into());
+        let scram = |name, password| Login::scram(ScramMechanism::Sha512, name, password).unwrap();
+        let plain = |name, password| Login::plain(name, password).unwrap();
+        for (login, is_accepted) in [
+            (plain("bob", "configured"), true),
+            (scram("bob", "configured"), true),
+            (plain("bob", "wrong"), false),
+            (plain("alice", "configured"), true),
+            (plain("alice", "se:cret"), false),
+            (scram("alice", "se:cret"), true),
+            (scram("alice", "configured"), false),
+        ] {
+            assert_eq!(
+                log_in_with(&access, &login, &users).await.is_ok(),
+                is_accepted,
+                "{:?}",
+                login.mechanism()
+            );
+        }
+        assert!(log_in(&access, &plain("bob", "configured")).await.is_err());
+        let listener = crate::ListenerAccess { users, access, ..crate::ListenerAccess::open("KAFKA") };
+        let sha512 = Mechanism::Scram(ScramMechanism::Sha512);
+        assert!(
+            listener.session("bob", sha512).is_none()
+                && listener.session("alice", Mechanism::Plain).is_none()
+        );
+        assert!(listener.session("alice", sha512).is_some(), "deleting the stored user must end it");
+    }
+
+    #[tokio::test]
     async fn logins_are_retriable_until_metadata_arrives() {
         let access = access_with(AccessSettings::default());
         let scram = Login::scram(ScramMechanism::Sha256, "alice", "se:cret").unwrap();
         assert_eq!(log_in(&access, &scram).await, Err(LoginFailure::Busy));
-        assert_eq!(access.authenticate(&basic("alice", "se:cret")).await, Err(LoginFailure::Busy));
+        assert_eq!(
+            access.authenticate(&basic("alice", "se:cret"), &ConfiguredUsers::default()).await,
+            Err(LoginFailure::Busy)
+        );
     }
 
     #[tokio::test]
     async fn a_header_logs_in_by_name_and_password() {
         let access = access();
-        let login = access.authenticate(&basic("alice", "se:cret")).await.unwrap();
+        let login =
+            access.authenticate(&basic("alice", "se:cret"), &ConfiguredUsers::default()).await.unwrap();
         assert_eq!(login.name, "alice");
         let lifetime = login.expires.unwrap().duration_since(SystemTime::now()).unwrap();
         assert!(lifetime <= Duration::from_secs(600) && lifetime > Duration::from_secs(500));
@@ -314,13 +376,13 @@ mod tests {
             ("Bearer a.b.c".into(), LoginFailure::NoTokens),
         ];
         for (header, refusal) in refused {
-            assert_eq!(access.authenticate(&header).await, Err(refusal));
+            assert_eq!(access.authenticate(&header, &ConfiguredUsers::default()).await, Err(refusal));
         }
         let long = "x".repeat(MAX_PASSWORD + 1);
         let malformed =
             ["", "Basic", "Basic x", "Basic YWxpY2U=", "Digest x", &basic("", "x"), &basic("alice", &long)];
         for header in malformed {
-            let refusal = access.authenticate(header).await.unwrap_err();
+            let refusal = access.authenticate(header, &ConfiguredUsers::default()).await.unwrap_err();
             assert!(matches!(refusal, LoginFailure::Malformed(_)), "{header}: {refusal}");
         }
     }
@@ -328,7 +390,7 @@ mod tests {
     #[tokio::test]
     async fn the_queue_of_password_checks_is_bounded() {
         let access = access();
-        assert!(access.authenticate(&basic("alice", "se:cret")).await.is_ok());
+        assert!(access.authenticate(&basic("alice", "se:cret"), &ConfiguredUsers::default()).await.is_ok());
         let check_permits = access.logins.check_permits.available_permits();
         let held: Vec<_> = (0..check_permits)
             .map(|_| access.logins.check_permits.clone().try_acquire_owned().unwrap())
@@ -336,17 +398,24 @@ mod tests {
         let waiting: Vec<_> = (0..QUEUED_CHECKS_MAX)
             .map(|number| {
                 let access = access.clone();
-                tokio::spawn(async move { access.authenticate(&basic("alice", &number.to_string())).await })
+                tokio::spawn(async move {
+                    access
+                        .authenticate(&basic("alice", &number.to_string()), &ConfiguredUsers::default())
+                        .await
+                })
             })
             .collect();
         while access.logins.queue_permits.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(access.authenticate(&basic("alice", "wrong")).await, Err(LoginFailure::Busy));
+        assert_eq!(
+            access.authenticate(&basic("alice", "wrong"), &ConfiguredUsers::default()).await,
+            Err(LoginFailure::Busy)
+        );
         let scram = Login::scram(ScramMechanism::Sha256, "alice", "se:cret").unwrap();
         assert!(log_in(&access, &scram).await.is_ok(), "others log in meanwhile");
         assert!(
-            access.authenticate(&basic("alice", "se:cret")).await.is_ok(),
+            access.authenticate(&basic("alice", "se:cret"), &ConfiguredUsers::default()).await.is_ok(),
             "a correct password is cached"
         );
         waiting.iter().for_each(|task| task.abort());
@@ -354,7 +423,7 @@ mod tests {
         for task in waiting {
             assert!(task.await.is_err(), "it was aborted");
         }
-        let wrong = access.authenticate(&basic("alice", "wrong")).await;
+        let wrong = access.authenticate(&basic("alice", "wrong"), &ConfiguredUsers::default()).await;
         assert_eq!(wrong, Err(LoginFailure::WrongPassword("alice".into())));
     }
 

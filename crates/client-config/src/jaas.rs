@@ -1,4 +1,4 @@
-//! Parses the property `sasl.jaas.config`: a Java login module and its options.
+//! Parses Java login modules and their options, in the property `sasl.jaas.config` or in a JAAS file.
 //!
 //! ```text
 //! org.apache.kafka.common.security.plain.PlainLoginModule required username="alice" password="secret";
@@ -9,40 +9,77 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 /// A module by the last part of its name, and its options.
-pub(super) struct LoginModule {
-    pub(super) name: String,
-    pub(super) options: BTreeMap<String, String>,
+pub struct LoginModule {
+    pub name: String,
+    pub options: BTreeMap<String, String>,
 }
 
 /// JAAS control flags. With a single module they all mean the same.
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 /// Parses the property's value. Errors quote no part of it, since it contains a password.
-pub(super) fn parse(text: &str) -> Result<LoginModule, &'static str> {
+pub fn parse(text: &str) -> Result<LoginModule, &'static str> {
     let mut rest = text.chars().peekable();
-    let class = word(&mut rest);
+    let module = module(&mut rest)?;
+    match rest.next() {
+        None => Ok(module),
+        Some(_) => {
+            Err("something follows the first `;`: it has one login module, and values with a `;` are quoted")
+        }
+    }
+}
+
+/// Parses a JAAS file into the modules of each section. Errors quote no part of it.
+pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, &'static str> {
+    const FORM: &str = "its sections are not of the form KafkaServer { … };";
+    let mut rest = text.chars().peekable();
+    let mut sections = BTreeMap::new();
+    skip_blanks(&mut rest);
+    while rest.peek().is_some() {
+        let name: String = std::iter::from_fn(|| rest.next_if(|c| !c.is_whitespace() && *c != '{')).collect();
+        if !skip_symbol(&mut rest, '{') {
+            return Err(FORM);
+        }
+        let mut modules = Vec::new();
+        while !skip_symbol(&mut rest, '}') {
+            modules.push(module(&mut rest)?);
+        }
+        if !skip_symbol(&mut rest, ';') {
+            return Err(FORM);
+        }
+        sections.insert(name.trim_matches('"').to_owned(), modules);
+    }
+    Ok(sections)
+}
+
+/// Reads a module up to its `;`, and the blanks after it.
+fn module(rest: &mut Peekable<Chars<'_>>) -> Result<LoginModule, &'static str> {
+    let class = word(rest);
     let name = class.rsplit('.').next().unwrap_or_default().to_owned();
-    let flag = word(&mut rest);
+    let flag = word(rest);
     if name.is_empty() || !FLAGS.iter().any(|known| flag.eq_ignore_ascii_case(known)) {
         return Err("it does not begin with a login module and `required`");
     }
     let mut options = BTreeMap::new();
     loop {
-        let option = word(&mut rest);
+        let option = word(rest);
         match rest.next() {
-            Some('=') if !option.is_empty() => _ = options.insert(option, value(&mut rest)?),
+            Some('=') if !option.is_empty() => _ = options.insert(option, value(rest)?),
             Some(';') if option.is_empty() => break,
             None if option.is_empty() => return Err("it does not end with `;`"),
             _ => return Err("its options are not of the form username=\"alice\""),
         }
     }
-    skip_blanks(&mut rest);
-    match rest.next() {
-        None => Ok(LoginModule { name, options }),
-        Some(_) => {
-            Err("something follows the first `;`: it has one login module, and values with a `;` are quoted")
-        }
-    }
+    skip_blanks(rest);
+    Ok(LoginModule { name, options })
+}
+
+/// Skips the symbol and the blanks around it. Returns whether it was there.
+fn skip_symbol(rest: &mut Peekable<Chars<'_>>, symbol: char) -> bool {
+    skip_blanks(rest);
+    let is_there = rest.next_if_eq(&symbol).is_some();
+    skip_blanks(rest);
+    is_there
 }
 
 /// Also skips comments. They begin only between words, so that an unquoted password keeps its slashes.
@@ -118,6 +155,17 @@ mod tests {
         ] {
             let expected = ("PlainLoginModule".to_owned(), user.to_owned(), password.to_owned());
             assert_eq!(read(text), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_file_has_sections_with_any_number_of_modules() {
+        let text = "// a\nKafkaServer {\n a.Scram required;\n a.Plain required user_b=\"};\";\n};\n/* c */ Client{};\n";
+        let sections = parse_file(text).unwrap();
+        assert_eq!(sections["KafkaServer"][1].options["user_b"], "};");
+        assert!(sections["Client"].is_empty());
+        for text in ["A", "A {", "A { B required; }", "A { B required };", "};"] {
+            assert!(parse_file(text).is_err(), "{text}");
         }
     }
 

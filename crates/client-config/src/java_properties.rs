@@ -5,16 +5,16 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 #[derive(PartialEq, Eq, Debug)]
-pub(super) struct Property {
-    pub(super) line: usize,
-    pub(super) name: String,
-    pub(super) value: String,
+pub struct Property {
+    pub line: usize,
+    pub name: String,
+    pub value: String,
 }
 
 /// The number of a line with an invalid escape.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 #[error("line {0}: `\\u` must be followed by four hexadecimal digits; a backslash itself is written as two")]
-pub(super) struct BadEscape(usize);
+pub struct BadEscape(usize);
 
 /// Blanks around names and values.
 fn is_blank(c: char) -> bool {
@@ -22,7 +22,7 @@ fn is_blank(c: char) -> bool {
 }
 
 /// A name may occur more than once; the last one counts.
-pub(super) fn parse(text: &str) -> Result<Vec<Property>, BadEscape> {
+pub fn parse(text: &str) -> Result<Vec<Property>, BadEscape> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut properties = Vec::new();
     let mut lines = (1..).zip(text.split('\n'));

@@ -6,11 +6,11 @@
 //! | `settings` | the security properties |
 //! | `java_properties` | the file format |
 //! | `ca_directory` | a directory of CA certificates |
-//! | `jaas` | the property with a user and a password |
+//! | `jaas` | login modules with users and passwords, in a property or a file |
 
 mod ca_directory;
-mod jaas;
-mod java_properties;
+pub mod jaas;
+pub mod java_properties;
 mod settings;
 
 use std::collections::BTreeMap;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use vltava_kafka::client::Call;
+use vltava_model::ClusterId;
 use vltava_threads::lock;
 
 use crate::error::excerpt;
@@ -98,11 +99,13 @@ impl Cluster {
         })?;
         let found = metadata.cluster_id.unwrap_or_default();
         match &self.expected_id {
-            Some(expected) if *expected != found => Err(Error::OtherCluster {
-                address: address.to_owned(),
-                expected: excerpt(expected),
-                found: excerpt(&found),
-            }),
+            Some(expected) if ClusterId::of_text(expected) != ClusterId::of_text(&found) => {
+                Err(Error::OtherCluster {
+                    address: address.to_owned(),
+                    expected: excerpt(expected),
+                    found: excerpt(&found),
+                })
+            }
             _ => Ok(connection),
         }
     }

@@ -184,6 +184,14 @@ identity! {
     StoreId
 }
 
+impl ClusterId {
+    /// The id of the cluster that shows this text to Kafka clients: either the id's hexadecimal digits, or a text
+    /// from which the id is derived.
+    pub fn of_text(text: &str) -> Self {
+        text.parse().unwrap_or_else(|_| Self(twox_hash::XxHash3_128::oneshot(text.as_bytes())))
+    }
+}
+
 /// A partition of a topic, by the topic's identity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TopicPartition {

@@ -282,6 +282,7 @@ fn run_broker(
         let options = BrokerOptions {
             node_id: NodeId::new(node),
             cluster_id: None,
+            cluster_id_text: None,
             rack,
             files: FilePool::new(storage, settings.open_files, yield_to_others),
             connections_max: 10_000,

@@ -16,6 +16,7 @@
 //! | `moves` | reassignments while nodes are killed |
 //! | `command_failover` | long commands that lose their server |
 //! | `compatibility` | behaviour and names of earlier releases |
+//! | `kafka_setups` | Kafka's data directories, variables and cluster ids |
 //! | `tiered_groups` | lag and share fetches of groups that read from the remote store |
 //! | `move_commands` | reassignments as administrators start, interrupt and cancel them |
 //! | `topics` | topics deleted and recreated, records deleted, retention, leaders moved |
@@ -112,6 +113,7 @@ mod isolation;
 mod kafka;
 mod kafka_clients;
 mod kafka_member;
+mod kafka_setups;
 mod kills;
 mod limits;
 mod long_links;

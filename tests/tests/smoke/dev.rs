@@ -1,24 +1,15 @@
 //! `vltava dev`, the README's first command.
 
 use std::fs::{self, File};
-use std::process::Child;
 
 use rustix::process::{Pid, Signal, kill_process};
 use vltava_cluster::free_port;
+use vltava_tests::cli::KillOnDrop;
 use vltava_tests::fixtures::support::RECOVERY;
 use vltava_tests::{cli, wait};
 
 /// Three nodes with four listeners each.
 const PORTS: u16 = 12;
-
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        // It has already exited unless the test has failed.
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
 
 fn consecutive_free_ports() -> u16 {
     loop {

@@ -23,6 +23,7 @@ mod internal_topics;
 mod isolation;
 mod kafka;
 mod kafka_clients;
+mod kafka_setup;
 mod kills;
 mod lag;
 mod manual;

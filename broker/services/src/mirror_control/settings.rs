@@ -9,7 +9,7 @@ use vltava_metadata::Mirror;
 use vltava_mirror::resync::{FAILOVER_ADVICE, is_failed_over};
 use vltava_mirror::{Overrides, Selection};
 use vltava_model::configs::table::CLEANUP_POLICY;
-use vltava_model::{ErrorCode, Level, MirrorState, Refusal};
+use vltava_model::{ClusterId, ErrorCode, Level, MirrorState, Refusal};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{
     DeleteMirrorRequest, MirrorChange, MirrorProblemKind, MirrorRecord, MirrorTask, MirrorTopicsRequest,
@@ -130,10 +130,15 @@ async fn check(control: &MirrorControl, mut mirror: Mirror) -> Result<Mirror, Re
     }
     let id = brokers::check_source(state, &mirror.source).await?;
     let file = format!("{}.properties", mirror.source);
-    if id == state.cluster_id().to_string() {
-        return Err(blocked(format!("{file} leads to this cluster itself: correct its bootstrap.servers")));
+    if ClusterId::of_text(&id) == state.cluster_id() {
+        return Err(blocked(format!(
+            "{file} leads to this cluster itself: correct its bootstrap.servers. If it leads to another cluster that \
+             also has the id {id:?}, create this cluster again with another cluster id"
+        )));
     }
-    if !mirror.source_cluster_id.is_empty() && *mirror.source_cluster_id != id {
+    if !mirror.source_cluster_id.is_empty()
+        && ClusterId::of_text(&mirror.source_cluster_id) != ClusterId::of_text(&id)
+    {
         let expected = &mirror.source_cluster_id;
         return Err(blocked(format!(
             "{file} leads to cluster {id:?}, not {expected:?}: correct its bootstrap.servers"

@@ -11,7 +11,7 @@ use vltava_model::configs::table::{
     CLEANUP_POLICY, DELIVER_TO, KEY_SCHEMA_VALIDATION, RESTORE_IN_PROGRESS, RESTORE_SOURCE,
     VALUE_SCHEMA_VALIDATION,
 };
-use vltava_model::{MirrorState, Refusal, schema_registry};
+use vltava_model::{ClusterId, MirrorState, Refusal, schema_registry};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{
     self, MirrorProblem, MirrorProblemKind as Kind, NewMirroredTopic, NewMirroredTopics, NewTopic,
@@ -172,7 +172,7 @@ impl<'a> TopicSync<'a> {
     pub fn follows_this_cluster(&self, name: &str) -> bool {
         self.lineage(name).is_some_and(|lineage| {
             lineage.record.state() != v1::MirrorState::Promoted
-                && *lineage.origin_cluster_id == self.control.state.cluster_id().to_string()
+                && ClusterId::of_text(&lineage.origin_cluster_id) == self.control.state.cluster_id()
         })
     }
 

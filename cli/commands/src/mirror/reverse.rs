@@ -110,9 +110,9 @@ fn at_primary(error: impl Into<CliError>) -> CliError {
     error.into().context("at the primary")
 }
 
-async fn cluster_id(session: &Session) -> CliResult<String> {
+async fn cluster_id(session: &Session) -> CliResult<ClusterId> {
     let id = ClusterId::from_slice(&session.admin.describe_cluster().await?.cluster_id);
-    id.map(|id| id.to_string()).ok_or_else(|| CliError::failed("the cluster has no id yet"))
+    id.ok_or_else(|| CliError::failed("the cluster has no id yet"))
 }
 
 /// The effective configs of the topics.
@@ -173,18 +173,21 @@ impl<'a> Reversal<'a> {
         let primary = Session::open(&args.primary_context(context)?).await.map_err(at_primary)?;
         let standby_id = cluster_id(&standby).await?;
         let primary_id = cluster_id(&primary).await.map_err(at_primary)?;
-        if standby.settings(&selection.name).is_ok_and(|it| it.source_cluster_id != primary_id) {
+        if standby
+            .settings(&selection.name)
+            .is_ok_and(|it| ClusterId::of_text(&it.source_cluster_id) != primary_id)
+        {
             return Err(CliError::failed(format!(
                 "the given primary is not the source of mirror {}",
                 selection.name
             )));
         }
         let name = args.return_name();
-        if primary.settings(name).is_ok_and(|it| it.source_cluster_id != standby_id) {
+        if primary.settings(name).is_ok_and(|it| ClusterId::of_text(&it.source_cluster_id) != standby_id) {
             let message = format!("mirror {name} copies from another cluster: choose a name with --as");
             return Err(at_primary(CliError::failed(message)));
         }
-        Ok(Self { args, selection, signals, standby_id, standby, primary })
+        Ok(Self { args, selection, signals, standby_id: standby_id.to_string(), standby, primary })
     }
 
     async fn run(&self) -> CliResult<MirrorChange> {

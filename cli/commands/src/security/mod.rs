@@ -6,12 +6,14 @@
 //! | `authority` | a certificate authority |
 //! | `certificate` | parses certificates |
 //! | `folder` | the folder with all files, and their permissions |
+//! | `generated` | the certificates that a single node generates for itself |
 //! | `config_files` | contents of config files for nodes and clients |
 
 mod authority;
 mod certificate;
 mod config_files;
 mod folder;
+mod generated;
 mod init;
 mod renew;
 mod show;
@@ -20,6 +22,7 @@ use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
 
+pub use self::generated::generate_node_credentials;
 use crate::exit::CliResult;
 use crate::output::Format;
 

@@ -2,7 +2,7 @@
 
 use vltava_metadata::{Mirror, record};
 use vltava_model::configs::ConfigScope;
-use vltava_model::{ErrorCode, Level, topic_name};
+use vltava_model::{ClusterId, ErrorCode, Level, topic_name};
 use vltava_proto::v1::{MetadataRecord, MirrorRecord};
 
 use super::{forbidden, invalid};
@@ -31,10 +31,15 @@ pub(super) fn put(view: &View, name: &str, record: &MirrorRecord) -> Result<Vec<
             let what = format!("mirror {name} was changed by another request: try again");
             Err(Refusal::new(ErrorCode::InvalidUpdateVersion, what))
         }
-        Some(before) if before.source_cluster_id != mirror.source_cluster_id => Err(forbidden(format!(
-            "mirror {name} copies from cluster {:?}, not {:?}: create another mirror for that one",
-            before.source_cluster_id, mirror.source_cluster_id
-        ))),
+        Some(before)
+            if ClusterId::of_text(&before.source_cluster_id)
+                != ClusterId::of_text(&mirror.source_cluster_id) =>
+        {
+            Err(forbidden(format!(
+                "mirror {name} copies from cluster {:?}, not {:?}: create another mirror for that one",
+                before.source_cluster_id, mirror.source_cluster_id
+            )))
+        }
         None if mirrors.iter().count() >= MIRRORS_MAX => {
             Err(forbidden(format!("a cluster can have at most {MIRRORS_MAX} mirrors")))
         }

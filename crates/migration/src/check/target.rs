@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_model::ClusterId;
 use vltava_model::topic_name::collision_key;
 use vltava_proto::v1::{CreatedTopic, NewTopic};
 
@@ -40,6 +41,20 @@ pub fn new_topics(
         }
     }
     topics
+}
+
+/// A cluster that was started from the source's configuration has the source's id.
+pub fn check_cluster_id(target: Option<ClusterId>, report: &mut Report) {
+    let Some(id) = report.cluster_id.clone().filter(|id| Some(ClusterId::of_text(id)) == target) else {
+        return;
+    };
+    let remedy = "Correct bootstrap.servers if it leads to the target. Otherwise create the target again with another cluster id.";
+    report.add(
+        Blocker,
+        "same_cluster_id",
+        format!("the source and the target both have the id {id}"),
+        remedy,
+    );
 }
 
 /// For a planned or an existing copy.

@@ -44,6 +44,17 @@ pub(super) fn from_text(
         entries.retain(|entry| entry.key != key);
         entries.push(RawProperty { key, value, line: None });
     }
+    from_entries(origin, base, entries, errors, environment)
+}
+
+/// `errors` are those that were found while `entries` were read.
+pub(super) fn from_entries(
+    origin: &str,
+    base: &Path,
+    entries: Vec<RawProperty>,
+    errors: Vec<ConfigError>,
+    environment: &Environment,
+) -> Result<Config, ConfigErrors> {
     variables::apply(&environment.variables, &entries, |variables| {
         let mut builder = ConfigBuilder {
             origin: origin.into(),
@@ -56,7 +67,8 @@ pub(super) fn from_text(
         entries.iter().cloned().for_each(|entry| builder.accept(entry));
         variables.iter().for_each(|variable| builder.accept_variable(variable));
         builder.check_required();
-        builder.finish()
+        let identity_conflicts = builder.identity_conflicts(&environment.variables);
+        Ok(Config { identity_conflicts, ..builder.finish()? })
     })
 }
 
@@ -233,7 +245,9 @@ impl ConfigBuilder {
         let mut config = Config {
             node_id,
             roles,
-            cluster_id: self.text("cluster.id").and_then(|text| text.parse().ok()),
+            cluster_id: self.cluster_id(),
+            cluster_id_text: self.text("cluster.id.text"),
+            identity_conflicts: Vec::new(),
             rack: self.text("broker.rack").filter(|rack| !rack.is_empty()),
             needs_registry_port: true,
             needs_kafka_port: self.values.contains_key("listeners"),
@@ -398,7 +412,7 @@ impl ConfigBuilder {
 }
 
 /// Shortens an unknown name that may have run into its secret value, because the `=` is missing.
-fn without_secret(name: &str) -> String {
+pub(super) fn without_secret(name: &str) -> String {
     let end = ["password", "user.info", "jaas.config"]
         .iter()
         .filter_map(|word| Some(name.find(word)? + word.len()))
@@ -419,7 +433,7 @@ fn shard_count(configured: usize, cores: usize) -> usize {
 }
 
 /// Resolves a path relative to `base`, which has no symbolic links, so that leading `..` can be removed.
-fn resolve(base: &Path, dir: &str) -> PathBuf {
+pub(super) fn resolve(base: &Path, dir: &str) -> PathBuf {
     let mut resolved = base.to_path_buf();
     let mut components = Path::new(dir).components().peekable();
     while let Some(first) = components.peek() {

@@ -10,10 +10,12 @@
 //! | `property`, `address`, `units` | the types of values, and their checks |
 //! | `build`, `groups`, `transactions`, `tiering`, `network`, `security` | checks of values against each other |
 //! | `protection` | security that environment variables ask for, and the node lacks |
+//! | `identity` | the cluster's id, and variables that describe another node |
 //! | `budgets` | the division of memory |
 //! | `names` | properties of single listeners |
 //! | `effective` | effective values with their sources |
 //! | `kafka` | advice for Kafka's properties that do not exist here |
+//! | `translation` | Kafka's `server.properties`, and the variables of its container images |
 //! | `reference` | the generator of `docs/reference/configuration.md` |
 
 mod address;
@@ -23,6 +25,7 @@ mod deferred_variables;
 mod effective;
 mod error;
 mod groups;
+mod identity;
 mod kafka;
 mod names;
 mod network;
@@ -37,6 +40,7 @@ mod source;
 mod table;
 mod tiering;
 mod transactions;
+mod translation;
 mod units;
 mod variables;
 
@@ -56,11 +60,12 @@ pub use kafka::kafka_property_advice;
 pub use property::{Fallback, Property, PropertyGroup, PropertyKind};
 pub use reference::reference_markdown;
 pub use schema_registry::SchemaRegistryConfig;
-pub use security::{FirstUser, ListenerSecurity, SecurityConfig, TokensConfig};
+pub use security::{ListenerSecurity, PasswordUser, SecurityConfig, TokensConfig};
 pub use source::Setting;
 pub use table::properties;
 pub use tiering::TieringConfig;
 pub use transactions::TransactionsConfig;
+pub use translation::{GeneratedCredentials, KafkaSetup, Translation};
 pub use units::{in_own_unit, parse_duration, parse_size};
 pub use vltava_model::Address;
 
@@ -115,6 +120,8 @@ pub struct Config {
     pub roles: Roles,
     /// The cluster to which the node must belong, if configured.
     pub cluster_id: Option<ClusterId>,
+    /// The text that Kafka clients see instead of the id's hexadecimal digits.
+    pub cluster_id_text: Option<String>,
     pub rack: Option<String>,
     /// The node's listeners. A broker always has GRPC, a controller always CONTROLLER.
     pub listeners: Listeners,
@@ -151,6 +158,8 @@ pub struct Config {
     pub topics: TopicConfig,
     /// Valid settings that are probably mistakes, to be logged at the start.
     pub warnings: Vec<String>,
+    /// Variables that describe another node than the file does. They prevent the start of a node without data.
+    pub identity_conflicts: Vec<ConfigError>,
     /// The values that were set, for [`Self::effective_properties`].
     explicit: BTreeMap<&'static str, ExplicitValue>,
 }

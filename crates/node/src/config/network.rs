@@ -248,7 +248,7 @@ pub(super) fn is_loopback(address: &Address) -> bool {
     })
 }
 
-const fn default_port(name: &ListenerName) -> u16 {
+pub(super) const fn default_port(name: &ListenerName) -> u16 {
     match name {
         ListenerName::Kafka(_) => 9092,
         ListenerName::Grpc => 7092,

@@ -4,12 +4,17 @@
 
 use vltava_model::configs::{ConfigKey, nearest};
 use vltava_security::principal::{MappingRules, super_users};
+use vltava_security::sasl::{MAX_NAME, MAX_PASSWORD};
 
 use super::address::{Listener, ProtocolMapping, Voter};
 use super::error::ValueError;
+use super::security::PasswordUser;
 use super::source::Setting;
 use super::units::{bytes, millis};
 use super::{kafka, shared};
+
+/// The most users of a listener. Each password takes some milliseconds to hash at the start.
+const USERS_MAX: usize = 1000;
 
 /// One property of the config file.
 #[derive(Clone, Debug)]
@@ -127,6 +132,8 @@ pub enum PropertyKind {
     Secret,
     /// A private key or certificates in PEM, which are never shown.
     Pem,
+    /// A list of `NAME:PASSWORD`, which is never shown.
+    Users,
     /// 32 hexadecimal digits.
     Identity,
     /// A directory.
@@ -177,7 +184,7 @@ impl Value {
 impl PropertyKind {
     /// Whether values are never shown.
     pub const fn is_secret(self) -> bool {
-        matches!(self, Self::Secret | Self::Pem)
+        matches!(self, Self::Secret | Self::Pem | Self::Users)
     }
 
     /// Describes the type, for messages and the reference.
@@ -193,6 +200,7 @@ impl PropertyKind {
             Self::Texts => "a list of strings".into(),
             Self::Secret => "text, which is never shown".into(),
             Self::Pem => "text in PEM, which is never shown".into(),
+            Self::Users => "a list of NAME:PASSWORD, which is never shown".into(),
             Self::Identity => "32 hexadecimal digits".into(),
             Self::Directory => "a directory".into(),
             Self::Directories => "a list of directories".into(),
@@ -232,6 +240,19 @@ impl PropertyKind {
                      with `.location`",
                 )),
             },
+            // The message must not show the list, which has passwords.
+            Self::Users => {
+                let is_valid = |users: &Vec<String>| {
+                    users.len() <= USERS_MAX && users.iter().all(|user| PasswordUser::parse(user).is_some())
+                };
+                self.list(setting).ok().filter(is_valid).map(Value::List).ok_or_else(|| {
+                    let advice = format!(
+                        "write up to {USERS_MAX} users as NAME:PASSWORD, with names of 1 to {MAX_NAME} bytes other than \
+                         ANONYMOUS, and passwords of 1 to {MAX_PASSWORD} bytes"
+                    );
+                    ValueError::new("is not a valid list of users", advice)
+                })
+            }
             Self::Texts => self.list(setting).map(Value::List),
             Self::Directory => self.path(setting, "name a directory"),
             Self::File => self.path(setting, "name a file"),

@@ -56,7 +56,7 @@ pub struct SecurityConfig {
     /// `quota.window.size.seconds`; at least one second.
     pub quota_window: Duration,
     /// A user that the first start of the cluster creates.
-    pub first_user: Option<FirstUser>,
+    pub first_user: Option<PasswordUser>,
 }
 
 impl SecurityConfig {
@@ -93,17 +93,28 @@ pub struct TokensConfig {
     pub rules: TokenRules,
 }
 
-/// `first.user.name` and `first.user.password`.
+/// A user whose password is in the config file.
 #[derive(Clone, PartialEq, Eq)]
-pub struct FirstUser {
+pub struct PasswordUser {
     /// The user's name, without `User:`.
     pub name: String,
     pub password: Zeroizing<String>,
 }
 
-impl fmt::Debug for FirstUser {
+impl PasswordUser {
+    /// Reads `NAME:PASSWORD`.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (name, password) = text.split_once(':')?;
+        let is_valid = (1..=MAX_NAME).contains(&name.len())
+            && (1..=MAX_PASSWORD).contains(&password.len())
+            && Principal::user(name) != Principal::anonymous();
+        is_valid.then(|| Self { name: name.to_owned(), password: Zeroizing::new(password.to_owned()) })
+    }
+}
+
+impl fmt::Debug for PasswordUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "FirstUser({:?})", self.name)
+        write!(f, "PasswordUser({:?})", self.name)
     }
 }
 
@@ -225,7 +236,7 @@ impl ConfigBuilder {
         Some(TokensConfig { keys, truststore: self.general_truststore(), refresh, rules })
     }
 
-    fn first_user(&mut self) -> Option<FirstUser> {
+    fn first_user(&mut self) -> Option<PasswordUser> {
         const NAME: &str = "first.user.name";
         const PASSWORD: &str = "first.user.password";
         let (name, password) = match (self.text(NAME), self.text(PASSWORD)) {
@@ -246,6 +257,6 @@ impl ConfigBuilder {
         if password.is_empty() || password.len() > MAX_PASSWORD {
             self.reject(PASSWORD, "is no password", format!("write 1 to {MAX_PASSWORD} bytes"));
         }
-        Some(FirstUser { name, password })
+        Some(PasswordUser { name, password })
     }
 }

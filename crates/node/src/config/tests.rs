@@ -230,11 +230,10 @@ fn settings_of_a_program_get_the_same_checks() {
     assert!(errors.to_string().contains("dev: log.dirs: is missing"), "{errors}");
 }
 
-/// Properties with PEM text, each an alternative to one that names a file.
-const INLINE_PEM: &[&str] =
-    &["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates"];
-/// The properties that name those files.
-const PEM_FILES: &[&str] = &["ssl.keystore.location", "ssl.truststore.location"];
+/// Properties with text, each an alternative to one in [`ORIGINALS`].
+const ALTERNATIVES: &[&str] =
+    &["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates", "cluster.id.text"];
+const ORIGINALS: &[&str] = &["ssl.keystore.location", "ssl.truststore.location", "cluster.id"];
 
 /// A file with the example of each property, except those in `without`.
 fn examples(name: impl Fn(&Property) -> String, without: &[&str]) -> String {
@@ -268,12 +267,12 @@ fn every_property_has_a_reader() {
         true => format!("listener.name.kafka.{}", property.name),
         false => property.name.to_owned(),
     };
-    for text in [examples(general, INLINE_PEM), examples(general, PEM_FILES)] {
+    for text in [examples(general, ALTERNATIVES), examples(general, ORIGINALS)] {
         parse(&text).unwrap_or_else(|error| panic!("{error}"));
     }
     let shared =
         "ssl.keystore.location = \"a\"\nssl.truststore.location = \"b\"\nssl.client.auth = \"required\"\n";
-    for without in [INLINE_PEM, PEM_FILES] {
+    for without in [ALTERNATIVES, ORIGINALS] {
         let text = format!("{shared}{}", examples(own, without));
         parse(&text).unwrap_or_else(|error| panic!("{error}"));
     }
@@ -290,7 +289,7 @@ fn every_property_has_a_reader() {
 
 #[test]
 fn examples_are_what_a_node_takes_one_by_one_and_together() {
-    for without in [INLINE_PEM, PEM_FILES] {
+    for without in [ALTERNATIVES, ORIGINALS] {
         let all = examples(|property| property.name.to_owned(), without);
         let config = parse(&all).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(config.warnings, Vec::<String>::new());

@@ -210,14 +210,14 @@ fn protection_error(MissingProtection { variable, request }: MissingProtection<'
 }
 
 /// The property for a variable of Kafka's images: `_` stands for a dot, `__` for `_`, and `___` for a hyphen.
-fn property_name(variable: &str) -> Option<String> {
+pub(super) fn property_name(variable: &str) -> Option<String> {
     let name = variable.strip_prefix(PREFIX)?;
     let name = name.strip_prefix(BITNAMI).unwrap_or(name).to_ascii_lowercase();
     Some(name.replace("___", "-").replace("__", "\0").replace('_', ".").replace('\0', "_"))
 }
 
 /// A number of hours, minutes or seconds, as for Kafka's `log.retention.hours`, with its unit.
-fn in_other_unit(property: &str, text: &str) -> Setting {
+pub(super) fn in_other_unit(property: &str, text: &str) -> Setting {
     match (text.trim(), property.rsplit('.').next().and_then(|unit| unit.get(..1))) {
         ("-1", _) | (_, None) => Setting::from_text(text),
         (number, Some(unit)) => Setting::from(format!("{number}{unit}")),
@@ -225,7 +225,7 @@ fn in_other_unit(property: &str, text: &str) -> Setting {
 }
 
 /// Whether Kubernetes or Docker have set the variable, to announce a service such as `kafka` or `kafka-ssl`.
-fn is_service_link(name: &str, value: &str) -> bool {
+pub(super) fn is_service_link(name: &str, value: &str) -> bool {
     name.ends_with("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
         || name.ends_with("_NAME") && value.starts_with('/')

@@ -116,6 +116,10 @@ impl Exchange {
         })
     }
 
+    pub fn is_plain(&self) -> bool {
+        matches!(self.0, ExchangeState::Plain)
+    }
+
     /// Whether the login depends on the users in the metadata. Those with tokens are only known to their
     /// issuer.
     pub fn needs_users(&self) -> bool {

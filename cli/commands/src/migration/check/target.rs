@@ -6,6 +6,7 @@ use vltava_client::Admin;
 use vltava_migration::check::Report;
 use vltava_migration::check::Severity::Warning;
 use vltava_migration::check::target::{self, SpaceEstimate};
+use vltava_model::ClusterId;
 use vltava_proto::v1::DescribeLogDirsRequest;
 
 use super::CheckArgs;
@@ -15,9 +16,11 @@ use crate::exit::CliResult;
 const TOPICS_PER_REQUEST: usize = 100;
 
 pub async fn check(admin: &Admin, args: &CheckArgs, report: &mut Report) -> CliResult {
+    let source = report.cluster_id.as_deref().map(ClusterId::of_text);
+    target::check_cluster_id(ClusterId::from_slice(&admin.describe_cluster().await?.cluster_id), report);
     let mut mirrors = admin.list_mirrors().await?;
     mirrors.retain(|mirror| {
-        mirror.settings.as_ref().map(|it| &it.source_cluster_id) == report.cluster_id.as_ref()
+        mirror.settings.as_ref().map(|it| ClusterId::of_text(&it.source_cluster_id)) == source
     });
     let mirrored: BTreeSet<_> =
         mirrors.into_iter().flat_map(|mirror| mirror.topics).map(|topic| topic.name).collect();

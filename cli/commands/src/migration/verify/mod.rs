@@ -20,7 +20,7 @@ use futures_util::{StreamExt, stream};
 use vltava_migration::verify::topic::add_missing;
 use vltava_migration::verify::{Findings, Report, Section};
 use vltava_mirror::{Overrides, Selection};
-use vltava_model::Offset;
+use vltava_model::{ClusterId, Offset};
 use vltava_node::config::parse_duration;
 use vltava_proto::v1::{MirrorDescription, MirrorRecord, MirrorState};
 
@@ -79,7 +79,12 @@ pub async fn run(args: VerifyArgs, context: &Context) -> CliResult {
     let admin = client::admin(context)?;
     let cluster_id = source.metadata.cluster_id.as_deref().unwrap_or_default();
     let mut mirrors = admin.list_mirrors().await?;
-    mirrors.retain(|mirror| mirror.settings.as_ref().is_some_and(|it| it.source_cluster_id == cluster_id));
+    mirrors.retain(|mirror| {
+        mirror
+            .settings
+            .as_ref()
+            .is_some_and(|it| ClusterId::of_text(&it.source_cluster_id) == ClusterId::of_text(cluster_id))
+    });
     let mirrored_topics =
         mirrors.iter().flat_map(|mirror| &mirror.topics).map(|topic| topic.name.clone()).collect();
     let mirrors = select_mirrors(mirrors, cluster_id, &args)?;

@@ -5,7 +5,7 @@ use vltava_security::principal::MappingRules;
 use vltava_security::sasl::Mechanism;
 use vltava_transport::{ClientAuth, Pem, ServerTlsOptions, StorePasswords};
 
-use super::{JWKS_URL, PROTOCOLS};
+use super::{JWKS_URL, PROTOCOLS, PasswordUser};
 use crate::config::address::{ListenerName, SecurityProtocol};
 use crate::config::build::ConfigBuilder;
 use crate::config::names;
@@ -19,6 +19,8 @@ pub struct ListenerSecurity {
     pub tls: Option<ServerTlsOptions>,
     /// How clients can log in. Not empty if the protocol has logins, otherwise empty.
     pub mechanisms: Vec<Mechanism>,
+    /// `sasl.server.users`.
+    pub users: Vec<PasswordUser>,
     /// Maps names in certificates to users.
     pub names: MappingRules,
 }
@@ -32,8 +34,10 @@ impl ConfigBuilder {
     ) -> ListenerSecurity {
         self.check_protocol(listener, protocol);
         let rules = self.text(self.name_for(listener, "ssl.principal.mapping.rules"));
+        let users = self.list(self.name_for(listener, "sasl.server.users"));
         ListenerSecurity {
             protocol,
+            users: users.iter().filter_map(|user| PasswordUser::parse(user)).collect(),
             tls: if protocol.has_tls() { self.server_tls(listener, protocol, warnings) } else { None },
             mechanisms: match protocol.has_logins() {
                 true => self.mechanisms(listener, protocol, warnings),

@@ -1,0 +1,120 @@
+//! Loads the configuration of `vltava server`: a TOML file, Kafka's `server.properties`, or the variables of Kafka's
+//! container images.
+
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+use vltava_client_config::read_text;
+use vltava_node::config::{
+    Config, ConfigErrors, Environment, KafkaSetup, Setting, StorageConfig, Translation,
+};
+
+use crate::exit::{CliError, CliResult};
+use crate::node_args::ServerArgs;
+use crate::security::generate_node_credentials;
+
+/// Every log directory that a broker has used has the first file, and every controller's directory the second.
+const LOG_DIR_MARKER: &str = "vltava.meta";
+const METADATA_MARKER: &str = "identity";
+
+/// Kafka writes the first when it formats a directory, and the others while it runs.
+const KAFKA_MARKERS: [&str; 3] =
+    ["meta.properties", "__cluster_metadata-0", "recovery-point-offset-checkpoint"];
+
+pub struct NodeConfig {
+    pub config: Config,
+    /// Set if the configuration was translated from Kafka's.
+    pub toml: Option<String>,
+    /// `--check` writes nothing to the node's directories, so it generates certificates here.
+    _credentials: Option<TempDir>,
+}
+
+/// `can_connect` tells whether nodes with a configuration's certificates would accept each other.
+pub fn load(args: &ServerArgs, can_connect: impl Fn(&Config) -> bool) -> CliResult<NodeConfig> {
+    let environment = Environment::of_process();
+    let text = match &args.config {
+        Some(path) if args.kafka_environment => read_text(path)
+            .map_err(|error| CliError::usage(format!("{}: cannot be read: {error}", path.display())))?,
+        Some(path) => match read_regular_file(path).filter(|text| KafkaSetup::is_kafka_file(path, text)) {
+            Some(text) => text,
+            None => return load_toml(path, args, &environment),
+        },
+        None => String::new(),
+    };
+    let mut setup = KafkaSetup {
+        origin: args.config.as_ref().map_or("the environment".to_owned(), |path| path.display().to_string()),
+        text,
+        overrides: &args.overrides,
+        environment: &environment,
+        is_container: args.kafka_environment,
+        host_name: host_name()?,
+        working_dir: working_dir()?,
+        prefers_generated_credentials: false,
+        credentials_dir: None,
+        read_file: &read_text,
+    };
+    let mut translation = setup.translate().map_err(CliError::usage)?;
+    // Kafka accepts certificates that nodes do not, such as those without the host's name.
+    let has_own_certificates =
+        translation.credentials.is_none() && translation.config.security.dialing.is_some();
+    if has_own_certificates && !can_connect(&translation.config) {
+        setup.prefers_generated_credentials = true;
+        translation = setup.translate().map_err(CliError::usage)?;
+    }
+    check_directories(&translation.config)?;
+    let toml = Some(translation.to_toml());
+    let mut temporary = None;
+    if args.check && translation.credentials.is_some() {
+        let dir = tempfile::tempdir()
+            .map_err(|error| CliError::failed(format!("cannot create a temporary directory: {error}")))?;
+        setup.credentials_dir = Some(dir.path().to_owned());
+        translation = setup.translate().map_err(CliError::usage)?;
+        temporary = Some(dir);
+    }
+    let Translation { config, credentials, .. } = translation;
+    credentials.as_ref().map(generate_node_credentials).transpose()?;
+    Ok(NodeConfig { config, toml, _credentials: temporary })
+}
+
+/// A pipe can be read only once, so it is left to the TOML reader. That one also reports why a file is unreadable.
+fn read_regular_file(path: &Path) -> Option<String> {
+    path.is_file().then(|| read_text(path).ok()).flatten()
+}
+
+fn load_toml(path: &Path, args: &ServerArgs, environment: &Environment) -> CliResult<NodeConfig> {
+    let overrides = args.overrides.iter().map(|(name, value)| (name.clone(), Setting::from_text(value)));
+    let config = Config::load_with(path, overrides.collect(), environment).map_err(CliError::usage)?;
+    check_directories(&config)?;
+    Ok(NodeConfig { config, toml: None, _credentials: None })
+}
+
+fn host_name() -> CliResult<String> {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname")
+        .map_err(|error| CliError::failed(format!("cannot read the host name from /proc: {error}")))?;
+    Ok(name.trim().to_owned())
+}
+
+fn working_dir() -> CliResult<PathBuf> {
+    std::env::current_dir()
+        .map_err(|error| CliError::failed(format!("cannot find the working directory: {error}")))
+}
+
+/// Both checks spare a node that has data, which an earlier release may have started.
+fn check_directories(config: &Config) -> CliResult {
+    let StorageConfig { log_dirs, metadata_dir, .. } = &config.storage;
+    let has_metadata = metadata_dir.join(METADATA_MARKER).exists();
+    let is_own =
+        |dir: &PathBuf| dir.join(LOG_DIR_MARKER).exists() || (has_metadata && metadata_dir.starts_with(dir));
+    let is_kafkas = |dir: &&PathBuf| !is_own(dir) && KAFKA_MARKERS.iter().any(|name| dir.join(name).exists());
+    if let Some(dir) = log_dirs.iter().chain([metadata_dir]).find(is_kafkas) {
+        return Err(CliError::usage(format!(
+            "{} holds Kafka's data, which this node cannot read and does not touch: give the node an empty directory or \
+             a new volume, and copy the topics from the running Kafka cluster with a mirror (docs/operating/migrate.md)",
+            dir.display()
+        )));
+    }
+    if config.identity_conflicts.is_empty() || has_metadata || log_dirs.iter().any(is_own) {
+        return Ok(());
+    }
+    Err(CliError::usage(ConfigErrors(config.identity_conflicts.clone())))
+}

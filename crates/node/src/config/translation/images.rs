@@ -1,0 +1,75 @@
+//! Reads variables as the start-up scripts of the Apache and Confluent images do.
+
+use std::path::Path;
+
+use super::draft::{Dialect, Draft, Source};
+use super::{KafkaSetup, bitnami};
+use crate::config::error::ConfigError;
+use crate::config::variables::{is_service_link, property_name};
+
+const DATA_DIR: &str = "/var/lib/kafka/data";
+const SECRETS_DIR: &str = "/etc/kafka/secrets";
+
+/// Variables that name a file in the secrets directory, and the properties for these files.
+const STORES: [[&str; 2]; 2] = [
+    ["ssl.keystore.filename", "ssl.keystore.location"],
+    ["ssl.truststore.filename", "ssl.truststore.location"],
+];
+
+/// Variables that name a file in the secrets directory, and the properties for their contents.
+const PASSWORDS: [[&str; 2]; 3] = [
+    ["ssl.keystore.credentials", "ssl.keystore.password"],
+    ["ssl.key.credentials", "ssl.key.password"],
+    ["ssl.truststore.credentials", "ssl.truststore.password"],
+];
+
+pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<(), ConfigError> {
+    draft.dialect = if bitnami::is_its_setup(setup) { Dialect::Bitnami } else { Dialect::Apache };
+    let mut variables: Vec<_> = setup.environment.variables.iter().collect();
+    // In all three images, KAFKA_X takes precedence over KAFKA_CFG_X.
+    variables.sort_by_key(|(name, _)| !name.starts_with(bitnami::PREFIX));
+    for (name, value) in variables {
+        let Some(property) = property_name(name).filter(|_| !is_service_link(name, value)) else { continue };
+        let property =
+            if draft.dialect == Dialect::Bitnami { bitnami::property_name(&property) } else { property };
+        draft.insert(&property, value, Source::Variable(name.clone()));
+    }
+    // The users are read from the JAAS file that it names. Its other options are for a JVM.
+    draft.take("opts");
+    draft.take("kraft.cluster.id");
+    for name in ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"] {
+        if let Some(id) = setup.variable(name) {
+            draft.insert("cluster.id", id, Source::Variable(name.to_owned()));
+        }
+    }
+    read_secrets(draft, setup)?;
+    if draft.dialect == Dialect::Bitnami {
+        bitnami::read_tls(draft, setup)?;
+    }
+    if !draft.has("log.dir") {
+        draft.set_default(
+            "log.dirs",
+            if draft.dialect == Dialect::Bitnami { bitnami::DATA_DIR } else { DATA_DIR },
+        );
+    }
+    Ok(())
+}
+
+fn read_secrets(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<(), ConfigError> {
+    for [variable, property] in STORES {
+        if let Some(file) = draft.take(variable) {
+            draft.insert(property, &format!("{SECRETS_DIR}/{}", file.text()), file.source);
+        }
+    }
+    for [variable, property] in PASSWORDS {
+        let Some(file) = draft.text(variable).map(|file| format!("{SECRETS_DIR}/{file}")) else { continue };
+        let password = (setup.read_file)(Path::new(&file)).map_err(|error| {
+            let advice =
+                format!("mount the directory with that file at {SECRETS_DIR}, readable by this user");
+            draft.error(variable, format!("{file} cannot be read: {error}"), advice)
+        })?;
+        let source = draft.take(variable).map_or(Source::Derived, |entry| entry.source);
+        draft.insert(property, &password, source);
+    }
+    Ok(())
+}

@@ -1,0 +1,368 @@
+//! Translations of whole setups. Each is also printed as TOML and read again.
+
+use std::collections::BTreeMap;
+
+use vltava_model::ClusterId;
+use vltava_transport::ClientAuth;
+
+use super::*;
+use crate::config::{ListenerName, ListenerSecurity, Roles, SecurityProtocol};
+
+const KRAFT: &str = "
+process.roles=broker,controller
+node.id=1
+controller.quorum.voters=1@kafka:9093
+controller.listener.names=CONTROLLER
+listeners=INTERNAL://:19092,EXTERNAL://:9092,CONTROLLER://:9093
+advertised.listeners=INTERNAL://kafka:19092,EXTERNAL://localhost:9092
+inter.broker.listener.name=INTERNAL
+listener.security.protocol.map=INTERNAL:PLAINTEXT,EXTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT
+log.dirs=/data
+";
+const THREE_VOTERS: &str = "controller.quorum.voters=1@kafka:9093,2@b:9093,3@c:9093\n";
+const SASL: &str = "
+listener.security.protocol.map=INTERNAL:SASL_PLAINTEXT,EXTERNAL:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT
+sasl.enabled.mechanisms=PLAIN
+listener.name.internal.plain.sasl.jaas.config=PlainLoginModule required username=a password=b user_admin=\"a,b:c\";
+listener.name.external.plain.sasl.jaas.config=PlainLoginModule required user_alice=\"1234\";
+";
+const MUTUAL_TLS: &str = "
+listener.security.protocol.map=INTERNAL:SSL,EXTERNAL:SSL,CONTROLLER:PLAINTEXT
+listener.name.internal.ssl.keystore.location=inner.jks
+ssl.keystore.location=outer.jks
+ssl.truststore.location=ca.jks
+ssl.client.auth=Required
+";
+
+fn files(path: &Path) -> io::Result<String> {
+    let text = match path.to_str() {
+        Some("/jaas") => {
+            "KafkaServer { a.ScramLoginModule required; a.PlainLoginModule required user_all=\"1\"; };\n\
+             external.KafkaServer { PlainLoginModule required user_outer=\"2\"; };"
+        }
+        Some("/etc/kafka/secrets/creds") => "123456\n",
+        _ => return Err(io::ErrorKind::NotFound.into()),
+    };
+    Ok(text.to_owned())
+}
+
+/// `variables` has a `NAME=VALUE` on each line.
+fn translate(text: &str, variables: &str, is_container: bool) -> Result<Translation, String> {
+    let variables = variables.lines().filter_map(|line| line.trim().split_once('='));
+    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let setup = KafkaSetup {
+        origin: "server.properties".to_owned(),
+        text: text.to_owned(),
+        overrides: &[],
+        environment: &Environment { memory: None, variables },
+        is_container,
+        host_name: "this-host".to_owned(),
+        working_dir: "/work".into(),
+        prefers_generated_credentials: false,
+        credentials_dir: None,
+        read_file: &files,
+    };
+    let translation = setup.translate().map_err(|errors| errors.to_string())?;
+    let toml = translation.to_toml();
+    let parsed =
+        Config::parse("toml", Path::new("/elsewhere"), &toml).unwrap_or_else(|e| panic!("{e}\n{toml}"));
+    assert_eq!(effective(&parsed), effective(&translation.config), "{toml}");
+    assert_eq!(format!("{:?}", parsed.security), format!("{:?}", translation.config.security));
+    Ok(translation)
+}
+
+fn file(text: &str) -> Config {
+    translate(text, "", false).unwrap().config
+}
+
+fn container(variables: &str) -> Config {
+    translate("", variables, true).unwrap().config
+}
+
+fn refusal(text: &str) -> String {
+    translate(text, "", false).err().unwrap_or_else(|| panic!("it was accepted: {text}"))
+}
+
+fn effective(config: &Config) -> BTreeMap<&'static str, String> {
+    let all = config.effective_properties().into_iter();
+    all.map(|it| (it.property.name, it.value.unwrap_or_default())).collect()
+}
+
+fn security<'a>(config: &'a Config, listener: &str) -> &'a ListenerSecurity {
+    &config.security.listeners[&ListenerName::parse(listener).unwrap()]
+}
+
+fn users(config: &Config, listener: &str) -> Vec<String> {
+    security(config, listener).users.iter().map(|user| format!("{}={}", user.name, *user.password)).collect()
+}
+
+fn client_auth(config: &Config, listener: &str) -> ClientAuth {
+    security(config, listener).tls.as_ref().unwrap().client_auth
+}
+
+fn keystore(config: &Config, listener: &str) -> String {
+    format!("{:?}", security(config, listener).tls.as_ref().unwrap().keystore)
+}
+
+#[test]
+fn only_a_file_that_cannot_be_toml_is_kafkas() {
+    for (name, text, is_kafkas) in [
+        ("server.properties", KRAFT, true),
+        ("kafka.conf", KRAFT, true),
+        ("server.properties", "compression.type=lz4", true),
+        ("node.toml", KRAFT, false),
+        ("server.properties", "log.dirs=\"/data\"\nnode.id=1", false),
+        ("server.properties", "log.dirs=[\"/data\"]\nbroker.rack=unquoted", false),
+        ("null", "", false),
+    ] {
+        assert_eq!(KafkaSetup::is_kafka_file(Path::new(name), text), is_kafkas, "{name}: {text}");
+    }
+}
+
+#[test]
+fn a_combined_node_gets_the_listeners_that_kafka_lacks() {
+    let config = file(
+        "process.roles=broker,controller\nnode.id=7\ncontroller.quorum.bootstrap.servers=localhost:9093\n\
+         listeners=PLAINTEXT://:9092,CTRL://:9093\ncontroller.listener.names=CTRL\nlog.dirs=logs\n\
+         metadata.log.dir=logs\nsocket.send.buffer.bytes=102400\nqueued.max.request.bytes=-1",
+    );
+    let effective = effective(&config);
+    assert_eq!(effective["listeners"], "PLAINTEXT://:9092,CONTROLLER://:9093,GRPC://:7092,HTTP://:8092");
+    assert!(
+        effective["advertised.listeners"]
+            .starts_with("PLAINTEXT://this-host:9092,CONTROLLER://localhost:9093,GRPC://this-host:7092")
+    );
+    assert_eq!(effective["controller.quorum.voters"], "7@localhost:9093");
+    assert_eq!(effective["metadata.log.dir"], "/work/logs/__metadata");
+    let warnings = config.warnings.join("\n");
+    assert!(warnings.contains("these settings have no effect: socket.send.buffer.bytes"), "{warnings}");
+    assert!(warnings.contains("queued.max.request.bytes has no effect"), "{warnings}");
+}
+
+#[test]
+fn supplied_listeners_bind_no_wider_and_nodes_on_one_host_get_different_ports() {
+    let listeners = |id: u16| {
+        let config = file(&format!(
+            "node.id={id}\nprocess.roles=broker\ncontroller.quorum.voters=9@localhost:9093\n\
+             listeners=OUT://:{},PLAINTEXT://127.0.0.1:{}\nlistener.security.protocol.map=OUT:PLAINTEXT",
+            19092 + id,
+            9092 + id
+        ));
+        effective(&config)["listeners"].clone()
+    };
+    assert!(listeners(0).ends_with("GRPC://127.0.0.1:7092,HTTP://127.0.0.1:8092"));
+    assert!(listeners(2).ends_with("GRPC://127.0.0.1:7094,HTTP://127.0.0.1:8094"));
+    let controller = file(
+        "node.id=9\nprocess.roles=controller\ncontroller.quorum.voters=9@c:9093\nlisteners=CONTROLLER://c:9093",
+    );
+    assert_eq!(effective(&controller)["listeners"], "CONTROLLER://c:9093,HTTP://c:8093");
+}
+
+#[test]
+fn kafkas_other_names_units_and_ids_are_accepted() {
+    let config = file(
+        "broker.id=0\nlog.dir=/one\nport=9192\nadvertised.host.name=old\nlog.retention.hours=1\nlog.retention.minutes=2\n\
+         log.roll.hours=1\nauto.create.topics.enable=FALSE \nbroker.rack=1\nlog.cleaner.min.cleanable.ratio=.5\n\
+         cluster.id=MkU3OEVBNTcwNTJENDM2Qk\nmax.connections=5000\nmax.connections.per.ip=50\nauthorizer.class.name=",
+    );
+    let effective = effective(&config);
+    let names = [
+        "node.id",
+        "log.dirs",
+        "log.retention.ms",
+        "log.roll.ms",
+        "auto.create.topics.enable",
+        "broker.rack",
+    ];
+    assert_eq!(names.map(|name| &effective[name]), ["0", "/one", "120000", "3600000", "false", "1"]);
+    assert!(
+        effective["advertised.listeners"].starts_with("PLAINTEXT://old:9192,CONTROLLER://127.0.0.1:6192")
+    );
+    assert_eq!(config.cluster_id, Some(ClusterId::of_text("MkU3OEVBNTcwNTJENDM2Qk")));
+    assert_eq!(config.cluster_id_text.as_deref(), Some("MkU3OEVBNTcwNTJENDM2Qk"));
+    assert!(!config.security.authorizer);
+}
+
+#[test]
+fn what_affects_security_durability_or_identity_is_never_ignored() {
+    for (lines, expected) in [
+        (
+            "ssl.cipher.suites=TLS_AES_256_GCM_SHA384",
+            "server.properties:11: ssl.cipher.suites: cannot be honoured",
+        ),
+        (
+            "listener.name.external.plain.sasl.server.callback.handler.class=com.example.Ldap",
+            "no Java classes",
+        ),
+        ("authorizer.class.name=com.example.Ranger", "authorizer.class.name"),
+        ("delete.topic.enable=false", "delete.protection"),
+        ("config.providers=file\nssl.key.password=${file:a:b}", "config provider"),
+        ("min.insync.replicas=many", "min.insync.replicas"),
+        ("log.retention.hours=soon", "log.retention.ms"),
+        ("broker.id=2", "but `node.id` is 1"),
+        (
+            "controller.quorum.voters=\ncontroller.quorum.bootstrap.servers=a:9093,b:9093",
+            "voters=ID@a:9093,ID@b:9093",
+        ),
+        ("controller.quorum.voters=\ncontroller.quorum.bootstrap.servers=other:9093", "voters=ID@other:9093"),
+        (
+            "listener.security.protocol.map=INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL",
+            "EXTERNAL would use Kerberos",
+        ),
+        ("listener.security.protocol.map=INTERNAL:PLAINTEXT", "EXTERNAL has no security protocol"),
+    ] {
+        let error = refusal(&format!("{KRAFT}{lines}"));
+        assert!(error.contains(expected), "{lines}: {error}");
+    }
+    file(&format!("{KRAFT}delete.topic.enable=true\nssl.enabled.protocols=TLSv1.2,TLSv1.3"));
+}
+
+#[test]
+fn a_broker_with_zookeeper_starts_only_if_nothing_suggests_other_brokers() {
+    const ONE: &str = "KAFKA_BROKER_ID=1\nKAFKA_ZOOKEEPER_CONNECT=zk:2181\nKAFKA_ADVERTISED_LISTENERS=PLAINTEXT://k:29092\n";
+    const FACTOR: &str = "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1\n";
+    let single = effective(&container(&format!("{ONE}{FACTOR}")));
+    assert_eq!(
+        single["listeners"],
+        "PLAINTEXT://:29092,CONTROLLER://127.0.0.1:7093,GRPC://:7092,HTTP://:8092"
+    );
+    assert_eq!(single["log.dirs"], "/var/lib/kafka/data");
+    for sign in ["", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3", &format!("{FACTOR}KAFKA_BROKER_ID=2")] {
+        let error = translate("", &format!("{ONE}{sign}"), true).err().unwrap();
+        assert!(
+            error.starts_with("KAFKA_ZOOKEEPER_CONNECT: ")
+                && error.contains("KAFKA_CONTROLLER_QUORUM_VOTERS"),
+            "{error}"
+        );
+    }
+    let voter = container(&format!("{ONE}KAFKA_CONTROLLER_QUORUM_VOTERS=1@k:7093,2@l:7093,3@m:7093"));
+    assert!(voter.roles == Roles::Both && effective(&voter)["listeners"].contains("CONTROLLER://:7093"));
+    assert_eq!(container(&format!("{ONE}KAFKA_CONTROLLER_QUORUM_VOTERS=2@l:7093")).roles, Roles::Broker);
+}
+
+#[test]
+fn a_single_node_with_sasl_between_brokers_generates_its_certificates() {
+    let text = format!(
+        "{KRAFT}{SASL}authorizer.class.name=kafka.security.authorizer.AclAuthorizer\nsuper.users=User:admin"
+    );
+    let Translation { config, credentials, .. } = translate(&text, "", false).unwrap();
+    let credentials = credentials.unwrap();
+    assert_eq!(credentials.dir, Path::new("/data/node-credentials"));
+    assert!(credentials.hosts.contains(&"kafka".to_owned()));
+    assert_eq!(effective(&config)["super.users"], "User:admin;User:CN=vltava-node");
+    assert_eq!(security(&config, "GRPC").protocol, SecurityProtocol::SaslSsl);
+    assert_eq!(client_auth(&config, "CONTROLLER"), ClientAuth::Required);
+    assert_eq!(security(&config, "HTTP").protocol, SecurityProtocol::Ssl);
+    assert!(!config.console && !config.security.metrics_open);
+    assert_eq!(users(&config, "EXTERNAL"), ["alice=1234"]);
+    for listener in ["INTERNAL", "GRPC", "HTTP"] {
+        assert_eq!(users(&config, listener), ["admin=a,b:c"]);
+    }
+}
+
+#[test]
+fn several_nodes_with_sasl_between_brokers_need_certificates_of_their_own() {
+    let stores = "ssl.keystore.location=a.jks\nssl.truststore.location=company.jks\n";
+    let text = format!("{KRAFT}{SASL}{THREE_VOTERS}{stores}");
+    let error = refusal(&text);
+    assert!(
+        error.contains("vltava security init") && error.contains("listener.name.grpc.ssl.keystore.location"),
+        "{error}"
+    );
+    let remedy = "listener.name.grpc.ssl.keystore.location=node.pem\nlistener.name.grpc.ssl.truststore.location=ca.pem\n";
+    let config = file(&format!("{text}{remedy}"));
+    assert!(keystore(&config, "CONTROLLER").contains("/work/node.pem"));
+    assert_eq!(client_auth(&config, "CONTROLLER"), ClientAuth::Required);
+    assert!(
+        refusal(&format!("{text}{remedy}process.roles=broker\nnode.id=4")).contains("write CONTROLLER:SSL")
+    );
+    let without_authority = remedy.lines().next().unwrap();
+    assert!(
+        refusal(&format!("{text}{without_authority}")).contains("listener.name.grpc.ssl.truststore.location")
+    );
+}
+
+#[test]
+fn nodes_reuse_the_certificates_with_which_kafkas_brokers_authenticated() {
+    let Translation { config, credentials, .. } =
+        translate(&format!("{KRAFT}{MUTUAL_TLS}{THREE_VOTERS}"), "", false).unwrap();
+    assert_eq!(credentials, None);
+    for listener in ["GRPC", "CONTROLLER", "HTTP"] {
+        assert!(keystore(&config, listener).contains("inner.jks"), "{listener}");
+        assert_eq!(client_auth(&config, listener), ClientAuth::Required, "{listener}");
+    }
+}
+
+#[test]
+fn the_anonymous_user_never_becomes_a_super_user() {
+    let text = format!("{KRAFT}authorizer.class.name=StandardAuthorizer\n");
+    assert_eq!(effective(&file(&text))["super.users"], "User:CN=vltava-node");
+    assert!(refusal(&format!("{text}{THREE_VOTERS}")).contains("anonymous nodes would be denied"));
+    let chosen = file(&format!("{text}{THREE_VOTERS}super.users=User:ANONYMOUS"));
+    assert!(chosen.security.dialing.is_none());
+}
+
+#[test]
+fn the_console_of_a_secured_setup_is_off_unless_it_is_asked_for() {
+    const LOCAL: &str = "listeners=PLAINTEXT://localhost:9092";
+    let secured = format!("{LOCAL},SASL_PLAINTEXT://:9094\nsasl.enabled.mechanisms=SCRAM-SHA-512\n");
+    assert!(file(LOCAL).console && !file(&secured).console);
+    assert!(file(&format!("{secured}console.enable=true")).console);
+}
+
+#[test]
+fn a_jaas_file_has_users_for_all_listeners_or_for_one() {
+    let text = format!("{KRAFT}{}", SASL.lines().take(3).collect::<Vec<_>>().join("\n"));
+    let options = |path| format!("KAFKA_OPTS=-Xmx1g -Djava.security.auth.login.config={path}");
+    let config = translate(&text, &options("/jaas"), false).unwrap().config;
+    assert_eq!([users(&config, "INTERNAL"), users(&config, "EXTERNAL")], [["all=1"], ["outer=2"]]);
+    let error = translate(&text, &options("/missing"), false).err().unwrap();
+    assert!(error.contains("KAFKA_OPTS: the JAAS file /missing cannot be read"), "{error}");
+    for module in
+        ["com.example.Ldap required user_a=hush;", "PlainLoginModule required user_a=\"${hush}\";", "hush"]
+    {
+        let error = refusal(&format!("{text}\nlistener.name.external.plain.sasl.jaas.config={module}"));
+        assert!(error.contains("cannot be used") && !error.contains("hush"), "{error}");
+    }
+}
+
+#[test]
+fn variables_override_the_file_and_name_the_secrets() {
+    let variables = "KAFKA_NODE_ID=2\nKAFKA_CONTROLLER_QUORUM_VOTERS=2@kafka:9093\nCLUSTER_ID=any text\nKAFKA_HEAP_OPTS=-Xmx1g\n\
+                     KAFKA_PORT=tcp://10.0.0.1:9092\nKAFKA_NUM_PARTITIONS=3\nKAFKA_CFG_NUM_PARTITIONS=4\n\
+                     KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=INTERNAL:PLAINTEXT,EXTERNAL:SSL\n\
+                     KAFKA_SSL_KEYSTORE_FILENAME=k.jks\nKAFKA_SSL_KEYSTORE_CREDENTIALS=creds";
+    let translation = translate(KRAFT, variables, true).unwrap();
+    assert!(translation.to_toml().contains("ssl.keystore.password = \"123456\"\n"));
+    let config = translation.config;
+    assert!(keystore(&config, "EXTERNAL").contains("/etc/kafka/secrets/k.jks"));
+    assert_eq!(
+        ["node.id", "num.partitions", "cluster.id.text"].map(|it| effective(&config)[it].clone()),
+        ["2", "3", "any text"]
+    );
+    assert!(
+        config.warnings.contains(&"these settings have no effect: KAFKA_HEAP_OPTS".to_owned()),
+        "{:?}",
+        config.warnings
+    );
+    let error = translate(KRAFT, "KAFKA_NUM_PARTITIONS=some", true).err().unwrap();
+    assert!(error.starts_with("KAFKA_NUM_PARTITIONS: "), "{error}");
+    assert!(effective(&container(""))["advertised.listeners"].starts_with("PLAINTEXT://localhost:9092"));
+}
+
+#[test]
+fn bitnamis_users_and_directory_are_used() {
+    const SETUP: &str = "KAFKA_CFG_NODE_ID=0\nKAFKA_CFG_LISTENERS=IN://:9092,CLIENT://:9095\nKAFKA_INTER_BROKER_LISTENER_NAME=IN\n\
+                         KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=IN:PLAINTEXT,CLIENT:SASL_PLAINTEXT\n";
+    let config = container(&format!("{SETUP}KAFKA_CLIENT_USERS=a,b\nKAFKA_CLIENT_PASSWORDS=1;2"));
+    assert_eq!(users(&config, "CLIENT"), ["a=1", "b=2"]);
+    assert_eq!(security(&config, "CLIENT").mechanisms.len(), 3);
+    assert!(users(&config, "GRPC").is_empty());
+    assert_eq!(effective(&config)["log.dirs"], "/bitnami/kafka/data");
+    assert!(container(SETUP).warnings.iter().any(|warning| warning.contains("default password")));
+    let with_file = container(&format!("{SETUP}KAFKA_OPTS=-Djava.security.auth.login.config=/jaas"));
+    assert_eq!(users(&with_file, "CLIENT"), ["all=1"]);
+    assert!(
+        translate("", &format!("{SETUP}KAFKA_CLIENT_USERS=a,b"), true).err().unwrap().contains("2 users")
+    );
+}
