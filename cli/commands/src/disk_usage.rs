@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use indicatif::BinaryBytes;
 use vltava_client::{Admin, ClientError};
 use vltava_model::ErrorCode;
 use vltava_proto::v1::{BrokerLogDirs, DescribeLogDirsRequest};
@@ -61,7 +60,7 @@ impl DiskUsage {
 
 /// A size for people, or `-`. Without a blank, so that columns stay separate for `awk`.
 pub fn size_text(bytes: Option<u64>) -> String {
-    bytes.map_or_else(|| "-".to_owned(), |bytes| BinaryBytes(bytes).to_string().replace(' ', ""))
+    bytes.map_or_else(|| "-".to_owned(), vltava_health::size_text)
 }
 
 #[cfg(test)]

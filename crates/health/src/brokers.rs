@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vltava_proto::v1::{BrokerCondition, BrokerLogDirs, BrokerState, DescribeClusterResponse};
 
-use super::{Count, Problem, quorum};
+use super::{Count, Problem, quorum, size_text};
 
 /// The kind of the problem that a log directory has too little space for records.
 pub(super) const FULL_DISK: &str = "full-disk";
@@ -81,7 +81,7 @@ pub(super) fn check_directories(
                     "see the broker's log there; replace or repair the disk, then restart the broker";
                 problems.push(Problem::new("failed-directory", what, remedy));
             } else if directory.free_bytes < directory.min_free_bytes.max(1) {
-                let (free, least) = (size(directory.free_bytes), size(directory.min_free_bytes));
+                let (free, least) = (size_text(directory.free_bytes), size_text(directory.min_free_bytes));
                 let what = format!(
                     "log directory {path} of broker {id} rejects writes: {free} are free, {least} are needed"
                 );
@@ -98,16 +98,3 @@ pub(super) fn check_directories(
 /// How to free space on a disk.
 pub(super) const FREE_SPACE: &str = "delete topics or records, keep records for a shorter time (`vltava configs alter --topic NAME \
                                     --add-config retention.ms=1d`; `vltava topics list` shows sizes), or enlarge the disk";
-
-/// Formats a size like the command line.
-pub(super) fn size(bytes: u64) -> String {
-    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
-    let (mut size, mut unit) = (bytes as f64, "B");
-    for larger in UNITS {
-        if size < 1024.0 {
-            break;
-        }
-        (size, unit) = (size / 1024.0, larger);
-    }
-    if unit == "B" { format!("{bytes}B") } else { format!("{size:.2}{unit}") }
-}

@@ -3,7 +3,7 @@
 use vltava_proto::v1::BrokerCondition;
 
 use crate::warnings::duration_text;
-use crate::{Problem, brokers};
+use crate::{Problem, size_text};
 
 pub(crate) const CONNECTION_LIMIT: &str = "connection-limit";
 
@@ -26,7 +26,7 @@ fn compaction_backlog(broker: &BrokerCondition) -> Option<Problem> {
         if backlog.topic.is_empty() { "a topic".to_owned() } else { format!("topic {}", backlog.topic) };
     let what = format!(
         "compaction on broker {id} is behind by {}: {log} has been due for {}",
-        brokers::size(backlog.bytes),
+        size_text(backlog.bytes),
         duration_text(backlog.delay_seconds)
     );
     let remedy = if backlog.is_throttled {

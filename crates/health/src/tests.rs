@@ -400,11 +400,7 @@ fn a_node_that_is_only_a_controller_is_warned_of_too() {
 }
 
 #[test]
-fn sizes_and_times_are_for_people() {
-    assert_eq!(
-        [0, 1023, 2048, 5 << 30, 5000 << 40].map(brokers::size),
-        ["0B", "1023B", "2.00KiB", "5.00GiB", "5000.00TiB"]
-    );
+fn times_are_for_people() {
     assert_eq!(
         [1, 119, 120, 7_200, 172_800].map(warnings::duration_text),
         ["1 second", "119 seconds", "2 minutes", "2 hours", "2 days"]

@@ -10,7 +10,7 @@ use vltava_proto::v1::{
 };
 
 use super::snapshot::ConfigValues;
-use super::{ClusterSnapshot, Problem, brokers, named_nodes, quorum, some_of};
+use super::{ClusterSnapshot, Problem, brokers, named_nodes, quorum, size_text, some_of};
 use crate::moves::{Moves, obstacle};
 use crate::shell::CommandLine;
 
@@ -102,7 +102,7 @@ fn filling_disks<'a>(
                 )
             }
             None if is_low(room, directory.total_bytes) => {
-                format!("log directory {path} of broker {id} has room for {} more", brokers::size(room))
+                format!("log directory {path} of broker {id} has room for {} more", size_text(room))
             }
             None => continue,
         };
@@ -155,7 +155,7 @@ fn controller_machines(snapshot: &ClusterSnapshot) -> Vec<Problem> {
         let Some(machine) = &controller.condition else { continue };
         let id = controller.id;
         if is_low(machine.free_bytes, machine.total_bytes) {
-            let room = brokers::size(machine.free_bytes);
+            let room = size_text(machine.free_bytes);
             let what = format!(
                 "metadata directory {} of controller {id} has room for {room} more",
                 machine.metadata_dir
@@ -382,7 +382,7 @@ fn tiering_problems(conditions: &[BrokerCondition]) -> impl Iterator<Item = Prob
                  its records and all earlier ones";
             return Some(Problem::new("remote-read", what, advice));
         }
-        let unsaved = brokers::size(found.iter().map(|(_, it)| it.unsaved_bytes).sum());
+        let unsaved = size_text(found.iter().map(|(_, it)| it.unsaved_bytes).sum());
         let what = format!("broker {broker} can't use the remote store for {topics}, so records stay on the disks ({unsaved} not copied): {cause}");
         Some(Problem::new("remote-store", what, "fix the cause before the disks are full, or enlarge them: uploads and deletions are stopped until then"))
     })
