@@ -403,13 +403,17 @@ impl BrokerHandle {
         let closing = vltava_threads::offload_waiting(move || {
             for thread in threads {
                 if thread.join().is_err() {
-                    tracing::error!("a shard's thread panicked");
+                    tracing::error!("a shard's thread panicked: report a bug with the log");
                 }
             }
             state.directories.close(Some(state.broker_epoch()));
         });
         if let Err(error) = closing.await {
-            tracing::error!(%error, "cannot close the log directories");
+            tracing::error!(
+                %error,
+                "cannot close the log directories: the next start recovers the logs. Report a bug with the \
+                 log"
+            );
         }
         handed_over
     }

@@ -76,7 +76,11 @@ impl ActiveTerm {
         let now = Instant::now();
         let passed = now.duration_since(clock.last_tick);
         if passed > STEP_MAX {
-            tracing::warn!(?passed, "this process was paused; brokers' sessions are extended by the pause");
+            tracing::warn!(
+                ?passed,
+                "this process was paused; brokers' sessions are extended by the pause. Check for CPU \
+                 starvation, swapping or a suspended virtual machine"
+            );
         }
         clock.elapsed += passed.min(STEP_MAX);
         clock.last_tick = now;
@@ -126,7 +130,11 @@ impl ActiveTerm {
     pub(crate) fn record_step_down(&self, node: NodeId, broker_epoch: BrokerEpoch) {
         let backoff = self.liveness().reachability.record_step_down(node, broker_epoch, self.now());
         if let Some(backoff) = backoff {
-            tracing::warn!(broker = %node, ?backoff, "a leader has stepped down: its preferred elections are postponed");
+            tracing::warn!(
+                broker = %node, ?backoff,
+                "a leader has stepped down: its preferred elections are postponed. That broker's log has the \
+                 cause"
+            );
         }
     }
 

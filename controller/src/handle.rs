@@ -215,7 +215,10 @@ impl ControllerHandle {
         // Tasks of aborted connections still hold parts of the log for a moment.
         let closing = vltava_threads::offload_waiting(move || closer.wait());
         if tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_err() {
-            tracing::warn!("the metadata log is still in use while this controller stops");
+            tracing::warn!(
+                "the metadata log is still in use while this controller stops: the next start recovers it, \
+                 and no action is needed"
+            );
         }
     }
 

@@ -176,7 +176,11 @@ async fn fence(queue: &Queue, active_term: &Arc<ActiveTerm>, node: NodeId) {
             }
             // A fenced broker that reconnects and expires again is not logged twice.
             if is_still_expired && done.response == FenceOutcome::Fenced {
-                tracing::warn!(broker = %node, "a broker's session has expired: it is fenced");
+                tracing::warn!(
+                    broker = %node,
+                    "a broker's session has expired: it is fenced. Check that it is running and can reach \
+                     the controllers"
+                );
             } else if done.response == FenceOutcome::ShutDown {
                 tracing::info!(broker = %node, "fenced a broker that was shutting down");
             }
@@ -186,6 +190,9 @@ async fn fence(queue: &Queue, active_term: &Arc<ActiveTerm>, node: NodeId) {
         Err(error @ QueueError::OutcomeUnknown) => {
             tracing::info!(broker = %node, %error, "a broker could not be fenced yet");
         }
-        Err(error) => tracing::warn!(broker = %node, %error, "a broker could not be fenced yet"),
+        Err(error) => tracing::warn!(
+            broker = %node, %error,
+            "a broker could not be fenced yet: retrying. If this persists, run `vltava quorum describe`"
+        ),
     }
 }

@@ -124,7 +124,11 @@ pub(crate) fn before_first_write(
             Ok(()) => true,
             // The caller retries.
             Err(error) if error.is_disk_full() => {
-                tracing::warn!(%error, "cannot write to the metadata directory yet");
+                tracing::warn!(
+                    %error,
+                    "cannot write to the metadata directory yet: the disk is full. Free some space or \
+                     enlarge the disk"
+                );
                 false
             }
             Err(error) => {

@@ -82,7 +82,11 @@ impl StateMachine for MetadataStateMachine {
         if base < self.image.offset() {
             // The proposer lost and regained leadership between deciding and proposing. Every node sees the
             // same.
-            tracing::warn!(log_index, %base, expected = %self.image.offset(), "a stale metadata entry is refused");
+            tracing::warn!(
+                log_index, %base, expected = %self.image.offset(),
+                "a stale metadata entry is refused: the active controller changed while the entry was \
+                 proposed, so it has no effect. No action is needed"
+            );
             return Ok(ApplyOutcome::Stale.to_bytes());
         }
         self.image = self.image.replayed(base, &entry.records).map_err(|error| fail(error.to_string()))?;

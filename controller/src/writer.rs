@@ -146,7 +146,11 @@ impl Writer {
         let liveness = active_term.liveness().clone();
         let records = decide(&self.view(&round.image, &liveness, active_term));
         let records = records.map_err(|refusal| {
-            tracing::error!(%refusal, "activating this controller failed");
+            tracing::error!(
+                %refusal,
+                "activating this controller failed: metadata cannot change until a controller is active. Fix \
+                 the logged cause, or report a bug with the log"
+            );
             Resignation
         })?;
         round.add(JobResult { records, finish: Box::new(|_| {}) });
@@ -267,7 +271,12 @@ impl Writer {
                         // This controller is shutting down.
                         Err(RaftError::Fatal(Fatal::Stopped)) => Err(QueueError::OutcomeUnknown),
                         Err(error) => {
-                            tracing::error!(%error, "a metadata entry could not be written");
+                            tracing::error!(
+                                %error,
+                                "a metadata entry could not be written: the change may or may not take \
+                                 effect. Check this controller's earlier errors and the disk of \
+                                 metadata.log.dir"
+                            );
                             Err(QueueError::OutcomeUnknown)
                         }
                     };

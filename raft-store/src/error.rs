@@ -9,7 +9,7 @@ use crate::engine::LogEngine;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process, or another store in this one, has locked the directory.
-    #[error("{} is in use by another process", directory.display())]
+    #[error("{} is in use by another process: stop that one, or give this node its own metadata.log.dir", directory.display())]
     InUse { directory: PathBuf },
     /// A file operation failed.
     #[error("could not {action} {}: {source}", path.display())]

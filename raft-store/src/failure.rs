@@ -35,7 +35,10 @@ impl FailureReporter {
         self.0.send_if_modified(|first| {
             let is_first = first.is_none();
             if is_first {
-                tracing::error!(why, "the Raft store failed; this process must stop");
+                tracing::error!(
+                    why,
+                    "the Raft store failed; this process must stop. Check the disk of metadata.log.dir"
+                );
                 *first = Some(why.to_owned());
             }
             is_first

@@ -217,7 +217,10 @@ fn set_aside(
     why: &str,
 ) -> Result<(), OpenError> {
     let path = directory.join(name.file());
-    tracing::warn!(path = %path.display(), why, "a metadata snapshot is corrupted and was set aside");
+    tracing::warn!(
+        path = %path.display(), why,
+        "a metadata snapshot is corrupted and was set aside: check the disk of metadata.log.dir"
+    );
     let aside = directory.join(name.file() + DAMAGED);
     storage.rename(&path, &aside).map_err(OpenError::io("rename", &path))?;
     storage.sync_dir(directory).map_err(OpenError::io("sync", directory))

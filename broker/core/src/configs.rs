@@ -23,7 +23,11 @@ use crate::options::groups;
 pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> TopicConfig {
     let file = |name: &str| file_value(image, options, name);
     let mut config = image.topic_config(topic, Some(options.node_id), &file).unwrap_or_else(|error| {
-        tracing::error!(topic = %topic.name, %error, "cannot parse the topic's configs, which a later release may have set: using the defaults");
+        tracing::error!(
+            topic = %topic.name, %error,
+            "cannot parse the topic's configs, which a later release may have set: using the defaults. \
+             Upgrade this broker"
+        );
         TopicConfig::default()
     });
     if value_while_deferred(image, options, configs::table::CLEANUP_POLICY.cluster_name).is_some() {

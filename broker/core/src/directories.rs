@@ -219,12 +219,19 @@ impl Directories {
         for (id, directory) in &self.all {
             let Some(journal) = lock(&directory.journal).take() else { continue };
             let Some(journal) = Arc::into_inner(journal) else {
-                tracing::warn!(directory = %directory.path.display(), "the journal is still in use: the shutdown is not clean");
+                tracing::warn!(
+                    directory = %directory.path.display(),
+                    "the journal is still in use: the shutdown is not clean, so the next start recovers the \
+                     logs. No action is needed"
+                );
                 continue;
             };
             let has_left_logs = directory.has_left_logs.load(Ordering::Relaxed);
             if let Err(error) = if has_left_logs { journal.stop() } else { journal.close() } {
-                tracing::error!(%error, "cannot close the journal");
+                tracing::error!(
+                    %error,
+                    "cannot close the journal: the next start recovers the logs. Check the disk"
+                );
                 continue;
             }
             let unopened = lock(&directory.unopened).len();
@@ -237,7 +244,11 @@ impl Directories {
             let marked =
                 if has_left_logs { handle.mark_clean_but_open(epoch) } else { handle.mark_clean(epoch) };
             if let Err(error) = marked {
-                tracing::warn!(%error, "cannot write the clean-shutdown marker");
+                tracing::warn!(
+                    %error,
+                    "cannot write the clean-shutdown marker: the next start recovers the logs. Check the \
+                     disk and its free space"
+                );
             }
         }
     }

@@ -109,7 +109,7 @@ async fn check(
 ) -> Result<CheckAccessResponse, Refusal> {
     let operation = operation_from_proto(request.operation).map_err(invalid)?;
     if operation == Operation::All {
-        return Err(invalid("All can't be checked: name one operation"));
+        return Err(invalid("the operation All cannot be checked: name a single operation"));
     }
     let resource = resource(resource_from_proto(request.resource).map_err(invalid)?, &request.name)?;
     if request.principal.is_empty() {

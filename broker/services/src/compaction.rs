@@ -278,7 +278,10 @@ impl Cleaner {
                 tracing::debug!(partition = partition(), %error, "the log was not compacted");
             }
             CompactError::Write(error) => {
-                tracing::error!(partition = partition(), %error, "a write failed: its log directory goes offline");
+                tracing::error!(
+                    partition = partition(), %error,
+                    "a write failed: its log directory goes offline. Check the disk, then restart the node"
+                );
                 self.state.directories.fail(self.scope.directory, &error.to_string());
             }
         }

@@ -96,7 +96,7 @@ pub(super) fn corrupt_error(topic: &str, partition: PartitionIndex, error: &Batc
 }
 
 fn stream_broken_error() -> ClientError {
-    ClientError::new(ErrorCode::NetworkException, "the stream broke")
+    ClientError::new(ErrorCode::NetworkException, "the fetch stream was interrupted")
 }
 
 async fn sleep_until(at: Option<Instant>) {

@@ -38,7 +38,7 @@ pub(super) struct EndResult {
 }
 
 fn missing_producer_error() -> ClientError {
-    ClientError::new(ErrorCode::UnknownServerError, "the server's response has no producer id")
+    ClientError::new(ErrorCode::UnknownServerError, "the server's response has no producer id: report a bug")
 }
 
 impl Coordinator {

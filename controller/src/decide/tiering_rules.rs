@@ -59,7 +59,7 @@ pub(super) fn check<'a>(
         if is_true(&value(&REMOTE_LOG_COPY_DISABLE)) {
             return invalid(format!(
                 "with remote.log.copy.disable new records stay on the brokers' disks as long as {total_name} says: set \
-                 {local_name} to -2, and see that the disks have room"
+                 {local_name} to -2, and make sure that the disks have enough space"
             ));
         }
     }

@@ -132,7 +132,11 @@ impl Members {
         if let Err(refusal) = self.wait_until_caught_up(voter).await {
             let rollback = self.change(ChangeMembers::RemoveNodes(BTreeSet::from([voter])), true).await;
             if let Err(error) = rollback {
-                tracing::warn!(%error, %voter, "cannot remove the observer that failed to catch up");
+                tracing::warn!(
+                    %error, %voter,
+                    "cannot remove the observer that failed to catch up: it does not vote. Remove it with \
+                     `vltava quorum remove`, or retry `vltava quorum add`"
+                );
             }
             return Err(refusal);
         }
@@ -256,7 +260,11 @@ impl Members {
         if self.is_joint() {
             let change = ChangeMembers::ReplaceAllVoters(self.voters());
             if let Err(error) = self.change(change, false).await {
-                tracing::warn!(%error, "an unfinished change of voters could not be completed yet");
+                tracing::warn!(
+                    %error,
+                    "an unfinished change of voters could not be completed yet: check with `vltava quorum \
+                     describe` that the old and the new voters are running"
+                );
             }
         }
     }

@@ -131,7 +131,7 @@ fn explain(caller: &Caller, request: &CheckAccessRequest) -> Result<CheckAccessR
     };
     let operation = operation_from_proto(request.operation).map_err(invalid)?;
     if operation == Operation::All {
-        return Err(invalid("All can't be checked: name one operation"));
+        return Err(invalid("the operation All cannot be checked: name a single operation"));
     }
     let name = &*request.name;
     let resource = match resource_from_proto(request.resource).map_err(invalid)? {

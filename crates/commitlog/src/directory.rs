@@ -364,7 +364,11 @@ fn take_clean_mark(storage: &dyn Storage, dir: &Path) -> io::Result<LastShutdown
         // A start that found no mark creates an empty one below, and was killed before it removed it.
         Err(_) if storage.open(&path)?.len()? == 0 => LastShutdown::Unknown,
         Err(error) => {
-            tracing::warn!(%error, "the clean-shutdown marker is unreadable: treating the last shutdown as unclean");
+            tracing::warn!(
+                %error,
+                "the clean-shutdown marker is unreadable: treating the last shutdown as unclean, and \
+                 recovering the logs. Check the disk if this recurs"
+            );
             LastShutdown::Damaged
         }
     };

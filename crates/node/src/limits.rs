@@ -42,7 +42,11 @@ pub fn raise_open_files() -> Option<u64> {
     match setrlimit(Resource::Nofile, limit) {
         Ok(()) => getrlimit(Resource::Nofile).current,
         Err(error) => {
-            tracing::warn!(%error, ?before, "cannot raise the limit of open files");
+            tracing::warn!(
+                %error, ?before,
+                "cannot raise the limit of open files: raise it with LimitNOFILE or `ulimit -n`. See 'File \
+                 descriptors' in docs/operating/sizing.md"
+            );
             before
         }
     }

@@ -22,6 +22,10 @@ fn send(state: &[NotifyState<'_>]) {
         return;
     }
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "systemd could not be notified");
+        tracing::warn!(
+            %error,
+            "systemd could not be notified, so it may not learn that the node is ready: check that the node \
+             can write to NOTIFY_SOCKET"
+        );
     }
 }

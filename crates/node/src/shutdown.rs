@@ -124,7 +124,10 @@ impl Stages {
             let end = match tokio::time::timeout(limit, work).await {
                 Ok(()) => StageEnd::Done,
                 Err(_) => {
-                    tracing::warn!("stopping: {name} took longer than {limit:?} and was abandoned");
+                    tracing::warn!(
+                        "stopping: {name} took longer than {limit:?} and was abandoned. If this recurs, \
+                         check the disks and the connection to the controllers"
+                    );
                     StageEnd::TimedOut
                 }
             };

@@ -100,7 +100,10 @@ impl Worker {
             if !self.is_counted {
                 self.is_counted = true;
                 counters.stalls.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!("a task has blocked a runtime worker for {stalled_for:?}");
+                tracing::warn!(
+                    "a task has blocked a runtime worker for {stalled_for:?}, which delays requests: check \
+                     for CPU starvation or swapping, and otherwise report a bug"
+                );
             }
         }
     }

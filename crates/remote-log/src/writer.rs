@@ -58,7 +58,8 @@ impl ManifestWriter {
             store.put(&name, manifest::encode(&found)).await?;
             tracing::error!(
                 %offset, end = %found.end(), manifest = store.address(&name),
-                "the remote store has records that the leader's log lacks: they are no longer served, and stay until the topic is deleted"
+                "the remote store has records that the leader's log lacks: they are no longer served, and \
+                 stay until the topic is deleted. See docs/operating/store-recovery.md"
             );
             next.keep_unlisted_objects(leader_epoch);
         }
@@ -195,7 +196,11 @@ impl ManifestWriter {
     /// What stays is found again later.
     async fn delete(&self, names: &[String]) {
         if let Err(error) = self.store.delete(names).await {
-            tracing::warn!(%error, "cannot delete obsolete objects from the remote store yet");
+            tracing::warn!(
+                %error,
+                "cannot delete obsolete objects from the remote store yet: retrying later. If this persists, \
+                 check the permission to delete objects"
+            );
         }
     }
 }

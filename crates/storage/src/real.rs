@@ -259,7 +259,11 @@ fn disable_copy_on_write(file: &File) {
     if fstatfs(file).is_ok_and(|found| found.f_type as u32 == BTRFS) {
         let set = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
         if let Err(error) = set {
-            tracing::warn!(%error, "btrfs keeps copy-on-write on for a preallocated file: a full disk will fail the directory");
+            tracing::warn!(
+                %error,
+                "btrfs keeps copy-on-write on for a preallocated file: a full disk will fail the directory. \
+                 Keep enough space free, or use ext4 or XFS"
+            );
         }
     }
 }

@@ -108,11 +108,19 @@ fn apply_repairs(storage: &dyn Storage, directory: &Path, recovery: &Recovery) -
 fn repair(found: &RecoveredFile, is_newest: bool, has_last_group: bool) -> std::io::Result<()> {
     let file = &found.file;
     if found.has_damaged_header {
-        tracing::warn!(path = %file.path.display(), "repaired a corrupted copy of a Raft log file's header");
+        tracing::warn!(
+            path = %file.path.display(),
+            "repaired a corrupted copy of a Raft log file's header: nothing was lost. Check the disk if this \
+             recurs"
+        );
         file.repair_header()?;
     }
     for (position, bytes) in &found.restored {
-        tracing::warn!(path = %file.path.display(), position, "restored an incomplete or corrupted Raft log write from its copy");
+        tracing::warn!(
+            path = %file.path.display(), position,
+            "restored an incomplete or corrupted Raft log write from its copy: check the disk, unless this \
+             follows a crash or a power failure"
+        );
         file.repair(*position, bytes)?;
     }
     if is_newest && found.remains > found.end {

@@ -119,7 +119,7 @@ async fn apply(state: &BrokerState, verdict: &Verdict) {
         Verdict::Fenced { witness } => tracing::warn!(
             partitions,
             "this broker is isolated and rejects clients: it has no session with the active controller, \
-             and broker {witness} knows that it is fenced"
+             and broker {witness} knows that it is fenced. Check its network connection to the controllers"
         ),
         Verdict::CutOff { silent, .. } => tracing::warn!(
             partitions,

@@ -42,7 +42,11 @@ impl Directories {
         let dir = lock(&directory.handle).partition_path(partition);
         match keep_frames(&*directory.storage, &dir, frames) {
             Err(error) if is_full(&error) || matches!(error.kind(), InvalidData | OutOfMemory) => {
-                tracing::warn!(directory = %dir.display(), %error, "cannot save the journal entries of a corrupted replica");
+                tracing::warn!(
+                    directory = %dir.display(), %error,
+                    "cannot save the journal entries of a corrupted replica: restoring its files may not \
+                     bring back its newest records, so keep another replica running to rebuild it from"
+                );
                 let known = directory.points.lock().known.get(&partition).copied();
                 let end = end_of(frames).filter(|end| Some(*end) > known);
                 self.save_recovery_points(
@@ -105,7 +109,11 @@ impl Directories {
 /// complete. The markers are written first, so that a crash cannot make such a log look intact.
 pub(super) fn discard_journal(handle: &LogDirectory, error: &RecoverError) -> std::io::Result<()> {
     let partitions = handle.partitions()?;
-    tracing::error!(directory = %handle.path().display(), %error, partitions = partitions.len(), "the journal is damaged: all replicas in this log directory are marked as corrupted, because they may lack records");
+    tracing::error!(
+        directory = %handle.path().display(), %error, partitions = partitions.len(),
+        "the journal is corrupted: all replicas in this log directory are marked as corrupted, because they \
+         may lack records"
+    );
     for partition in partitions {
         handle
             .mark_damaged(partition, &format!("it may lack records that only the journal held: {error}"))?;

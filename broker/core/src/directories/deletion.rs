@@ -106,7 +106,11 @@ impl Directories {
                 tracing::warn!(%directory, %error, "cannot delete all files of a partition: the broker retries at its next start");
             }
             Err(error) => {
-                tracing::error!(%directory, %error, "cannot delete a partition");
+                tracing::error!(
+                    %directory, %error,
+                    "cannot delete a partition: its log directory goes offline. Check the disk, then restart \
+                     the node"
+                );
                 self.fail(id, &error.to_string());
             }
         }
@@ -122,7 +126,11 @@ impl Directories {
             return;
         }
         if let Err(error) = points.write(&*directory.storage, &directory.path) {
-            tracing::warn!(directory = %directory.path.display(), %error, "cannot remove the recovery points of deleted replicas: if one is assigned to this broker again, it may be treated as corrupted");
+            tracing::warn!(
+                directory = %directory.path.display(), %error,
+                "cannot remove the recovery points of deleted replicas: if one is assigned to this broker \
+                 again, it may be treated as corrupted. Check the disk and its free space"
+            );
         }
     }
 
@@ -162,7 +170,10 @@ impl Directories {
         // A failed journal takes its directory offline by itself.
         if let Err(error) = journal_deletion(&journal, partitions) {
             let directory = self.get(id).path.display();
-            tracing::warn!(%directory, partitions = partitions.len(), %error, "cannot write a partition's deletion to the journal");
+            tracing::warn!(
+                %directory, partitions = partitions.len(), %error,
+                "cannot write a partition's deletion to the journal: check the disk and its free space"
+            );
         }
     }
 

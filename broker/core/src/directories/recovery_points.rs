@@ -77,7 +77,11 @@ impl RecoveryPoints {
             Ok(None) => (Vec::new(), CheckpointSource::Read),
             Ok(Some(_)) => (Vec::new(), CheckpointSource::Lost),
             Err(error) => {
-                tracing::warn!(%error, "cannot read the recovery points: all logs are scanned in full");
+                tracing::warn!(
+                    %error,
+                    "cannot read the recovery points: all logs are scanned in full, so this start takes \
+                     longer. Check the disk if this recurs"
+                );
                 (Vec::new(), CheckpointSource::Lost)
             }
         };

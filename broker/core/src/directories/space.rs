@@ -147,7 +147,11 @@ impl Directories {
             // A separate statement, so that the lock is released before `fail` takes it.
             let set_aside = lock(&directory.handle).create_reserve();
             if let Err(error) = set_aside {
-                tracing::error!(directory = %directory.path.display(), %error, "cannot restore the space reserve: the log directory goes offline");
+                tracing::error!(
+                    directory = %directory.path.display(), %error,
+                    "cannot restore the space reserve: the log directory goes offline. Check the disk, then \
+                     restart the node"
+                );
                 self.fail(*id, &error.to_string());
             }
         }

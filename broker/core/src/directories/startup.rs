@@ -73,13 +73,21 @@ impl Directories {
             match LogDirectory::open(storage.clone(), path, input.node, input.cluster, fresh) {
                 Ok(handle) => match directories.add(input, &storage, handle) {
                     Err(OpenError::Journal(error @ RecoverError::Io(_))) => {
-                        tracing::error!(%error, "cannot open a log directory");
+                        tracing::error!(
+                            %error,
+                            "cannot open a log directory: it is not used. Check its path in log.dirs, its \
+                             permissions and its disk, then restart the node"
+                        );
                         refused.push(error.to_string());
                     }
                     added => added?,
                 },
                 Err(error @ DirectoryError::Io { .. }) => {
-                    tracing::error!(%error, "cannot open a log directory");
+                    tracing::error!(
+                        %error,
+                        "cannot open a log directory: it is not used. Check its path in log.dirs, its \
+                         permissions and its disk, then restart the node"
+                    );
                     refused.push(error.to_string());
                 }
                 Err(error) => return Err(error.into()),

@@ -30,7 +30,10 @@ impl JournalObserver for DirectoryObserver {
     }
 
     fn failed(&self, error: &JournalError) {
-        tracing::error!(directory = %self.directory, %error, "the journal failed: the log directory is offline");
+        tracing::error!(
+            directory = %self.directory, %error,
+            "the journal failed: the log directory is offline. Check the disk, then restart the node"
+        );
         self.failed.send_if_modified(|failed| failed.insert(self.directory));
     }
 }
@@ -79,7 +82,11 @@ impl Directories {
             }
             if let Err(error) = saved.write(&*directory.storage, &directory.path) {
                 // Harmless: the next start only reads more than necessary.
-                tracing::warn!(directory = %directory.path.display(), %error, "cannot save recovery points");
+                tracing::warn!(
+                    directory = %directory.path.display(), %error,
+                    "cannot save recovery points: the next start may take longer. Check the disk and its \
+                     free space"
+                );
                 continue;
             }
             // The last point of each partition wins.
@@ -100,7 +107,11 @@ impl Directories {
                 (directory.points.clone(), directory.storage.clone(), directory.path.clone());
             let save = Box::new(move || {
                 if let Err(error) = shared.lock().write(&*storage, &path) {
-                    tracing::warn!(directory = %path.display(), %error, "cannot save recovery points");
+                    tracing::warn!(
+                        directory = %path.display(), %error,
+                        "cannot save recovery points: the next start may take longer. Check the disk and its \
+                         free space"
+                    );
                 }
             });
             let is_under_way = directory.points.queue(own().map(|(_, partition, point)| (partition, point)))

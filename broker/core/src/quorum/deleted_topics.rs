@@ -124,7 +124,8 @@ async fn expire(state: &BrokerState, time_ms: Option<i64>, to_free: &[TopicId]) 
         tracing::warn!(
             topics = freed.len(),
             first,
-            "deleted topics are purged early: less than twice log.dir.free.bytes.min is free"
+            "deleted topics are purged early: less than twice log.dir.free.bytes.min is free, and they can \
+             no longer be undeleted. Free some space or enlarge the disk"
         );
     }
     state.wait_for_metadata(MetadataOffset::new(metadata_offset)).await;

@@ -153,7 +153,11 @@ fn log_session_end(located: &ActiveController, status: &Status) {
             tracing::info!(controller = %located.node, address, reason, "the controller session ended: looking for the active controller");
         }
         _ => {
-            tracing::warn!(controller = %located.node, address, error = %detail.name, reason = %detail.message, "the controller session was refused or lost");
+            tracing::warn!(
+                controller = %located.node, address, error = %detail.name, reason = %detail.message,
+                "the controller session was refused or lost: retrying. If this persists, fix the logged \
+                 reason"
+            );
         }
     }
 }
@@ -226,10 +230,10 @@ async fn session(
             }
             _ = beat.tick() => {
                 if check_disk(state, hang_detector) == DiskStatus::Hung {
-                    return Err(Status::unavailable("a disk does not answer this broker"));
+                    return Err(Status::unavailable("a disk of this broker does not respond"));
                 }
                 if last_message.elapsed() > timing.timeout {
-                    return Err(Status::unavailable("the controller has been silent for a whole session"));
+                    return Err(Status::unavailable("the controller sent nothing for broker.session.timeout.ms"));
                 }
                 send(&out, heartbeat(state, control, began, &round_trips))?;
             }

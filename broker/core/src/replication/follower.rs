@@ -444,7 +444,11 @@ async fn receive(
             let image = context.image.load();
             let topic = image.topic(followed.partition.topic).map_or("a deleted topic", |topic| &topic.name);
             let partition = format!("{topic}-{}", followed.partition.partition);
-            tracing::error!(partition, leader = %stream.leader, %error, "the leader sent a corrupted batch");
+            tracing::error!(
+                partition, leader = %stream.leader, %error,
+                "the leader sent a corrupted batch: it is discarded, and replication reconnects. If this \
+                 recurs, check the leader's disk, the network and the memory of both machines"
+            );
             Status::data_loss(error.to_string())
         })?;
         followed.shard.send_waiting(command).await;

@@ -33,7 +33,8 @@ async fn wait_for_catch_up(state: &BrokerState, caller: &Caller, offset: u64) {
     {
         tracing::warn!(
             offset,
-            "responding to an admin request before this broker's metadata includes the change{left_out}"
+            "responding to an admin request before this broker's metadata includes the change: it is \
+             committed, but this broker lags. Check its connection to the controllers{left_out}"
         );
     }
 }

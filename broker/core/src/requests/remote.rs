@@ -71,7 +71,11 @@ async fn reported<T>(
         let last =
             shared.tier().update_status(|status| status.read_error.replace((Instant::now(), why.clone())));
         if last.is_none_or(|(at, _)| at.elapsed() > Duration::from_secs(60)) {
-            tracing::error!(partition = shared.name(), offset = %from, why, "cannot read records from the remote store");
+            tracing::error!(
+                partition = shared.name(), offset = %from, why,
+                "cannot read records from the remote store: consumers cannot pass this offset. Check access \
+                 to the store, and restore the object if it is missing or corrupted"
+            );
         }
     }
     Err(Refusal::new(

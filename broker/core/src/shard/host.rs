@@ -473,7 +473,8 @@ impl Host {
         if !are_contiguous(&batches) {
             tracing::error!(
                 partition = self.shared.name(),
-                "the leader sent batches with a gap between them"
+                "the leader sent batches with a gap between them: they are discarded. Report a bug with the \
+                 logs of both brokers"
             );
             return self.step(turn, Event::StreamLost { leader_epoch }, Payload::default());
         }

@@ -303,7 +303,11 @@ impl PartitionShared {
         match cause {
             Some(cause) => (self.on_damage)(self.partition, reader.clone(), cause, error.to_string()),
             None => {
-                tracing::error!(partition = self.name(), %error, "cannot read the log");
+                tracing::error!(
+                    partition = self.name(), %error,
+                    "cannot read the log: the request fails. If this persists, check the disk and the open \
+                     file limit"
+                );
             }
         }
     }

@@ -255,7 +255,11 @@ impl Worker {
             DeferredWork::Fail(of, directory, reason) => {
                 let host = self.hosts.get(&of);
                 let partition = host.map_or_else(|| of.to_string(), |host| host.assigned().shared.name());
-                tracing::error!(partition, reason, "a write failed: its log directory goes offline");
+                tracing::error!(
+                    partition,
+                    reason,
+                    "a write failed: its log directory goes offline. Check the disk, then restart the node"
+                );
                 self.state.directories.fail(directory, &reason);
                 self.fail_directory(directory);
             }
@@ -485,7 +489,11 @@ impl Worker {
         // Free the space on another thread: nobody waits for it, but all partitions wait for this thread.
         let freeing = vltava_threads::spawn("deletions", move || state.directories.free(remains));
         if let Err(error) = freeing {
-            tracing::warn!(%error, "cannot start a thread to free the space of deleted partitions: the space is freed at the broker's next start");
+            tracing::warn!(
+                %error,
+                "cannot start a thread to free the space of deleted partitions: the space is freed at the \
+                 broker's next start. Check the limit on threads (TasksMax or `ulimit -u`)"
+            );
         }
     }
 }

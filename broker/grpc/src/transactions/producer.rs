@@ -219,7 +219,7 @@ async fn resolve_offsets(
         }
         let offset = Offset::new(requested.offset);
         if offset > Offset::MAX {
-            return Err(Refusal::new(ErrorCode::InvalidRequest, "there is no such offset"));
+            return Err(Refusal::new(ErrorCode::InvalidRequest, "the offset to commit is too large"));
         }
         Ok(CommitOffset {
             key,

@@ -41,7 +41,11 @@ pub async fn run<H: Host>(mut host: H, mut queue: mpsc::Receiver<Job<H::StateMac
                 // Other errors are transient. This one needs an operator.
                 if refusal.code == ErrorCode::CoordinatorNotAvailable && !is_logged {
                     is_logged = true;
-                    tracing::error!(%partition, %refusal, "the coordinator cannot load {what}: their clients have to wait");
+                    tracing::error!(
+                        %partition, %refusal,
+                        "the coordinator cannot load {what}: their clients have to wait. It retries until \
+                         you fix the logged cause"
+                    );
                 } else {
                     tracing::debug!(%partition, %refusal, "{what} can't be loaded now");
                 }

@@ -111,7 +111,11 @@ impl StateLog {
             let stored = match added {
                 Ok(()) => self.wait(self.begin(batch, None, timeout).await).await,
                 Err(error) => {
-                    tracing::error!(%error, partition = self.handle.shared().name(), "a coordinator cannot append a record to its internal topic");
+                    tracing::error!(
+                        %error, partition = self.handle.shared().name(),
+                        "a coordinator cannot append a record to its internal topic: the request fails. \
+                         Report a bug with the log"
+                    );
                     AppendOutcome::Rejected(ErrorCode::InvalidRequest)
                 }
             };
@@ -187,7 +191,12 @@ impl From<&Refusal> for AppendOutcome {
 }
 
 fn unreadable(error: impl fmt::Display) -> Refusal {
-    Refusal::new(ErrorCode::CoordinatorNotAvailable, format!("a coordinator's record can't be read: {error}"))
+    Refusal::new(
+        ErrorCode::CoordinatorNotAvailable,
+        format!(
+            "a coordinator's record can't be read: {error}. If a later release wrote it, upgrade this broker"
+        ),
+    )
 }
 
 #[cfg(test)]

@@ -104,7 +104,11 @@ impl InternalTopic {
                         tracing::debug!(%refusal, "{name} still can't be given more replicas");
                     }
                     Err(refusal) => {
-                        tracing::warn!(%refusal, "cannot increase the replication factor of {name} now")
+                        tracing::warn!(
+                            %refusal,
+                            "cannot increase the replication factor of {name} now: retrying. If this \
+                             persists, run `vltava cluster health`"
+                        )
                     }
                 }
                 // The metadata change may still be in flight.

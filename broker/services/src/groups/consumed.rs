@@ -144,7 +144,7 @@ async fn fetch_commits(
             let found =
                 tokio::time::timeout(RESPONSE_TIMEOUT, list_local(&coordinators, groups, &topics)).await;
             found.map_err(|_| {
-                Refusal::new(ErrorCode::RequestTimedOut, "this broker's coordinators take too long")
+                Refusal::new(ErrorCode::RequestTimedOut, "this broker's group coordinators timed out")
             })
         });
     }

@@ -65,7 +65,11 @@ pub fn known_coordinator(image: &Image, group: &GroupId) -> Option<NodeId> {
 /// is not finalized.
 fn coordinator_unavailable(caller: &Caller, refusal: Refusal) -> Refusal {
     if let Some(left_out) = client_log::admit(caller.host) {
-        tracing::warn!(%refusal, "the group coordinator is not available{left_out}");
+        tracing::warn!(
+            %refusal,
+            "the group coordinator is not available: clients retry. If this persists, fix the logged \
+             cause{left_out}"
+        );
     }
     Refusal { code: ErrorCode::CoordinatorNotAvailable, ..refusal }
 }
@@ -204,7 +208,10 @@ pub async fn sync(
 }
 
 fn unexpected_reply(group: &GroupId) -> Refusal {
-    Refusal::new(ErrorCode::UnknownServerError, format!("group '{group}' sent a response of the wrong type"))
+    Refusal::new(
+        ErrorCode::UnknownServerError,
+        format!("group '{group}' sent a response of the wrong type: report a bug"),
+    )
 }
 
 /// Handles a classic member's heartbeat. Fails like [`ask`].

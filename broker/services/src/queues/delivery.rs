@@ -132,7 +132,11 @@ pub async fn acquire(
                 Delivery { batches, acquired, needs_isolation: budget.quota.has_isolated_record() };
             if let Err(error) = trim(&mut delivery.batches, &delivery.acquired).await {
                 // The member holds the records, so it has to get them. Its client reports the error.
-                tracing::warn!(partition = shared.name(), %offset, %error, "sending an unreadable batch as it is stored");
+                tracing::warn!(
+                    partition = shared.name(), %offset, %error,
+                    "cannot decode a batch for a share group: it is sent as it is stored, and the consumer \
+                     reports the error. Check the producer that wrote it"
+                );
             }
             budget.bytes = budget.bytes.saturating_sub(delivery.batches.len());
             budget.is_unused = false;

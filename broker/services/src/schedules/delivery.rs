@@ -181,7 +181,11 @@ impl Leadership {
         match &error {
             IndexError::Read(error) if is_out_of_descriptors(error) => {}
             IndexError::Damaged(_) | IndexError::Read(_) if self.check().is_ok() => {
-                tracing::warn!(partition = self.handle.shared().name(), %error, "rebuilding the scheduled delivery index from the log");
+                tracing::warn!(
+                    partition = self.handle.shared().name(), %error,
+                    "rebuilding the scheduled delivery index from the log, because it is corrupted or \
+                     unreadable. Check the disk if this recurs"
+                );
                 self.remove_index().await;
             }
             _ => self.fail_directory_after(&error),

@@ -100,7 +100,11 @@ fn publish(remote: &RemoteStore, expected: ExpectedStore, error: Option<&Tiering
             // Brokers race for the first claim, and their peers may still be starting.
             Some(TieringError::Replica(_) | TieringError::Controller(_)) => {}
             Some(error) if since.is_none() => {
-                tracing::warn!(%error, "the remote store can't be used: uploads and deletions are stopped")
+                tracing::warn!(
+                    %error,
+                    "the remote store can't be used: uploads and deletions are stopped. Run `vltava store \
+                     check`"
+                )
             }
             None if since.is_none() => {
                 tracing::info!(store = remote.store.url(), "the remote store belongs to this cluster")

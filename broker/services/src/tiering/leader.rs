@@ -252,7 +252,11 @@ impl TierLeader {
         if self.is_check_due()
             && let Some(error) = self.check_current(&writer).await?
         {
-            tracing::warn!(partition = self.replica.handle.shared().name(), %error, "the manifest in the remote store can't be checked");
+            tracing::warn!(
+                partition = self.replica.handle.shared().name(), %error,
+                "the manifest in the remote store can't be checked: retrying later. If this persists, run \
+                 `vltava store check`"
+            );
         }
         let TieredReplica { state, remote, handle, .. } = &self.replica;
         // A former leader must not act on configs that it no longer follows.

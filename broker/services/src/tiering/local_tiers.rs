@@ -62,7 +62,7 @@ pub async fn describe(
     if tokio::time::timeout(RESPONSE_TIMEOUT, caught_up).await.is_err() {
         return Err(Refusal::new(
             ErrorCode::BrokerNotAvailable,
-            format!("the metadata of broker {} are out of date", state.node_id),
+            format!("the metadata of broker {} is out of date: retry", state.node_id),
         ));
     }
     let mut response = DescribeLocalTiersResponse::default();

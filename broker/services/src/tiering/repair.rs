@@ -20,7 +20,11 @@ pub async fn run(replica: TieredReplica) {
     let mut backoff = Backoff::new(FIRST_RETRY, interval);
     loop {
         if let Err(error) = check(&replica).await {
-            tracing::warn!(partition = replica.handle.shared().name(), %error, "the segments in the remote store can't be checked");
+            tracing::warn!(
+                partition = replica.handle.shared().name(), %error,
+                "the segments in the remote store can't be checked: retrying later. If this persists, run \
+                 `vltava store check`"
+            );
         }
         let pause = if replica.tier().status().lost.is_some() {
             backoff.next_delay()
@@ -67,10 +71,20 @@ async fn check(replica: &TieredReplica) -> Result<(), TieringError> {
         let partition = shared.name();
         match upload::reupload(replica, &segment).await {
             Ok(()) => {
-                tracing::warn!(partition, object, "the remote store had lost a segment: it is uploaded again")
+                tracing::warn!(
+                    partition,
+                    object,
+                    "the remote store had lost a segment: it is uploaded again. Look for a lifecycle rule or \
+                     a program that deletes objects"
+                )
             }
             Err(error) => {
-                tracing::error!(partition, object, %error, "the remote store has lost a segment, and it can't be uploaded again");
+                tracing::error!(
+                    partition, object, %error,
+                    "the remote store has lost a segment, and it can't be uploaded again: fix the logged \
+                     cause or restore the object. See 'When the store fails' in \
+                     docs/operating/tiered-storage.md"
+                );
                 let why = format!("{object} is lost, and can't be uploaded again: {error}");
                 first_failed.get_or_insert(LostSegment { base: segment.base(), error: Some(why) });
                 // The others would fail for the same reason.

@@ -131,7 +131,11 @@ impl TieredReplica {
             since
         });
         if since.is_none() && !matches!(error, TieringError::Replica(_) | TieringError::Unverified(_)) {
-            tracing::warn!(partition = self.handle.shared().name(), %error, "the remote store can't be used: records stay on the disk");
+            tracing::warn!(
+                partition = self.handle.shared().name(), %error,
+                "the remote store can't be used: records stay on the disk, which can fill up. Run `vltava \
+                 store check`"
+            );
         }
     }
 

@@ -132,7 +132,11 @@ async fn delete_topics(
             }
             Err(error) => {
                 if !backoff.has_failed() && !matches!(error, TieringError::Unverified(_)) {
-                    tracing::warn!(%error, "the remote store can't be used");
+                    tracing::warn!(
+                        %error,
+                        "the remote store can't be used: the objects of deleted topics are removed when it \
+                         works again. Run `vltava store check`"
+                    );
                 }
                 backoff.next_attempt()
             }
@@ -153,7 +157,8 @@ async fn sweep(
             let folder = store.address(&layout::topic(cluster, topic.id));
             tracing::warn!(
                 folder,
-                "the objects of a deleted topic stay in the store: it has changes that this cluster did not make"
+                "the objects of a deleted topic stay in the store: it has changes that this cluster did not \
+                 make. Delete the folder yourself if no other copy of the cluster needs it"
             );
         } else {
             store.put(&layout::deletion_mark(cluster, topic.id), "The topic is deleted.\n".into()).await?;

@@ -44,8 +44,12 @@ pub async fn abort(
     let (leader, target) = partitions::leader(state, caller, &partition)?;
     let image = state.image();
     image.topic(target.topic).map_or(Ok(()), |topic| check_topic(topic))?;
-    let epoch = marker_messages::epoch(open.producer_epoch)
-        .ok_or_else(|| Refusal::new(ErrorCode::UnknownServerError, "the leader has returned no epoch"))?;
+    let epoch = marker_messages::epoch(open.producer_epoch).ok_or_else(|| {
+        Refusal::new(
+            ErrorCode::UnknownServerError,
+            "the leader returned an invalid producer epoch: report a bug",
+        )
+    })?;
     let marker = EndMarker {
         producer: ProducerId::new(open.producer_id),
         epoch,

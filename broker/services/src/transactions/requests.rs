@@ -44,7 +44,11 @@ pub async fn coordinator(
     check_level(state)?;
     TOPIC.ensure(state).await.map_err(|refusal| {
         if let Some(left_out) = client_log::admit(caller.host) {
-            tracing::warn!(%refusal, "the transaction coordinator is not available{left_out}");
+            tracing::warn!(
+                %refusal,
+                "the transaction coordinator is not available: clients retry. If this persists, fix the \
+                 logged cause{left_out}"
+            );
         }
         // Clients retry the coordinator lookup only on this code.
         Refusal { code: ErrorCode::CoordinatorNotAvailable, ..refusal }

@@ -63,8 +63,8 @@ fn check_is_empty(id: u32, metadata: &MetadataResponse) -> CliResult {
     };
     topics.truncate(NAMES_MAX);
     Err(CliError::failed(format!(
-        "broker {id} holds replicas of {}{more}: their partitions would lack one\n  \
-         to move them to other brokers and forget it then: vltava brokers decommission {id}\n  \
+        "broker {id} holds replicas of {}{more}: their partitions would be under-replicated\n  \
+         to move them to other brokers and then unregister it: vltava brokers decommission {id}\n  \
          to replace its machine, start another one with node.id = {id} and an empty disk: it takes the replicas over\n  \
          to unregister it anyway: --force",
         topics.join(", ")

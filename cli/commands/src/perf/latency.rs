@@ -111,7 +111,9 @@ pub async fn run(args: LatencyArgs, context: &Context) -> CliResult {
     read?;
     match args.records.saturating_sub(received.records()) {
         0 => Ok(()),
-        missing => Err(CliError::failed(format!("{missing} records did not come within {RECORD_TIMEOUT:?}"))),
+        missing => {
+            Err(CliError::failed(format!("{missing} records did not arrive within {RECORD_TIMEOUT:?}")))
+        }
     }
 }
 

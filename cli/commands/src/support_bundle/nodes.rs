@@ -118,7 +118,7 @@ async fn collect_node(admin: &Admin, id: u32, routes: &[Route]) -> Bundle {
         }
         return bundle;
     }
-    let error = first_error.map_or_else(|| CliError::failed("no known address leads to it"), explain);
+    let error = first_error.map_or_else(|| CliError::failed("no address of this node is known"), explain);
     bundle.missing.push((format!("nodes/{id}"), error));
     bundle
 }
@@ -126,7 +126,7 @@ async fn collect_node(admin: &Admin, id: u32, routes: &[Route]) -> Bundle {
 fn explain(error: ClientError) -> CliError {
     match error.code() {
         ErrorCode::UnsupportedVersion => {
-            CliError::failed("nodes before release 0.3.0 hand out no diagnostics")
+            CliError::failed("nodes before release 0.3.0 do not provide diagnostics")
         }
         _ => error.into(),
     }

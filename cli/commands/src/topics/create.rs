@@ -75,7 +75,8 @@ pub async fn run(args: CreateArgs, context: &Context) -> CliResult {
     let admin = client::admin(context)?;
     let answer = admin.create_topics(vec![topic], args.validate_only).await?;
     let answer = answer.topics.into_iter().next();
-    let topic = answer.ok_or_else(|| CliError::failed("the server's response omits the topic"))?;
+    let topic =
+        answer.ok_or_else(|| CliError::failed("the server's response omits the topic: report a bug"))?;
     if let Some(detail) = &topic.error {
         let error = client::resource_error(detail);
         if error.failure() == Failure::Exists && args.if_not_exists {

@@ -124,7 +124,7 @@ async fn first_observation(admin: &Admin, survey: &TopicSurvey) -> CliResult<Obs
 
 async fn test(receivers: &[Receiver], cluster: &str) -> CliResult {
     if receivers.is_empty() {
-        return Err(CliError::usage("--test needs --url, or a command behind --"));
+        return Err(CliError::usage("--test needs --url, or a command after --"));
     }
     let event =
         Event { change: Change::Begins, severity: Severity::Warning, kind: "test", problems: Vec::new() };

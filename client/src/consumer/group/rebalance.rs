@@ -69,7 +69,11 @@ impl Consumer {
                 }
             }
             GroupEvent::Event(Some(SessionEvent::Lost(keys))) => {
-                tracing::warn!(partitions = keys.len(), "the group reassigned this member's partitions");
+                tracing::warn!(
+                    partitions = keys.len(),
+                    "the group reassigned this member's partitions: it has lost its membership and rejoins. \
+                     Records after its last commit are read again"
+                );
                 self.forget(&keys);
                 if let Some(group) = &mut self.group {
                     let lost: Vec<_> = keys.iter().map(named).collect();
@@ -217,7 +221,7 @@ impl Consumer {
         if !is_ours || !error.is_retriable() {
             return false;
         }
-        tracing::warn!(topic = key.0, partition = %key.1, %error, "a partition can't be read now");
+        tracing::warn!(topic = key.0, partition = %key.1, %error, "a partition can't be read now: retrying");
         let Some(assigned) = self.assigned.get(key) else { return false };
         let start = match (assigned.position, &self.group) {
             (Some(position), _) => StartAt::Offset(position),

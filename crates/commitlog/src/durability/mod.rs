@@ -299,7 +299,7 @@ fn join(thread: Option<JoinHandle>) {
         && !thread.is_current()
         && thread.join().is_err()
     {
-        tracing::error!("a thread of the journal panicked");
+        tracing::error!("a thread of the journal panicked: report a bug with the log");
     }
 }
 

@@ -109,7 +109,11 @@ fn create(shared: &JournalShared) -> Result<(), JournalError> {
     let unfinished = match JournalFile::reserve(storage, dir, shared.file_name(), shared.options.first_bytes)
     {
         Err(error) if is_full(&error.source) => {
-            tracing::warn!(%error, "not enough disk space for another journal file: waiting to reuse an existing one");
+            tracing::warn!(
+                %error,
+                "not enough disk space for another journal file: waiting to reuse an existing one, which can \
+                 delay writes. Free some space or enlarge the disk"
+            );
             shared.change(|state| state.spare = SpareDemand::OnlyFreed);
             return Ok(());
         }

@@ -221,7 +221,11 @@ impl JournalShared {
     /// Stops the journal. The first failure is kept.
     pub fn fail(&self, error: &JournalError) {
         if self.failure.set(error.clone()).is_ok() {
-            tracing::error!(%error, "the journal failed; its log directory has to stop serving");
+            tracing::error!(
+                %error,
+                "the journal failed; its log directory has to stop serving. Check the disk, then restart the \
+                 node"
+            );
             self.observer.failed(error);
         }
         // Locks, so that no thread checks, misses the failure, and then waits.

@@ -112,6 +112,10 @@ fn report(removed: io::Result<()>) {
     if let Err(error) = removed
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::warn!(%error, "cached blocks of the remote store can't be removed");
+        tracing::warn!(
+            %error,
+            "cached blocks of the remote store can't be removed: check the disk and the permissions of the \
+             cache directory"
+        );
     }
 }

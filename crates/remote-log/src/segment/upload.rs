@@ -18,7 +18,7 @@ pub(crate) const BLOCK_BYTES: u32 = if cfg!(test) { 2 << 10 } else { 2 << 20 };
 pub enum UploadError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("the batches to be uploaded do not continue at offset {0}")]
+    #[error("the batches to be uploaded do not continue at offset {0}: report a bug if this recurs")]
     NotNext(Offset),
 }
 

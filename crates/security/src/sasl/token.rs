@@ -84,7 +84,7 @@ pub enum TokenError {
         /// In seconds.
         ahead: i64,
     },
-    #[error("it is issued by {0:?}")]
+    #[error("its issuer {0:?} is not the expected one")]
     Issuer(Option<String>),
     #[error("its audience {0:?} includes no expected audience")]
     Audience(Vec<String>),

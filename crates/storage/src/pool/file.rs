@@ -242,7 +242,10 @@ impl PooledFile {
         }
         drop(file);
         if let Err(error) = self.sync_exclusively(state) {
-            tracing::error!(file = %self.path.display(), %error, "cannot fsync a file before closing it");
+            tracing::error!(
+                file = %self.path.display(), %error,
+                "cannot fsync a file before closing it: check the disk"
+            );
             return CloseResult::Failed;
         }
         self.pool.0.counters.synced.fetch_add(1, Ordering::Relaxed);

@@ -115,7 +115,11 @@ impl Host {
             }
             // There may be space next time; reads still work.
             Err(error @ LogError::DiskFull) => {
-                tracing::warn!(partition = self.shared.name(), %error, "retention could not delete old segments");
+                tracing::warn!(
+                    partition = self.shared.name(), %error,
+                    "retention could not delete old segments: the disk is full, and retention will retry. \
+                     Free some space or enlarge the disk"
+                );
             }
             Err(error) => turn.handle_error_later(self.partition, self.directory, &error),
         }
@@ -144,7 +148,11 @@ impl Host {
             Ok(is_installed) => is_installed,
             // The segments are unchanged.
             Err(error @ LogError::DiskFull) => {
-                tracing::warn!(partition = self.shared.name(), %error, "cannot install a compacted segment");
+                tracing::warn!(
+                    partition = self.shared.name(), %error,
+                    "cannot install a compacted segment: the disk is full, so the log stays unchanged. Free \
+                     some space or enlarge the disk"
+                );
                 false
             }
             Err(error) => {

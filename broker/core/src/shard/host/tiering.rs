@@ -45,7 +45,12 @@ impl Host {
         if !may_discard || log_end >= tier.manifest.end || !self.assign.config.tiering.is_enabled() {
             return;
         }
-        tracing::warn!(partition = self.shared.name(), %log_end, remote_end = %tier.manifest.end, "the log resumes at the end of the remote log");
+        tracing::warn!(
+            partition = self.shared.name(), %log_end, remote_end = %tier.manifest.end,
+            "the log resumes at the end of the remote log: this leader's local log was shorter, so it is \
+             discarded to avoid reusing offsets. This is expected after `vltava store adopt`, `vltava store \
+             recover` or an unclean election"
+        );
         let mut payload = Payload::default();
         self.start_at(turn, tier.manifest.end, &mut payload);
         if payload.status == StepStatus::Ok {
@@ -84,7 +89,11 @@ impl Host {
         let producers = match is_wanted.then(|| self.log.producers_at_start()) {
             Some(Ok(producers)) => producers.filter(|it| it.len() <= PRODUCERS_BYTES_MAX).unwrap_or_default(),
             Some(Err(error)) => {
-                tracing::warn!(partition = self.shared.name(), %error, "cannot read the producer state at the log start offset: a follower starts without it");
+                tracing::warn!(
+                    partition = self.shared.name(), %error,
+                    "cannot read the producer state at the log start offset: a follower starts without it. \
+                     Check this broker's disk"
+                );
                 Bytes::new()
             }
             None => Bytes::new(),

@@ -182,11 +182,19 @@ impl Worker {
                     self.state.directories.mark_unclosed(directory, partition);
                 }
                 Err(LogError::Corrupt(damage)) => {
-                    tracing::error!(partition = replica.name(), %damage, "the replica is corrupted");
+                    tracing::error!(
+                        partition = replica.name(), %damage,
+                        "the replica is corrupted: after the next start, it is rebuilt from another replica \
+                         if there is one. Check the disk"
+                    );
                     self.mark_damaged(directory, &replica, &damage.to_string());
                 }
                 Err(error) => {
-                    tracing::error!(partition = replica.name(), %error, "cannot close the log");
+                    tracing::error!(
+                        partition = replica.name(), %error,
+                        "cannot close the log: its log directory goes offline. Check the disk before you \
+                         start the node again"
+                    );
                     self.state.directories.fail(directory, &error.to_string());
                 }
             }

@@ -36,7 +36,11 @@ impl Worker {
                 // Each is tried again when it is opened.
                 Err(error) if is_full(&error) => {}
                 Err(error) => {
-                    tracing::error!(%error, "cannot create partitions: their log directory goes offline");
+                    tracing::error!(
+                        %error,
+                        "cannot create partitions: their log directory goes offline. Check the disk, then \
+                         restart the node"
+                    );
                     self.state.directories.fail(directory, &error.to_string());
                     self.fail_directory(directory);
                 }
@@ -58,7 +62,8 @@ impl Worker {
         let Some(directory) = assign.directory.filter(works) else {
             tracing::error!(
                 partition = assign.shared.name(),
-                "the replica stays offline because its log directory failed"
+                "the replica stays offline because its log directory failed. Check the disk, then restart \
+                 the node"
             );
             return assign.shared.set_role(ReplicaRole::Offline);
         };
@@ -157,7 +162,10 @@ impl Worker {
                 return self.keep_offline(assign);
             }
             Err(OpenLogError::Io(error)) => {
-                tracing::error!(partition = assign.shared.name(), %error, "cannot open the log: its directory goes offline");
+                tracing::error!(
+                    partition = assign.shared.name(), %error,
+                    "cannot open the log: its directory goes offline. Check the disk, then restart the node"
+                );
                 self.state.directories.fail(directory, &error.to_string());
                 self.fail_directory(directory);
                 return assign.shared.set_role(ReplicaRole::Offline);
@@ -274,7 +282,11 @@ impl Worker {
     pub(super) fn mark_damaged(&self, directory: DirectoryId, replica: &PartitionShared, what: &str) {
         if let Err(error) = self.state.directories.mark_damaged(directory, replica.partition(), what) {
             // The controller's record says the same, and the damage itself can be found again.
-            tracing::warn!(partition = replica.name(), %error, "cannot mark the replica as corrupted");
+            tracing::warn!(
+                partition = replica.name(), %error,
+                "cannot mark the replica as corrupted: its marker file cannot be written. Check the disk and \
+                 its free space"
+            );
         }
     }
 
@@ -291,11 +303,19 @@ impl Worker {
             }
             Err(RecreateError::Journal) => self.keep_offline(assign),
             Err(RecreateError::Io(error)) if is_full(&error) => {
-                tracing::warn!(partition = assign.shared.name(), %error, "cannot delete the corrupted replica yet");
+                tracing::warn!(
+                    partition = assign.shared.name(), %error,
+                    "cannot delete the corrupted replica yet: the disk is full, so the replica stays \
+                     offline. Free some space or enlarge the disk"
+                );
                 self.keep_offline(assign);
             }
             Err(RecreateError::Io(error)) => {
-                tracing::error!(partition = assign.shared.name(), %error, "cannot delete the corrupted replica: its directory goes offline");
+                tracing::error!(
+                    partition = assign.shared.name(), %error,
+                    "cannot delete the corrupted replica: its directory goes offline. Check the disk, then \
+                     restart the node"
+                );
                 self.state.directories.fail(directory, &error.to_string());
                 self.fail_directory(directory);
                 self.keep_offline(assign);

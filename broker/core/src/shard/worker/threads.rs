@@ -75,11 +75,15 @@ impl Worker {
             for_standby.run_standby();
         });
         if let Err(error) = &spawned {
-            tracing::warn!(%error, "cannot start a shard's standby thread: produce latency will be slightly higher");
+            tracing::warn!(
+                %error,
+                "cannot start a shard's standby thread: produce latency will be slightly higher. Check the \
+                 limit on threads (TasksMax or `ulimit -u`)"
+            );
         }
         shared.run_primary(&timer, spawned.is_ok());
         if spawned.is_ok_and(|thread| thread.join().is_err()) {
-            tracing::error!("a shard's standby thread panicked");
+            tracing::error!("a shard's standby thread panicked: report a bug with the log");
         }
     }
 }

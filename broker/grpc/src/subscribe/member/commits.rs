@@ -27,7 +27,7 @@ impl Member {
             slots.push(
                 match allowed.map(|()| self.partitions.named(&requested.topic, requested.partition)) {
                     Err(refusal) => Err(refusal),
-                    Ok(Some(_)) if at > Offset::MAX => Err(invalid("there is no such offset")),
+                    Ok(Some(_)) if at > Offset::MAX => Err(invalid("the offset to commit is too large")),
                     Ok(Some(of)) => {
                         offsets.push(CommitOffset {
                             key: OffsetKey { topic: (*requested.topic).into(), partition: index },
@@ -59,7 +59,10 @@ impl Member {
                             Some(not_owned(&requested.topic, requested.partition))
                         }
                         Some(Err(code)) => Some(Refusal::new(*code, "the offset was not committed")),
-                        None => Some(Refusal::new(ErrorCode::UnknownServerError, "an offset got no result")),
+                        None => Some(Refusal::new(
+                            ErrorCode::UnknownServerError,
+                            "the commit has no result: report a bug",
+                        )),
                     },
                 };
                 OffsetCommitted {

@@ -350,7 +350,11 @@ impl RecoveryScan {
             self.restart_at(self.input.state.log_start)?;
         }
         if drops_bytes {
-            tracing::warn!(log = %self.location.dir.display(), topic = %self.location.topic_name, %end, "log recovery truncated an incomplete write at the end of the log");
+            tracing::warn!(
+                log = %self.location.dir.display(), topic = %self.location.topic_name, %end,
+                "log recovery truncated an incomplete write at the end of the log: this is normal after a \
+                 crash or a power failure"
+            );
             self.report.torn_tail = Some(end);
         }
         for base in std::mem::take(&mut self.remaining).into_iter().rev() {
