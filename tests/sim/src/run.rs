@@ -88,7 +88,7 @@ pub struct Outcome {
 /// Can be called only once in a process.
 pub fn run(plan: Plan) -> Outcome {
     let mut random = random::stream(plan.seed, "plan");
-    // Short runs find most bugs, but some need long ones: see docs/contributing/testing.md.
+    // Short runs find most bugs, but some need long ones: see tests/sim/README.md.
     let longest = if random.random_ratio(1, LONG_RUN_ODDS) { 180_000 } else { 40_000 };
     let drawn = random.random_range(10_000..longest);
     let short = plan.is_short.then(|| ShortRun::draw(plan.seed));

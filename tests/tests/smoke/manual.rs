@@ -32,6 +32,7 @@ fn pages() -> Vec<(PathBuf, String)> {
     let root = root();
     let mut pages = files_below(&root.join("docs"), "md");
     pages.extend(["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "SECURITY.md"].map(|name| root.join(name)));
+    pages.extend(["sim", "chaos", "fuzz"].map(|tool| root.join("tests").join(tool).join("README.md")));
     pages.extend(files_below(&root.join("examples"), "md"));
     pages.into_iter().map(|path| (path.clone(), fs::read_to_string(path).expect("a page"))).collect()
 }

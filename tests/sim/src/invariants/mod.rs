@@ -1,5 +1,5 @@
 //! Invariants of the cluster, which hold at every moment of a run: one file for each, listed in
-//! `docs/contributing/testing.md`.
+//! `tests/sim/README.md`.
 //!
 //! After each step of a machine, changes in its process's published state are compared with all earlier
 //! observations. The checks never change or delay daemons, and know nothing of the run's faults.
