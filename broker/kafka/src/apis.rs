@@ -35,9 +35,14 @@ macro_rules! with_apis {
             DeleteAcls => acls::delete,
             DescribeConfigs => configs::describe,
             AlterConfigs => configs::alter,
+            AlterReplicaLogDirs => log_dir_moves::alter,
             DescribeLogDirs => replicas::log_dirs,
             SaslAuthenticate => authentication::authenticate,
             CreatePartitions => topics::create_partitions,
+            CreateDelegationToken => delegation_tokens::create,
+            RenewDelegationToken => delegation_tokens::renew,
+            ExpireDelegationToken => delegation_tokens::expire,
+            DescribeDelegationToken => delegation_tokens::describe,
             DeleteGroups => admin::delete,
             ElectLeaders => topics::elect_leaders,
             IncrementalAlterConfigs => configs::alter_incrementally,
@@ -74,12 +79,7 @@ macro_rules! with_apis {
 /// do not compile until they cover a newly supported API.
 macro_rules! unsupported_request {
     () => {
-        Request::AlterReplicaLogDirs(_)
-            | Request::CreateDelegationToken(_)
-            | Request::RenewDelegationToken(_)
-            | Request::ExpireDelegationToken(_)
-            | Request::DescribeDelegationToken(_)
-            | Request::UpdateFeatures(_)
+        Request::UpdateFeatures(_)
             | Request::GetTelemetrySubscriptions(_)
             | Request::PushTelemetry(_)
             | Request::AddRaftVoter(_)

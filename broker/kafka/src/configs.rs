@@ -24,14 +24,16 @@ use vltava_node::config::PropertyKind;
 use vltava_proto::v1::{self, ConfigSource};
 
 use super::context::Context;
-use super::{errors, fields};
+use super::{errors, fields, loggers};
 
 /// Kafka's config resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const BROKER_LOGGER: i8 = 8;
 const GROUP: i8 = 32;
-/// Resource types that have no configs here.
-const UNCONFIGURABLE_TYPES: [i8; 2] = [8, 16];
+const CONFIGURABLE_TYPES: [i8; 4] = [TOPIC, BROKER, BROKER_LOGGER, GROUP];
+/// A resource type that has no configs here.
+const CLIENT_METRICS: i8 = 16;
 
 /// The longest list to append or subtract, in bytes: each item is compared with all others.
 const LIST_BYTES_MAX: usize = 1000;
@@ -95,6 +97,9 @@ fn resource(kind: i8, name: &str) -> Result<ConfigTarget, Refusal> {
         }
         GROUP if name.is_empty() => Err(invalid("the group id must not be empty".to_owned())),
         GROUP => Ok(ConfigTarget::Group(name.into())),
+        BROKER_LOGGER => {
+            Err(invalid("log levels can only be changed with IncrementalAlterConfigs".to_owned()))
+        }
         other => Err(invalid(format!("resources of type {other} have no configs"))),
     }
 }
@@ -122,15 +127,19 @@ pub async fn describe(context: &Context, request: DescribeConfigsRequest) -> Des
     let synonyms = request.include_synonyms;
     let documentation = request.include_documentation;
     let describe = |requested: DescribeConfigsResource| {
-        let described = effective(context, &requested);
+        let described = match requested.resource_type {
+            BROKER_LOGGER => loggers::describe(context, &requested),
+            _ => effective(context, &requested).map(|configs| {
+                configs.iter().map(|config| describe_config(config, synonyms, documentation)).collect()
+            }),
+        };
         let (error_code, error_message) = errors::code_and_message(&described);
-        let configs = described.unwrap_or_default().into_iter();
         DescribeConfigsResult {
             error_code,
             error_message,
             resource_type: requested.resource_type,
             resource_name: requested.resource_name,
-            configs: configs.map(|config| describe_config(&config, synonyms, documentation)).collect(),
+            configs: described.unwrap_or_default(),
         }
     };
     DescribeConfigsResponse {
@@ -250,6 +259,14 @@ pub async fn alter_incrementally(
     let mut responses = Vec::with_capacity(request.resources.len());
     for requested in request.resources {
         let altered = async {
+            if requested.resource_type == BROKER_LOGGER {
+                return loggers::alter(
+                    context,
+                    &requested.resource_name,
+                    &requested.configs,
+                    request.validate_only,
+                );
+            }
             let target = resource(requested.resource_type, &requested.resource_name)?;
             let mut change = ConfigChanges::default();
             for config in requested.configs {
@@ -340,12 +357,11 @@ pub async fn list_resources(
     // Version 0 asks only for client metrics resources, of which there are none.
     let requested = match request.resource_types {
         _ if context.version == 0 => vec![],
-        types if types.is_empty() => vec![TOPIC, BROKER, GROUP],
+        types if types.is_empty() => CONFIGURABLE_TYPES.to_vec(),
         types => types,
     };
-    if let Some(unknown) = requested
-        .iter()
-        .find(|kind| ![TOPIC, BROKER, GROUP].contains(*kind) && !UNCONFIGURABLE_TYPES.contains(*kind))
+    if let Some(unknown) =
+        requested.iter().find(|kind| !CONFIGURABLE_TYPES.contains(*kind) && **kind != CLIENT_METRICS)
     {
         tracing::debug!(resource = unknown, "a Kafka client asks for resources of an unknown type");
         let error_code = ErrorCode::UnsupportedVersion.number();
@@ -361,10 +377,10 @@ pub async fn list_resources(
                 .map(|topic| ConfigResource { resource_name: topic.name.to_string(), resource_type: TOPIC }),
         );
     }
-    if requested.contains(&BROKER) {
+    for resource_type in [BROKER, BROKER_LOGGER].into_iter().filter(|kind| requested.contains(kind)) {
         config_resources.extend(image.brokers().map(|broker| ConfigResource {
             resource_name: fields::node_id(broker.node_id).to_string(),
-            resource_type: BROKER,
+            resource_type,
         }));
     }
     if requested.contains(&GROUP) {

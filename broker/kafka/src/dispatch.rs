@@ -9,8 +9,8 @@ use super::groups::{admin, commits, consumers, members, offsets as group_offsets
 use super::throttle::timed;
 use super::transactions::{admin as transactions, producers};
 use super::{
-    acls, authentication, cluster, configs, fetch, metadata, mirror_export, offsets, quorum, quotas,
-    reassignments, replicas, share, topics, users, versions,
+    acls, authentication, cluster, configs, delegation_tokens, fetch, log_dir_moves, metadata, mirror_export,
+    offsets, quorum, quotas, reassignments, replicas, share, topics, users, versions,
 };
 
 /// Runs a handler when it is the request's turn, and encodes its response.

@@ -4,6 +4,13 @@ use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Refusal};
 
 pub const NONE: i16 = 0;
 
+// Codes that only this protocol has. `ErrorCode` is exhaustive in released Rust clients, so it cannot get them.
+pub const LOG_DIR_NOT_FOUND: i16 = 57;
+pub const DELEGATION_TOKEN_AUTH_DISABLED: i16 = 61;
+pub const DELEGATION_TOKEN_REQUEST_NOT_ALLOWED: i16 = 64;
+pub const DELEGATION_TOKEN_AUTHORIZATION_FAILED: i16 = 65;
+pub const INVALID_PRINCIPAL_TYPE: i16 = 67;
+
 /// The Kafka error code of a refusal.
 ///
 /// A full queue is no quota in Kafka's terms, and clients that expect quota errors only for admin requests

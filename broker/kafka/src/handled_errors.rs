@@ -210,7 +210,9 @@ fn controller_errors(key: ApiKey) -> RetriableErrors {
         }
         // Nothing is retried while a connection is being set up.
         ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => (&[], UnknownServerError),
-        ApiKey::DescribeLogDirs => (&[RequestTimedOut, KafkaStorageError], RequestTimedOut),
+        ApiKey::AlterReplicaLogDirs | ApiKey::DescribeLogDirs => {
+            (&[RequestTimedOut, KafkaStorageError], RequestTimedOut)
+        }
         // Clients report every error of these APIs. This one says that a retry may help.
         _ => (&[RequestTimedOut, UnknownTopicOrPartition, BrokerIdNotRegistered], RequestTimedOut),
     };

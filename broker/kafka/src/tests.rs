@@ -4,7 +4,9 @@
 mod authentication;
 mod authorisation;
 mod broker;
+mod disabled_features;
 mod errors;
+mod loggers;
 mod quotas;
 mod streamed_fetch;
 

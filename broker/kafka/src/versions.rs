@@ -209,9 +209,14 @@ mod tests {
 31 DeleteAcls 0-3
 32 DescribeConfigs 0-4
 33 AlterConfigs 0-2
+34 AlterReplicaLogDirs 1-2
 35 DescribeLogDirs 0-5
 36 SaslAuthenticate 0-2
 37 CreatePartitions 0-3
+38 CreateDelegationToken 1-3
+39 RenewDelegationToken 1-2
+40 ExpireDelegationToken 1-2
+41 DescribeDelegationToken 1-3
 42 DeleteGroups 0-3
 43 ElectLeaders 0-2
 44 IncrementalAlterConfigs 0-1

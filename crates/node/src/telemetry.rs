@@ -1,13 +1,17 @@
 //! Logs on standard error, for people or as JSON. The last lines also stay in memory, for support bundles.
 
+mod loggers;
+
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::time::SystemTime;
+
+pub use self::loggers::{LevelChange, LoggerError, Loggers, ROOT_LOGGER};
 
 /// The environment variable with the log filter, as in `info,vltava_broker=debug`.
 pub const FILTER_VARIABLE: &str = "VLTAVA_LOG";
@@ -25,6 +29,7 @@ const LINE_BYTES_MAX: usize = 8 << 10;
 
 /// One for the process, like the log itself.
 static RECENT: Mutex<RecentLines> = Mutex::new(RecentLines::new());
+static LOGGERS: OnceLock<Loggers> = OnceLock::new();
 
 /// The format of log lines.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -51,16 +56,29 @@ pub enum TelemetryError {
 pub fn init(format: LogFormat, default_level: &str) -> Result<(), TelemetryError> {
     let set = std::env::var(FILTER_VARIABLE).ok().filter(|value| !value.trim().is_empty());
     let filter = filter(set.as_deref(), default_level)?;
+    let directives = filter.to_string();
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(Output)
         .with_timer(SystemTime)
         .with_ansi(std::io::stderr().is_terminal());
-    let result = match format {
-        LogFormat::Human => builder.try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).with_span_list(false).try_init(),
+    let (loggers, result) = match format {
+        LogFormat::Human => {
+            let builder = builder.with_filter_reloading();
+            (Loggers::new(directives, builder.reload_handle()), builder.try_init())
+        }
+        LogFormat::Json => {
+            let builder = builder.json().flatten_event(true).with_span_list(false).with_filter_reloading();
+            (Loggers::new(directives, builder.reload_handle()), builder.try_init())
+        }
     };
-    result.map_err(|_| TelemetryError::AlreadyInitialized)
+    result.map_err(|_| TelemetryError::AlreadyInitialized)?;
+    LOGGERS.set(loggers).map_err(|_| TelemetryError::AlreadyInitialized)
+}
+
+/// This process's loggers, once [`init`] has started logging.
+pub fn loggers() -> Option<&'static Loggers> {
+    LOGGERS.get()
 }
 
 /// The last lines of this process's log, the oldest first, without colours.
@@ -181,10 +199,8 @@ mod tests {
 
     #[test]
     fn filters_of_earlier_releases_still_select_the_brokers_modules() {
-        let filter =
-            filter(Some("warn,vltava_broker::shard=debug,vltava_broker::kafka::fetch=debug"), "info")
-                .unwrap();
-        tracing::subscriber::with_default(tracing_subscriber::fmt().with_env_filter(filter).finish(), || {
+        let directives = "warn,vltava_broker::shard=debug,vltava_broker::kafka::fetch=debug";
+        loggers::tests::with_loggers(directives, |_| {
             assert!(tracing::enabled!(target: "vltava_broker_core::shard::host", Level::DEBUG));
             assert!(tracing::enabled!(target: "vltava_broker_kafka::fetch", Level::DEBUG));
             assert!(!tracing::enabled!(target: "vltava_broker_kafka::produce", Level::DEBUG));

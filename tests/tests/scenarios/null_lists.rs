@@ -13,6 +13,7 @@ use vltava_kafka::messages::consumer_group_describe_request::ConsumerGroupDescri
 use vltava_kafka::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use vltava_kafka::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use vltava_kafka::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use vltava_kafka::messages::describe_delegation_token_request::DescribeDelegationTokenRequest;
 use vltava_kafka::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use vltava_kafka::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
@@ -129,6 +130,10 @@ fn null_and_empty_lists_are_handled_as_in_kafka_in_every_request() {
     lists("DescribeUserScramCredentials.Users");
     let [all, none] = both(&cluster, |users| DescribeUserScramCredentialsRequest { users });
     assert_eq!(all, none, "as in Kafka");
+
+    lists("DescribeDelegationToken.Owners");
+    let [all, none] = both(&cluster, |owners| DescribeDelegationTokenRequest { owners });
+    assert_eq!([all.error_code, none.error_code], [64; 2], "an anonymous client may ask for neither");
 
     lists("CreatePartitions.Assignments");
     let [chosen, named] = both(&cluster, |assignments| CreatePartitionsRequest {

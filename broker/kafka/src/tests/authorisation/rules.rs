@@ -128,6 +128,7 @@ pub(super) fn rules() -> Vec<Rule> {
     all.extend(transaction_rules());
     all.extend(topic_rules());
     all.extend(cluster_rules());
+    all.extend(broker_rules());
     all
 }
 
@@ -527,6 +528,47 @@ fn topic_rules() -> Vec<Rule> {
             message!(create_partitions_request::CreatePartitionsRequest { topics: vec![more] }),
             [topic(&[(Alter, ORDERS)])],
         ),
+    ]
+}
+
+/// Requests that a broker handles without the controller.
+fn broker_rules() -> Vec<Rule> {
+    use Operation::{Alter, AlterConfigs, DescribeConfigs};
+    let described = message!(describe_configs_request::DescribeConfigsResource {
+        resource_type: 8,
+        resource_name: "1".to_owned(),
+    });
+    let changed = message!(incremental_alter_configs_request::AlterConfigsResource {
+        resource_type: 8,
+        resource_name: "1".to_owned(),
+    });
+    let moved = message!(alter_replica_log_dirs_request::AlterReplicaLogDirTopic {
+        name: text(ORDERS),
+        partitions: vec![0],
+    });
+    let dir = message!(alter_replica_log_dirs_request::AlterReplicaLogDir { topics: vec![moved] });
+    vec![
+        rule(
+            4,
+            message!(describe_configs_request::DescribeConfigsRequest { resources: vec![described] }),
+            [cluster(&[(DescribeConfigs, CLUSTER)])],
+        ),
+        rule(
+            1,
+            message!(incremental_alter_configs_request::IncrementalAlterConfigsRequest {
+                resources: vec![changed]
+            }),
+            [cluster(&[(AlterConfigs, CLUSTER)])],
+        ),
+        rule(
+            2,
+            message!(alter_replica_log_dirs_request::AlterReplicaLogDirsRequest { dirs: vec![dir] }),
+            [cluster(&[(Alter, CLUSTER)])],
+        ),
+        rule(3, message!(create_delegation_token_request::CreateDelegationTokenRequest {}), []),
+        rule(2, message!(renew_delegation_token_request::RenewDelegationTokenRequest {}), []),
+        rule(2, message!(expire_delegation_token_request::ExpireDelegationTokenRequest {}), []),
+        rule(3, message!(describe_delegation_token_request::DescribeDelegationTokenRequest {}), []),
     ]
 }
 
