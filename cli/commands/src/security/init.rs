@@ -1,13 +1,14 @@
 //! `vltava security init`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
 
-use super::config_files;
 use super::folder::{ADMIN, ADMIN_NAME, AUTHORITY, AUTHORITY_KEY, Folder, NODE_NAME, Readers};
+use super::{certificate, config_files};
 use crate::exit::{CliError, CliResult};
+use crate::files;
 use crate::output::{self, Format};
 
 /// Make certificates for nodes and an administrator, and config lines for nodes and clients
@@ -16,13 +17,14 @@ use crate::output::{self, Format};
 Examples:
   vltava security init --hosts a.example,b.example,c.example
   vltava security init --hosts 10.0.0.1 --dir /root/vltava-security --days 365
+  vltava security init --hosts a.example+10.0.0.1+localhost,b.example+10.0.0.2+localhost
 
 Existing files are never overwritten. Run the command again with more hosts to issue their certificates \
 from the same CA. Use `vltava security renew` before the certificates expire.")]
 pub struct InitArgs {
-    /// Advertised host names or IP addresses of the nodes, comma-separated
-    #[arg(long, required = true, value_name = "HOST", value_delimiter = ',', value_parser = super::host)]
-    hosts: Vec<String>,
+    /// Advertised host names or IP addresses of the nodes, comma-separated. Join several names of one node with +; its files are named after the first
+    #[arg(long, required = true, value_name = "HOST", value_delimiter = ',', value_parser = NodeNames::parse)]
+    hosts: Vec<NodeNames>,
 
     /// Output directory
     #[arg(long, value_name = "DIR", default_value = "vltava-security")]
@@ -31,6 +33,42 @@ pub struct InitArgs {
     /// Certificate validity in days; the CA certificate is valid for ten years
     #[arg(long, value_name = "N", default_value_t = super::DAYS, value_parser = super::days())]
     days: u32,
+}
+
+/// The names in one node's certificate.
+#[derive(Clone, Debug)]
+struct NodeNames {
+    /// The node's files are named after it.
+    host: String,
+    aliases: Vec<String>,
+}
+
+impl NodeNames {
+    fn parse(text: &str) -> Result<Self, String> {
+        let mut names = text.split('+').map(super::host);
+        let host = names.next().unwrap_or_else(|| super::host(""))?;
+        Ok(Self { host, aliases: names.collect::<Result<_, _>>()? })
+    }
+
+    fn all(&self) -> Vec<String> {
+        std::iter::once(&self.host).chain(&self.aliases).cloned().collect()
+    }
+
+    /// An existing certificate is kept, so it must already have the aliases.
+    fn check_existing(&self, path: &Path) -> CliResult {
+        if self.aliases.is_empty() || !path.exists() {
+            return Ok(());
+        }
+        let failed = |why: String| CliError::failed(format!("{}: {why}", path.display()));
+        let certificates = certificate::parse_all(&files::read(path)?).map_err(failed)?;
+        let names = certificates.first().map(|first| first.names.as_slice()).unwrap_or_default();
+        match self.aliases.iter().find(|alias| !names.contains(alias)) {
+            None => Ok(()),
+            Some(alias) => Err(failed(format!(
+                "the existing certificate is not for {alias}: delete the file and repeat the command, to issue one with all names"
+            ))),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -71,10 +109,11 @@ fn create_files(args: &InitArgs) -> CliResult<InitReport> {
         let signed = authority.sign(name, hosts, args.days).map_err(CliError::failed)?;
         folder.write_new(file, &signed, Readers::Owner)
     };
-    for host in &args.hosts {
-        let [file, lines] = Folder::node_files(host);
-        let written = keystore(&file, NODE_NAME, std::slice::from_ref(host))?;
-        note(&file, format!("key and certificate of the node {host}"), written);
+    for node in &args.hosts {
+        let [file, lines] = Folder::node_files(&node.host);
+        node.check_existing(&folder.path(&file))?;
+        let written = keystore(&file, NODE_NAME, &node.all())?;
+        note(&file, format!("key and certificate of the node {}", node.host), written);
         let written = folder.write_new(&lines, &config_files::node(&file), Readers::All)?;
         note(&lines, "lines for its config file".into(), written);
     }
@@ -90,7 +129,7 @@ fn create_files(args: &InitArgs) -> CliResult<InitReport> {
         let written = folder.write_new(name, &text, Readers::Owner)?;
         note(name, content.to_owned(), written);
     }
-    Ok(InitReport { dir, files, first_host: args.hosts[0].clone() })
+    Ok(InitReport { dir, files, first_host: args.hosts[0].host.clone() })
 }
 
 fn table(report: &InitReport) -> String {
@@ -124,14 +163,13 @@ In a running cluster, the first ACL on a topic or group locks out every client t
 mod tests {
     use std::collections::BTreeMap;
     use std::os::unix::fs::PermissionsExt;
-    use std::path::Path;
 
     use vltava_client::Security;
 
     use super::*;
 
     fn init(dir: &Path, hosts: &[&str]) -> CliResult<InitReport> {
-        let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
+        let hosts = hosts.iter().map(|host| NodeNames::parse(host).unwrap()).collect();
         create_files(&InitArgs { hosts, dir: dir.to_owned(), days: 10 })
     }
 
@@ -163,6 +201,23 @@ mod tests {
         std::fs::remove_file(dir.path().join(AUTHORITY_KEY)).unwrap();
         let error = init(dir.path(), &["c"]).err().unwrap().to_string();
         assert!(error.contains(AUTHORITY_KEY), "no second authority takes the first one's place: {error}");
+    }
+
+    #[test]
+    fn a_certificate_has_all_names_of_its_node() {
+        let dir = tempfile::tempdir().unwrap();
+        init(dir.path(), &["a+A.Example+[::1]", "b"]).unwrap();
+        let before = files(dir.path());
+        let names = |file: &str| certificate::parse_all(&before[file].0).unwrap().remove(0).names;
+        assert_eq!(names("node-a.pem"), ["a", "a.example", "::1"]);
+        assert_eq!(names("node-b.pem"), ["b"]);
+        init(dir.path(), &["a", "a+::1"]).unwrap();
+        let error = init(dir.path(), &["b+b.example"]).err().unwrap().to_string();
+        assert!(error.contains("node-b.pem") && error.contains("not for b.example"), "{error}");
+        assert_eq!(files(dir.path()), before);
+        for wrong in ["a+", "+a", "a+b:7092"] {
+            assert!(NodeNames::parse(wrong).is_err(), "{wrong}");
+        }
     }
 
     #[test]
