@@ -3,7 +3,7 @@
 #   kubectl apply -f deploy/kubernetes/vltava.yaml
 #   kubectl exec vltava-1 -- vltava cluster health --wait
 #
-# There are no logins and no encryption: whoever reaches the pods may do everything.
+# There are no logins and no encryption: whoever reaches the pods may do everything. kustomization.yaml adds both.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -152,6 +152,7 @@ spec:
             failureThreshold: 6
           lifecycle:
             # A pod is ready before its replicas have caught up. So this one serves on until all are in sync.
+            # With TLS, the certificates must name 127.0.0.1.
             preStop:
               exec:
                 command: [/usr/bin/vltava, --server, "127.0.0.1:7092", cluster, health, --wait, --timeout, 5m]
