@@ -46,8 +46,10 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.ElectionNotNeededException;
 import org.apache.kafka.common.errors.InvalidReplicaAssignmentException;
 import org.apache.kafka.common.errors.InvalidReplicationFactorException;
+import org.apache.kafka.common.errors.LogDirNotFoundException;
 import org.apache.kafka.common.errors.NoReassignmentInProgressException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
+import org.apache.kafka.common.errors.UnsupportedVersionException;
 import org.apache.kafka.common.quota.ClientQuotaAlteration;
 import org.apache.kafka.common.quota.ClientQuotaEntity;
 import org.apache.kafka.common.quota.ClientQuotaFilter;
@@ -70,7 +72,7 @@ public final class Consoles extends Suite {
     }
 
     private final Admin admin;
-    /** Requests that brokers do not advertise. */
+    /** Requests that brokers do not advertise, and features that they refuse. */
     private final Set<String> missing = new TreeSet<>();
 
     private Consoles(String version, String bootstrap) {
@@ -267,7 +269,16 @@ public final class Consoles extends Suite {
         arrived(SHOWN, 1, 2);
         ask("AlterPartitionReassignments", () -> moved(SHOWN, 1, 2, 3));
         arrived(SHOWN, 1, 2, 3);
-        ask("AlterReplicaLogDirs", () -> admin.alterReplicaLogDirs(Map.of(new TopicPartitionReplica(SHOWN.topic(), 0, 1), "/")).all());
+        refusesDirectoryMoves();
+    }
+
+    /** Brokers have one directory here, so the only possible move is that of a replica which the broker does not have yet. */
+    private void refusesDirectoryMoves() throws Exception {
+        TopicPartitionReplica replica = new TopicPartitionReplica(SHOWN.topic(), 99, 4);
+        String directory = ask("DescribeLogDirs", () -> admin.describeLogDirs(List.of(4)).allDescriptions()).get(4).keySet().iterator().next();
+        refuses(LogDirNotFoundException.class, admin.alterReplicaLogDirs(Map.of(replica, "/")).all());
+        refuses(UnsupportedVersionException.class, admin.alterReplicaLogDirs(Map.of(replica, directory)).all());
+        missing.add("moves between log directories");
     }
 
     private void akhq() throws Exception {
@@ -350,6 +361,6 @@ public final class Consoles extends Suite {
         refuses(InvalidReplicationFactorException.class, admin.alterPartitionReassignments(
                 Map.of(SHOWN, Optional.of(new NewPartitionReassignment(List.of(1)))),
                 new AlterPartitionReassignmentsOptions().allowReplicationFactorChange(false)).all());
-        ask("AlterReplicaLogDirs", () -> admin.alterReplicaLogDirs(Map.of(new TopicPartitionReplica(SHOWN.topic(), 0, 2), "/")).all());
+        refusesDirectoryMoves();
     }
 }

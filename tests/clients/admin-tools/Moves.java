@@ -33,6 +33,7 @@ public final class Moves extends Suite {
         all.run("log-dirs of four brokers", all::logDirs);
         all.run("leader-election", all::elections);
         all.run("configs: cordon a broker", all::cordon);
+        all.run("configs: broker loggers", all::loggers);
         all.end();
     }
 
@@ -143,6 +144,16 @@ public final class Moves extends Suite {
             Files.delete(plan);
             config(cluster, "--alter", "--delete-config", "auto.leader.rebalance.enable");
         }
+    }
+
+    private void loggers() throws Exception {
+        String[] second = {"--entity-type", "broker-loggers", "--entity-name", "2"};
+        shows(config(second, "--describe"), "root=INFO", "vltava_broker_kafka=INFO");
+        config(second, "--alter", "--add-config", "vltava_broker_kafka=DEBUG");
+        shows(config(second, "--describe"), "root=INFO", "vltava_broker_kafka=DEBUG");
+        shows(config(new String[] {"--entity-type", "broker-loggers", "--entity-name", "1"}, "--describe"), "vltava_broker_kafka=INFO");
+        config(second, "--alter", "--delete-config", "vltava_broker_kafka");
+        shows(config(second, "--describe"), "vltava_broker_kafka=INFO");
     }
 
     private void cordon() throws Exception {
