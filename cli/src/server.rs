@@ -21,14 +21,13 @@ pub fn run(args: ServerArgs) -> CliResult {
     if args.check {
         return check(&loaded, args.print_toml);
     }
-    let is_translated = loaded.toml.is_some();
     let config = loaded.config;
     telemetry::init(args.log_format.into(), "info").map_err(CliError::usage)?;
     limits::refuse_huge_pages();
     allocator::start_purging().map_err(thread_error)?;
     let descriptors = Descriptors::share(limits::raise_open_files(), 1, config.limits.connections_max);
     let runtime = runtime(config.limits.network_threads)?;
-    let result = runtime.block_on(serve(config, descriptors, is_translated));
+    let result = runtime.block_on(serve(config, descriptors));
     runtime.shutdown_timeout(Duration::from_secs(5));
     result
 }
@@ -66,7 +65,7 @@ fn config_error(config: &Config, error: &SecurityError) -> CliError {
     CliError::usage(format!("{}: {error}", config.origin))
 }
 
-async fn serve(config: Config, descriptors: Descriptors, is_translated: bool) -> CliResult {
+async fn serve(config: Config, descriptors: Descriptors) -> CliResult {
     let shutdown = Shutdown::new();
     shutdown.on_signals().map_err(|error| CliError::failed(format!("signals cannot be handled: {error}")))?;
     let node_id = config.node_id;
@@ -89,7 +88,7 @@ async fn serve(config: Config, descriptors: Descriptors, is_translated: bool) ->
     tokio::select! {
         () = node.health().wait_ready() => {
             tracing::info!("ready");
-            if is_translated {
+            if config.is_translated {
                 // Testcontainers and start-up scripts wait for one of these phrases.
                 tracing::info!(
                     "ready, in Kafka's words: Transitioning from RECOVERY to RUNNING; Kafka Server started; \

@@ -118,6 +118,10 @@ impl Certificates {
         listeners.filter_map(misnamed).collect()
     }
 
+    pub fn has_version_1(&self, listener: &ListenerName) -> bool {
+        self.listeners.get(listener).is_some_and(ServerTls::has_version_1)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.listeners.is_empty() && self.dialing.is_none()
     }

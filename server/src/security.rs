@@ -19,6 +19,7 @@ use vltava_security::principal::Principal;
 use vltava_security::quotas::Windows;
 use vltava_security::sasl::scram::{self, ScramCredentialError};
 use vltava_security::sasl::{LoginFailure, MalformedMessage, Mechanism};
+use vltava_transport::ClientAuth;
 
 use super::certificates::{CertificateError, Certificates, UnreachableListener};
 
@@ -33,6 +34,11 @@ pub enum SecurityError {
     /// TLS connections between nodes with the same settings would fail.
     #[error("nodes could not reach each other: {0}")]
     Unreachable(#[from] UnreachableListener),
+    #[error(
+        "{0} requires client certificates, and its own has X.509 version 1, so its clients' probably do too and would be \
+         refused: issue them all again as version 3, which `openssl x509 -req` does if it is given extensions by -extfile"
+    )]
+    Version1(ListenerName),
     #[error("the console: {0}")]
     Console(#[from] vltava_client::SecurityError),
     #[error("`sasl.oauthbearer.jwks.endpoint.url`: {0}")]
@@ -66,6 +72,14 @@ impl Security {
     pub fn open(config: &Config) -> Result<Self, SecurityError> {
         let security = config.security.clone();
         let certificates = Certificates::open(&security)?;
+        // Kafka accepts such clients, and a node that refuses them all must not report that it has replaced Kafka.
+        for (name, listener) in security.listeners.iter().filter(|_| config.is_translated) {
+            let needs_certificate =
+                listener.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required);
+            if needs_certificate && certificates.has_version_1(name) {
+                return Err(SecurityError::Version1(name.clone()));
+            }
+        }
         let mut warnings = match certificates
             .subject()
             .and_then(|subject| why_no_super_user(&security, &subject))

@@ -243,6 +243,7 @@ impl ConfigBuilder {
         });
         let explicit = explicit.collect();
         let mut config = Config {
+            is_translated: false,
             node_id,
             roles,
             cluster_id: self.cluster_id(),

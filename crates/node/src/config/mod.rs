@@ -116,6 +116,8 @@ impl Roles {
 pub struct Config {
     /// The file or other source, for messages.
     pub origin: String,
+    /// Whether it was translated from a configuration for Kafka.
+    pub is_translated: bool,
     pub node_id: NodeId,
     pub roles: Roles,
     /// The cluster to which the node must belong, if configured.

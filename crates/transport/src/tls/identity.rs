@@ -8,7 +8,7 @@ use rustls::client::verify_server_name;
 use rustls::pki_types::CertificateDer;
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use x509_cert::certificate::TbsCertificate;
+use x509_cert::certificate::{TbsCertificate, Version};
 use x509_cert::der::Encode;
 use x509_cert::time::Validity;
 
@@ -24,6 +24,7 @@ pub(super) struct Identity {
     /// The earliest expiration in the chain.
     pub expires: SystemTime,
     pub subject: Arc<str>,
+    pub is_version_1: bool,
     certificate: CertificateDer<'static>,
     text: Arc<Text>,
     validity: Validity,
@@ -63,6 +64,7 @@ impl Identity {
             expires,
             text: text.clone(),
             subject: subject_text(certificates[own].subject()).into(),
+            is_version_1: certificates[own].version() == Version::V1,
             validity: *certificates[own].validity(),
         })
     }

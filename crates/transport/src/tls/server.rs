@@ -105,6 +105,11 @@ impl ServerTls {
         self.settings.get().identity.check_name(address)
     }
 
+    /// Whether the own certificate has X.509 version 1, which is refused in the certificates of peers.
+    pub fn has_version_1(&self) -> bool {
+        self.settings.get().identity.is_version_1
+    }
+
     /// The settings for a client, by the first message of its handshake. Kafka's clients ask for no protocol,
     /// and those that ask for an unknown one are not refused for it.
     pub(super) fn config(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {

@@ -123,6 +123,7 @@ impl KafkaSetup<'_> {
             return Err(ConfigErrors(draft.errors));
         }
         let mut config = self.build(&properties)?;
+        config.is_translated = true;
         config.warnings.append(&mut draft.warnings);
         Ok(Translation { config, credentials, properties })
     }

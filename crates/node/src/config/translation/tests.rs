@@ -351,6 +351,13 @@ fn variables_override_the_file_and_name_the_secrets() {
 }
 
 #[test]
+fn containers_replicate_directly_even_if_kafkas_brokers_used_published_ports() {
+    let published = "KAFKA_ADVERTISED_LISTENERS=INTERNAL://host.docker.internal:19092";
+    let config = translate(&format!("{KRAFT}{THREE_VOTERS}"), published, true).unwrap().config;
+    assert_eq!(config.advertised.get(&ListenerName::Grpc).unwrap().to_string(), "kafka:7092");
+}
+
+#[test]
 fn bitnamis_users_and_directory_are_used() {
     const SETUP: &str = "KAFKA_CFG_NODE_ID=0\nKAFKA_CFG_LISTENERS=IN://:9092,CLIENT://:9095\nKAFKA_INTER_BROKER_LISTENER_NAME=IN\n\
                          KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=IN:PLAINTEXT,CLIENT:SASL_PLAINTEXT\n";

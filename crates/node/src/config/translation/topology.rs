@@ -107,16 +107,21 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<Topology
     };
 
     let ports = Ports::new(draft, model, node_id, &voters, endpoints.iter().chain(&own_controller));
+    let host = advertised_host(draft, model, node_id, &voters).to_owned();
     let supplied = |name: ListenerName| Endpoint {
         bound: Address::new(&model.bound.host, ports.of(&name)),
-        advertised: Address::new(&model.advertised.host, ports.of(&name)),
+        advertised: Address::new(&host, ports.of(&name)),
         protocol: SecurityProtocol::Plaintext,
         name,
     };
     if roles.controller() {
         let is_alone = voters.is_empty();
         if is_alone {
-            check_is_only_broker(draft, node_id, &supplied(ListenerName::Controller).advertised)?;
+            let mut address = supplied(ListenerName::Controller).advertised;
+            if is_loopback(&address) && draft.dialect != Dialect::File {
+                address.host.clone_from(&setup.host_name);
+            }
+            check_is_only_broker(draft, node_id, &address)?;
             let port =
                 own_controller.as_ref().map_or(ports.of(&ListenerName::Controller), |it| it.bound.port);
             let host = own_controller.as_ref().map(|it| &it.bound).filter(|bound| !bound.is_wildcard());
@@ -149,6 +154,15 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<Topology
         }
     }
     Ok(Topology { node_id, roles, voters, endpoints, inter_broker, controller, protocols })
+}
+
+/// The host under which other nodes reach the supplied listeners. Containers may advertise ports that are published
+/// on the container host, where the supplied ones are not, while their controllers connect to each other directly.
+fn advertised_host<'a>(draft: &Draft, model: &'a Endpoint, node_id: NodeId, voters: &'a [Voter]) -> &'a str {
+    let may_be_published = draft.dialect != Dialect::File && voters.len() > 1 && model.bound.is_wildcard();
+    let own =
+        voters.iter().find(|voter| may_be_published && voter.id == node_id && !is_loopback(&voter.address));
+    own.map_or(&model.advertised.host, |voter| &voter.address.host)
 }
 
 /// Chooses the ports of supplied listeners.
