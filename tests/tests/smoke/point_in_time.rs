@@ -47,4 +47,5 @@ fn progress_whose_results_are_cut_off_is_taken_back() {
     assert_eq!(positions(&new, "billing"), [(ORDERS.to_owned(), 0, 2)]);
     assert_eq!(positions(&new, "newcomer"), [(ORDERS.to_owned(), 0, 0)]);
     assert_eq!(restored["unverified_groups"], json!([]));
+    assert!(restored["notes"].to_string().contains("deliveries to reminders are cut off"), "{restored}");
 }

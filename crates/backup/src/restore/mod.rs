@@ -196,7 +196,9 @@ pub async fn restore(
     let saved_groups = wanted_groups(&source, &targets, options, &existing, &mut report.notes);
     let rewind = match cuts.is_empty() || saved_groups.is_empty() {
         true => Rewind { safe: (&source.consistent_groups).into(), ..Rewind::default() },
-        false => Box::pin(rewind_point::rewind(job, &source, &cuts, options, &mut report.notes)).await?,
+        false => {
+            Box::pin(rewind_point::rewind(job, &source, &targets, &cuts, options, &mut report.notes)).await?
+        }
     };
     // Includes the topics of earlier runs, so that a repeated restore reports the same risks.
     let all = groups::positions(&saved_groups, &rewind, &targets);

@@ -1,7 +1,8 @@
 //! Finds the positions to which groups return when `--until` cuts off records.
 //!
 //! A backup holds all results of its positions. They are therefore safe if none of its records is cut off. Comparing
-//! offsets proves that, whereas a backup's date says nothing about the timestamps that producers chose.
+//! offsets proves that, whereas a backup's date says nothing about the timestamps that producers chose. The offsets must
+//! still name the same records, which a truncation or an unclean election can have changed.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +10,17 @@ use vltava_model::Offset;
 use vltava_proto::v1::{CatalogGroup, CatalogTopic};
 
 use super::choice::covers;
+use super::cursor::RecordCursor;
 use super::groups::{Rewind, RewindMode};
 use super::plan::PlannedTopic;
+use super::records::StoredLog;
 use super::source::{Source, relevant_gaps};
+use super::targets::{PartitionLog, Target};
+use super::until::COMPARED_OFFSETS;
 use super::{Outcome, RestoreOptions, RestoreReport};
 use crate::backup::{Backup, id_of};
 use crate::error::some_of;
-use crate::job::{REQUESTS_AT_ONCE, try_each};
+use crate::job::{PARTITIONS_AT_ONCE, REQUESTS_AT_ONCE, try_each};
 use crate::{BackupError, Job};
 
 /// A partition with committed records that are not restored.
@@ -40,6 +45,7 @@ pub(super) fn failed_partitions<'a>(
 pub(super) async fn rewind<'a>(
     job: &Job,
     source: &'a Source,
+    targets: &[Target<'_>],
     cuts: &[CutPartition<'_>],
     options: &RestoreOptions,
     notes: &mut Vec<String>,
@@ -49,13 +55,14 @@ pub(super) async fn rewind<'a>(
         Some(earlier) => RewindMode::To(&earlier.catalog.groups),
         None => RewindMode::To(&source.consistent_groups),
     };
-    Ok(Rewind { safe: safe_positions(job, source, cuts, options, notes).await?.into(), mode })
+    Ok(Rewind { safe: safe_positions(job, source, targets, cuts, options, notes).await?.into(), mode })
 }
 
 /// The positions of the newest backup that is restored completely, or none.
 async fn safe_positions(
     job: &Job,
     source: &Source,
+    targets: &[Target<'_>],
     cuts: &[CutPartition<'_>],
     options: &RestoreOptions,
     notes: &mut Vec<String>,
@@ -64,7 +71,11 @@ async fn safe_positions(
     for id in &source.history {
         let checked = async {
             let backup = Backup::open(job, *id).await?;
-            Ok::<_, BackupError>((find_obstacle(job, &backup, cuts, options).await?, backup))
+            let mut reason = find_obstacle(job, &backup, cuts, options).await?;
+            if reason.is_none() && *id != source.backup.id {
+                reason = Box::pin(find_other_history(job, source, &backup, targets)).await?;
+            }
+            Ok::<_, BackupError>((reason, backup))
         };
         match checked.await {
             Ok((None, backup)) => {
@@ -113,4 +124,58 @@ async fn find_obstacle(
     });
     let affected = some_of(affected.await?.into_iter().flatten());
     Ok((!affected.is_empty()).then(|| format!("has records of {affected} that are cut off")))
+}
+
+/// Names the partitions in which an earlier backup has other records than those that are restored.
+async fn find_other_history(
+    job: &Job,
+    source: &Source,
+    backup: &Backup,
+    targets: &[Target<'_>],
+) -> Result<Option<String>, BackupError> {
+    let saved: BTreeMap<_, _> = backup.catalog.topics.iter().map(|topic| (id_of(topic), topic)).collect();
+    let mut partitions = Vec::new();
+    for target in targets {
+        if let Some(topic) = saved.get(&id_of(target.plan.source)) {
+            partitions.extend(
+                (0..topic.partitions.len().min(target.logs.len())).map(|index| (target, *topic, index)),
+            );
+        }
+    }
+    let changed = try_each(partitions, PARTITIONS_AT_ONCE, async |(target, topic, index)| {
+        let old = StoredLog::open((job, &source.reader), backup.log(job, topic, index).await?, None).await?;
+        let is_cleaned = topic.is_cleaned || target.plan.source.is_cleaned;
+        let differs = has_other_history(job, source, &old, &target.logs[index], is_cleaned).await?;
+        Ok(differs.then(|| format!("{}-{index}", topic.name)))
+    });
+    let changed = some_of(changed.await?.into_iter().flatten());
+    Ok((!changed.is_empty()).then(|| format!("has records of {changed} whose offsets were used again later")))
+}
+
+async fn has_other_history(
+    job: &Job,
+    source: &Source,
+    old: &StoredLog,
+    new: &PartitionLog<'_>,
+    is_cleaned: bool,
+) -> Result<bool, BackupError> {
+    let last = old.manifest.segments().last();
+    if last.is_none_or(|last| new.stored.manifest.segments().any(|it| it.id == last.id)) {
+        return Ok(false);
+    }
+    let end = old.offsets.end.min(new.stored.offsets.end);
+    let start = Offset::new(end.get().saturating_sub(COMPARED_OFFSETS)).max(old.offsets.start);
+    let mut earlier = RecordCursor::new(job, &source.reader, old, start..end);
+    let mut restored = RecordCursor::new(job, new.reader, &new.stored, start..end);
+    let mut found = earlier.next().await?;
+    while let Some(record) = restored.next().await? {
+        while found.as_ref().is_some_and(|it| it.offset < record.offset) {
+            found = earlier.next().await?;
+        }
+        // Each replica is compacted on its own, so the earlier backup may lack a record of the same history.
+        if found.as_ref().filter(|it| it.offset == record.offset).map_or(!is_cleaned, |it| *it != record) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

@@ -21,7 +21,7 @@ use crate::job::{PARTITIONS_AT_ONCE, try_each};
 use crate::{BackupError, Job};
 
 /// Two histories of a log that is not compacted differ in all records after they part, so comparing the last is enough.
-const COMPARED_OFFSETS: u64 = 1_000;
+pub(super) const COMPARED_OFFSETS: u64 = 1_000;
 /// How far after the cut a partition is searched for records with earlier timestamps.
 const SCAN_BYTES: usize = 8 << 20;
 /// The header in which a delivered record carries its due time.
@@ -212,6 +212,20 @@ pub(super) async fn rewind<'a>(
     let backup = &source.backup;
     let is_later = backup.summary.created_ms >= until_ms;
     let cleaned = some_of(targets.iter().filter(|it| it.plan.source.is_cleaned).map(|it| &it.plan.name));
+    let lose_deliveries: BTreeSet<_> =
+        (scans.iter().filter(|(_, _, cut_off)| cut_off.first_due_ms.is_some()))
+            .map(|(plan, ..)| plan.source.name.as_str())
+            .collect();
+    for plan in targets.iter().map(|target| target.plan) {
+        if let Some(target) = delivery_target(plan.source).filter(|name| lose_deliveries.contains(name)) {
+            notes.push(format!(
+                "deliveries to {target} are cut off, and {} does not repeat those whose scheduled records the cleaner \
+                 had removed before the backup: to find them, restore {target} with --as and without --until, and look \
+                 for the header {DELIVERED_AT}",
+                plan.name
+            ));
+        }
+    }
     if is_later && !cleaned.is_empty() {
         notes
             .push(format!("compaction may have removed records of {cleaned} between --until and the backup"));

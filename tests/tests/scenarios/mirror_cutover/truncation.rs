@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 use vltava_client::AcknowledgeType::{Accept, Reject};
 use vltava_tests::Cluster;
-use vltava_tests::fixtures::backups::{assert_fails, directory, numbered, positions, produce, records};
+use vltava_tests::fixtures::backups::{
+    assert_fails, backup, directory, numbered, positions, produce, records,
+};
 use vltava_tests::fixtures::dead_letters::{TOPIC_NAME, create_dead_letter_topic};
 use vltava_tests::fixtures::mirror_cutover::{
     Background, Sites, assert_warns, catch_up, json_of, named, run,
@@ -93,6 +95,37 @@ fn groups_and_queues_skip_none_of_the_records_that_replace_the_surplus() {
         run(east, &format!("consume {JOBS} --share-group {WORKERS} --max-messages 2")).ok(),
         "new\nnewer\n"
     );
+}
+
+#[test]
+fn a_point_in_time_restore_uses_no_positions_from_the_history_that_was_cut_off() {
+    let (_store, url) = directory();
+    let sites = Sites::start(1);
+    let Sites { east, west, .. } = &sites;
+    let commit =
+        |offset| run(east, &format!("groups reset-offsets billing --topic orders --to-offset {offset}")).ok();
+    create(east, "orders", 1, 1, &[]);
+    create(east, "results", 1, 1, &[]);
+    produce(east, "orders", numbered(0..10));
+    commit(4);
+    backup(east, "create", &url, &["--full"]).ok();
+    copy_and_fail_over(west);
+    produce(east, "orders", numbered(10..15));
+    commit(15);
+    backup(east, "create", &url, &["--full"]).ok();
+    produce(west, "orders", numbered(100..110));
+    run(east, "mirror create west --topics .*").ok();
+    run(east, TRUNCATE).ok();
+    catch_up(east, "west");
+    run(east, "mirror failover west --yes").ok();
+    let until = scheduled_delivery::now_ms().to_string();
+    produce(east, "results", numbered(0..1));
+    commit(20);
+    backup(east, "create", &url, &["--full"]).ok();
+
+    let new = scheduled_delivery::single("");
+    backup(&new, "restore", &url, &["--until", &until, "--backup", "3"]).ok();
+    assert_eq!(positions(&new, "billing"), [("orders".to_owned(), 0, 4)]);
 }
 
 #[test]
