@@ -10,7 +10,7 @@ use vltava_kafka_client::{
 };
 use vltava_model::{ErrorCode, Offset, Refusal};
 use vltava_proto::v1::mirror_export_request::Subject;
-use vltava_proto::v1::{MirrorExportRequest, MirrorExportResponse, MirroredTopicRecord};
+use vltava_proto::v1::{MirrorExportRequest, MirrorExportResponse, MirrorState, MirroredTopicRecord};
 
 use super::export_limits;
 use super::view::{LocalTopic, blocked};
@@ -120,6 +120,13 @@ pub(super) struct Lineage {
     pub record: MirroredTopicRecord,
     /// The cluster that it comes from; empty once its mirror is deleted.
     pub origin_cluster_id: Arc<str>,
+}
+
+impl Lineage {
+    /// Whether the source's topic is a read-only copy of one in this cluster.
+    pub fn follows(&self, cluster_id: &str) -> bool {
+        self.record.state() != MirrorState::Promoted && *self.origin_cluster_id == *cluster_id
+    }
 }
 
 /// By topic name; `None` as for [`export`].

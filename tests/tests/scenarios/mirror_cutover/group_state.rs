@@ -85,6 +85,29 @@ fn group_configs_follow_the_source_unless_the_group_runs_here() {
 }
 
 #[test]
+fn an_edited_group_config_is_restored_or_reported_if_both_clusters_mirror_each_other() {
+    let sites = Sites::start(1);
+    let Sites { east, west, .. } = &sites;
+    create(east, JOBS, 1, 1, &[]);
+    create(west, ORDERS, 1, 1, &[]);
+    configure(east, WORKERS, &[]);
+    let has_config = || run(west, &format!("configs describe --group {WORKERS}")).ok().contains("earliest");
+    let edit = format!("configs alter --group {WORKERS} --delete-config share.auto.offset.reset");
+    run(west, &format!("mirror create east --topics {JOBS}")).ok();
+    catch_up(west, "east");
+    wait_status(west, "east", "the config", |_| has_config());
+    run(west, &edit).ok();
+    wait_status(west, "east", "the config to return", |_| has_config());
+
+    run(east, &format!("mirror create west --topics {ORDERS} --exclude-groups {WORKERS}")).ok();
+    run(west, &edit).ok();
+    let warning = "its configs were changed here";
+    wait_warning(west, warning);
+    assert!(!has_config());
+    assert_warns(run(west, "mirror failover east --yes"), warning);
+}
+
+#[test]
 fn the_standby_keeps_deleted_records_until_it_has_their_results() {
     let sites = Sites::start(1);
     let Sites { east, west, .. } = &sites;

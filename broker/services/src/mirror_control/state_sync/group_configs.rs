@@ -7,6 +7,7 @@ use vltava_broker_core::requests::{Caller, Operation, admin};
 use vltava_coordinator::GroupId;
 use vltava_kafka_client::{Configs, Error, Group};
 use vltava_metadata::ConfigTarget;
+use vltava_mirror::Selection;
 use vltava_mirror::group_configs::{ConfigChanges, GroupConfigs};
 use vltava_model::{ErrorClass, ErrorCode, Refusal};
 use vltava_proto::v1::mirror_export_request::Subject;
@@ -21,6 +22,9 @@ use crate::mirror_control::view::blocked;
 const GROUPS_PER_STEP: usize = 200;
 const CANNOT_LIST: &str = "the configs of queues whose workers have never started are not copied, so their jobs would \
                            be skipped: allow the source's user DescribeConfigs on the cluster and on the groups";
+
+const EDITED: &str = "its configs were changed here, and stay so because another mirror may copy them too: give them \
+                      the source's values, or a failover uses these";
 
 /// `listed` are the groups that exist at the source, and `is_own` selects those that this broker copies.
 pub(super) async fn copy(
@@ -46,7 +50,7 @@ pub(super) async fn copy(
     for ids in Vec::from_iter(ids).chunks(GROUPS_PER_STEP) {
         for (id, configs) in round.source.group_configs(ids).await.map_err(source_error)? {
             let result = match configs {
-                Ok(configs) => copy_if_changed(round, &id, &convert(configs)).await,
+                Ok(configs) => copy_group(round, &id, &convert(configs), outcome).await,
                 // Most groups have no configs, and one warning has named the permission.
                 Err(error) if !has_list && !error.is_retriable() => continue,
                 Err(error) => Err(group_error(error)),
@@ -80,14 +84,24 @@ async fn list_configured(round: &Round<'_>) -> Result<Option<BTreeSet<String>>, 
     }
 }
 
-/// Periodic rounds copy only changes, because two clusters that mirror each other would otherwise undo each other's.
-async fn copy_if_changed(round: &Round<'_>, group: &str, configs: &GroupConfigs) -> Result<(), Refusal> {
+async fn copy_group(
+    round: &Round<'_>,
+    group: &str,
+    configs: &GroupConfigs,
+    outcome: &mut Outcome,
+) -> Result<(), Refusal> {
     let mut hasher = DefaultHasher::new();
     configs.hash(&mut hasher);
     let hash = configs.has_values().then(|| hasher.finish());
     let is_unchanged = lock(&round.memory.group_configs).get(group) == hash.map(Some).as_ref();
-    let is_forced = round.kind == RoundKind::Final && hash.is_some();
-    if (is_unchanged && !is_forced) || has_own_progress(round, group).await? {
+    let is_edited =
+        is_unchanged && hash.is_some() && changes(round, group, configs) != ConfigChanges::default();
+    if (is_unchanged && !is_edited) || has_own_progress(round, group).await? {
+        return Ok(());
+    }
+    if is_edited && round.kind == RoundKind::Periodic && has_other_mirror(round, group).await? {
+        let problem = round.view.problem(Kind::Warning, "", EDITED);
+        outcome.problems.push(MirrorProblem { group_id: group.to_owned(), ..problem });
         return Ok(());
     }
     store(round, group, configs).await?;
@@ -97,6 +111,20 @@ async fn copy_if_changed(round: &Round<'_>, group: &str, configs: &GroupConfigs)
         None => copied.remove(group),
     };
     Ok(())
+}
+
+/// Whether another mirror copies to this cluster, or from it to the source. The two would undo each other's changes.
+async fn has_other_mirror(round: &Round<'_>, group: &str) -> Result<bool, Refusal> {
+    for mirror in round.view.image.mirrors().iter().filter(|it| *it.name != *round.view.name()) {
+        if Selection::new(&mirror.groups, &mirror.exclude_groups)?.matches(group)
+            && round.view.image.mirrors().topics_of(&mirror.name).any(|it| it.state.is_read_only())
+        {
+            return Ok(true);
+        }
+    }
+    let cluster_id = round.control.state.cluster_id().to_string();
+    let lineages = source::lineages(&round.source).await?.unwrap_or_default();
+    Ok(lineages.values().any(|lineage| lineage.follows(&cluster_id)))
 }
 
 async fn has_own_progress(round: &Round<'_>, group: &str) -> Result<bool, Refusal> {
@@ -124,11 +152,14 @@ fn convert(configs: Configs) -> GroupConfigs {
     )
 }
 
-pub(super) async fn store(round: &Round<'_>, group: &str, configs: &GroupConfigs) -> Result<(), Refusal> {
-    let state = &round.control.state;
-    let image = state.image();
+fn changes(round: &Round<'_>, group: &str, configs: &GroupConfigs) -> ConfigChanges {
+    let image = round.control.state.image();
     let target = ConfigTarget::Group(group.into());
-    let changes = configs.changes(|name| image.configs().value(&target, name));
+    configs.changes(|name| image.configs().value(&target, name))
+}
+
+pub(super) async fn store(round: &Round<'_>, group: &str, configs: &GroupConfigs) -> Result<(), Refusal> {
+    let changes = changes(round, group, configs);
     if changes == ConfigChanges::default() {
         return Ok(());
     }
@@ -138,5 +169,5 @@ pub(super) async fn store(round: &Round<'_>, group: &str, configs: &GroupConfigs
         clear: changes.clear,
         ..AlterConfigsRequest::default()
     };
-    admin::alter_configs(state, &Caller::node(), request).await.map(drop)
+    admin::alter_configs(&round.control.state, &Caller::node(), request).await.map(drop)
 }
