@@ -22,6 +22,7 @@ use crate::table::Rows;
 const RETRY_TIME: Duration = Duration::from_secs(30);
 const LOSS: &str = "\
 Records that were not copied, and all written after the last contact, are lost here, and their offsets are used again.
+Topics and partitions that were added in the last 30 seconds before that contact may be missing, and are not listed.
 Transactions over several partitions may be incomplete, and a consumer group may be past input whose output is lost.
 Recent jobs and scheduled records may be delivered again.
 A group that began after the last copy of groups starts where its reset policy says.
