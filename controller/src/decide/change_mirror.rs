@@ -2,6 +2,7 @@
 
 mod cuts;
 mod new_topics;
+mod replacement;
 mod settings;
 mod transitions;
 
@@ -33,6 +34,11 @@ pub fn decide(view: &View, request: &ChangeMirrorRequest) -> Result<Decision<Cha
         Change::Delete(_) => settings::delete(view, name)?,
         Change::CreateTopics(new) => {
             let decision = new_topics::create(view, mirror?, &new.topics);
+            topics = decision.response;
+            decision.records
+        }
+        Change::ReplaceTopic(replacement) => {
+            let decision = replacement::decide(view, mirror?, replacement)?;
             topics = decision.response;
             decision.records
         }

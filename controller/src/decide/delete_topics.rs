@@ -77,30 +77,45 @@ pub fn decide(view: &View, request: &DeleteTopicsRequest) -> Result<Decision<Del
             (name, found.and_then(|topic| exclusions.add(view, topic).map(|()| topic)))
         })
         .collect();
-    let retention_ms = view.cluster_config().deleted_topic_retention_ms;
-    let may_keep = view.image.level() >= Level::UNDELETE && retention_ms > 0 && !request.purge;
-    // One that exceeds the limit by itself would only displace all others.
-    let mut kept: Vec<&TopicImage> = (found.iter().filter_map(|(_, found)| found.as_ref().ok().copied()))
-        .filter(|topic| may_keep && topic.partition_count() as usize <= KEPT_PARTITIONS_MAX)
-        .collect();
+    let deleted: Vec<_> = found.iter().filter_map(|(_, found)| found.as_ref().ok().copied()).collect();
     let mut records = exclusions.into_records();
-    records.extend(make_room(view, &mut kept));
-    let kept: BTreeSet<TopicId> = kept.iter().map(|topic| topic.id).collect();
+    let kept = delete(view, request, &deleted, &mut records);
+    let retention_ms = view.cluster_config().deleted_topic_retention_ms;
     let mut topics = Vec::with_capacity(found.len());
     for (name, found) in found {
         let mut result = TopicResult { name, ..TopicResult::default() };
         match found {
-            Ok(topic) if kept.contains(&topic.id) => {
-                keep(view, request, topic, &mut records);
-                result.restorable_ms = Some(retention_ms);
-            }
-            Ok(topic) => records.push(record::topic_removed(topic.id)),
+            Ok(topic) => result.restorable_ms = kept.contains(&topic.id).then_some(retention_ms),
             Err(refusal) => result.error = Some(refusal.into()),
         }
         topics.push(result);
     }
     let metadata_offset = offset_after(view, records.len()).get();
     Ok(Decision { records, response: DeleteTopicsResponse { topics, metadata_offset } })
+}
+
+/// Appends the deletions to the decision's records, and returns the topics that can be undeleted.
+pub(super) fn delete(
+    view: &View,
+    request: &DeleteTopicsRequest,
+    topics: &[&TopicImage],
+    records: &mut Vec<MetadataRecord>,
+) -> BTreeSet<TopicId> {
+    let retention_ms = view.cluster_config().deleted_topic_retention_ms;
+    let may_keep = view.image.level() >= Level::UNDELETE && retention_ms > 0 && !request.purge;
+    let mut kept = topics.to_vec();
+    // One that exceeds the limit by itself would only displace all others.
+    kept.retain(|topic| may_keep && topic.partition_count() as usize <= KEPT_PARTITIONS_MAX);
+    records.extend(make_room(view, &mut kept));
+    let kept: BTreeSet<TopicId> = kept.iter().map(|topic| topic.id).collect();
+    for topic in topics {
+        if kept.contains(&topic.id) {
+            keep(view, request, topic, records);
+        } else {
+            records.push(record::topic_removed(topic.id));
+        }
+    }
+    kept
 }
 
 /// Enforces [`KEPT_PARTITIONS_MAX`]: returns the records that remove the oldest deleted topics. If that is

@@ -38,8 +38,8 @@ fn encoded_len(record: &MetadataRecord) -> usize {
     1 + prost::length_delimiter_len(body) + body
 }
 
-/// Records that take effect together: a topic with its configs and mirror state, all configs or quotas of one
-/// request, the first records of a log, log cuts with their leader epochs.
+/// Records that take effect together: a topic with its configs, its mirror state and the deletion of the topic that it
+/// replaces, all configs or quotas of one request, the first records of a log, log cuts with their leader epochs.
 fn groups(records: Vec<MetadataRecord>) -> Vec<Vec<MetadataRecord>> {
     let mut groups: Vec<Vec<MetadataRecord>> = Vec::new();
     let mut cut_topic = None;
@@ -55,6 +55,7 @@ fn groups(records: Vec<MetadataRecord>) -> Vec<Vec<MetadataRecord>> {
             (before, &record.record),
             (Some(Record::Topic(_) | Record::Config(_)), Some(Record::Config(_) | Record::MirroredTopic(_)))
                 | (Some(Record::TopicState(_)), Some(Record::MirroredTopic(_)))
+                | (Some(Record::TopicState(_) | Record::TopicRemoved(_)), Some(Record::Topic(_)))
                 | (Some(Record::Quota(_)), Some(Record::Quota(_)))
                 | (
                     Some(Record::Cluster(_) | Record::Feature(_)),

@@ -402,8 +402,12 @@ impl Resync<'_> {
                 Err(CutError::Refused(refusal)) => return Err(refusal),
             }
         }
-        if self.is_protected(local) && !self.is_explicit() {
-            return Err(blocked("it has delete.protection: name it with --topic to replace it anyway"));
+        if self.is_protected(local) {
+            if !self.is_explicit() {
+                return Err(blocked("it has delete.protection: name it with --topic to replace it anyway"));
+            }
+            // The replacement overrides that config.
+            authorise(self.caller, Operation::AlterConfigs, &Resource::Topic(&candidate.name))?;
         }
         Ok(plan)
     }

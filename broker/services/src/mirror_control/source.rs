@@ -8,7 +8,7 @@ use vltava_kafka::messages::vltava_export_request::VltavaExportRequest;
 use vltava_kafka_client::{
     Cluster, Error, Metadata, OffsetKind, Reservation, TopicPartition as SourcePartition,
 };
-use vltava_model::{ErrorCode, Offset, Refusal};
+use vltava_model::{ClusterId, ErrorCode, Offset, Refusal};
 use vltava_proto::v1::mirror_export_request::Subject;
 use vltava_proto::v1::{MirrorExportRequest, MirrorExportResponse, MirrorState, MirroredTopicRecord};
 
@@ -124,8 +124,9 @@ pub(super) struct Lineage {
 
 impl Lineage {
     /// Whether the source's topic is a read-only copy of one in this cluster.
-    pub fn follows(&self, cluster_id: &str) -> bool {
-        self.record.state() != MirrorState::Promoted && *self.origin_cluster_id == *cluster_id
+    pub fn follows(&self, cluster_id: ClusterId) -> bool {
+        self.record.state() != MirrorState::Promoted
+            && ClusterId::of_text(&self.origin_cluster_id) == cluster_id
     }
 }
 

@@ -1,8 +1,9 @@
 //! Copies the source's topics, partitions and configs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_kafka_client::{Cluster, Configs, Metadata, Topic};
+use vltava_metadata::{ConfigTarget, Image, TopicImage};
 use vltava_mirror::Overrides;
 use vltava_mirror::configs::{CopiedConfigs, copied_configs};
 use vltava_mirror::resync::{LocalSettings, surplus_origin};
@@ -11,10 +12,10 @@ use vltava_model::configs::table::{
     CLEANUP_POLICY, DELIVER_TO, KEY_SCHEMA_VALIDATION, RESTORE_IN_PROGRESS, RESTORE_SOURCE,
     VALUE_SCHEMA_VALIDATION,
 };
-use vltava_model::{ClusterId, MirrorState, Refusal, schema_registry};
+use vltava_model::{ErrorCode, MirrorState, Refusal, TopicId, schema_registry};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{
-    self, MirrorProblem, MirrorProblemKind as Kind, NewMirroredTopic, NewMirroredTopics, NewTopic,
+    MirrorProblem, MirrorProblemKind as Kind, NewMirroredTopic, NewMirroredTopics, NewTopic, TopicReplacement,
 };
 
 use super::MirrorControl;
@@ -40,14 +41,22 @@ pub(super) struct TopicSync<'a> {
     /// `None` if the source can't export its state.
     lineages: Option<BTreeMap<String, Lineage>>,
     pub is_dry_run: bool,
-    /// The topics that a resync has just deleted, and that may be purged already.
-    pub replaced: BTreeMap<String, LocalSettings>,
+    /// The local topics that a resync gives up for new copies.
+    pub replaced: BTreeSet<TopicId>,
     pub new_topics: Vec<String>,
     /// The source's `cleanup.policy`, for the topics that don't exist here and have an override of it.
     pub overridden_policies: BTreeMap<String, String>,
     /// The topics to which an override that enables tiered storage does not apply.
     pub untiered_topics: Vec<String>,
     pub problems: Vec<MirrorProblem>,
+}
+
+pub(super) fn local_settings(image: &Image, name: &str) -> Option<LocalSettings> {
+    let topic = image.topic_named(name)?;
+    Some(LocalSettings::new(
+        topic.replication_factor(),
+        image.configs().of(&ConfigTarget::Topic(topic.name.clone())),
+    ))
 }
 
 impl<'a> TopicSync<'a> {
@@ -68,7 +77,7 @@ impl<'a> TopicSync<'a> {
             metadata,
             lineages,
             is_dry_run: false,
-            replaced: BTreeMap::new(),
+            replaced: BTreeSet::new(),
             new_topics: Vec::new(),
             overridden_policies: BTreeMap::new(),
             untiered_topics: Vec::new(),
@@ -170,15 +179,17 @@ impl<'a> TopicSync<'a> {
 
     /// Mirrors in both directions must not copy a topic back to its origin.
     pub fn follows_this_cluster(&self, name: &str) -> bool {
-        self.lineage(name).is_some_and(|lineage| {
-            lineage.record.state() != v1::MirrorState::Promoted
-                && ClusterId::of_text(&lineage.origin_cluster_id) == self.control.state.cluster_id()
-        })
+        self.lineage(name).is_some_and(|lineage| lineage.follows(self.control.state.cluster_id()))
     }
 
     /// Updates a topic's configs. Returns a request if the topic or some of its partitions are missing.
     async fn copy_one(&mut self, name: &str, configs: &Configs) -> Result<Option<NewMirroredTopic>, Refusal> {
         let source = self.metadata.topic(name).map_err(source_error)?.clone();
+        if let Some(old) = self.replaced_topic(name) {
+            let copy = self.convert_configs(name, configs)?;
+            self.replace(old, self.new_topic(name, &source, configs, copy)).await?;
+            return Ok(None);
+        }
         let view = self.view;
         let local = view.topics.get(name);
         match local {
@@ -207,6 +218,27 @@ impl<'a> TopicSync<'a> {
             }
         }
         Ok(Some(self.new_topic(name, &source, configs, copy)))
+    }
+
+    fn replaced_topic(&self, name: &str) -> Option<&'a TopicImage> {
+        self.view
+            .image
+            .topic_named(name)
+            .map(|topic| &**topic)
+            .filter(|topic| self.replaced.contains(&topic.id))
+    }
+
+    async fn replace(&mut self, old: &TopicImage, copy: NewMirroredTopic) -> Result<(), Refusal> {
+        let time_ms = self.control.state.clock.certain_ms().ok();
+        let request = TopicReplacement { topic_id: id_bytes(old.id), copy: Some(copy), time_ms };
+        self.send(Change::ReplaceTopic(request)).await.map_err(|refusal| match refusal.code {
+            // This is how a controller of 0.4.0 responds to a change that it does not know.
+            ErrorCode::InvalidRequest => blocked(format!(
+                "the active controller refuses to replace it ({}): upgrade all controllers, and repeat the command",
+                refusal.message
+            )),
+            _ => refusal,
+        })
     }
 
     fn convert_configs(&mut self, name: &str, configs: &Configs) -> Result<CopiedConfigs, Refusal> {
@@ -249,8 +281,9 @@ impl<'a> TopicSync<'a> {
                 return Err(blocked("a scheduled topic needs Vltava 0.4.0 or later at the source"));
             }
             // Otherwise the source's users could have records written to any topic of this cluster.
-            let will_be_mirrored =
-                self.filter.matches(target) && self.view.image.topic_named(target).is_none();
+            let is_free =
+                self.view.image.topic_named(target).is_none() || self.replaced_topic(target).is_some();
+            let will_be_mirrored = self.filter.matches(target) && is_free;
             if !will_be_mirrored && !self.view.topics.contains_key(target.as_str()) {
                 return Err(blocked(
                     "its deliver.to topic is not part of the mirror: include both or neither",
@@ -260,9 +293,9 @@ impl<'a> TopicSync<'a> {
         Ok(copy)
     }
 
-    /// The deleted copy counts too, because a round may finish a resync that was interrupted.
+    /// A deleted copy counts too, because deleting it is one way to have a topic copied again.
     fn inherited_settings(&self, name: &str) -> Option<LocalSettings> {
-        self.replaced.get(name).cloned().or_else(|| {
+        local_settings(&self.view.image, name).or_else(|| {
             let (topic, deletion) = self.view.image.last_deleted(name)?;
             let configs = deletion.configs.iter().map(|(name, value)| (&**name, &**value));
             let is_copy = self.view.image.mirrors().topic(topic.id)?.belongs_to(self.view.name());
@@ -307,7 +340,10 @@ impl<'a> TopicSync<'a> {
             self.new_topics.extend(topics.into_iter().filter_map(|it| it.topic).map(|topic| topic.name));
             return Ok(());
         }
-        let change = Change::CreateTopics(NewMirroredTopics { topics });
+        self.send(Change::CreateTopics(NewMirroredTopics { topics })).await
+    }
+
+    async fn send(&mut self, change: Change) -> Result<(), Refusal> {
         for topic in mirror::change(&self.control.state, self.view.name(), change).await?.topics {
             match topic.error {
                 Some(error) => self.report(Kind::NotCopied, &topic.name, error.message),

@@ -53,10 +53,11 @@ pub(super) fn audit(
 ) {
     if !request.dry_run {
         for topic in &change.topics {
+            let fate = if topic.is_replaced { ", deleted and copied again" } else { "" };
             caller.log_change(
                 operation,
                 &format!("mirror {}", request.name),
-                &format!("topic {}", topic.name),
+                &format!("topic {}{fate}", topic.name),
             );
         }
     }

@@ -107,6 +107,57 @@ fn a_topic_never_exists_without_its_configs_and_state() {
     assert_eq!(mirrored(&cluster, topic.id).state, Following);
 }
 
+fn replacement(topic: TopicId, name: &str, replication_factor: u32) -> Change {
+    let Change::CreateTopics(mut creation) = creation(name, 3) else { unreachable!() };
+    let mut copy = creation.topics.remove(0);
+    copy.topic.as_mut().unwrap().replication_factor = replication_factor;
+    let topic_id = topic.to_bytes().to_vec().into();
+    Change::ReplaceTopic(v1::TopicReplacement { topic_id, copy: Some(copy), time_ms: Some(5) })
+}
+
+#[test]
+fn the_name_of_a_replaced_topic_is_never_free() {
+    for retention_ms in ["0", "60000"] {
+        let (mut cluster, _) = following();
+        let target = vltava_metadata::ConfigTarget::Cluster;
+        cluster.apply(&[vltava_metadata::record::config(
+            &target,
+            "deleted.topic.retention.ms",
+            Some(retention_ms),
+        )]);
+        let old = cluster.topic("own", &[&[1]], &[("delete.protection", "true")]);
+        change(&mut cluster, only(MirrorTransition { attach: true, ..transition(old, Stopped) })).unwrap();
+        let decision = change_mirror::decide(&cluster.view(), &request(replacement(old, "own", 1))).unwrap();
+        for entry in entries_of(decision.records, 1) {
+            assert_eq!(cluster.image.topic_named("own").unwrap().id, old);
+            cluster.apply(&entry);
+        }
+        let new = cluster.image.topic_named("own").unwrap().clone();
+        assert_eq!((new.partition_count(), mirrored(&cluster, new.id).state), (3, Following));
+        assert_eq!(cluster.image.own_config(&new, "cleanup.policy"), Some("compact"));
+        assert_eq!(cluster.image.own_config(&new, "delete.protection"), None);
+        assert_eq!(cluster.image.last_deleted("own").is_some(), retention_ms != "0");
+        assert!(cluster.image.mirrors().get("old").unwrap().deleted_topics.is_empty());
+
+        let retried = change(&mut cluster, replacement(old, "own", 1)).unwrap();
+        assert_eq!(TopicId::from_slice(&retried[0].topic_id), Some(new.id));
+    }
+}
+
+#[test]
+fn a_replacement_deletes_nothing_if_its_copy_is_refused_or_another_topic_has_the_name() {
+    let (mut cluster, orders) = following();
+    cluster.topic("own", &[&[1]], &[]);
+    let before = cluster.image.clone();
+    for (name, replicas, error) in
+        [("orders", 2, "INVALID_REPLICATION_FACTOR"), ("own", 1, "TOPIC_ALREADY_EXISTS")]
+    {
+        let topics = change(&mut cluster, replacement(orders, name, replicas)).unwrap();
+        assert_eq!(error_of(&topics[0].error), error);
+        assert_eq!(cluster.image, before);
+    }
+}
+
 #[test]
 fn only_the_mirror_adds_partitions_and_it_adopts_no_topic() {
     let (mut cluster, orders) = following();

@@ -5,6 +5,7 @@
 mod configs;
 mod group_state;
 mod migration;
+mod replacement;
 mod safeguards;
 mod standby;
 mod truncation;

@@ -122,9 +122,9 @@ async fn has_other_mirror(round: &Round<'_>, group: &str) -> Result<bool, Refusa
             return Ok(true);
         }
     }
-    let cluster_id = round.control.state.cluster_id().to_string();
+    let cluster_id = round.control.state.cluster_id();
     let lineages = source::lineages(&round.source).await?.unwrap_or_default();
-    Ok(lineages.values().any(|lineage| lineage.follows(&cluster_id)))
+    Ok(lineages.values().any(|lineage| lineage.follows(cluster_id)))
 }
 
 async fn has_own_progress(round: &Round<'_>, group: &str) -> Result<bool, Refusal> {
