@@ -75,6 +75,10 @@ async fn serve(config: Config, descriptors: Descriptors) -> CliResult {
     let node = tokio::select! {
         node = started => node.map_err(|error| match error {
             StartError::Security(error) => config_error(&config, &error),
+            StartError::Bind(error) if config.is_translated => CliError::failed(format!(
+                "{error}. GRPC, CONTROLLER and HTTP are supplied if `listeners` lacks them: to move one, add it there, as in \
+                 HTTP://:8192"
+            )),
             error => CliError::failed(error),
         })?,
         reason = shutdown.requested() => {

@@ -446,7 +446,8 @@ async fn check_cluster(local: Arc<LocalNode>, fatal: FatalHook) {
         match local.published.image().cluster_id() {
             Some(found) if found != configured => {
                 return fatal(format!(
-                    "the metadata directory belongs to cluster {found}, but `cluster.id` is {configured}"
+                    "the metadata directory belongs to cluster {found}, but `cluster.id` is {configured}: restore the \
+                     earlier `cluster.id`, or the `cluster.id.text` or CLUSTER_ID from which it is derived, or use an empty directory"
                 ));
             }
             Some(_) => return,

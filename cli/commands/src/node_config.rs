@@ -1,6 +1,7 @@
 //! Loads the configuration of `vltava server`: a TOML file, Kafka's `server.properties`, or the variables of Kafka's
 //! container images.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
@@ -17,9 +18,11 @@ use crate::security::generate_node_credentials;
 const LOG_DIR_MARKER: &str = "vltava.meta";
 const METADATA_MARKER: &str = "identity";
 
-/// Kafka writes the first when it formats a directory, and the others while it runs.
-const KAFKA_MARKERS: [&str; 3] =
-    ["meta.properties", "__cluster_metadata-0", "recovery-point-offset-checkpoint"];
+/// Marks the data of a broker that became its own controller because its setup named none.
+const OWN_CONTROLLER_MARKER: &str = "own-controller";
+
+/// Kafka writes the first when it formats a directory, and the second on a controller.
+const KAFKA_MARKERS: [&str; 2] = ["meta.properties", "__cluster_metadata-0"];
 
 pub struct NodeConfig {
     pub config: Config,
@@ -35,9 +38,14 @@ pub fn load(args: &ServerArgs, can_connect: impl Fn(&Config) -> bool) -> CliResu
     let text = match &args.config {
         Some(path) if args.kafka_environment => read_text(path)
             .map_err(|error| CliError::usage(format!("{}: cannot be read: {error}", path.display())))?,
-        Some(path) => match read_regular_file(path).filter(|text| KafkaSetup::is_kafka_file(path, text)) {
-            Some(text) => text,
-            None => return load_toml(path, args, &environment),
+        Some(path) => match load_toml(path, args, &environment) {
+            Ok(config) => {
+                check_directories(&config)?;
+                return Ok(NodeConfig { config, toml: None, _credentials: None });
+            }
+            Err(errors) => read_regular_file(path)
+                .filter(|text| KafkaSetup::is_kafka_file(path, text))
+                .ok_or_else(|| CliError::usage(errors))?,
         },
         None => String::new(),
     };
@@ -51,6 +59,7 @@ pub fn load(args: &ServerArgs, can_connect: impl Fn(&Config) -> bool) -> CliResu
         working_dir: working_dir()?,
         prefers_generated_credentials: false,
         credentials_dir: None,
+        random: rand::random(),
         read_file: &read_text,
     };
     let mut translation = setup.translate().map_err(CliError::usage)?;
@@ -62,6 +71,7 @@ pub fn load(args: &ServerArgs, can_connect: impl Fn(&Config) -> bool) -> CliResu
         translation = setup.translate().map_err(CliError::usage)?;
     }
     check_directories(&translation.config)?;
+    check_quorum(&translation, args.check)?;
     let toml = Some(translation.to_toml());
     let mut temporary = None;
     if args.check && translation.credentials.is_some() {
@@ -76,20 +86,45 @@ pub fn load(args: &ServerArgs, can_connect: impl Fn(&Config) -> bool) -> CliResu
     Ok(NodeConfig { config, toml, _credentials: temporary })
 }
 
-/// A pipe can be read only once, so it is left to the TOML reader. That one also reports why a file is unreadable.
+/// A pipe cannot be read a second time. The TOML reader has reported why a file is unreadable.
 fn read_regular_file(path: &Path) -> Option<String> {
     path.is_file().then(|| read_text(path).ok()).flatten()
 }
 
-fn load_toml(path: &Path, args: &ServerArgs, environment: &Environment) -> CliResult<NodeConfig> {
+fn load_toml(path: &Path, args: &ServerArgs, environment: &Environment) -> Result<Config, ConfigErrors> {
     let overrides = args.overrides.iter().map(|(name, value)| (name.clone(), Setting::from_text(value)));
-    let config = Config::load_with(path, overrides.collect(), environment).map_err(CliError::usage)?;
-    check_directories(&config)?;
-    Ok(NodeConfig { config, toml: None, _credentials: None })
+    Config::load_with(path, overrides.collect(), environment)
+}
+
+/// Brokers that have each started as their own controller would remain separate clusters after they are given
+/// common voters, and all would report that they are ready.
+fn check_quorum(Translation { config, has_inferred_quorum, .. }: &Translation, is_check: bool) -> CliResult {
+    let dir = &config.storage.log_dirs[0];
+    let marker = dir.join(OWN_CONTROLLER_MARKER);
+    let has_metadata = config.storage.metadata_dir.join(METADATA_MARKER).exists();
+    let has_other_voters = config.voters.iter().any(|voter| voter.id != config.node_id);
+    if has_other_voters && has_metadata && marker.exists() {
+        return Err(CliError::usage(format!(
+            "{} belongs to a cluster that this broker has formed alone, so it cannot form one with the other voters: give \
+             it a new data directory or volume. To keep the data, add the others with `vltava quorum add`, and delete {}",
+            dir.display(),
+            marker.display()
+        )));
+    }
+    let result = if is_check || has_metadata {
+        Ok(())
+    } else if *has_inferred_quorum {
+        fs::create_dir_all(dir).and_then(|()| fs::write(&marker, ""))
+    } else if marker.exists() {
+        fs::remove_file(&marker)
+    } else {
+        Ok(())
+    };
+    result.map_err(|error| CliError::failed(format!("cannot write to {}: {error}", dir.display())))
 }
 
 fn host_name() -> CliResult<String> {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname")
+    let name = fs::read_to_string("/proc/sys/kernel/hostname")
         .map_err(|error| CliError::failed(format!("cannot read the host name from /proc: {error}")))?;
     Ok(name.trim().to_owned())
 }

@@ -67,7 +67,7 @@ fn module(rest: &mut Peekable<Chars<'_>>) -> Result<LoginModule, &'static str> {
             Some('=') if !option.is_empty() => _ = options.insert(option, value(rest)?),
             Some(';') if option.is_empty() => break,
             None if option.is_empty() => return Err("it does not end with `;`"),
-            _ => return Err("its options are not of the form username=\"alice\""),
+            _ => return Err("its options are not of the form username=\"alice\", with a `;` after the last"),
         }
     }
     skip_blanks(rest);

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use vltava_tests::cli::{self, CommandOutput};
+use vltava_cluster::free_port;
+use vltava_tests::cli::{self, CommandOutput, KillOnDrop};
 use vltava_tests::fixtures::backups::{assert_fails, numbered, produce, records};
 use vltava_tests::fixtures::mirror_cutover::{Sites, catch_up, reverse_command, run};
 use vltava_tests::fixtures::support::create;
@@ -51,6 +52,31 @@ fn variables_of_another_node_stop_only_a_node_without_data() {
     assert_fails(check(), 2, "KAFKA_NODE_ID: node.id: is 2, but the built-in config file has 1");
     start(&mut cluster);
     assert!(check().ok().contains("KAFKA_NODE_ID is ignored"));
+}
+
+#[test]
+fn a_broker_that_has_started_alone_refuses_other_voters() {
+    let dir = tempfile::tempdir().unwrap();
+    let [kafka, grpc, controller, http] = std::array::from_fn(|_| free_port());
+    let properties = format!(
+        "broker.id=1\nzookeeper.connect=localhost:2181\noffsets.topic.replication.factor=1\nlog.dirs=data\n\
+         listeners=PLAINTEXT://127.0.0.1:{kafka},GRPC://127.0.0.1:{grpc},CONTROLLER://127.0.0.1:{controller},HTTP://127.0.0.1:{http}"
+    );
+    fs::write(dir.path().join("server.properties"), properties).unwrap();
+    let servers = format!("127.0.0.1:{grpc}");
+    let server = |flags: &[&str]| {
+        let mut command =
+            cli::command(&servers, &[&["server", "--config", "server.properties"], flags].concat());
+        command.current_dir(&dir);
+        command
+    };
+    let voters = format!("controller.quorum.voters=1@127.0.0.1:{controller},2@127.0.0.1:1,3@127.0.0.1:2");
+    let check = || CommandOutput::from(server(&["--check", "--override", &voters]).output().unwrap());
+    check().ok();
+    let node = KillOnDrop(server(&[]).spawn().unwrap());
+    cli::run(&servers, &["cluster", "health", "--wait"], b"").ok();
+    drop(node);
+    assert_fails(check(), 2, "this broker has formed alone");
 }
 
 #[test]

@@ -73,7 +73,8 @@ impl Target {
         match self.published {
             Some(_) => format!(
                 "publish port {port} like the Kafka port (-p {port}:{port}), or open it in the firewall, or run \
-                 this command in the broker's container"
+                 this command in the broker's container. Publish it only to trusted hosts: it is protected like the \
+                 inter-broker listener, which often needs no credentials"
             ),
             None => format!(
                 "several brokers on one host have the gRPC port {port}: give each its own and publish it, or run \

@@ -15,6 +15,7 @@ pub fn generate_node_credentials(credentials: &GeneratedCredentials) -> CliResul
     let authority = folder.open_or_create_authority()?;
     let keystore = authority.sign(GeneratedCredentials::COMMON_NAME, &credentials.hosts, DAYS);
     folder.replace(KEYSTORE, &keystore.map_err(CliError::failed)?, Readers::Owner)?;
+    folder.replace(GeneratedCredentials::PRINCIPAL_FILE, &credentials.principal, Readers::Owner)?;
     let properties = format!(
         "# For `vltava --command-config`. Whoever has {KEYSTORE} may do everything.\n\
          security.protocol=SSL\n\

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use super::KafkaSetup;
 use super::draft::Draft;
-use super::topology::{Endpoint, PROTOCOLS};
+use super::topology::PROTOCOLS;
 use super::users::Passwords;
 use crate::config::error::ConfigError;
-use crate::config::names;
+use crate::config::{ListenerName, names};
 
 pub(super) const PREFIX: &str = "KAFKA_CFG_";
 pub(super) const DATA_DIR: &str = "/bitnami/kafka/data";
@@ -92,10 +92,9 @@ fn read_pem(
 }
 
 /// Applies `KAFKA_TLS_<LISTENER>_CLIENT_AUTH`.
-pub(super) fn read_client_auth(draft: &mut Draft, endpoint: &Endpoint) {
-    let variable =
-        format!("tls.{}.client.auth", endpoint.name.as_str().to_ascii_lowercase().replace('_', "."));
-    draft.copy(&variable, &names::for_listener(&endpoint.name, "ssl.client.auth"));
+pub(super) fn read_client_auth(draft: &mut Draft, listener: &ListenerName) {
+    let variable = format!("tls.{}.client.auth", listener.as_str().to_ascii_lowercase().replace('_', "."));
+    draft.copy(&variable, &names::for_listener(listener, "ssl.client.auth"));
     draft.take(&variable);
 }
 

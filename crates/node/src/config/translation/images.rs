@@ -55,6 +55,39 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<(), Conf
     Ok(())
 }
 
+/// Outside the images, variables set only what the file does not. One that the file overrides must not ask for
+/// other protection than the node gets.
+pub(super) fn complete_file(draft: &mut Draft, setup: &KafkaSetup<'_>) {
+    const PROTECTIONS: [&str; 8] = [
+        "ssl.",
+        "sasl.",
+        "listener",
+        "security.",
+        "authorizer.",
+        "super.users",
+        "allow.everyone.",
+        "console.",
+    ];
+    for (name, value) in &setup.environment.variables {
+        let Some(property) = property_name(name).filter(|it| it != "opts" && !is_service_link(name, value))
+        else {
+            continue;
+        };
+        match draft.text(&property) {
+            None => draft.insert(&property, value, Source::Variable(name.clone())),
+            Some(text) if text == value.trim() => {}
+            Some(_) if PROTECTIONS.iter().any(|prefix| property.starts_with(prefix)) => {
+                let advice =
+                    "keep one of the two, or let variables override the file with --kafka-environment";
+                draft.refuse(&property, format!("differs from the environment variable {name}"), advice);
+            }
+            Some(_) => draft
+                .warnings
+                .push(format!("the environment variable {name} is ignored: `{property}` is set already")),
+        }
+    }
+}
+
 fn read_secrets(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<(), ConfigError> {
     for [variable, property] in STORES {
         if let Some(file) = draft.take(variable) {

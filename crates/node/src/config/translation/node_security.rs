@@ -177,9 +177,17 @@ fn generate(draft: &mut Draft, setup: &KafkaSetup<'_>, topology: &Topology) -> G
         draft.set(&for_listener(listener, KEYSTORE), path(GeneratedCredentials::KEYSTORE_FILE));
         draft.set(&for_listener(listener, TRUSTSTORE), path(GeneratedCredentials::AUTHORITY_FILE));
     }
+    // Super users are the same on all listeners, and the setup's authority might sign a certificate for any known name.
+    let stored = (setup.read_file)(&dir.join(GeneratedCredentials::PRINCIPAL_FILE)).ok();
+    let principal =
+        stored.map_or_else(|| format!("vltava-node-{:032x}", setup.random), |name| name.trim().to_owned());
+    for listener in &NODE_LISTENERS {
+        let rule = format!("RULE:^CN={}$/{principal}/", GeneratedCredentials::COMMON_NAME);
+        draft.set(&for_listener(listener, MAPPING_RULES), rule);
+    }
     require_node_certificates(draft);
     if draft.has(AUTHORIZER) {
-        let node = format!("User:CN={}", GeneratedCredentials::COMMON_NAME);
+        let node = format!("User:{principal}");
         let all = draft
             .text(SUPER_USERS)
             .map_or(node.clone(), |users| format!("{};{node}", users.trim_end_matches(';')));
@@ -190,7 +198,7 @@ fn generate(draft: &mut Draft, setup: &KafkaSetup<'_>, topology: &Topology) -> G
     hosts.extend(["localhost", "127.0.0.1"].map(str::to_owned));
     hosts.sort();
     hosts.dedup();
-    GeneratedCredentials { dir, hosts }
+    GeneratedCredentials { dir, hosts, principal }
 }
 
 /// For certificates that only nodes have. The setup's general rules are meant for other certificates.

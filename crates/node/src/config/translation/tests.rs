@@ -19,6 +19,7 @@ inter.broker.listener.name=INTERNAL
 listener.security.protocol.map=INTERNAL:PLAINTEXT,EXTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT
 log.dirs=/data
 ";
+const NODE: &str = "vltava-node-000000000000000000000000000000ab";
 const THREE_VOTERS: &str = "controller.quorum.voters=1@kafka:9093,2@b:9093,3@c:9093\n";
 const SASL: &str = "
 listener.security.protocol.map=INTERNAL:SASL_PLAINTEXT,EXTERNAL:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT
@@ -60,6 +61,7 @@ fn translate(text: &str, variables: &str, is_container: bool) -> Result<Translat
         working_dir: "/work".into(),
         prefers_generated_credentials: false,
         credentials_dir: None,
+        random: 0xab,
         read_file: &files,
     };
     let translation = setup.translate().map_err(|errors| errors.to_string())?;
@@ -105,11 +107,12 @@ fn keystore(config: &Config, listener: &str) -> String {
 }
 
 #[test]
-fn only_a_file_that_cannot_be_toml_is_kafkas() {
+fn toml_with_a_mistake_is_not_taken_for_kafkas_file() {
     for (name, text, is_kafkas) in [
         ("server.properties", KRAFT, true),
         ("kafka.conf", KRAFT, true),
         ("server.properties", "compression.type=lz4", true),
+        ("server.properties", "broker.id=1", true),
         ("node.toml", KRAFT, false),
         ("server.properties", "log.dirs=\"/data\"\nnode.id=1", false),
         ("server.properties", "log.dirs=[\"/data\"]\nbroker.rack=unquoted", false),
@@ -199,6 +202,8 @@ fn what_affects_security_durability_or_identity_is_never_ignored() {
         ("config.providers=file\nssl.key.password=${file:a:b}", "config provider"),
         ("min.insync.replicas=many", "min.insync.replicas"),
         ("log.retention.hours=soon", "log.retention.ms"),
+        ("controller.quorum.voters=", "controller.quorum.voters: is missing"),
+        ("controller.quorum.voters=\nprocess.roles=\nnode.id=2", "its id is 2"),
         ("broker.id=2", "but `node.id` is 1"),
         (
             "controller.quorum.voters=\ncontroller.quorum.bootstrap.servers=a:9093,b:9093",
@@ -214,7 +219,9 @@ fn what_affects_security_durability_or_identity_is_never_ignored() {
         let error = refusal(&format!("{KRAFT}{lines}"));
         assert!(error.contains(expected), "{lines}: {error}");
     }
-    file(&format!("{KRAFT}delete.topic.enable=true\nssl.enabled.protocols=TLSv1.2,TLSv1.3"));
+    file(&format!(
+        "{KRAFT}delete.topic.enable=true\nssl.enabled.protocols=TLSv1.2,TLSv1.3\nbroker.heartbeat.interval.ms=2000\nlog.segment.bytes=1024"
+    ));
 }
 
 #[test]
@@ -249,10 +256,12 @@ fn a_single_node_with_sasl_between_brokers_generates_its_certificates() {
     let credentials = credentials.unwrap();
     assert_eq!(credentials.dir, Path::new("/data/node-credentials"));
     assert!(credentials.hosts.contains(&"kafka".to_owned()));
-    assert_eq!(effective(&config)["super.users"], "User:admin;User:CN=vltava-node");
+    assert_eq!(effective(&config)["super.users"], format!("User:admin;User:{NODE}"));
     assert_eq!(security(&config, "GRPC").protocol, SecurityProtocol::SaslSsl);
     assert_eq!(client_auth(&config, "CONTROLLER"), ClientAuth::Required);
     assert_eq!(security(&config, "HTTP").protocol, SecurityProtocol::Ssl);
+    assert_eq!(security(&config, "GRPC").names.name("CN=vltava-node").unwrap(), NODE);
+    assert_ne!(security(&config, "EXTERNAL").names.name("CN=vltava-node").unwrap(), NODE);
     assert!(!config.console && !config.security.metrics_open);
     assert_eq!(users(&config, "EXTERNAL"), ["alice=1234"]);
     for listener in ["INTERNAL", "GRPC", "HTTP"] {
@@ -296,7 +305,7 @@ fn nodes_reuse_the_certificates_with_which_kafkas_brokers_authenticated() {
 #[test]
 fn the_anonymous_user_never_becomes_a_super_user() {
     let text = format!("{KRAFT}authorizer.class.name=StandardAuthorizer\n");
-    assert_eq!(effective(&file(&text))["super.users"], "User:CN=vltava-node");
+    assert_eq!(effective(&file(&text))["super.users"], format!("User:{NODE}"));
     assert!(refusal(&format!("{text}{THREE_VOTERS}")).contains("anonymous nodes would be denied"));
     let chosen = file(&format!("{text}{THREE_VOTERS}super.users=User:ANONYMOUS"));
     assert!(chosen.security.dialing.is_none());
@@ -355,6 +364,27 @@ fn containers_replicate_directly_even_if_kafkas_brokers_used_published_ports() {
     let published = "KAFKA_ADVERTISED_LISTENERS=INTERNAL://host.docker.internal:19092";
     let config = translate(&format!("{KRAFT}{THREE_VOTERS}"), published, true).unwrap().config;
     assert_eq!(config.advertised.get(&ListenerName::Grpc).unwrap().to_string(), "kafka:7092");
+}
+
+#[test]
+fn variables_that_complete_a_file_also_protect_the_supplied_listeners() {
+    let text = format!("{KRAFT}{MUTUAL_TLS}ssl.client.auth=none");
+    let config =
+        translate(&text, "KAFKA_LISTENER_NAME_INTERNAL_SSL_CLIENT_AUTH=required\nKAFKA_NODE_ID=2", false)
+            .unwrap()
+            .config;
+    assert_eq!(client_auth(&config, "GRPC"), ClientAuth::Required);
+    assert!(config.warnings.iter().any(|warning| warning.contains("KAFKA_NODE_ID is ignored")));
+    let error = translate(&text, "KAFKA_SSL_CLIENT_AUTH=required", false).err().unwrap();
+    assert!(error.contains("differs from the environment variable KAFKA_SSL_CLIENT_AUTH"), "{error}");
+}
+
+#[test]
+fn bitnamis_client_authentication_applies_to_the_controller_too() {
+    let variables = "KAFKA_CFG_NODE_ID=1\nKAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=INTERNAL:SSL,EXTERNAL:SSL,CONTROLLER:SSL\n\
+                     KAFKA_TLS_CLIENT_AUTH=none\nKAFKA_TLS_CONTROLLER_CLIENT_AUTH=required";
+    let config = translate(&format!("{KRAFT}{THREE_VOTERS}"), variables, true).unwrap().config;
+    assert_eq!(client_auth(&config, "CONTROLLER"), ClientAuth::Required);
 }
 
 #[test]

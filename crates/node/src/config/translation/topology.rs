@@ -20,6 +20,7 @@ const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 const INTER_BROKER_NAME: &str = "inter.broker.listener.name";
 const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
 const ZOOKEEPER: &str = "zookeeper.connect";
+const CONTAINER_HOST: &str = "host.docker.internal";
 const KAFKA_PORT: u16 = 9092;
 
 /// Below it, a derived port would be a privileged one.
@@ -43,6 +44,8 @@ pub(super) struct Topology {
     node_id: NodeId,
     pub roles: Roles,
     voters: Vec<Voter>,
+    /// Whether the setup names no controllers.
+    pub has_inferred_quorum: bool,
     /// The listeners of the translated node.
     pub endpoints: Vec<Endpoint>,
     /// `None` on a node that is not a broker.
@@ -107,16 +110,16 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<Topology
     };
 
     let ports = Ports::new(draft, model, node_id, &voters, endpoints.iter().chain(&own_controller));
-    let host = advertised_host(draft, model, node_id, &voters).to_owned();
+    let host = advertised_host(draft, setup, model, node_id, &voters).to_owned();
     let supplied = |name: ListenerName| Endpoint {
         bound: Address::new(&model.bound.host, ports.of(&name)),
         advertised: Address::new(&host, ports.of(&name)),
         protocol: SecurityProtocol::Plaintext,
         name,
     };
+    let has_inferred_quorum = voters.is_empty();
     if roles.controller() {
-        let is_alone = voters.is_empty();
-        if is_alone {
+        if has_inferred_quorum {
             let mut address = supplied(ListenerName::Controller).advertised;
             if is_loopback(&address) && draft.dialect != Dialect::File {
                 address.host.clone_from(&setup.host_name);
@@ -153,16 +156,38 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<Topology
             endpoints.push(supplied(name));
         }
     }
-    Ok(Topology { node_id, roles, voters, endpoints, inter_broker, controller, protocols })
+    Ok(Topology {
+        node_id,
+        roles,
+        voters,
+        has_inferred_quorum,
+        endpoints,
+        inter_broker,
+        controller,
+        protocols,
+    })
 }
 
 /// The host under which other nodes reach the supplied listeners. Containers may advertise ports that are published
 /// on the container host, where the supplied ones are not, while their controllers connect to each other directly.
-fn advertised_host<'a>(draft: &Draft, model: &'a Endpoint, node_id: NodeId, voters: &'a [Voter]) -> &'a str {
-    let may_be_published = draft.dialect != Dialect::File && voters.len() > 1 && model.bound.is_wildcard();
+fn advertised_host<'a>(
+    draft: &Draft,
+    setup: &'a KafkaSetup<'_>,
+    model: &'a Endpoint,
+    node_id: NodeId,
+    voters: &'a [Voter],
+) -> &'a str {
+    if draft.dialect == Dialect::File || !model.bound.is_wildcard() {
+        return &model.advertised.host;
+    }
+    let is_only_at = |host: &String| voters.iter().filter(|voter| voter.address.host == *host).count() == 1;
     let own =
-        voters.iter().find(|voter| may_be_published && voter.id == node_id && !is_loopback(&voter.address));
-    own.map_or(&model.advertised.host, |voter| &voter.address.host)
+        voters.iter().find(|voter| voters.len() > 1 && voter.id == node_id && !is_loopback(&voter.address));
+    match own.map(|voter| &voter.address.host).filter(|host| is_only_at(host)) {
+        Some(host) => host,
+        None if model.advertised.host == CONTAINER_HOST => &setup.host_name,
+        None => &model.advertised.host,
+    }
 }
 
 /// Chooses the ports of supplied listeners.
@@ -352,41 +377,44 @@ fn inter_broker(draft: &Draft, endpoints: &[Endpoint]) -> Result<Endpoint, Confi
     })
 }
 
-/// A broker that relied on ZooKeeper becomes its own controller. Several would silently form separate clusters,
-/// so any sign of other brokers prevents the start.
+/// A broker whose setup names no controllers becomes its own. Several would silently form separate clusters, so any
+/// sign of other brokers prevents the start.
 fn check_is_only_broker(draft: &mut Draft, node_id: NodeId, address: &Address) -> Result<(), ConfigError> {
     const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
-    if !draft.has(ZOOKEEPER) {
-        return Ok(());
-    }
+    let has_zookeeper = draft.has(ZOOKEEPER);
+    // Bitnami's image has defaults for a single node.
+    let has_kafkas_defaults = draft.dialect != Dialect::Bitnami;
     let is_above_one =
         |name: &&str| draft.text(name).and_then(|it| it.parse::<u32>().ok()).is_some_and(|it| it > 1);
     let factors = [OFFSETS_FACTOR, "default.replication.factor", "transaction.state.log.replication.factor"];
     let sign = if let Some(name) = factors.into_iter().find(is_above_one) {
         Some(format!("`{name}` is above 1"))
-    } else if !draft.has(OFFSETS_FACTOR) && draft.dialect != Dialect::Bitnami {
+    } else if has_kafkas_defaults && has_zookeeper && !draft.has(OFFSETS_FACTOR) {
         Some(format!("`{OFFSETS_FACTOR}` is 3 by default"))
+    } else if has_kafkas_defaults && draft.has("process.roles") {
+        Some("`process.roles` is set".to_owned())
     } else if node_id.get() > 1 {
         Some(format!("its id is {node_id}"))
     } else {
         (draft.list(ZOOKEEPER).len() > 1).then(|| "ZooKeeper has several servers".to_owned())
     };
     let voters = draft.spelling(VOTERS);
+    let port = address.port;
     let advice = format!(
-        "set {voters} to the same list of 1, 3 or 5 brokers on every broker, as in {node_id}@{address},ID@HOST:{port},\
-         ID@HOST:{port}",
-        port = address.port
+        "set {voters} to the same list of 1, 3 or 5 brokers on every broker, as in \
+         {node_id}@{address},ID@HOST:{port},ID@HOST:{port}, and give new data directories to those that have started alone"
     );
     let Some(sign) = sign else {
         let warning =
             "ZooKeeper is not used, so this broker is a cluster of its own; if there are other brokers,";
-        draft.warnings.push(format!("{warning} {advice}"));
+        draft.warnings.extend(has_zookeeper.then(|| format!("{warning} {advice}")));
         return Ok(());
     };
-    let problem =
-        format!("ZooKeeper is not used, so this broker cannot find the others that it expects ({sign})");
+    let (key, cause) =
+        if has_zookeeper { (ZOOKEEPER, "ZooKeeper is not used") } else { (VOTERS, "is missing") };
+    let problem = format!("{cause}, so this broker cannot find the others that it may have ({sign})");
     Err(draft.error(
-        ZOOKEEPER,
+        key,
         problem,
         format!("{advice}; if it is the only one, set {voters}={node_id}@{address}"),
     ))

@@ -26,7 +26,8 @@ type JaasFile = BTreeMap<String, Vec<LoginModule>>;
 pub(super) fn translate(draft: &mut Draft, setup: &KafkaSetup<'_>, topology: &Topology) {
     let endpoints = topology.endpoints.iter().filter(|endpoint| endpoint.name.is_kafka());
     if draft.dialect == Dialect::Bitnami {
-        endpoints.clone().for_each(|endpoint| bitnami::read_client_auth(draft, endpoint));
+        let listeners = endpoints.clone().map(|endpoint| &endpoint.name).chain([&topology.controller.name]);
+        listeners.for_each(|listener| bitnami::read_client_auth(draft, listener));
         draft.set_default(MECHANISMS, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
     }
     let endpoints: Vec<_> = endpoints.filter(|endpoint| endpoint.protocol.has_logins()).collect();
@@ -90,6 +91,11 @@ fn translate_users(draft: &mut Draft, topology: &Topology, endpoint: &Endpoint, 
     all.extend(users.iter().map(|(name, password)| format!("{name}:{password}")));
     if !all.is_empty() {
         draft.set(&for_listener(listener, USERS), all);
+    } else if has_plain {
+        draft.warnings.push(format!(
+            "{listener} accepts only the users of `vltava users create`, because it has no JAAS property or section \
+             {SECTION} with user_NAME=\"PASSWORD\""
+        ));
     }
     // The modules of the other mechanisms hold only a broker's own credentials, which certificates replace.
     for mechanism in Mechanism::ALL {

@@ -57,6 +57,10 @@ pub(super) fn rename(draft: &mut Draft) {
     OLDER_NAMES.iter().for_each(|[old, new]| draft.copy(old, new));
     OLDER_NAMES.iter().for_each(|[old, _]| _ = draft.take(old));
     draft.set_default("log.dirs", "/tmp/kafka-logs");
+    // A heartbeat interval was chosen for Kafka's session timeout.
+    if draft.has("broker.heartbeat.interval.ms") {
+        draft.set_default("broker.session.timeout.ms", "9000");
+    }
     // As in Kafka, the smallest unit takes precedence.
     for unit in [".seconds", ".minutes", ".hours"] {
         let names: Vec<_> = draft.entries.keys().filter(|name| name.ends_with(unit)).cloned().collect();
@@ -69,7 +73,7 @@ pub(super) fn rename(draft: &mut Draft) {
             draft.entries.insert(property.name.to_owned(), Entry { value, ..entry });
         }
     }
-    if draft.text("cluster.id").is_some_and(|id| id.parse::<ClusterId>().is_err()) {
+    if draft.text("cluster.id").is_some_and(|id| ClusterId::of_text(id).to_string() != id) {
         draft.copy("cluster.id", "cluster.id.text");
         draft.take("cluster.id");
     }
@@ -140,6 +144,7 @@ fn is_tuning(property: &Property) -> bool {
     match property.group {
         Limits => !has_prefix(&["max.connections", "producer.id."]),
         Brokers | Controllers | Replication => true,
+        _ if property.name.ends_with(".segment.bytes") => true,
         _ => has_prefix(&[
             "group.",
             "log.cleaner.io.",
