@@ -126,7 +126,18 @@ fn check_quorum(Translation { config, has_inferred_quorum, .. }: &Translation, i
 fn host_name() -> CliResult<String> {
     let name = fs::read_to_string("/proc/sys/kernel/hostname")
         .map_err(|error| CliError::failed(format!("cannot read the host name from /proc: {error}")))?;
-    Ok(name.trim().to_owned())
+    // Without the file, the host has no longer name.
+    Ok(canonical_name(name.trim(), &fs::read_to_string("/etc/hosts").unwrap_or_default()).to_owned())
+}
+
+/// Kafka advertises the canonical name, which is the only one that other pods of a StatefulSet can resolve.
+fn canonical_name<'a>(host: &'a str, hosts_file: &'a str) -> &'a str {
+    let names = hosts_file
+        .lines()
+        .flat_map(|line| line.split('#').next().unwrap_or_default().split_whitespace().nth(1));
+    let mut longer =
+        names.filter(|name| name.strip_prefix(host).is_some_and(|domain| domain.starts_with('.')));
+    longer.next().unwrap_or(host)
 }
 
 fn working_dir() -> CliResult<PathBuf> {
@@ -152,4 +163,15 @@ fn check_directories(config: &Config) -> CliResult {
         return Ok(());
     }
     Err(CliError::usage(ConfigErrors(config.identity_conflicts.clone())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hosts_file_completes_the_host_name() {
+        let hosts = "127.0.0.1 localhost\n# 10.0.0.1 k.old k\n10.0.0.2 k2.svc k2\n10.0.0.3\tk.svc.local k\n";
+        assert_eq!(["k", "other"].map(|host| canonical_name(host, hosts)), ["k.svc.local", "other"]);
+    }
 }

@@ -12,7 +12,12 @@ const DAYS: u32 = 3652;
 pub fn generate_node_credentials(credentials: &GeneratedCredentials) -> CliResult {
     const KEYSTORE: &str = GeneratedCredentials::KEYSTORE_FILE;
     let folder = Folder::create(&credentials.dir)?;
-    let authority = folder.open_or_create_authority()?;
+    let authority = folder.open_or_create_authority().map_err(|error| {
+        CliError::failed(format!(
+            "{error}; delete {} to generate new certificates",
+            credentials.dir.display()
+        ))
+    })?;
     let keystore = authority.sign(GeneratedCredentials::COMMON_NAME, &credentials.hosts, DAYS);
     folder.replace(KEYSTORE, &keystore.map_err(CliError::failed)?, Readers::Owner)?;
     folder.replace(GeneratedCredentials::PRINCIPAL_FILE, &credentials.principal, Readers::Owner)?;

@@ -397,6 +397,8 @@ fn bitnamis_users_and_directory_are_used() {
     assert!(users(&config, "GRPC").is_empty());
     assert_eq!(effective(&config)["log.dirs"], "/bitnami/kafka/data");
     assert!(container(SETUP).warnings.iter().any(|warning| warning.contains("default password")));
+    let published = container("KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://localhost:29092");
+    assert!(effective(&published)["listeners"].starts_with("PLAINTEXT://:9092,"));
     let with_file = container(&format!("{SETUP}KAFKA_OPTS=-Djava.security.auth.login.config=/jaas"));
     assert_eq!(users(&with_file, "CLIENT"), ["all=1"]);
     assert!(

@@ -298,8 +298,14 @@ fn endpoints(
 
 /// Describes the listener of a setup that names none, or that uses the properties from before Kafka 0.9.
 fn apply_default_listeners(draft: &mut Draft) {
-    // Only the images derive their listeners from the advertised ones.
-    if draft.has(LISTENERS) || (draft.has(ADVERTISED) && draft.dialect != Dialect::File) {
+    // Bitnami's image binds Kafka's default port, whichever port it advertises for it.
+    let is_default = |listener: &&str| listener.starts_with("PLAINTEXT://");
+    let are_derived = match draft.dialect {
+        Dialect::File => false,
+        Dialect::Apache => draft.has(ADVERTISED),
+        Dialect::Bitnami => !draft.list(ADVERTISED).iter().all(is_default),
+    };
+    if draft.has(LISTENERS) || are_derived {
         return;
     }
     let mut take = |name| draft.take(name).map(|entry| entry.text().to_owned());
