@@ -155,17 +155,31 @@ fn tls_applies_to_both_listeners_and_is_never_turned_off() {
     fails(&cluster, &run(&cluster, Some(&admin(&cluster)), "topics list", b""), &["never turns TLS off"]);
 }
 
-#[test]
-fn another_kafka_implementation_gets_a_clear_error() {
+/// Runs a command that is not idempotent against a Kafka broker without gRPC, which closes its first connections.
+fn create_topic_at_other_kafka(closed_connections: usize) -> CommandOutput {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let broker = std::thread::spawn(move || {
-        let mut stream = listener.accept().unwrap().0;
-        stream.read_exact(&mut [0; 24]).unwrap();
-        // ApiVersions 0, with DescribeCluster in version 0 only.
-        stream.write_all(&[0, 0, 0, 16, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1, 0, 60, 0, 0, 0, 0]).unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().skip(closed_connections).map(Result::unwrap) {
+            let mut request = [0; 24];
+            if stream.read(&mut request).is_ok() && request.starts_with(&[0, 0, 0, 20, 0, 18]) {
+                // ApiVersions 0, with DescribeCluster in version 0 only.
+                stream.write_all(&[0, 0, 0, 16, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1, 0, 60, 0, 0, 0, 0]).unwrap();
+                return;
+            }
+        }
     });
-    let refused = cli::run(&address, &["topics", "list"], b"");
+    cli::run(&address, &["topics", "create", "orders"], b"")
+}
+
+#[test]
+fn another_kafka_implementation_gets_a_clear_error() {
+    let refused = create_topic_at_other_kafka(0);
     assert!(refused.code == Some(2) && refused.err.contains("it is not Vltava"), "{refused:?}");
-    broker.join().unwrap();
+}
+
+#[test]
+fn a_kafka_listener_that_closes_connections_while_it_starts_is_not_taken_for_grpc() {
+    let refused = create_topic_at_other_kafka(3);
+    assert!(refused.err.contains("is a Kafka listener"), "{refused:?}");
 }

@@ -24,6 +24,7 @@ use tokio::sync::{Notify, OnceCell};
 use vltava_client::{Client, ClientError, ClientOptions, Security};
 use vltava_kafka_client::{Error, GrpcListeners, KafkaListener, PropertiesFile, Protocol};
 use vltava_model::ErrorCode;
+use vltava_proto::v1::MetadataRequest;
 use vltava_transport::{Dialer, Route, RouteFuture, Router};
 
 use self::protection::Protection;
@@ -79,6 +80,8 @@ struct Broker {
 enum RouteError {
     /// The client retries, or reports it as a network error.
     Transient(String),
+    /// The TLS settings do not fit the server. The client reports that as it does without discovery.
+    Tls(String),
     Permanent(CliError),
 }
 
@@ -141,6 +144,7 @@ impl Router for Discovery {
         let task = tokio::spawn(async move {
             state.route(&address).await.map_err(|error| match error {
                 RouteError::Transient(message) => io::Error::other(message),
+                RouteError::Tls(message) => io::Error::new(io::ErrorKind::InvalidData, message),
                 RouteError::Permanent(error) => io::Error::other(error.to_string()),
             })
         });
@@ -172,32 +176,44 @@ impl State {
         if let Some(failure) = server.failure.get() {
             return Err(RouteError::Permanent(failure.clone()));
         }
-        // The error `None` means that the protocol is still unknown, which must not be cached.
-        let discover = || async {
-            match self.detect(address).await.map_err(Some)? {
-                Protocol::Kafka(listener) => self.discover(address, *listener).await.map_err(Some),
-                Protocol::Http2 => {
-                    self.is_grpc.store(self.cluster.get().is_none(), Ordering::Relaxed);
-                    Ok(self.direct(address))
-                }
-                Protocol::Unknown => Err(None),
-            }
-        };
-        match server.route.get_or_try_init(discover).await {
-            Ok(route) => Ok(route.clone()),
-            Err(Some(error)) => {
-                if let RouteError::Permanent(failure) = &error {
-                    server.failure.get_or_init(|| failure.clone());
-                    self.failures.notify_one();
-                }
-                Err(error)
-            }
-            Err(None) if self.protection.has_scram_without_tls() || self.cluster.get().is_some() => Err(
-                RouteError::Transient(format!("{address} responds in neither the Kafka protocol nor gRPC")),
-            ),
-            // A proxy may close a connection that is not HTTP/2, and the client explains TLS errors best.
-            Err(None) => Ok(self.direct(address)),
+        let route = server.route.get_or_try_init(|| self.identify(address)).await;
+        if let Err(RouteError::Permanent(failure)) = &route {
+            server.failure.get_or_init(|| failure.clone());
+            self.failures.notify_one();
         }
+        route.cloned()
+    }
+
+    async fn identify(&self, address: &str) -> Result<Route, RouteError> {
+        match self.detect(address).await? {
+            Protocol::Kafka(listener) => return self.discover(address, *listener).await,
+            Protocol::Http2 => {}
+            Protocol::Unknown => self.check_is_grpc(address).await?,
+        }
+        self.is_grpc.store(self.cluster.get().is_none(), Ordering::Relaxed);
+        Ok(self.direct(address))
+    }
+
+    /// Makes a gRPC call without credentials. A proxy may close a connection that is not HTTP/2, but so does the
+    /// Kafka listener of a broker that is starting, which must get neither credentials nor the command's request.
+    async fn check_is_grpc(&self, address: &str) -> Result<(), RouteError> {
+        let options = ClientOptions { servers: vec![address.to_owned()], request_timeout: CONNECT_TIMEOUT };
+        let log = Client::secured(options, self.security.clone()).and_then(|client| client.log(address));
+        let mut log = log.map_err(|error| RouteError::Permanent(CliError::usage(error)))?;
+        let call = log.metadata(MetadataRequest { topics: Vec::new(), brokers_only: true });
+        let problem = match tokio::time::timeout(CONNECT_TIMEOUT, call).await {
+            Err(_) => "does not respond",
+            // Only the errors of a connection have a source. A refusal is a response too.
+            Ok(Err(status)) if std::error::Error::source(&status).is_some() => {
+                let error = ClientError::from(status);
+                if error.code() == ErrorCode::InvalidConfig {
+                    return Err(RouteError::Tls(error.message().to_owned()));
+                }
+                "closed the connection, as a broker does while it starts or has too many connections"
+            }
+            Ok(_) => return Ok(()),
+        };
+        Err(RouteError::Transient(format!("{address} {problem}")))
     }
 
     async fn detect(&self, address: &str) -> Result<Protocol, RouteError> {

@@ -35,7 +35,7 @@ impl Protection {
     }
 
     /// If so, gRPC with the same settings would expose a password that the Kafka protocol does not.
-    pub fn has_scram_without_tls(&self) -> bool {
+    fn has_scram_without_tls(&self) -> bool {
         !self.kafka_dialer.is_encrypted() && self.properties.as_ref().is_some_and(|file| file.has_scram())
     }
 
