@@ -55,6 +55,8 @@ const STORE_PASSWORDS: &[&str] = &["ssl.key.password", "ssl.keystore.password", 
 const IGNORED: &[&str] = &[
     "security.providers",
     "ssl.cipher.suites",
+    // A broker's property, which Kafka's own example has in a client's file.
+    "ssl.client.auth",
     "ssl.enabled.protocols",
     "ssl.engine.factory.class",
     "ssl.keymanager.algorithm",
