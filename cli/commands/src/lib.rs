@@ -1,6 +1,6 @@
 //! The commands of `vltava`. Each command has a module: its flags, its requests, and its output.
 //!
-//! Commands use a cluster through `vltava-client` only.
+//! Commands use a cluster through `vltava-client` only. The stand-ins in `kafka_tools` use the Kafka protocol.
 
 #[macro_use]
 mod standard_error;
@@ -34,6 +34,7 @@ mod groups;
 mod health;
 mod home;
 mod inspect;
+mod kafka_tools;
 mod migration;
 mod mirror;
 mod moves;
@@ -98,6 +99,9 @@ pub fn main(program: &Program) -> ExitCode {
     }
     if work::reaper::run_if_requested() {
         return ExitCode::SUCCESS;
+    }
+    if let Some(code) = kafka_tools::run_if_requested(program.version) {
+        return code;
     }
     let mut message = WaitMessage::default();
     let result = run(program, Cli::of_process(program.version), |reason| message.show(reason));
@@ -193,13 +197,17 @@ fn dispatch(program: &Program, cli: Cli, context: &Context, on_wait: impl FnMut(
 
 /// Runs a client command on its own runtime.
 fn block_on(context: &Context, command: impl Future<Output = CliResult>) -> CliResult {
+    let command: LocalBoxFuture<'_, CliResult> = Box::pin(command);
+    match &context.discovery {
+        Some(discovery) => run_on_new_runtime(discovery.supervise(command)),
+        None => run_on_new_runtime(command),
+    }
+}
+
+fn run_on_new_runtime(command: impl Future<Output = CliResult>) -> CliResult {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| CliError::failed(format!("threads cannot be started: {error}")))?;
-    let command: LocalBoxFuture<'_, CliResult> = Box::pin(command);
-    let result = match &context.discovery {
-        Some(discovery) => runtime.block_on(discovery.supervise(command)),
-        None => runtime.block_on(command),
-    };
+    let result = runtime.block_on(command);
     // Does not wait for a thread that still reads standard input.
     runtime.shutdown_background();
     result

@@ -2,7 +2,7 @@
 //! credentials need no restart, and no secret has to be stored elsewhere.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ pub struct Source(Location);
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Location {
     File(PathBuf),
+    Properties(PropertiesFile),
     Plaintext(Vec<String>),
 }
 
@@ -34,6 +35,11 @@ impl Source {
     /// A file with `bootstrap.servers` and the security properties of Kafka's clients.
     pub fn file(path: PathBuf) -> Self {
         Self(Location::File(path))
+    }
+
+    /// As [`Self::file`], for properties that are in memory.
+    pub fn properties(file: PropertiesFile) -> Self {
+        Self(Location::Properties(file))
     }
 
     /// The file `NAME.properties` in `directory`. The name may come from a request.
@@ -56,6 +62,7 @@ impl Source {
             Location::File(path) => {
                 joined(offload(move || PropertiesFile::read(path)?.bootstrap_servers())).await
             }
+            Location::Properties(file) => file.bootstrap_servers(),
             Location::Plaintext(servers) => Ok(servers),
         }
     }
@@ -65,6 +72,7 @@ impl Source {
             Location::File(path) => {
                 joined(offload(move || PropertiesFile::read(path)?.connection_settings())).await
             }
+            Location::Properties(file) => joined(offload(move || file.connection_settings())).await,
             Location::Plaintext(_) => Ok(ConnectionSettings {
                 dialer: Dialer::default(),
                 login: None,
@@ -74,11 +82,18 @@ impl Source {
     }
 }
 
-/// A client's properties file. Has no `Debug`, because it may contain a password.
+/// A client's properties file. Its `Debug` shows only the path, because it may contain a password.
+#[derive(Clone, PartialEq, Eq)]
 pub struct PropertiesFile {
     path: PathBuf,
     text: String,
     properties: BTreeMap<String, String>,
+}
+
+impl fmt::Debug for PropertiesFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PropertiesFile").field("path", &self.path).finish_non_exhaustive()
+    }
 }
 
 fn invalid(path: &Path, reason: impl Display) -> Error {
