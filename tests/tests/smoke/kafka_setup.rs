@@ -18,18 +18,19 @@ use vltava_tests::wait;
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qk";
 
 fn authenticate(port: u16, user: &str, password: &str) -> Option<Connection> {
-    let mut connection = Connection::open(port).unwrap();
-    let handshake = SaslHandshakeRequest { mechanism: "PLAIN".to_owned(), ..Default::default() };
-    assert_eq!(connection.call(1, &handshake).unwrap().error_code, 0);
+    let mut connection = Connection::open(port).expect("the listener is open");
+    let handshake = SaslHandshakeRequest { mechanism: "PLAIN".to_owned() };
+    assert_eq!(connection.call(1, &handshake).expect("a response").error_code, 0);
     let auth_bytes = format!("\0{user}\0{password}").into();
-    let response = connection.call(1, &SaslAuthenticateRequest { auth_bytes, ..Default::default() }).unwrap();
+    let response = connection.call(1, &SaslAuthenticateRequest { auth_bytes }).expect("a response");
     (response.error_code == 0).then_some(connection)
 }
 
 /// Runs a command with TLS, and with the further client properties in `lines`.
 fn run_with_tls(dir: &Path, port: u16, lines: &str, command: &str) -> CommandOutput {
     let file = dir.join("data/node-credentials/test.properties");
-    fs::write(&file, format!("security.protocol=SSL\nssl.truststore.location=ca.pem\n{lines}")).unwrap();
+    fs::write(&file, format!("security.protocol=SSL\nssl.truststore.location=ca.pem\n{lines}"))
+        .expect("the file is written");
     let line = format!("--command-config {} {command}", file.display());
     cli::run(&format!("127.0.0.1:{port}"), &line.split(' ').collect::<Vec<_>>(), b"")
 }
