@@ -166,6 +166,10 @@ pub fn server_address(text: &str) -> Result<String, String> {
     // Kafka's tools print and accept addresses with `PLAINTEXT://`.
     let prefixes = ["http://", "PLAINTEXT://"];
     let bare = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(text);
+    // Dropping a prefix such as `SSL://` would suggest a protection that only the client properties can give.
+    if let Some((prefix, _)) = bare.split_once("://") {
+        return Err(format!("omit `{prefix}://`, and set any security protocol with --command-config"));
+    }
     let address = vltava_node::config::Address::parse(bare)?;
     match address.host.is_empty() || address.port == 0 {
         true => Err(format!("`{text}` is not of the form HOST:PORT")),

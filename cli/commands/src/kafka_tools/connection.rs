@@ -55,7 +55,9 @@ impl Connection {
             }
             append_property(&mut text, name, value);
         }
-        append_property(&mut text, "bootstrap.servers", &args.bootstrap_server);
+        // Java resolves an empty host to the loopback address.
+        let host = if args.bootstrap_server.starts_with(':') { "localhost" } else { "" };
+        append_property(&mut text, "bootstrap.servers", &format!("{host}{}", args.bootstrap_server));
         let name = args.command_config.clone().unwrap_or_else(|| "the options".into());
         let properties = PropertiesFile::new(name, text).map_err(CliError::usage)?;
         let timeout = match properties.get(TIMEOUT).map(str::parse::<u32>) {

@@ -47,10 +47,9 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<(), Conf
         bitnami::read_tls(draft, setup)?;
     }
     if !draft.has("log.dir") {
-        draft.set_default(
-            "log.dirs",
-            if draft.dialect == Dialect::Bitnami { bitnami::DATA_DIR } else { DATA_DIR },
-        );
+        let default = if draft.dialect == Dialect::Bitnami { bitnami::DATA_DIR } else { DATA_DIR };
+        // The image's start-up script sets it if it finds a volume at another image's default.
+        draft.set_default("log.dirs", setup.variable("VLTAVA_DEFAULT_LOG_DIR").unwrap_or(default));
     }
     Ok(())
 }

@@ -204,6 +204,7 @@ fn what_affects_security_durability_or_identity_is_never_ignored() {
         ("log.retention.hours=soon", "log.retention.ms"),
         ("controller.quorum.voters=", "controller.quorum.voters: is missing"),
         ("controller.quorum.voters=\nprocess.roles=\nnode.id=2", "its id is 2"),
+        ("controller.quorum.voters=", "set controller.quorum.voters=1@kafka:9093"),
         ("broker.id=2", "but `node.id` is 1"),
         (
             "controller.quorum.voters=\ncontroller.quorum.bootstrap.servers=a:9093,b:9093",
@@ -234,6 +235,7 @@ fn a_broker_with_zookeeper_starts_only_if_nothing_suggests_other_brokers() {
         "PLAINTEXT://:29092,CONTROLLER://127.0.0.1:7093,GRPC://:7092,HTTP://:8092"
     );
     assert_eq!(single["log.dirs"], "/var/lib/kafka/data");
+    assert_eq!(effective(&container("VLTAVA_DEFAULT_LOG_DIR=/volume"))["log.dirs"], "/volume");
     for sign in ["", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3", &format!("{FACTOR}KAFKA_BROKER_ID=2")] {
         let error = translate("", &format!("{ONE}{sign}"), true).err().unwrap();
         assert!(
@@ -363,6 +365,9 @@ fn variables_override_the_file_and_name_the_secrets() {
 fn containers_replicate_directly_even_if_kafkas_brokers_used_published_ports() {
     let published = "KAFKA_ADVERTISED_LISTENERS=INTERNAL://host.docker.internal:19092";
     let config = translate(&format!("{KRAFT}{THREE_VOTERS}"), published, true).unwrap().config;
+    assert_eq!(config.advertised.get(&ListenerName::Grpc).unwrap().to_string(), "kafka:7092");
+    let bound = "KAFKA_LISTENERS=INTERNAL://kafka:1,CONTROLLER://kafka:9093\nKAFKA_ADVERTISED_LISTENERS=INTERNAL://10.0.0.1:2";
+    let config = translate(&format!("{KRAFT}{THREE_VOTERS}"), bound, true).unwrap().config;
     assert_eq!(config.advertised.get(&ListenerName::Grpc).unwrap().to_string(), "kafka:7092");
 }
 

@@ -124,11 +124,10 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<Topology
             if is_loopback(&address) && draft.dialect != Dialect::File {
                 address.host.clone_from(&setup.host_name);
             }
+            address.port = own_controller.as_ref().map_or(address.port, |it| it.bound.port);
             check_is_only_broker(draft, node_id, &address)?;
-            let port =
-                own_controller.as_ref().map_or(ports.of(&ListenerName::Controller), |it| it.bound.port);
             let host = own_controller.as_ref().map(|it| &it.bound).filter(|bound| !bound.is_wildcard());
-            let address = Address::new(host.map_or("127.0.0.1", |bound| &bound.host), port);
+            let address = Address::new(host.map_or("127.0.0.1", |bound| &bound.host), address.port);
             voters.push(Voter { id: node_id, address });
         }
         let voter = voters.iter().find(|voter| voter.id == node_id).map(|voter| voter.address.clone());
@@ -177,15 +176,17 @@ fn advertised_host<'a>(
     node_id: NodeId,
     voters: &'a [Voter],
 ) -> &'a str {
-    if draft.dialect == Dialect::File || !model.bound.is_wildcard() {
+    if draft.dialect == Dialect::File {
         return &model.advertised.host;
     }
+    let is_bound = |host: &String| model.bound.is_wildcard() || model.bound.host == *host;
     let is_only_at = |host: &String| voters.iter().filter(|voter| voter.address.host == *host).count() == 1;
     let own =
         voters.iter().find(|voter| voters.len() > 1 && voter.id == node_id && !is_loopback(&voter.address));
-    match own.map(|voter| &voter.address.host).filter(|host| is_only_at(host)) {
+    match own.map(|voter| &voter.address.host).filter(|host| is_only_at(host) && is_bound(host)) {
         Some(host) => host,
-        None if model.advertised.host == CONTAINER_HOST => &setup.host_name,
+        None if model.advertised.host == CONTAINER_HOST && model.bound.is_wildcard() => &setup.host_name,
+        None if model.advertised.host == CONTAINER_HOST => &model.bound.host,
         None => &model.advertised.host,
     }
 }
@@ -411,9 +412,10 @@ fn check_is_only_broker(draft: &mut Draft, node_id: NodeId, address: &Address) -
          {node_id}@{address},ID@HOST:{port},ID@HOST:{port}, and give new data directories to those that have started alone"
     );
     let Some(sign) = sign else {
-        let warning =
-            "ZooKeeper is not used, so this broker is a cluster of its own; if there are other brokers,";
-        draft.warnings.extend(has_zookeeper.then(|| format!("{warning} {advice}")));
+        let warning = "no voters are set and ZooKeeper is not used, so this broker is a cluster of its own; if there are others,";
+        draft
+            .warnings
+            .extend((has_zookeeper || draft.has("process.roles")).then(|| format!("{warning} {advice}")));
         return Ok(());
     };
     let (key, cause) =
