@@ -183,6 +183,25 @@ def mounted_files(network: Network) -> None:
 
 
 @check
+def paths_that_no_variable_names(network: Network) -> None:
+    volume = network.directory / "volume"
+    volume.mkdir()
+    volume.chmod(0o777)
+    jaas = network.directory / "jaas.conf"
+    jaas.write_text('KafkaServer { PlainLoginModule required user_shop="shop-secret"; };')
+    environment = {
+        "KAFKA_CFG_LISTENERS": "PLAINTEXT://:9092,CLIENT://:9094",
+        "KAFKA_CFG_ADVERTISED_LISTENERS": "PLAINTEXT://kafka:9092,CLIENT://localhost:9094",
+        "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:PLAINTEXT,CLIENT:SASL_PLAINTEXT",
+    }
+    mounts = [Mount(volume, "/tmp/kafka-logs"), Mount(jaas, "/bitnami/kafka/config/kafka_jaas.conf")]
+    network.start(Spec("kafka", environment, mounts=mounts, ports={9094: 9094})).wait_for_log(READY)
+    assert (volume / "vltava.meta").exists()
+    assert broker_ids(host_kcat, "-b", "localhost:9094", *sasl("shop", "shop-secret")) == [1]
+    assert broker_ids(host_kcat, "-b", "localhost:9094", *sasl("user", "bitnami")) == []
+
+
+@check
 def supplied_listeners_bind_no_wider(network: Network) -> None:
     setup = services("confluent-sasl")
     setup["kafka"]["environment"] |= {
