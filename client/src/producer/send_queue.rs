@@ -3,7 +3,7 @@
 //! A retriable error requeues all batches in flight, in order and with the same sequence numbers, so that the
 //! broker recognises duplicates. When a batch fails permanently, later batches that may have been written
 //! fail with it (their outcome is unknown, and new sequence numbers could write them twice); those that were
-//! rejected for the gap it left are resent under a new producer id. In a transaction all of them fail, since
+//! rejected for the gap it left are resent under a new producer epoch. In a transaction all of them fail, since
 //! none can be committed.
 
 use std::collections::VecDeque;
@@ -22,6 +22,9 @@ use super::transaction_context::TransactionContext;
 use crate::cluster::Client;
 use crate::error::{Certainty, ClientError};
 use crate::waits::Wait;
+
+/// Kafka's field is signed, and its largest value is reserved for coordinators.
+const LAST_EPOCH: ProducerEpoch = ProducerEpoch::new(i16::MAX as u16 - 1);
 
 /// Why the batches in flight must be resent or failed.
 pub(super) enum SendFailure {
@@ -54,10 +57,11 @@ impl From<tonic::Status> for SendFailure {
     }
 }
 
-/// The producer id and the next sequence number.
+/// The producer id, its epoch outside transactions, and the next sequence number.
 #[derive(Default)]
 struct SequenceState {
     id: Option<ProducerId>,
+    epoch: ProducerEpoch,
     next: Sequence,
 }
 
@@ -147,7 +151,7 @@ impl SendQueue {
 
     /// Restarts the sequence numbers under a new producer id.
     pub(super) fn set_producer_id(&mut self, id: ProducerId) {
-        self.identity = SequenceState { id: Some(id), next: Sequence::ZERO };
+        self.identity = SequenceState { id: Some(id), ..SequenceState::default() };
     }
 
     /// Encodes the oldest queued batch, splitting it if it exceeds the topic's limit, and marks it as in
@@ -240,7 +244,7 @@ impl SendQueue {
         let builder = &mut batch.ready.builder;
         let count =
             batch.encoded.as_ref().map_or(builder.record_count(), |encoded| encoded.header().record_count);
-        let epoch = self.transaction.as_ref().map_or(ProducerEpoch::ZERO, |transaction| transaction.epoch);
+        let epoch = self.transaction.as_ref().map_or(self.identity.epoch, |transaction| transaction.epoch);
         let stamp = self.identity.id.map(|id| {
             let base_sequence = self.identity.next;
             self.identity.next = base_sequence.advance(count);
@@ -309,7 +313,7 @@ impl SendQueue {
             ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId
                 if self.front_may_be_renumbered() =>
             {
-                self.renumber();
+                self.renumber(error.code());
             }
             ErrorCode::MessageTooLarge if self.front_bytes().is_some() => {
                 // Split it, and make later batches smaller.
@@ -335,8 +339,8 @@ impl SendQueue {
         }
     }
 
-    /// Whether the rejected batch has current sequence numbers and was certainly not written, so that a new
-    /// producer id is safe. A batch that an earlier attempt wrote gets the same error once the broker has
+    /// Whether the rejected batch has current sequence numbers and was certainly not written, so that new
+    /// ones are safe. A batch that an earlier attempt wrote gets the same error once the broker has
     /// lost the producer's state.
     fn front_may_be_renumbered(&self) -> bool {
         self.options.idempotence
@@ -344,9 +348,19 @@ impl SendQueue {
             && self.queue.front().is_some_and(|batch| batch.is_numbered && !batch.may_be_written)
     }
 
-    /// Makes all queued batches get new sequence numbers under a new producer id.
-    fn renumber(&mut self) {
-        self.identity = SequenceState::default();
+    /// Makes all queued batches get new sequence numbers after an error. The next epoch of the same producer id fences
+    /// a failed attempt that is still on its way, which could otherwise be stored after them.
+    fn renumber(&mut self, cause: ErrorCode) {
+        let SequenceState { id, epoch, .. } = self.identity;
+        let is_id_refused = matches!(
+            cause,
+            ErrorCode::UnknownProducerId | ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced
+        );
+        self.identity = if is_id_refused || self.transaction.is_some() || epoch >= LAST_EPOCH {
+            SequenceState::default()
+        } else {
+            SequenceState { id, epoch: ProducerEpoch::new(epoch.get() + 1), next: Sequence::ZERO }
+        };
         for batch in &mut self.queue {
             batch.is_numbered = false;
             batch.may_be_written = false;
@@ -359,6 +373,7 @@ impl SendQueue {
     /// unknown, and they fail with it.
     fn fail_front(&mut self, error: &ClientError) {
         let is_uncertain = self.queue.front().is_some_and(|batch| batch.may_be_written);
+        let cause = error.code();
         let error = &final_error(error, is_uncertain);
         let mut first = true;
         while first || (is_uncertain && self.queue.front().is_some_and(|batch| batch.may_be_written)) {
@@ -368,7 +383,7 @@ impl SendQueue {
             }
         }
         if self.options.idempotence {
-            self.renumber();
+            self.renumber(cause);
         }
     }
 
@@ -404,7 +419,7 @@ impl SendQueue {
             self.fail(PendingBatch::new(ready), &late);
         }
         if had_some && self.options.idempotence {
-            self.renumber();
+            self.renumber(ErrorCode::RequestTimedOut);
         }
     }
 }

@@ -84,7 +84,7 @@ async fn a_transaction_fails_with_its_first_failed_record() {
         assert!(header.is_transactional);
         assert_eq!((stamp.epoch, stamp.base_sequence), (ProducerEpoch::new(7), Sequence::new(sequence)));
     }
-    // Without a transaction, the second batch would be resent under a new producer id.
+    // Without a transaction, the second batch would be resent under a new producer epoch.
     all.requeue(&SendFailure::Refused(ClientError::new(ErrorCode::OutOfOrderSequenceNumber, "a gap")));
     all.close_if_transaction_failed();
     for outcome in outcomes {
@@ -157,6 +157,27 @@ async fn only_unwritten_batches_get_new_sequence_numbers() {
         assert!(was_maybe_written.queue.is_empty(), "{code}");
         assert_eq!(outcome.await.unwrap_err().code(), ErrorCode::RequestTimedOut, "{code}");
     }
+}
+
+#[tokio::test]
+async fn the_batches_after_an_expired_one_fence_its_late_attempt() {
+    let mut all = send_queue();
+    let _expired = in_flight(&mut all, false);
+    all.requeue(&SendFailure::Expired);
+    all.options =
+        Arc::new(ProducerOptions { delivery_timeout: Duration::ZERO, ..ProducerOptions::default() });
+    all.expire();
+    let _next = in_flight(&mut all, false);
+    let stamp = all.in_flight[0].encoded.as_ref().unwrap().header().producer();
+    let expected =
+        ProducerStamp { id: ProducerId::new(5), epoch: ProducerEpoch::new(1), base_sequence: Sequence::ZERO };
+    assert_eq!(stamp, Some(expected));
+
+    all.requeue(&SendFailure::Refused(ClientError::new(ErrorCode::UnknownProducerId, "no")));
+    assert!(all.needs_id());
+    all.identity = SequenceState { id: Some(expected.id), epoch: LAST_EPOCH, next: Sequence::ZERO };
+    all.renumber(ErrorCode::RequestTimedOut);
+    assert!(all.needs_id());
 }
 
 #[tokio::test]
