@@ -108,7 +108,7 @@ fn code() -> String {
     code_of(|_| true)
 }
 
-fn code_of(is_included: fn(&Path) -> bool) -> String {
+fn code_of(is_included: impl Fn(&Path) -> bool) -> String {
     let root = root();
     let mut code = String::new();
     let sources = SOURCES.iter().flat_map(|source| files_below(&root.join(source), "rs"));
@@ -134,8 +134,9 @@ fn every_metric_is_explained() {
         begun.filter(is_name).filter(|name| !LOG_TARGETS.contains(name)).map(str::to_owned).collect()
     };
     let explained = names(&page, '`');
-    // The internal SQL functions have the same prefix.
-    let counted = names(&code_of(|source| !source.starts_with(root().join("crates/query"))), '"');
+    // The internal SQL functions and the loggers have the same prefix.
+    let others = ["crates/query", "crates/node/src/telemetry"].map(|folder| root().join(folder));
+    let counted = names(&code_of(|source| !others.iter().any(|folder| source.starts_with(folder))), '"');
     let differ: Vec<_> = explained.symmetric_difference(&counted).collect();
     assert!(differ.is_empty(), "either in the code or on the page: {differ:#?}");
 }
