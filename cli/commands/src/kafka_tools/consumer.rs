@@ -246,7 +246,8 @@ impl Consumer {
             let batch = Batch::parse(bytes.split_to(header.length)).map_err(CliError::failed)?;
             let position = self.positions.insert(partition, header.end_offset());
             let position = position.or(Offset::from_wire(data.log_start_offset)).unwrap_or_default();
-            if !(self.is_read_committed && aborted.is_aborted(&batch)) && !header.is_control {
+            let is_aborted = self.is_read_committed && aborted.is_aborted(&batch);
+            if !is_aborted && !header.is_control {
                 self.print_batch(partition, position, &batch)?;
             }
         }
