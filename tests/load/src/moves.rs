@@ -15,6 +15,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::Instant;
 use vltava_client::{Admin, Certainty, Client, ClientError};
 use vltava_history::event::{Action, ClientRef, Role};
+use vltava_model::ErrorCode;
 use vltava_model::configs::table::{CORDONED_LOG_DIRS, LEADER_REPLICATION_THROTTLED_RATE};
 use vltava_proto::v1::{
     AlterConfigsRequest, AwaitedReplica, ConfigResource, ConfigTarget, MetadataResponse, NamedPartition,
@@ -223,8 +224,11 @@ impl Mover {
             let clear = vec![name.to_owned()];
             let request =
                 AlterConfigsRequest { target: Some(target), clear, ..AlterConfigsRequest::default() };
-            self.admin.alter_configs(request).await?;
-            self.altered_configs.pop();
+            match self.admin.alter_configs(request).await {
+                // The broker was lost for good and unregistered.
+                Err(error) if error.code() != ErrorCode::ResourceNotFound => return Err(error),
+                _ => _ = self.altered_configs.pop(),
+            }
         }
         Ok(())
     }
