@@ -33,17 +33,20 @@ fn start(cluster: &mut Cluster) {
 /// Starts a node that advertises this gRPC address instead of its own.
 fn start_advertising(cluster: &mut Cluster, grpc: &str) {
     let own = format!("GRPC://127.0.0.1:{}", cluster.node(1).grpc);
-    let text = fs::read_to_string(cluster.config(1)).unwrap();
-    let (before, advertised) = text.split_once("advertised.listeners").unwrap();
+    let text = fs::read_to_string(cluster.config(1)).expect("the config file is read");
+    let (before, advertised) =
+        text.split_once("advertised.listeners").expect("the node advertises listeners");
     let advertised = advertised.replace(&own, &format!("GRPC://{grpc}"));
-    fs::write(cluster.config(1), format!("{before}advertised.listeners{advertised}")).unwrap();
+    fs::write(cluster.config(1), format!("{before}advertised.listeners{advertised}"))
+        .expect("the config file is written");
     start(cluster);
 }
 
 fn write_login(cluster: &Cluster, name: &str, mechanism: &str, password: &str, extra: &str) -> PathBuf {
     let file = cluster.scratch().join(name);
     let login = format!("sasl.mechanism={mechanism}\nsasl.username=alice\nsasl.password={password}");
-    fs::write(&file, format!("security.protocol=SASL_PLAINTEXT\n{login}\n{extra}\n")).unwrap();
+    fs::write(&file, format!("security.protocol=SASL_PLAINTEXT\n{login}\n{extra}\n"))
+        .expect("the file is written");
     file
 }
 
@@ -157,14 +160,16 @@ fn tls_applies_to_both_listeners_and_is_never_turned_off() {
 
 /// Runs a command that is not idempotent against a Kafka broker without gRPC, which closes its first connections.
 fn create_topic_at_other_kafka(closed_connections: usize) -> CommandOutput {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let address = listener.local_addr().expect("it is bound").to_string();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().skip(closed_connections).map(Result::unwrap) {
             let mut request = [0; 24];
             if stream.read(&mut request).is_ok() && request.starts_with(&[0, 0, 0, 20, 0, 18]) {
                 // ApiVersions 0, with DescribeCluster in version 0 only.
-                stream.write_all(&[0, 0, 0, 16, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1, 0, 60, 0, 0, 0, 0]).unwrap();
+                stream
+                    .write_all(&[0, 0, 0, 16, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1, 0, 60, 0, 0, 0, 0])
+                    .expect("the client reads");
                 return;
             }
         }

@@ -22,21 +22,21 @@ fn command(temp: &Path, flags: &str) -> Command {
 
 fn addresses(child: &mut Child) -> Value {
     let mut line = String::new();
-    BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    BufReader::new(child.stdout.take().expect("it is piped")).read_line(&mut line).expect("a line");
     serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"))
 }
 
 fn spawn(temp: &Path, flags: &str) -> Child {
-    command(temp, flags).stderr(Stdio::inherit()).spawn().unwrap()
+    command(temp, flags).stderr(Stdio::inherit()).spawn().expect("the binary runs")
 }
 
 fn stop(mut child: Child, signal: Signal) -> Option<i32> {
-    kill_process(Pid::from_child(&child), signal).unwrap();
-    child.wait().unwrap().code()
+    kill_process(Pid::from_child(&child), signal).expect("it is running");
+    child.wait().expect("it ends").code()
 }
 
 fn entries(temp: &Path) -> usize {
-    fs::read_dir(temp).unwrap().count()
+    fs::read_dir(temp).expect("a directory").count()
 }
 
 #[test]

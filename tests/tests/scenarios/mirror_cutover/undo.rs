@@ -17,7 +17,7 @@ use super::safeguards::{assert_blocked, mirrored, request, send};
 fn stop_primary(east: &Cluster) -> u64 {
     run(east, "mirror create west --topics .*").ok();
     let change = send(east, async |admin| admin.demote_topics(request("west", "orders", &[])).await);
-    change.unwrap().topics[0].stop_version
+    change.expect("the request is accepted").topics[0].stop_version
 }
 
 #[track_caller]
