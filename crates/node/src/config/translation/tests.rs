@@ -58,7 +58,7 @@ fn translate(text: &str, variables: &str, is_container: bool) -> Result<Translat
         environment: &Environment { memory: None, variables },
         is_container,
         host_name: "this-host".to_owned(),
-        working_dir: "/work".into(),
+        working_dir: "/base".into(),
         prefers_generated_credentials: false,
         credentials_dir: None,
         random: 0xab,
@@ -136,7 +136,7 @@ fn a_combined_node_gets_the_listeners_that_kafka_lacks() {
             .starts_with("PLAINTEXT://this-host:9092,CONTROLLER://localhost:9093,GRPC://this-host:7092")
     );
     assert_eq!(effective["controller.quorum.voters"], "7@localhost:9093");
-    assert_eq!(effective["metadata.log.dir"], "/work/logs/__metadata");
+    assert_eq!(effective["metadata.log.dir"], "/base/logs/__metadata");
     let warnings = config.warnings.join("\n");
     assert!(warnings.contains("these settings have no effect: socket.send.buffer.bytes"), "{warnings}");
     assert!(warnings.contains("queued.max.request.bytes has no effect"), "{warnings}");
@@ -282,7 +282,7 @@ fn several_nodes_with_sasl_between_brokers_need_certificates_of_their_own() {
     );
     let remedy = "listener.name.grpc.ssl.keystore.location=node.pem\nlistener.name.grpc.ssl.truststore.location=ca.pem\n";
     let config = file(&format!("{text}{remedy}"));
-    assert!(keystore(&config, "CONTROLLER").contains("/work/node.pem"));
+    assert!(keystore(&config, "CONTROLLER").contains("/base/node.pem"));
     assert_eq!(client_auth(&config, "CONTROLLER"), ClientAuth::Required);
     assert!(
         refusal(&format!("{text}{remedy}process.roles=broker\nnode.id=4")).contains("write CONTROLLER:SSL")
