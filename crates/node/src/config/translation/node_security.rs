@@ -3,6 +3,9 @@
 //! Nodes authenticate to each other only with certificates. Where Kafka's brokers used SASL, the authorities of
 //! the setup's truststore must not replace it, because everyone with a certificate of theirs would be let in.
 
+use std::io::ErrorKind;
+use std::path::Path;
+
 use vltava_security::principal::{Principal, super_users};
 
 use super::draft::Draft;
@@ -178,9 +181,7 @@ fn generate(draft: &mut Draft, setup: &KafkaSetup<'_>, topology: &Topology) -> G
         draft.set(&for_listener(listener, TRUSTSTORE), path(GeneratedCredentials::AUTHORITY_FILE));
     }
     // Super users are the same on all listeners, and the setup's authority might sign a certificate for any known name.
-    let stored = (setup.read_file)(&dir.join(GeneratedCredentials::PRINCIPAL_FILE)).ok();
-    let principal =
-        stored.map_or_else(|| format!("vltava-node-{:032x}", setup.random), |name| name.trim().to_owned());
+    let principal = principal(draft, setup, &dir.join(GeneratedCredentials::PRINCIPAL_FILE));
     for listener in &NODE_LISTENERS {
         let rule = format!("RULE:^CN={}$/{principal}/", GeneratedCredentials::COMMON_NAME);
         draft.set(&for_listener(listener, MAPPING_RULES), rule);
@@ -199,6 +200,20 @@ fn generate(draft: &mut Draft, setup: &KafkaSetup<'_>, topology: &Topology) -> G
     hosts.sort();
     hosts.dedup();
     GeneratedCredentials { dir, hosts, principal }
+}
+
+/// The stored name, or a new one at the first start. Topic configs such as `deliver.set.by` may refer to the stored
+/// one, so an unreadable file must not replace it.
+fn principal(draft: &mut Draft, setup: &KafkaSetup<'_>, file: &Path) -> String {
+    match (setup.read_file)(file) {
+        Ok(name) => return name.trim().to_owned(),
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => {
+            let problem = format!("{} cannot be read: {error}", file.display());
+            draft.refuse("log.dirs", problem, "make it readable by this user");
+        }
+    }
+    format!("vltava-node-{:032x}", setup.random)
 }
 
 /// For certificates that only nodes have. The setup's general rules are meant for other certificates.

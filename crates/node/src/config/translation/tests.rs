@@ -42,6 +42,8 @@ fn files(path: &Path) -> io::Result<String> {
              external.KafkaServer { PlainLoginModule required user_outer=\"2\"; };"
         }
         Some("/etc/kafka/secrets/creds") => "123456\n",
+        Some("/used/node-credentials/principal") => "stored\n",
+        Some("/locked/node-credentials/principal") => return Err(io::ErrorKind::PermissionDenied.into()),
         _ => return Err(io::ErrorKind::NotFound.into()),
     };
     Ok(text.to_owned())
@@ -409,4 +411,11 @@ fn bitnamis_users_and_directory_are_used() {
     assert!(
         translate("", &format!("{SETUP}KAFKA_CLIENT_USERS=a,b"), true).err().unwrap().contains("2 users")
     );
+}
+
+#[test]
+fn a_generated_principal_is_kept_and_never_replaced_silently() {
+    let text = format!("{KRAFT}authorizer.class.name=StandardAuthorizer\n");
+    assert_eq!(effective(&file(&format!("{text}log.dirs=/used")))["super.users"], "User:stored");
+    assert!(refusal(&format!("{text}log.dirs=/locked")).contains("principal cannot be read"));
 }
