@@ -29,6 +29,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "mirror_admin",
     ]
     .map(|name| format!("proto/vltava/v1/{name}.proto"));
+    let files = [&files[..], &["proto/vltava/pubsub/v1/pubsub.proto".to_owned()]].concat();
     for file in &files {
         println!("cargo:rerun-if-changed={file}");
     }
@@ -40,6 +41,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .codec_path("crate::codec::SizedCodec")
         // Decoded one record at a time: see `src/plain.rs`.
         .extern_path(".vltava.v1.PlainRecords", "crate::plain::PlainRecords")
+        .extern_path(".vltava.pubsub.v1.PublishRequest", "crate::pubsub::PublishRequest")
+        .extern_path(".vltava.pubsub.v1.Record", "crate::v1::Record")
+        .extern_path(".vltava.pubsub.v1.Header", "crate::v1::Header")
         // Printed without their secrets: see `src/secrets.rs`.
         .skip_debug([".vltava.v1.ScramRecord", ".vltava.v1.LoginSecretRecord"])
         .protoc_arg("--experimental_allow_proto3_optional")

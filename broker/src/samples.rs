@@ -122,6 +122,11 @@ fn memory_samples(state: &BrokerState) -> Vec<Sample> {
     let indexes = state.directories.index_cache();
     let windows = &state.grpc_windows;
     vec![
+        Sample::gauge(
+            "vltava_pubsub_memory_bytes",
+            "Memory of the records that this broker relays for publishers and subscribers.",
+            state.relay_memory.used_bytes() as f64,
+        ),
         Sample::gauge("vltava_index_cache_bytes", "Memory of segment indexes.", indexes.used_bytes() as f64),
         Sample::gauge(
             "vltava_index_cache_max_bytes",

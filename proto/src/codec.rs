@@ -13,6 +13,7 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic_prost::{ProstCodec, ProstDecoder};
 
+use crate::pubsub::SubscribeRequest;
 use crate::v1::{ConsumeRequest, FetchRequest, InitProducerRequest, ListOffsetsRequest, MetadataRequest};
 
 /// The largest request to the `Admin` service, in bytes: enough for twenty thousand topics. Two bytes on the
@@ -35,6 +36,7 @@ fn length_max(message: TypeId) -> usize {
         TypeId::of::<InitProducerRequest>(),
         TypeId::of::<ListOffsetsRequest>(),
         TypeId::of::<MetadataRequest>(),
+        TypeId::of::<SubscribeRequest>(),
     ];
     if small_requests.contains(&message) { LOG_REQUEST_BYTES } else { usize::MAX }
 }

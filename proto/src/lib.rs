@@ -10,6 +10,7 @@ mod endpoint;
 mod level;
 mod mirror_state;
 pub mod plain;
+pub mod pubsub;
 pub mod schema_records;
 mod secrets;
 pub mod status;

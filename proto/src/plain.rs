@@ -11,7 +11,7 @@ use vltava_model::batch::MAX_RECORD_HEADERS;
 use crate::v1::Record;
 
 /// The fields' numbers in `PlainRecords`.
-const RECORDS: u32 = 1;
+pub(crate) const RECORDS: u32 = 1;
 const COMPRESSION: u32 = 2;
 const PRODUCER_ID: u32 = 3;
 const PRODUCER_EPOCH: u32 = 4;

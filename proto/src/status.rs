@@ -77,8 +77,11 @@ pub fn status(code: ErrorCode, message: impl Into<String>) -> Status {
 
 /// The gRPC status that carries a detail.
 pub fn from_detail(detail: ErrorDetail) -> Status {
-    let code = code_of(&detail);
-    let grpc = grpc_code(code);
+    with_code(grpc_code(code_of(&detail)), detail)
+}
+
+/// Like [`from_detail`], for a service that chooses its own gRPC codes.
+pub fn with_code(grpc: Code, detail: ErrorDetail) -> Status {
     let message = format!("{}: {}", detail.name, detail.message);
     let any = RpcAny { type_url: DETAIL_TYPE.into(), value: detail.encode_to_vec().into() };
     let details = RpcStatus { code: grpc as i32, message: message.clone(), details: vec![any] };

@@ -19,36 +19,71 @@ use crate::channel;
 
 const LIST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The most relayed calls on one connection. Calls beyond the listener's limit on streams would wait.
+const RELAYED_CALLS_MAX: usize = 1000;
+
 pub struct Peers {
     dialer: Dialer,
     /// Has the brokers' addresses.
     image: Arc<ArcSwap<Image>>,
-    /// Each with the address that it connects to.
-    channels: Mutex<BTreeMap<NodeId, (String, Channel)>>,
+    connections: Mutex<BTreeMap<NodeId, PeerConnections>>,
+}
+
+/// The connections to one broker.
+#[derive(Default)]
+struct PeerConnections {
+    address: String,
+    own: Option<Channel>,
+    /// Separate from `own`, so that the calls of clients cannot use up its streams or its window.
+    relays: Vec<Arc<Channel>>,
+}
+
+/// A place on a connection for one relayed call. It must be kept until the call ends.
+pub struct RelaySlot(Arc<Channel>);
+
+impl RelaySlot {
+    pub fn channel(&self) -> Channel {
+        Channel::clone(&self.0)
+    }
 }
 
 impl Peers {
     pub fn new(dialer: Dialer, image: Arc<ArcSwap<Image>>) -> Self {
-        Self { dialer, image, channels: Mutex::default() }
+        Self { dialer, image, connections: Mutex::default() }
     }
 
-    fn channel(&self, node: NodeId, address: String) -> Result<Channel, tonic::transport::Error> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((at, channel)) = channels.get(&node)
-            && *at == address
-        {
-            return Ok(channel.clone());
-        }
-        let channel = channel::lazy(&self.dialer, &address)?;
-        channels.insert(node, (address, channel.clone()));
-        Ok(channel)
-    }
-
-    /// For a stream to a broker, which may be this one.
-    pub fn stream_channel(&self, node: NodeId) -> Result<Channel, Refusal> {
+    fn with_connections<T>(
+        &self,
+        node: NodeId,
+        select: impl FnOnce(&mut PeerConnections) -> Result<T, tonic::transport::Error>,
+    ) -> Result<T, Refusal> {
         let address = channel::broker_address(&self.image.load(), node);
         let address = address.ok_or_else(|| unavailable(node, "its address is not known"))?;
-        self.channel(node, address).map_err(|error| unavailable(node, &error.to_string()))
+        let mut all = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let connections = all.entry(node).or_default();
+        if connections.address != address {
+            *connections = PeerConnections { address, ..PeerConnections::default() };
+        }
+        select(connections).map_err(|error| unavailable(node, &error.to_string()))
+    }
+
+    fn own_channel(&self, node: NodeId) -> Result<Channel, Refusal> {
+        self.with_connections(node, |peer| match &peer.own {
+            Some(channel) => Ok(channel.clone()),
+            None => Ok(peer.own.insert(channel::lazy(&self.dialer, &peer.address)?).clone()),
+        })
+    }
+
+    /// For a call that this broker makes for a client, possibly to itself.
+    pub fn relay_slot(&self, node: NodeId) -> Result<RelaySlot, Refusal> {
+        self.with_connections(node, |peer| {
+            if let Some(channel) = peer.relays.iter().find(|it| Arc::strong_count(it) <= RELAYED_CALLS_MAX) {
+                return Ok(RelaySlot(channel.clone()));
+            }
+            let channel = Arc::new(channel::lazy(&self.dialer, &peer.address)?);
+            peer.relays.push(channel.clone());
+            Ok(RelaySlot(channel))
+        })
     }
 
     /// Sends a request to another broker, and waits for the response no longer than `timeout`. Fails with the
@@ -62,11 +97,7 @@ impl Peers {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        match tokio::time::timeout(timeout, request(self.stream_channel(node)?)).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(refusal_of(node, &status)),
-            Err(_) => Err(unavailable(node, "the request timed out")),
-        }
+        Ok(await_response(node, timeout, request(self.own_channel(node)?)).await?.into_inner())
     }
 
     /// Asks another broker for offsets of partitions that it leads. Returns one result per query, in order.
@@ -81,6 +112,18 @@ impl Peers {
             ListOffsetsRequest { topic: topic.name.to_string(), partitions, topic_id, ..Default::default() };
         let call = async |channel| LogClient::new(channel).list_offsets(request).await;
         Ok(self.request(leader, LIST_OFFSETS_TIMEOUT, call).await?.partitions)
+    }
+}
+
+/// Waits for a broker's response, and fails as [`Peers::request`] does.
+pub async fn await_response<T>(
+    node: NodeId,
+    timeout: Duration,
+    response: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Refusal> {
+    match tokio::time::timeout(timeout, response).await {
+        Ok(response) => response.map_err(|status| refusal_of(node, &status)),
+        Err(_) => Err(unavailable(node, "the request timed out")),
     }
 }
 

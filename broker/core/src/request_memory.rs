@@ -61,6 +61,19 @@ impl RequestMemory {
         permit.as_ref().map_or(0, |permit| permit.num_permits() * 1024).min(bytes)
     }
 
+    /// The memory that is left for responses.
+    pub fn available_response_bytes(&self) -> usize {
+        self.responses.available_permits().saturating_mul(1024)
+    }
+
+    /// The memory that gRPC requests and all responses hold.
+    pub fn used_bytes(&self) -> usize {
+        [&self.grpc_records, &self.responses]
+            .iter()
+            .map(|pool| (self.max - pool.available_permits()) * 1024)
+            .sum()
+    }
+
     /// Reserves memory for a produce request's partitions, which are known only after decoding. Never waits:
     /// if holders of memory waited for more, all could deadlock.
     pub fn take_for_partitions(&self, partitions: usize) -> Option<MemoryPermit> {

@@ -70,6 +70,9 @@ vltava_model::send_and_sync! {
         pub open_connections: OpenConnections,
         pub admission: Admission,
         pub memory: RequestMemory,
+        /// For records that this broker relays between clients and leaders. If they shared `memory`, brokers whose
+        /// budgets are full of forwarded requests could not read each other's.
+        pub relay_memory: RequestMemory,
         pub grpc_windows: Arc<WindowBudget>,
         /// Connections for requests to other brokers.
         pub peers: Peers,
@@ -133,6 +136,7 @@ impl BrokerState {
             open_connections: OpenConnections::default(),
             admission: Admission::default(),
             memory: RequestMemory::new(options.queued_max_bytes),
+            relay_memory: RequestMemory::new(options.queued_max_bytes / 2),
             grpc_windows: Arc::new(WindowBudget::new(windows.total, windows.stream)),
             followers: Followers::new(
                 links.clone(),

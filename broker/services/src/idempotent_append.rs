@@ -16,7 +16,7 @@ use vltava_broker_core::requests::append::{self, Append, Scheduling};
 use vltava_broker_core::requests::{TopicRef, target};
 use vltava_broker_core::shard::command::Acks;
 use vltava_broker_core::state::BrokerState;
-use vltava_model::{ErrorCode, NodeId, Refusal, TopicPartition};
+use vltava_model::{ErrorCode, Refusal, TopicPartition};
 use vltava_proto::v1::AppendCopiesRequest;
 use vltava_proto::v1::schedule_peer_client::SchedulePeerClient;
 
@@ -39,20 +39,9 @@ pub async fn append(
     let request =
         AppendCopiesRequest { topic_id, partition: partition.partition.get(), batch, is_unscheduled };
     let call = async |channel| SchedulePeerClient::new(channel).append_copies(request).await;
-    tokio::select! {
-        biased;
-        response = state.peers.request(leader, 2 * TIMEOUT, call) => response.map(drop),
-        () = replacement_of(state, partition, leader) => {
-            Err(target::explain(state, partition, ErrorCode::NotLeaderOrFollower))
-        }
-    }
-}
-
-/// A leader that hangs is replaced sooner than its response times out.
-async fn replacement_of(state: &BrokerState, partition: TopicPartition, leader: NodeId) {
-    // The sender lives as long as the broker's state.
-    let mut published = state.metadata_published();
-    while target::leader(state, partition) == Ok(leader) && published.changed().await.is_ok() {}
+    target::while_leader(state, partition, leader, state.peers.request(leader, 2 * TIMEOUT, call))
+        .await
+        .map(drop)
 }
 
 /// [`append()`] at the partition's leader.

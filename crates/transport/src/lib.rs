@@ -24,7 +24,7 @@ pub use connection::{Connection, PeerInfo, TLS_PROBE};
 pub use connection_limits::{ConnectionLimits, ListenerUsage};
 pub use dial::{DialFuture, Dialer, Network, Route, RouteFuture, Router, connect_lazy, dial, install, probe};
 pub use encoded_responses::{EncodedBody, EncodedMessages, WithEncodedMessages};
-pub use grpc_server::{GrpcServer, WindowBudget};
+pub use grpc_server::{GrpcServer, WindowBudget, parse_timeout};
 pub use hyper::Method as WebMethod;
 pub use lazy_service::LazyService;
 pub use listen::{Accept, Incoming, Listener};

@@ -57,6 +57,8 @@ pub struct AppendResult {
     pub log_start: Offset,
     /// Set with `LogAppendTime`.
     pub append_time_ms: Option<i64>,
+    /// Whether it was taken for a retry, and so not appended.
+    pub is_duplicate: bool,
 }
 
 /// A batch that was not acknowledged.
@@ -140,6 +142,7 @@ impl QueuedAppend {
             base_offset: (!is_fire_and_forget).then_some(produced.base_offset),
             log_start: produced.log_start,
             append_time_ms,
+            is_duplicate: produced.is_duplicate,
         })
     }
 }
@@ -231,6 +234,11 @@ pub fn refused(refusal: Refusal) -> PendingAppend {
     PendingAppend::new(Err(refusal.into()))
 }
 
+/// The size of the largest batch that a topic accepts.
+pub fn max_batch_bytes(state: &BrokerState, config: &TopicConfig) -> usize {
+    config.max_message_bytes.min(state.options.max_batch_bytes.min(MAX_BATCH_BYTES) as u64) as usize
+}
+
 /// Validates a request, and builds the command for its shard.
 async fn prepare(
     state: &Arc<BrokerState>,
@@ -252,8 +260,7 @@ async fn prepare(
         let message = format!("no records can be scheduled now: {why}");
         return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message).into());
     }
-    let max =
-        config.max_message_bytes.min(state.options.max_batch_bytes.min(MAX_BATCH_BYTES) as u64) as usize;
+    let max = max_batch_bytes(state, &config);
     let wall_ms = if config.delivery.is_some() { state.clock.latest_ms() } else { state.clock.now_ms() };
     let encoded = encoded(wall_ms)?;
     if encoded.len() > max {

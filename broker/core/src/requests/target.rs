@@ -197,6 +197,26 @@ pub fn leader(state: &BrokerState, partition: TopicPartition) -> Result<NodeId, 
     })
 }
 
+/// Runs a request to `node`, but fails as soon as that no longer leads the partition: a leader that hangs is
+/// replaced sooner than its response times out.
+pub async fn while_leader<T>(
+    state: &BrokerState,
+    partition: TopicPartition,
+    node: NodeId,
+    request: impl Future<Output = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
+    let replaced = async {
+        // The sender lives as long as the broker's state.
+        let mut published = state.metadata_published();
+        while leader(state, partition) == Ok(node) && published.changed().await.is_ok() {}
+    };
+    tokio::select! {
+        biased;
+        response = request => response,
+        () = replaced => Err(explain(state, partition, ErrorCode::NotLeaderOrFollower)),
+    }
+}
+
 /// Turns an error code about a partition into a refusal with a message and the current leader.
 pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) -> Refusal {
     let image = state.image();

@@ -100,6 +100,8 @@ impl ProduceFailure {
 /// An acknowledged append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProduceAck {
+    /// Whether the log already had a batch with the same producer and sequence numbers.
+    pub is_duplicate: bool,
     pub base_offset: Offset,
     pub log_start: Offset,
 }

@@ -48,6 +48,7 @@ enum PendingRequest {
         reply: oneshot::Sender<Result<ProduceAck, ProduceFailure>>,
         /// The batch's base offset; `None` if the state machine assigned none.
         appended_at: Option<Offset>,
+        is_duplicate: bool,
     },
     Subscribe(Box<Subscribe>),
     Delete(oneshot::Sender<Result<Offset, ErrorCode>>),

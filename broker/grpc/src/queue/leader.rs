@@ -123,7 +123,7 @@ async fn receive(
     (id, events): (SessionId, &mpsc::Sender<SessionEvent>),
 ) -> Result<Infallible, Refusal> {
     let failed = |status| peers::refusal_of(leader, &status);
-    let service = ShareGroupClient::new(state.peers.stream_channel(leader)?);
+    let service = ShareGroupClient::new(state.peers.relay_slot(leader)?.channel());
     let mut service = service.max_decoding_message_size(MAX_MESSAGE_BYTES);
     let mut responses =
         service.consume(UnboundedReceiverStream::new(requests)).await.map_err(failed)?.into_inner();

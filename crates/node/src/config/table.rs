@@ -322,7 +322,7 @@ const PROPERTIES: &[Property] = &[
     property("queued.max.requests", Limits, integer(1, 1_000_000), Value("1024"), "1024",
         "The maximum number of queued requests per shard thread. A full queue rejects requests with a retriable error. Kafka has one shared queue of 500 that blocks connections instead."),
     property("queued.max.request.bytes", Limits, bytes(1 << 20, i64::MAX), Value("536870912"), "\"256MiB\"",
-        "The memory budget for in-flight Kafka requests. When it is exhausted, requests wait, except for a small request that is the only one on its connection. Fetch responses have a second budget of this size and shrink when it is exhausted; gRPC produce requests have a third, and gRPC receive windows share half as much. The default is capped at 1/8 of the memory of the machine, container or service."),
+        "The memory budget for in-flight Kafka requests. When it is exhausted, requests wait, except for a small request that is the only one on its connection. Fetch responses have a second budget of this size and shrink when it is exhausted; gRPC produce requests have a third, and gRPC receive windows, `PubSub` publishers and `PubSub` subscribers get half as much each. The default is capped at 1/8 of the memory of the machine, container or service."),
     property("socket.request.max.bytes", Limits, bytes(1 << 20, GIB), Value("104857600"), "\"100MiB\"",
         "The maximum size of a request. It also limits record batches regardless of `max.message.bytes`, and no batch can exceed 64 MiB. On a node with less than 800 MiB of memory, the default is 1/8 of the memory, but always more than `message.max.bytes`."),
     property("connections.max.idle.ms", Limits, millis(1000, i64::MAX), Value("600000"), "\"10m\"",

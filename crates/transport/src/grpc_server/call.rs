@@ -62,7 +62,7 @@ where
 }
 
 /// Parses the header `grpc-timeout`: a number and a unit, such as `250m`.
-fn parse_timeout(text: &str) -> Option<Duration> {
+pub fn parse_timeout(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let unit = match unit {
         "n" => Duration::from_nanos(1),

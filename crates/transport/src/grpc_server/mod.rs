@@ -31,6 +31,7 @@ use tonic::transport::server::Connected;
 
 use crate::preface_deadline::PREFACE_TIMEOUT;
 use crate::{Connection, Incoming};
+pub use call::parse_timeout;
 use requests::OpenRequests;
 use window_size::WINDOW_MIN;
 use windows::ConnectionWindows;

@@ -291,10 +291,10 @@ impl Host {
         result: Result<vltava_partition::AckOffsets, ErrorCode>,
     ) {
         match self.pending_requests.remove(&token) {
-            Some(PendingRequest::Produce { reply, appended_at }) => {
+            Some(PendingRequest::Produce { reply, appended_at, is_duplicate }) => {
                 let why =
                     if appended_at.is_some() { ProduceFailure::InDoubt } else { ProduceFailure::Refused };
-                respond(reply, result.map(produced).map_err(why));
+                respond(reply, result.map(|acked| produced(acked, is_duplicate)).map_err(why));
             }
             Some(PendingRequest::Delete(reply)) => match result {
                 Ok(acked) => {
@@ -399,6 +399,6 @@ impl Host {
     }
 }
 
-fn produced(acked: vltava_partition::AckOffsets) -> ProduceAck {
-    ProduceAck { base_offset: acked.base_offset, log_start: acked.log_start }
+fn produced(acked: vltava_partition::AckOffsets, is_duplicate: bool) -> ProduceAck {
+    ProduceAck { is_duplicate, base_offset: acked.base_offset, log_start: acked.log_start }
 }

@@ -48,6 +48,7 @@ impl Host {
                 timestamp_ms: NO_TIMESTAMP,
             }),
             None => ControlFlow::Break(Ok(ProduceAck {
+                is_duplicate: false,
                 base_offset: self.log.log_end(),
                 log_start: self.log.log_start(),
             })),

@@ -137,6 +137,7 @@ impl Host {
                 return refuse(reply, ErrorCode::TransactionCoordinatorFenced);
             }
         };
+        let is_duplicate = appended_at.is_some();
         let before = effects.len();
         self.machine.step(event, turn.now, effects);
         if let Some(Effect::Append { base_offset, leader_epoch, .. }) = effects.get(before) {
@@ -145,7 +146,7 @@ impl Host {
             self.shared.traffic().produced(batch.header().record_count, batch.bytes().len());
             payload.batches.push(batch);
         }
-        self.pending_requests.insert(token, PendingRequest::Produce { reply, appended_at });
+        self.pending_requests.insert(token, PendingRequest::Produce { reply, appended_at, is_duplicate });
     }
 }
 
