@@ -1,7 +1,9 @@
 //! Loads the configuration of `vltava server`: a TOML file, Kafka's `server.properties`, or the variables of Kafka's
 //! container images.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
@@ -32,15 +34,41 @@ pub struct NodeConfig {
     _credentials: Option<TempDir>,
 }
 
+/// Looks for marker files. A directory that cannot be inspected causes a warning instead of an error, because a
+/// broker must start with its other directories after a disk has failed.
+#[derive(Default)]
+struct MarkerSearch {
+    warnings: BTreeSet<String>,
+}
+
+impl MarkerSearch {
+    /// Returns `None` if it is unknown whether the file exists.
+    fn find(&mut self, dir: &Path, name: &str) -> Option<bool> {
+        match dir.join(name).try_exists() {
+            Ok(is_present) => Some(is_present),
+            Err(error) if error.kind() == ErrorKind::NotADirectory => Some(false),
+            Err(error) => {
+                self.warnings.insert(format!(
+                    "cannot check whose data {} holds: {error}. Check its permissions and its disk",
+                    dir.display()
+                ));
+                None
+            }
+        }
+    }
+}
+
 /// `can_connect` tells whether nodes with a configuration's certificates would accept each other.
 pub fn load(args: &ServerArgs, can_connect: impl Fn(&Config) -> bool) -> CliResult<NodeConfig> {
     let environment = Environment::of_process();
+    let mut markers = MarkerSearch::default();
     let text = match &args.config {
         Some(path) if args.kafka_environment => read_text(path)
             .map_err(|error| CliError::usage(format!("{}: cannot be read: {error}", path.display())))?,
         Some(path) => match load_toml(path, args, &environment) {
-            Ok(config) => {
-                check_directories(&config)?;
+            Ok(mut config) => {
+                check_directories(&config, &mut markers)?;
+                config.warnings.extend(markers.warnings);
                 return Ok(NodeConfig { config, toml: None, _credentials: None });
             }
             Err(errors) => read_regular_file(path)
@@ -70,8 +98,8 @@ pub fn load(args: &ServerArgs, can_connect: impl Fn(&Config) -> bool) -> CliResu
         setup.prefers_generated_credentials = true;
         translation = setup.translate().map_err(CliError::usage)?;
     }
-    check_directories(&translation.config)?;
-    check_quorum(&translation, args.check)?;
+    check_directories(&translation.config, &mut markers)?;
+    check_quorum(&translation, args.check, &mut markers)?;
     let toml = Some(translation.to_toml());
     let mut temporary = None;
     if args.check && translation.credentials.is_some() {
@@ -81,7 +109,8 @@ pub fn load(args: &ServerArgs, can_connect: impl Fn(&Config) -> bool) -> CliResu
         translation = setup.translate().map_err(CliError::usage)?;
         temporary = Some(dir);
     }
-    let Translation { config, credentials, .. } = translation;
+    let Translation { mut config, credentials, .. } = translation;
+    config.warnings.extend(markers.warnings);
     credentials.as_ref().map(generate_node_credentials).transpose()?;
     Ok(NodeConfig { config, toml, _credentials: temporary })
 }
@@ -98,12 +127,17 @@ fn load_toml(path: &Path, args: &ServerArgs, environment: &Environment) -> Resul
 
 /// Brokers that have each started as their own controller would remain separate clusters after they are given
 /// common voters, and all would report that they are ready.
-fn check_quorum(Translation { config, has_inferred_quorum, .. }: &Translation, is_check: bool) -> CliResult {
+fn check_quorum(
+    Translation { config, has_inferred_quorum, .. }: &Translation,
+    is_check: bool,
+    markers: &mut MarkerSearch,
+) -> CliResult {
     let dir = &config.storage.log_dirs[0];
     let marker = dir.join(OWN_CONTROLLER_MARKER);
-    let has_metadata = config.storage.metadata_dir.join(METADATA_MARKER).exists();
+    let has_metadata = markers.find(&config.storage.metadata_dir, METADATA_MARKER);
+    let is_marked = markers.find(dir, OWN_CONTROLLER_MARKER);
     let has_other_voters = config.voters.iter().any(|voter| voter.id != config.node_id);
-    if has_other_voters && has_metadata && marker.exists() {
+    if has_other_voters && has_metadata == Some(true) && is_marked == Some(true) {
         return Err(CliError::usage(format!(
             "{} belongs to a cluster that this broker has formed alone, so it cannot form one with the other voters: give \
              it a new data directory or volume. To keep the data, add the others with `vltava quorum add`, and delete {}",
@@ -111,11 +145,12 @@ fn check_quorum(Translation { config, has_inferred_quorum, .. }: &Translation, i
             marker.display()
         )));
     }
-    let result = if is_check || has_metadata {
+    // The mark describes the metadata, so it changes only if there certainly is none.
+    let result = if is_check || has_metadata != Some(false) {
         Ok(())
     } else if *has_inferred_quorum {
         fs::create_dir_all(dir).and_then(|()| fs::write(&marker, ""))
-    } else if marker.exists() {
+    } else if is_marked == Some(true) {
         fs::remove_file(&marker)
     } else {
         Ok(())
@@ -126,8 +161,17 @@ fn check_quorum(Translation { config, has_inferred_quorum, .. }: &Translation, i
 fn host_name() -> CliResult<String> {
     let name = fs::read_to_string("/proc/sys/kernel/hostname")
         .map_err(|error| CliError::failed(format!("cannot read the host name from /proc: {error}")))?;
-    // Without the file, the host has no longer name.
-    Ok(canonical_name(name.trim(), &fs::read_to_string("/etc/hosts").unwrap_or_default()).to_owned())
+    let hosts = match fs::read("/etc/hosts") {
+        Ok(hosts) => hosts,
+        // Without the file, the host has no longer name.
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        Err(error) => {
+            return Err(CliError::failed(format!(
+                "cannot read the host's full name from /etc/hosts: {error}. Make the file readable"
+            )));
+        }
+    };
+    Ok(canonical_name(name.trim(), &String::from_utf8_lossy(&hosts)).to_owned())
 }
 
 /// Kafka advertises the canonical name, which is the only one that other pods of a StatefulSet can resolve.
@@ -146,28 +190,51 @@ fn working_dir() -> CliResult<PathBuf> {
 }
 
 /// Both checks spare a node that has data, which an earlier release may have started.
-fn check_directories(config: &Config) -> CliResult {
+fn check_directories(config: &Config, markers: &mut MarkerSearch) -> CliResult {
     let StorageConfig { log_dirs, metadata_dir, .. } = &config.storage;
-    let has_metadata = metadata_dir.join(METADATA_MARKER).exists();
-    let is_own =
-        |dir: &PathBuf| dir.join(LOG_DIR_MARKER).exists() || (has_metadata && metadata_dir.starts_with(dir));
-    let is_kafkas = |dir: &&PathBuf| !is_own(dir) && KAFKA_MARKERS.iter().any(|name| dir.join(name).exists());
-    if let Some(dir) = log_dirs.iter().chain([metadata_dir]).find(is_kafkas) {
-        return Err(CliError::usage(format!(
-            "{} holds Kafka's data, which this node cannot read and does not touch: give the node an empty directory or \
-             a new volume, and copy the topics from the running Kafka cluster with a mirror (docs/operating/migrate.md)",
-            dir.display()
-        )));
+    let has_metadata = markers.find(metadata_dir, METADATA_MARKER) == Some(true);
+    let mut has_data = false;
+    for dir in log_dirs.iter().chain([metadata_dir]) {
+        if markers.find(dir, LOG_DIR_MARKER) == Some(true) || (has_metadata && metadata_dir.starts_with(dir))
+        {
+            has_data = true;
+        } else if KAFKA_MARKERS.iter().any(|name| markers.find(dir, name) == Some(true)) {
+            return Err(CliError::usage(format!(
+                "{} holds Kafka's data, which this node cannot read and does not touch: give the node an empty directory or \
+                 a new volume, and copy the topics from the running Kafka cluster with a mirror (docs/operating/migrate.md)",
+                dir.display()
+            )));
+        }
     }
-    if config.identity_conflicts.is_empty() || has_metadata || log_dirs.iter().any(is_own) {
+    if config.identity_conflicts.is_empty() || has_data {
         return Ok(());
     }
-    Err(CliError::usage(ConfigErrors(config.identity_conflicts.clone())))
+    let mut lines = vec![ConfigErrors(config.identity_conflicts.clone()).to_string()];
+    // The node's data may be in a directory that could not be inspected.
+    lines.extend(markers.warnings.iter().cloned());
+    Err(CliError::usage(lines.join("\n")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_that_cannot_be_inspected_is_not_taken_for_empty() {
+        let root = tempfile::tempdir().unwrap();
+        let mut markers = MarkerSearch::default();
+        fs::write(root.path().join(LOG_DIR_MARKER), "").unwrap();
+        assert_eq!(markers.find(root.path(), LOG_DIR_MARKER), Some(true));
+        assert_eq!(markers.find(&root.path().join("new"), LOG_DIR_MARKER), Some(false));
+        assert!(markers.warnings.is_empty());
+
+        // Unlike missing permissions, a loop of links also stops the superuser.
+        let looping = root.path().join("loop");
+        std::os::unix::fs::symlink(&looping, &looping).unwrap();
+        assert_eq!(markers.find(&looping, LOG_DIR_MARKER), None);
+        assert_eq!(markers.find(&looping, METADATA_MARKER), None);
+        assert_eq!(markers.warnings.len(), 1);
+    }
 
     #[test]
     fn the_hosts_file_completes_the_host_name() {
