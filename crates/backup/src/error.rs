@@ -27,7 +27,7 @@ pub enum BackupError {
     Cluster(#[from] ClientError),
     #[error("a batch can't be read: {0}")]
     Batch(#[from] BatchError),
-    #[error("the records from offset {0} on are missing, though later ones are there")]
+    #[error("records are missing at offset {0}, although later offsets exist")]
     Gap(u64),
     #[error("{0}")]
     NotFound(String),

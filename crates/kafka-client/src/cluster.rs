@@ -80,7 +80,7 @@ impl Cluster {
         Box::pin(self.open_and_identify(address)).await.map_err(|error| match error {
             // A fetch would take this for an oversized batch.
             Error::TooLarge { bytes, .. } => {
-                Error::malformed(address, format!("its handshake has {bytes} bytes"))
+                Error::malformed(address, format!("its handshake response is too large ({bytes} bytes)"))
             }
             other => other,
         })

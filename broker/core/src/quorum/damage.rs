@@ -37,7 +37,7 @@ pub async fn run(state: Arc<BrokerState>) {
                 let _ = tokio::time::timeout(RETRY_INTERVAL, state.wait_for_metadata(known_from)).await;
             }
             Err(status) => {
-                tracing::debug!(%status, "cannot report damaged replicas to the controller yet");
+                tracing::debug!(%status, "cannot report corrupted replicas to the controller yet");
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }

@@ -41,8 +41,10 @@ pub async fn export(
     }
     let found = response.await.unwrap_or(Err(ErrorCode::NotCoordinator)).map_err(|code| {
         let leader = OFFSETS.find(&image).and_then(|topic| topic.partition(index)?.leader);
-        let message =
-            format!("node {} does not have the groups of {}-{index} now", state.node_id, OFFSETS.name);
+        let message = format!(
+            "node {} is not ready to coordinate the groups of {}-{index}",
+            state.node_id, OFFSETS.name
+        );
         Refusal::new(code, message).with_leader(leader)
     })?;
     let mut topics = BTreeSet::new();

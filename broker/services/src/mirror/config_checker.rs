@@ -122,7 +122,8 @@ impl CheckerTask {
         let id = check.topic.id;
         if is_cleaned(state, id) && copy.is_cleaner_outdated(|name| image.own_config(image.topic(id)?, name))
         {
-            let cause = cause.unwrap_or_else(|| "they have changed again".to_owned());
+            let cause =
+                cause.unwrap_or_else(|| "the configs changed again while they were copied".to_owned());
             return Err(Refusal::new(ErrorCode::InvalidConfig, cause));
         }
         Ok(())

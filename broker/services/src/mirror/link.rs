@@ -86,7 +86,7 @@ impl Link {
         let mut warned_at = lock(&self.warned_at);
         if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             *warned_at = Some(Instant::now());
-            tracing::warn!(mirror = %self.name, partition, error, "mirroring is interrupted and retries");
+            tracing::warn!(mirror = %self.name, partition, error, "mirroring is interrupted and retries: see `vltava mirror status`");
         }
     }
 }

@@ -121,7 +121,7 @@ async fn drain_transactions(
         if reports.problems.is_empty() || started_at.elapsed() > DRAIN_TIMEOUT {
             // Brokers of 0.4.0 refuse the task. That is safe, because stopped topics settle only without transactions.
             for error in &reports.errors {
-                tracing::warn!(mirror = view.name(), %error, "the stop may interrupt this broker's transactions");
+                tracing::warn!(mirror = view.name(), %error, "cannot delay new transactions on a broker, so the cutover may interrupt them");
             }
             return Vec::from_iter(reports.problems.iter().map(describe).collect::<BTreeSet<_>>());
         }

@@ -49,7 +49,10 @@ pub async fn run_task(
     let view = MirrorView::find(state, &request.name)?;
     let name = &view.mirror.name;
     match request.task() {
-        MirrorTask::Unspecified => Err(Refusal::new(ErrorCode::InvalidRequest, "the task is unknown")),
+        MirrorTask::Unspecified => Err(Refusal::new(
+            ErrorCode::InvalidRequest,
+            "this broker does not support the mirror task: upgrade it",
+        )),
         MirrorTask::ReadPartitions => {
             let partitions = local_status::partitions(control, &view.image, &topics);
             Ok(MirrorTaskResponse { partitions, ..MirrorTaskResponse::default() })

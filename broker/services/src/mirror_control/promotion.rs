@@ -38,7 +38,10 @@ pub async fn promote(
     let state = &control.state;
     let view = MirrorView::for_request(state, caller, Operation::Alter, &request.name).await?;
     if request.topics.is_empty() {
-        return Err(Refusal::new(ErrorCode::InvalidRequest, "a promotion needs topics with their ends"));
+        return Err(Refusal::new(
+            ErrorCode::InvalidRequest,
+            "a promotion needs topics with their end offsets",
+        ));
     }
     let topics = unpromoted(control, &view, &request)?;
     if let Some(topic) = topics.iter().find(|topic| !topic.is_synced() || topic.record.is_failover) {

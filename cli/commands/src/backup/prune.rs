@@ -48,7 +48,7 @@ pub struct PruneArgs {
 }
 
 fn parse_count(text: &str) -> Result<NonZeroUsize, &'static str> {
-    text.parse().map_err(|_| "write a number from 1; the last backup is deleted only by --backup")
+    text.parse().map_err(|_| "keep at least 1; the last backup is deleted only by --backup")
 }
 
 pub async fn run(args: PruneArgs, context: &Context) -> CliResult {

@@ -216,7 +216,7 @@ fn report_text(report: &RestoreReport, options: &RestoreOptions) -> String {
     }
     if !report.moved_positions.is_empty() {
         let count = counted(report.moved_positions.len() as u64, "position");
-        text += &format!("{count} of groups lay beyond the restored records, and went to their end:\n");
+        text += &format!("Reset {count} of groups from beyond the restored records to the end offset:\n");
         for MovedPosition { group, topic, partition, from, to } in
             report.moved_positions.iter().take(LISTED_MAX)
         {
@@ -229,7 +229,7 @@ fn report_text(report: &RestoreReport, options: &RestoreOptions) -> String {
         let (count, names) =
             (counted(users.len() as u64, "user"), one_line(&users[..users.len().min(LISTED_MAX)].join(", ")));
         text +=
-            &format!("The backup has no password of {count}, which `vltava users create` sets: {names}\n");
+            &format!("The backup has no password for {count}. Set one with `vltava users create`: {names}\n");
     }
     if !report.unverified_groups.is_empty() {
         let names =

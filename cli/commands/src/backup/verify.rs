@@ -44,7 +44,7 @@ pub async fn run(args: VerifyArgs, context: &Context) -> CliResult {
         0 => Ok(()),
         count => Err(CliError::failed(format!(
             "{} can't be fully restored: put the objects back, or run `vltava backup create --full`, since \
-             later backups would share the damage",
+             incremental backups would reuse the missing or corrupted objects",
             counted(count, "backup")
         ))),
     }

@@ -54,7 +54,7 @@ pub fn retention_warnings(cutover: &Cutover<'_>) -> Vec<String> {
     };
     let warnings = overrides.iter().map(|(config, topics)| {
         let topics = some_of(topics, ", ");
-        format!("the mirror's override {config} decides which records are deleted once these topics are open: {topics}")
+        format!("the mirror's override {config} decides which records are deleted once these topics accept writes: {topics}")
     });
     warnings.collect()
 }

@@ -90,7 +90,10 @@ pub(super) async fn promote(
             waiting.blocked_by(&blockers).await.map_err(|error| error.context("not promoted"))?;
         } else if !remaining.is_zero() && !mirror.topics.is_empty() {
             waiting
-                .sleep(&format!("the source must stay quiet for {} s more", remaining.as_secs() + 1))
+                .sleep(&format!(
+                    "checking for {} s more that the source gets no writes",
+                    remaining.as_secs() + 1
+                ))
                 .await;
         } else {
             let mut request = selection.request(topics);

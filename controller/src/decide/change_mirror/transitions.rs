@@ -130,7 +130,10 @@ fn successor(
     }
     let count = topic.partition_count() as usize;
     if after.ends.len() != count && (after.state == MirrorState::Promoted || !after.ends.is_empty()) {
-        return Err(invalid(format!("topic {} has {count} partitions, and each needs an end", topic.name)));
+        return Err(invalid(format!(
+            "topic {} has {count} partitions, and each needs an end offset",
+            topic.name
+        )));
     }
     Ok(after)
 }

@@ -168,7 +168,8 @@ async fn copy_cluster(
         }
         if passes == PASSES_MAX {
             let groups = some_of(BTreeSet::from_iter(overtaken.keys().map(|key| key.group)));
-            let gap = format!("input of the groups {groups} was deleted before it was copied");
+            let gap =
+                format!("records that the groups {groups} still need were deleted before they were copied");
             if !options.allows_partial {
                 return Err(BackupError::TooSlow.within(gap));
             }

@@ -65,6 +65,8 @@ pub(crate) fn choose(
     });
     match later.last().or(candidates.last()) {
         Some(chosen) if origins.len() <= 1 => Ok(chosen.id),
-        _ => Err(ambiguous("backups or tiered storage of several clusters, or both of one")),
+        _ => Err(ambiguous(
+            "backups or tiered storage of several clusters, or both backups and tiered storage of one cluster",
+        )),
     }
 }

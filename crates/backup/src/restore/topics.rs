@@ -45,7 +45,7 @@ async fn create_missing(
             TopicState::Restoring(id) => target.id = id,
             TopicState::Restored | TopicState::Taken => {
                 return Err(BackupError::Exists(format!(
-                    "somebody else has just created topic {}",
+                    "another client has just created topic {}: delete it, or use --as or --skip existing",
                     target.plan.name
                 )));
             }
@@ -113,5 +113,5 @@ pub(super) async fn open(job: &Job, admin: &Admin, target: &Target<'_>) -> Resul
     };
     job.retry(open)
         .await
-        .map_err(|error| error.within(format!("topic {} can't be opened to clients", plan.name)))
+        .map_err(|error| error.within(format!("cannot finish the restore of topic {}", plan.name)))
 }

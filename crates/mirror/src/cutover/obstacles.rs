@@ -170,7 +170,7 @@ fn state_obstacle(name: &str, record: &MirroredTopicRecord) -> Option<String> {
         }
         MirrorState::Following | MirrorState::Stopped | MirrorState::Promoted => return None,
         MirrorState::Paused => format!("topic {name} is paused: resume or resync it first"),
-        _ => format!("topic {name} is failed: resume or resync it first"),
+        _ => format!("topic {name} has failed: resume or resync it first"),
     })
 }
 

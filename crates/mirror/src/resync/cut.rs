@@ -16,7 +16,7 @@ pub enum Obstacle {
     #[error("it was compacted beyond the common offset")]
     Compacted,
     #[error(
-        "a replica is offline or newer than the surplus, so it may have been compacted beyond the common offset"
+        "a replica is offline or newer than the diverging records, so the topic may have been compacted beyond the common offset"
     )]
     PossiblyCompacted,
     #[error("it was tiered beyond the common offset")]

@@ -74,7 +74,7 @@ impl Handler<'_> {
                     self.caller,
                     Operation::AlterConfigs,
                     &subject,
-                    "force=true avoids the compatibility level",
+                    "force=true bypasses the compatibility level",
                 )?;
             }
         }

@@ -57,8 +57,8 @@ impl RegistryError {
             Some(ErrorBody { message, .. }) if is_rejection && !matches!(status, 401 | 403) => {
                 format!("{message:.4000}")
             }
-            Some(ErrorBody { message, .. }) => format!("{registry}: it answers {status}: {message:.4000}"),
-            None => format!("{registry}: it answers {status}"),
+            Some(ErrorBody { message, .. }) => format!("{registry} returned HTTP {status}: {message:.4000}"),
+            None => format!("{registry} returned HTTP {status}"),
         };
         Err(if is_rejection { Self::Rejected { status, code, message } } else { Self::Unavailable(message) })
     }
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn only_a_registrys_own_404_means_that_something_is_absent() {
         assert_eq!(check(404, r#"{"error_code":40401,"message":"no subject"}"#), Ok(None));
-        assert_eq!(check(404, "<html>").unwrap_err().to_string(), "r: it answers 404");
+        assert_eq!(check(404, "<html>").unwrap_err().to_string(), "r returned HTTP 404");
         for status in [408, 429, 500, 503] {
             assert!(matches!(check(status, ""), Err(RegistryError::Unavailable(_))), "{status}");
         }

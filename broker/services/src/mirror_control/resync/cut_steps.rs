@@ -65,7 +65,7 @@ pub async fn run_cut_step(
     // Until this broker knows that the topic is stopped, it could compact or upload more than it reports.
     if state.image().offset() < offset {
         let message =
-            format!("the metadata of broker {} are behind: see `vltava cluster health`", state.node_id);
+            format!("broker {} lacks the latest metadata: see `vltava cluster health`", state.node_id);
         return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
     }
     let mut response = CutStepResponse::default();

@@ -47,7 +47,7 @@ impl SurplusTopic<'_> {
         if is_complete {
             Ok(())
         } else {
-            Err(blocked("that topic has other offsets: delete it, and repeat the command"))
+            Err(blocked("that topic holds a different range of offsets: delete it, and repeat the command"))
         }
     }
 

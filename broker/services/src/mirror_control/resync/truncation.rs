@@ -103,7 +103,7 @@ impl Resync<'_> {
                     let cause = refusal.message;
                     self.block(
                         &plan.name,
-                        &format!("it is not truncated, because its surplus is not saved in {name}: {cause}"),
+                        &format!("it is not truncated, because the records that exist only here could not be saved in {name}: {cause}"),
                     );
                     continue;
                 }
@@ -154,7 +154,7 @@ impl Resync<'_> {
                 image.topic_named(&plan.name).is_some_and(|it| state.topic_config(it.id).takes_dead_letters);
             if targets.contains(&plan.name) || (takes_dead_letters && may_omit_queue) {
                 self.change.warnings.push(format!(
-                    "topic {} loses the results of queues or schedules: resync their topics in the same command, or a \
+                    "topic {} loses dead letters or scheduled deliveries: resync the topics they came from in the same command, or a \
                      failover skips that work until the source's results are copied",
                     plan.name
                 ));

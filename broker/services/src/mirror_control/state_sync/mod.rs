@@ -221,5 +221,5 @@ fn check_current(state: &BrokerState, topics: &BTreeMap<TopicId, LocalTopic>) ->
     if topics.values().all(|topic| topic.is_current(&image)) {
         return Ok(());
     }
-    Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, "the state of its topics has just changed"))
+    Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, "the mirror state of its topics has just changed"))
 }

@@ -193,7 +193,9 @@ async fn store_when_copied(
     Ok(match (group.has_members, done.is_latest) {
         (true, _) => Verdict::new(State::Active, "it has members at the source"),
         (false, false) => Verdict::new(State::Behind, waiting),
-        (false, true) => Verdict::new(State::Behind, "a share group gets records after promotion"),
+        (false, true) => {
+            Verdict::new(State::Behind, "a share group can consume here only after the promotion")
+        }
     })
 }
 

@@ -101,7 +101,7 @@ pub async fn run(args: ImportArgs, urls: Option<&RegistryUrls>, context: &Contex
     match report.failures.len() as u64 {
         0 if report.differences.is_empty() => Ok(()),
         0 => Err(CliError::failed(format!(
-            "the cluster answers differently than the source: {}",
+            "the imported schemas differ from the source's: {}",
             counted(report.differences.len() as u64, "difference")
         ))),
         count => Err(CliError::failed(format!(
