@@ -108,8 +108,8 @@ fn producer_state(
     ProducerState {
         producer_id: i64::try_from(id.get()).unwrap_or(i64::MAX),
         producer_epoch: i32::from(state.epoch.get()),
-        last_sequence: state.batches.back().map_or(-1, |batch| batch.last_sequence.get() as i32),
-        last_timestamp: state.batches.back().map_or(-1, |batch| batch.timestamp_ms),
+        last_sequence: state.batches.last().map_or(-1, |batch| batch.last_sequence.get() as i32),
+        last_timestamp: state.batches.last().map_or(-1, |batch| batch.timestamp_ms),
         coordinator_epoch: state.marker.map_or(-1, |marker| marker.coordinator_epoch.get() as i32),
         current_txn_start_offset: state.open_from.map_or(-1, offset),
     }

@@ -15,7 +15,7 @@
 //! | `reader`, `planned_read`, `tail` | reading |
 //! | `recovery`, `replay`, `scan` | opening |
 //! | `segment`, `check`, `index`, `index_cache`, `location` | files |
-//! | `producers`, `producer_snapshot`, `snapshots`, `producers_at_start` | idempotence and open transactions |
+//! | `producers`, `recent_batches`, `producer_snapshot`, `snapshots`, `producers_at_start` | idempotence and open transactions |
 //! | `aborted` | aborted transactions |
 //! | `leader_epoch_file`, `state_file`, `kept_frames` | checkpoints |
 //! | `truncation_history` | what recovery must know of truncations |
@@ -47,6 +47,7 @@ mod producer_snapshot;
 mod producers;
 mod producers_at_start;
 mod reader;
+mod recent_batches;
 mod recovery;
 mod replay;
 mod retention;
@@ -76,10 +77,9 @@ pub use kept_frames::keep_frames;
 pub use leader_epoch_file::UnsavedEpochs;
 pub use log::{Log, LogContext, SyncPoint};
 pub use planned_read::PlannedRead;
-pub use producers::{
-    EpochRule, LastMarker, ProducedBatch, ProducerCheck, ProducerState, Producers, REMEMBERED_BATCHES,
-};
+pub use producers::{EpochRule, LastMarker, ProducerCheck, ProducerState, Producers};
 pub use reader::{LogReader, ReadBatches, ReadError, TailBatches, TimestampHit};
+pub use recent_batches::{ProducedBatch, REMEMBERED_BATCHES, RecentBatches};
 pub use recovery::{RecoveryError, RecoveryInput, RecoveryReport, ScanMode};
 pub use retention::{DeletedSegment, DeletionReason, RetentionScope, SegmentTimes};
 pub use summary::SegmentSummary;

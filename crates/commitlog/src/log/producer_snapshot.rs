@@ -12,7 +12,6 @@
 //! coordinator epoch (4), with 0 for none; and after all producers the last transaction in the file of
 //! [`aborted`](super::aborted) transactions: 1 + its marker (8) and the checksum (4).
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 
@@ -22,7 +21,8 @@ use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use super::aborted::AbortedWatermark;
 use super::check::CheckSeed;
 use super::location::{FileKind, LogLocation};
-use super::producers::{LastMarker, ProducedBatch, ProducerState, Producers, REMEMBERED_BATCHES};
+use super::producers::{LastMarker, ProducerState, Producers};
+use super::recent_batches::{ProducedBatch, REMEMBERED_BATCHES, RecentBatches};
 
 const MAGIC: &[u8; 4] = b"VPRD";
 const VERSION: u32 = 1;
@@ -96,7 +96,7 @@ fn encode_pieces<E>(
         bytes.extend_from_slice(&state.epoch.get().to_be_bytes());
         bytes.extend_from_slice(&state.last_append_ms.to_be_bytes());
         bytes.push(state.batches.len() as u8);
-        for batch in &state.batches {
+        for batch in state.batches.iter() {
             bytes.extend_from_slice(&batch.base_sequence.get().to_be_bytes());
             bytes.extend_from_slice(&batch.last_sequence.get().to_be_bytes());
             bytes.extend_from_slice(&batch.base_offset.get().to_be_bytes());
@@ -147,10 +147,10 @@ pub(crate) fn decode(seed: CheckSeed, offset: Offset, bytes: &[u8]) -> Option<Pr
         if usize::from(count) > REMEMBERED_BATCHES {
             return None;
         }
-        let batches = VecDeque::with_capacity(count.into());
+        let batches = RecentBatches::Empty;
         let mut state = ProducerState { epoch, batches, last_append_ms, open_from: None, marker: None };
         for _ in 0..count {
-            state.batches.push_back(ProducedBatch {
+            state.batches.push(ProducedBatch {
                 base_sequence: Sequence::new(fields.u32()?),
                 last_sequence: Sequence::new(fields.u32()?),
                 base_offset: Offset::new(fields.u64()?),

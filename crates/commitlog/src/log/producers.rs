@@ -4,13 +4,12 @@
 //! Pure: it depends on the batches in the log, and on the times of their appends for expiry. It survives a
 //! move of the log start, because a retry may come after `delete-records`. Knows no files, no clock.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_model::batch::{Author, Batch, BatchHeader, EndMarker, ProducerStamp, TransactionResult};
 use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
-/// How many batches of a producer are remembered: as many as Kafka's producer keeps in flight.
-pub const REMEMBERED_BATCHES: usize = 5;
+use super::recent_batches::{ProducedBatch, RecentBatches};
 
 /// How many idle producers are remembered, each by its newest batch: those that wrote last. There may be many
 /// partitions, and each start of a client makes a new producer.
@@ -70,21 +69,11 @@ pub(crate) struct EndedTransaction {
     pub unstable_from: Offset,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ProducedBatch {
-    pub base_sequence: Sequence,
-    pub last_sequence: Sequence,
-    pub base_offset: Offset,
-    pub last_offset: Offset,
-    pub timestamp_ms: i64,
-}
-
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ProducerState {
     pub epoch: ProducerEpoch,
-    /// The last batches of that epoch, oldest first; at most [`REMEMBERED_BATCHES`], and none if there was
-    /// only a marker.
-    pub batches: VecDeque<ProducedBatch>,
+    /// The last batches of that epoch; none if there was only a marker.
+    pub batches: RecentBatches,
     /// When the last batch or marker was appended here, by this broker's clock.
     pub last_append_ms: i64,
     /// The first offset of its open transaction.
@@ -240,13 +229,7 @@ impl Producers {
             self.open.remove(&(first, stamp.id));
         }
         state.begin(stamp.epoch, append_ms);
-        if state.batches.len() == REMEMBERED_BATCHES {
-            state.batches.pop_front();
-        }
-        // Short-lived producers write one batch, and there can be millions of them.
-        let remembered = state.batches.len();
-        state.batches.reserve_exact(if remembered == 0 { 1 } else { REMEMBERED_BATCHES - remembered });
-        state.batches.push_back(ProducedBatch {
+        state.batches.push(ProducedBatch {
             base_sequence: stamp.base_sequence,
             last_sequence: stamp.last_sequence(header.written_count()),
             base_offset: header.base_offset,
@@ -317,8 +300,8 @@ impl Producers {
                 return true;
             }
             // A producer with only a marker begins at 0, like a new one.
-            let Some(newest) = state.batches.pop_back() else { return false };
-            state.batches = VecDeque::from([newest]);
+            let Some(newest) = state.batches.last().copied() else { return false };
+            state.batches = RecentBatches::One(newest);
             idle.push((state.last_append_ms, *id));
             true
         });
@@ -373,14 +356,14 @@ fn last_of(pending: &[Batch], producer: ProducerId) -> Option<&BatchHeader> {
 
 impl ProducerState {
     fn new(epoch: ProducerEpoch) -> Self {
-        Self { epoch, batches: VecDeque::new(), last_append_ms: 0, open_from: None, marker: None }
+        Self { epoch, batches: RecentBatches::Empty, last_append_ms: 0, open_from: None, marker: None }
     }
 
     /// Notes an append in `epoch`. Sequence numbers restart in each epoch.
     fn begin(&mut self, epoch: ProducerEpoch, append_ms: i64) {
         if self.epoch != epoch {
             self.epoch = epoch;
-            self.batches.clear();
+            self.batches = RecentBatches::Empty;
         }
         self.last_append_ms = append_ms;
     }
@@ -411,7 +394,7 @@ impl ProducerState {
                 timestamp_ms: batch.timestamp_ms,
             };
         }
-        let expected = self.batches.back().map(|newest| newest.last_sequence.advance(1));
+        let expected = self.batches.last().map(|newest| newest.last_sequence.advance(1));
         if stamp.base_sequence == expected.unwrap_or(Sequence::ZERO) {
             return ProducerCheck::Append;
         }

@@ -42,10 +42,10 @@ pub fn producers(log: &Log, content: &Content) -> Result<(), AuditError> {
         // Compaction removes some batches, and the newest records of others.
         let place = |batch: &ProducedBatch| ProducedBatch { timestamp_ms: 0, ..*batch };
         let agrees = known.is_some_and(|known| {
-            let oldest = known.batches.front().map(|batch| batch.base_offset);
+            let oldest = known.batches.first().map(|batch| batch.base_offset);
             known.epoch == state.epoch
-                && state.batches.back().map(|batch| batch.last_offset)
-                    <= known.batches.back().map(|batch| batch.last_offset)
+                && state.batches.last().map(|batch| batch.last_offset)
+                    <= known.batches.last().map(|batch| batch.last_offset)
                 && state.batches.iter().all(|scanned| {
                     Some(scanned.base_offset) < oldest
                         || known.batches.iter().any(|batch| place(batch) == place(scanned))

@@ -141,7 +141,7 @@ impl Log {
         let sealed: Vec<_> = sealed.filter(|pair| pair[1].base() > view.log_start).collect();
         let end = sealed.last().map_or(view.log_start, |pair| pair[1].base());
         let newest = |(id, state): (_, &super::ProducerState)| {
-            let batch = state.batches.back().map(|batch| batch.last_offset);
+            let batch = state.batches.last().map(|batch| batch.last_offset);
             Some((id, batch.or(state.marker.map(|marker| marker.offset))?))
         };
         let aborted = self.shared.aborted().between(view.log_start, end);

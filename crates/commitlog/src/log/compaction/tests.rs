@@ -329,7 +329,7 @@ fn the_newest_batch_of_every_producer_is_still_known() {
     batches(&log).iter().for_each(|batch| copied.update(batch, 5));
     for (id, state) in log.producers().iter() {
         let newest = |state: &crate::log::ProducerState| {
-            let last = state.batches.back().unwrap();
+            let last = state.batches.last().unwrap();
             (last.base_sequence, last.last_sequence, last.base_offset, last.last_offset)
         };
         let (_, known) = copied.iter().find(|(known, _)| *known == id).unwrap();

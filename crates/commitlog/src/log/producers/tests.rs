@@ -44,6 +44,15 @@ fn the_last_five_batches_are_duplicates_and_all_else_is_out_of_order() {
 }
 
 #[test]
+fn a_producer_with_one_batch_takes_one_small_allocation() {
+    let mut producers = Producers::new();
+    producers.update(&batch(1, 0, 0, 1, 0), 5);
+    assert!(matches!(producers.get(ProducerId::new(1)).unwrap().batches, RecentBatches::One(_)));
+    let bytes = size_of::<ProducerState>();
+    assert!(bytes <= 96, "{bytes} bytes need the allocator's next size class");
+}
+
+#[test]
 fn epochs_fence_and_begin_at_zero() {
     let mut producers = Producers::new();
     assert_eq!(producers.check(&header(1, 3, 17, 1, 0)), ProducerCheck::Unknown);
