@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use vltava_metadata::{BrokerState, Image, PartitionImage, TopicImage};
+use vltava_metadata::{BrokerState, ConfigTarget, Image, PartitionImage, TopicImage};
 use vltava_model::configs::ClusterConfig;
+use vltava_model::configs::table::DRAINED;
 use vltava_model::racks::BrokerRacks;
 use vltava_model::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex};
 use vltava_proto::v1::NamedPartition;
@@ -99,7 +100,11 @@ impl View<'_> {
 
     /// Whether a broker leads only what no other replica in sync can lead.
     pub(super) fn is_drained(&self, node: NodeId) -> bool {
-        self.image.broker_config(node).is_drained
+        // Fencing asks this for every replica, and resolving a broker's config parses all of its defaults.
+        let is_set = [ConfigTarget::Broker(node), ConfigTarget::Cluster]
+            .iter()
+            .any(|target| self.image.configs().value(target, DRAINED.name()).is_some());
+        is_set && self.image.broker_config(node).is_drained
     }
 
     /// Whether an in-sync replica reports that it cannot reach a broker.
