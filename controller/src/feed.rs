@@ -49,8 +49,8 @@ pub(crate) struct Feed {
 pub(crate) enum FeedResult {
     /// The follower is up to date.
     UpToDate,
-    /// An encoded [`FeedRecords`], and the offset after its last record.
-    Records { encoded: Vec<u8>, end: MetadataOffset },
+    /// The pieces of an encoded [`FeedRecords`], and the offset after its last record.
+    Records { encoded: Vec<Bytes>, end: MetadataOffset },
     /// The records that it needs are no longer buffered.
     Snapshot,
     /// It has records that this node never applied: it followed another cluster.
@@ -119,15 +119,17 @@ impl Feed {
         let mut encoded = Vec::new();
         for EncodedEntry { base, entry, .. } in selected {
             if base >= from {
-                encoded.extend_from_slice(&entry);
+                encoded.push(entry);
                 continue;
             }
             // A follower's offset may lie within an entry, if it got a snapshot from another node.
             let mut entry = MetadataEntry::decode(entry).expect("it was decoded when it was applied");
             let records = entry.records.split_off((from - base) as usize);
-            encoded.extend(FeedRecords { base_offset: from, records }.encode_to_vec());
+            encoded.push(Bytes::from(FeedRecords { base_offset: from, records }.encode_to_vec()));
         }
-        prost::encoding::uint64::encode(BASE_OFFSET_FIELD, &from, &mut encoded);
+        let mut base_offset: Vec<u8> = Vec::new();
+        prost::encoding::uint64::encode(BASE_OFFSET_FIELD, &from, &mut base_offset);
+        encoded.push(Bytes::from(base_offset));
         FeedResult::Records { encoded, end }
     }
 
@@ -162,6 +164,7 @@ mod tests {
         let FeedResult::Records { encoded, end } = feed.next(at(from), max_bytes) else {
             panic!("no records")
         };
+        let encoded: Vec<u8> = encoded.concat();
         let records = FeedRecords::decode(encoded.as_slice()).unwrap();
         assert_eq!(end, at(from + records.records.len() as u64));
         records
@@ -188,6 +191,14 @@ mod tests {
         assert_eq!(next_records(&feed, 0, 1), some, "at least one entry");
         let within = FeedRecords { base_offset: 3, records: records(3, 3) };
         assert_eq!(next_records(&feed, 3, 1000), within);
+    }
+
+    #[test]
+    fn followers_share_the_buffered_entries() {
+        let (feed, _) = feed();
+        let FeedResult::Records { encoded, .. } = feed.next(at(0), 1000) else { panic!("no records") };
+        let buffered = feed.lock().batches[0].entry.clone();
+        assert_eq!(encoded[0].as_ptr(), buffered.as_ptr());
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use bytes::Bytes;
 use prost::Message;
 use tokio::sync::OnceCell;
 use vltava_metadata::Image;
@@ -18,7 +19,7 @@ const RECORDS_PER_PART: usize = 2_000;
 
 pub(crate) struct FeedSnapshot {
     image: Arc<Image>,
-    parts: OnceCell<Vec<Vec<u8>>>,
+    parts: OnceCell<Vec<Bytes>>,
 }
 
 /// The snapshot that sessions are sending at the moment, if any.
@@ -43,7 +44,7 @@ impl FeedSnapshot {
     }
 
     /// At least one encoded [`MetadataSnapshot`]. Concatenated, they are the encoding of the whole snapshot.
-    pub async fn parts(&self) -> &[Vec<u8>] {
+    pub async fn parts(&self) -> &[Bytes] {
         let encoding = async || {
             let image = self.image.clone();
             let encoded = vltava_threads::offload(move || encode(image.to_snapshot())).await;
@@ -53,12 +54,12 @@ impl FeedSnapshot {
     }
 }
 
-fn encode(MetadataSnapshot { offset, records }: MetadataSnapshot) -> Vec<Vec<u8>> {
+fn encode(MetadataSnapshot { offset, records }: MetadataSnapshot) -> Vec<Bytes> {
     let count = records.len().div_ceil(RECORDS_PER_PART).max(1);
     let mut records = records.into_iter();
     let next_part =
         |_| MetadataSnapshot { offset, records: records.by_ref().take(RECORDS_PER_PART).collect() };
-    (0..count).map(next_part).map(|part| part.encode_to_vec()).collect()
+    (0..count).map(next_part).map(|part| Bytes::from(part.encode_to_vec())).collect()
 }
 
 #[cfg(test)]
@@ -74,7 +75,8 @@ mod tests {
             let whole = MetadataSnapshot { offset: 9, records };
             let parts = encode(whole.clone());
             assert_eq!(parts.len(), expected);
-            assert_eq!(MetadataSnapshot::decode(parts.concat().as_slice()).unwrap(), whole);
+            let encoded: Vec<u8> = parts.concat();
+            assert_eq!(MetadataSnapshot::decode(encoded.as_slice()).unwrap(), whole);
         }
     }
 

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tokio::sync::{mpsc, watch};
@@ -57,8 +58,8 @@ pub(crate) struct Sessions {
     pub timing: Timing,
 }
 
-/// Carries encoded [`ControllerMessage`]s.
-pub(crate) type Outbound = mpsc::Sender<Vec<u8>>;
+/// Carries encoded [`ControllerMessage`]s, in pieces that sessions can share.
+pub(crate) type Outbound = mpsc::Sender<Vec<Bytes>>;
 
 fn millis(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
@@ -109,7 +110,8 @@ impl Sessions {
                 tracing::info!(error = %detail.name, reason = %detail.message, "a broker's session is refused or ended");
             }
             let message = self.encode(term, Some(controller_message::Message::Error(detail)));
-            let _ = timeout(self.timing.session().session_timeout, out.send(message)).await;
+            let _ =
+                timeout(self.timing.session().session_timeout, out.send(vec![Bytes::from(message)])).await;
         }
     }
 
@@ -199,19 +201,27 @@ impl Sessions {
     }
 
     async fn send(&self, session: &Session, message: controller_message::Message) -> Result<(), SessionEnd> {
-        self.send_encoded(session, self.encode(session.active_term.term, Some(message))).await
+        let encoded = self.encode(session.active_term.term, Some(message));
+        self.send_encoded(session, vec![Bytes::from(encoded)]).await
     }
 
-    async fn send_feed(&self, session: &Session, field: FeedField, value: &[u8]) -> Result<(), SessionEnd> {
-        let mut message = self.encode(session.active_term.term, None);
-        encode_key(field as u32, WireType::LengthDelimited, &mut message);
-        encode_varint(value.len() as u64, &mut message);
-        message.extend_from_slice(value);
+    async fn send_feed(
+        &self,
+        session: &Session,
+        field: FeedField,
+        pieces: &[Bytes],
+    ) -> Result<(), SessionEnd> {
+        let length: usize = pieces.iter().map(Bytes::len).sum();
+        let mut head = self.encode(session.active_term.term, None);
+        encode_key(field as u32, WireType::LengthDelimited, &mut head);
+        encode_varint(length as u64, &mut head);
+        let mut message = vec![Bytes::from(head)];
+        message.extend_from_slice(pieces);
         self.send_encoded(session, message).await
     }
 
     /// Ends the session if the broker accepts no message for a whole session timeout.
-    async fn send_encoded(&self, session: &Session, message: Vec<u8>) -> Result<(), SessionEnd> {
+    async fn send_encoded(&self, session: &Session, message: Vec<Bytes>) -> Result<(), SessionEnd> {
         match timeout(self.timing.session().session_timeout, session.out.send(message)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(SessionEnd::Disconnected),
@@ -356,9 +366,9 @@ impl Sessions {
         let parts = snapshot.parts().await;
         let (separate, last) = parts.split_at(if reads_parts { parts.len() - 1 } else { 0 });
         for part in separate {
-            self.send_feed(session, FeedField::SnapshotPart, part).await?;
+            self.send_feed(session, FeedField::SnapshotPart, std::slice::from_ref(part)).await?;
         }
-        self.send_feed(session, FeedField::Snapshot, &last.concat()).await?;
+        self.send_feed(session, FeedField::Snapshot, last).await?;
         Ok(snapshot.offset())
     }
 }
