@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
-use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may, offsets, read};
+use vltava_broker_core::requests::{Caller, Resource, offsets, read};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
 use vltava_model::{ErrorCode, Offset};
@@ -14,7 +14,7 @@ use vltava_proto::v1::{ConsumeRequest, FetchResponse};
 
 use super::fetch::{self, BudgetedResponse, FetchParams, RecordSource};
 use super::plain::Unpacker;
-use super::{await_metadata, login, quotas};
+use super::{await_metadata, login, quotas, relay};
 
 /// Responses that may wait for the connection; the grant limits their bytes.
 const OUT_QUEUE: usize = 2;
@@ -98,11 +98,7 @@ async fn try_receive(
 /// Checks that the caller is still allowed to read the topic. Only a refusal goes into the audit log.
 fn check(caller: &Caller, topic: &str) -> Result<(), Status> {
     login::check(caller)?;
-    let topic = Resource::Topic(topic);
-    if may(caller, Operation::Read, &topic) {
-        return Ok(());
-    }
-    authorise(caller, Operation::Read, &topic).map_err(status::from_refusal)
+    relay::check_read(caller, &Resource::Topic(topic)).map_err(status::from_refusal)
 }
 
 /// Returns the redirect that ends the stream, if any.

@@ -13,6 +13,7 @@ use vltava_broker_core::channel::{FRAME_BYTES, KEEPALIVE, MAX_MESSAGE_BYTES, Req
 use vltava_broker_core::connections;
 use vltava_broker_services::services::Services;
 use vltava_proto::codec::ADMIN_REQUEST_BYTES;
+use vltava_proto::pubsub::pub_sub_server::PubSubServer;
 use vltava_proto::v1::access_server::AccessServer;
 use vltava_proto::v1::activity_server::ActivityServer;
 use vltava_proto::v1::admin_server::AdminServer;
@@ -52,6 +53,7 @@ use crate::groups::GroupService;
 use crate::log::{LogService, ReplicaService};
 use crate::message_memory::WithMessageMemory;
 use crate::mirrors::MirrorService;
+use crate::pubsub::PubSubService;
 use crate::queue::QueueService;
 use crate::schedule::ScheduleService;
 use crate::schema_registry::SchemaRegistryService;
@@ -109,6 +111,14 @@ fn with_data_services(routes: Routes, services: Services) -> Routes {
     let shares = Arc::new(ConnectionShares::new(state.options.queued_max_bytes));
     let log =
         WithMessageMemory { service: log, state: state.clone(), shares, message_bytes_max: client_limit };
+    let pubsub = WithMessageMemory {
+        service: PubSubServer::new(PubSubService::new(state.clone()))
+            .max_decoding_message_size(client_limit)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES),
+        state: state.clone(),
+        shares: Arc::new(ConnectionShares::new(state.options.queued_max_bytes / 2)),
+        message_bytes_max: client_limit,
+    };
     let replica = ReplicaServer::new(ReplicaService::new(state.clone()))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -139,6 +149,7 @@ fn with_data_services(routes: Routes, services: Services) -> Routes {
         .add_service(groups)
         .add_service(WithResponseGuards(share_groups))
         .add_service(queue)
+        .add_service(WithResponseGuards(pubsub))
         .add_service(schedule_peer)
         .add_service(WithResponseGuards(backup))
         .add_service(group_peer)

@@ -27,7 +27,10 @@ use vltava_proto::v1::{
 use vltava_transport::ResponseGuards;
 
 use super::message_memory::MessageMemory;
-use super::{await_metadata, caller_of, consume, fetch, metadata, offsets, produce};
+use super::{await_metadata, caller_of, consume, fetch, metadata, offsets, produce, relay};
+
+/// The response header of an Append whose batch the log already had.
+pub const DUPLICATE_HEADER: &str = "vltava-duplicate";
 
 pub type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -81,13 +84,17 @@ impl Log for LogService {
     }
 
     async fn append(&self, request: Request<ProduceRequest>) -> Result<Response<ProduceResponse>, Status> {
-        let caller = caller_of(&request);
+        let caller = relay::client_of(&request)?;
         let memory = MessageMemory::of(&request);
-        let response = produce::append_once(&self.transactions, &caller, &memory, request.into_inner()).await;
-        match response.error {
-            Some(error) => Err(status::from_detail(error)),
-            None => Ok(Response::new(response)),
+        let outcome = produce::append_once(&self.transactions, &caller, &memory, request.into_inner()).await;
+        if let Some(error) = outcome.response.error {
+            return Err(status::from_detail(error));
         }
+        let mut response = Response::new(outcome.response);
+        if outcome.is_duplicate {
+            response.metadata_mut().insert(DUPLICATE_HEADER, 1.into());
+        }
+        Ok(response)
     }
 
     async fn fetch(&self, request: Request<FetchRequest>) -> Result<Response<FetchResponse>, Status> {

@@ -19,7 +19,7 @@ use tonic::codegen::http;
 use tonic::server::NamedService;
 use tonic::{Request, Status};
 use tower_service::Service;
-use vltava_broker_core::request_memory::MemoryPermit;
+use vltava_broker_core::request_memory::{MemoryPermit, RequestMemory};
 use vltava_broker_core::requests::Caller;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
@@ -31,6 +31,8 @@ use super::quotas;
 
 const PRODUCE: &str = "/vltava.v1.Log/Produce";
 const APPEND: &str = "/vltava.v1.Log/Append";
+const PUBLISH: &str = "/vltava.pubsub.v1.PubSub/Publish";
+const PUBLISH_STREAM: &str = "/vltava.pubsub.v1.PubSub/PublishStream";
 
 /// A message of up to this size is read first, and its handler waits for the memory.
 const SMALL_MESSAGE_BYTES: usize = 32 << 10;
@@ -46,11 +48,23 @@ pub struct MessageMemory(Arc<Mutex<Reservation>>);
 struct Reservation {
     permit: Option<MemoryPermit>,
     is_quota_applied: bool,
+    is_relayed: bool,
 }
 
 impl MessageMemory {
     pub fn of<T>(request: &Request<T>) -> Self {
         request.extensions().get().cloned().unwrap_or_default()
+    }
+
+    /// Returns `None` for calls that carry no records.
+    fn for_call(path: &str) -> Option<Self> {
+        let is_relayed = [PUBLISH, PUBLISH_STREAM].contains(&path);
+        let reservation = Reservation { is_relayed, ..Reservation::default() };
+        (is_relayed || [PRODUCE, APPEND].contains(&path)).then(|| Self(Arc::new(Mutex::new(reservation))))
+    }
+
+    fn budget<'a>(&self, state: &'a BrokerState) -> &'a RequestMemory {
+        if lock(&self.0).is_relayed { &state.relay_memory } else { &state.memory }
     }
 
     /// The permit for the message that was just read, whose records have this size. A small or slow message has none
@@ -59,11 +73,11 @@ impl MessageMemory {
         let permit = lock(&self.0).permit.take();
         match permit {
             Some(permit) => permit,
-            None => state.memory.acquire_for_grpc_records(bytes).await,
+            None => self.budget(state).acquire_for_grpc_records(bytes).await,
         }
     }
 
-    /// Applies the quota to an Append, once. A large one does that before it takes memory, so that it holds
+    /// Applies the quota to a unary call, once. A large one does that before it takes memory, so that it holds
     /// none while it is throttled.
     pub async fn apply_quota(&self, caller: &Caller, bytes: usize) {
         let is_applied = std::mem::replace(&mut lock(&self.0).is_quota_applied, true);
@@ -110,8 +124,8 @@ where
 
     fn call(&mut self, mut request: http::Request<tonic::body::Body>) -> Self::Future {
         let path = request.uri().path();
-        let memory = [PRODUCE, APPEND].contains(&path).then(MessageMemory::default);
-        let appender = request.extensions().get().filter(|_| path == APPEND).cloned();
+        let memory = MessageMemory::for_call(path);
+        let appender = request.extensions().get().filter(|_| [APPEND, PUBLISH].contains(&path)).cloned();
         let client = request.extensions().get().and_then(PeerInfo::address);
         if let Some(memory) = &memory {
             request.extensions_mut().insert(memory.clone());
@@ -137,7 +151,7 @@ pub struct ReservingBody {
     client: Option<SocketAddr>,
     /// `None` for calls that carry no records.
     memory: Option<MessageMemory>,
-    /// The caller of an Append. A stream is throttled between its messages instead.
+    /// The caller of a unary call. A stream is throttled between its messages instead.
     appender: Option<Caller>,
     message_bytes_max: usize,
     stage: Stage,
@@ -164,9 +178,9 @@ impl ReservingBody {
             }
             let permits = ArrivalPermits {
                 _of_connection: shares.acquire(client, bytes).await,
-                _of_broker: state.memory.acquire_for_arriving_message(bytes).await,
+                _of_broker: memory.budget(&state).acquire_for_arriving_message(bytes).await,
             };
-            let permit = state.memory.acquire_for_grpc_records(bytes).await;
+            let permit = memory.budget(&state).acquire_for_grpc_records(bytes).await;
             lock(&memory.0).permit = Some(permit);
             permits
         })

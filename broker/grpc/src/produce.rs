@@ -39,10 +39,18 @@ struct PendingAppend {
     append: append::PendingAppend,
 }
 
+pub struct AppendOutcome {
+    pub response: ProduceResponse,
+    /// Whether the batch was taken for a retry, and so not appended.
+    pub is_duplicate: bool,
+}
+
 impl PendingAppend {
-    async fn response(self, state: &BrokerState) -> ProduceResponse {
+    async fn outcome(self, state: &BrokerState) -> AppendOutcome {
         let correlation_id = self.correlation_id;
-        match self.append.wait(state).await {
+        let result = self.append.wait(state).await;
+        let is_duplicate = result.as_ref().is_ok_and(|appended| appended.is_duplicate);
+        let response = match result {
             Ok(appended) => ProduceResponse {
                 correlation_id,
                 base_offset: appended.base_offset.map(Offset::get),
@@ -55,7 +63,8 @@ impl PendingAppend {
                 error: Some(errors::detail(refusal, self.aborts)),
                 ..ProduceResponse::default()
             },
-        }
+        };
+        AppendOutcome { response, is_duplicate }
     }
 }
 
@@ -82,7 +91,7 @@ pub async fn append_once(
     caller: &Caller,
     memory: &MessageMemory,
     mut request: ProduceRequest,
-) -> ProduceResponse {
+) -> AppendOutcome {
     let state = &transactions.state;
     memory.apply_quota(caller, length(request.payload.as_ref())).await;
     await_metadata(state, caller, &request.topic_id, &request.topic, Some(request.partition)).await;
@@ -99,7 +108,7 @@ pub async fn append_once(
         Err(refusal) => append::refused(refusal),
     };
     PendingAppend { correlation_id, aborts: aborts(&request), append: append.with_sequence(sequence) }
-        .response(state)
+        .outcome(state)
         .await
 }
 
@@ -113,7 +122,7 @@ pub struct InFlightRequest {
 
 impl InFlightRequest {
     pub async fn response(self, state: &BrokerState) -> ProduceResponse {
-        self.pending.response(state).await
+        self.pending.outcome(state).await.response
     }
 }
 

@@ -17,8 +17,16 @@ use vltava_proto::v1::{
 /// The longest delay for one request: clients treat a broker that is silent for long as down.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// Whether the call comes from a broker, which has applied its client's quota already.
+fn is_relayed(caller: &Caller) -> bool {
+    caller.open_connection.as_ref().is_some_and(|connection| connection.identity().is_broker)
+}
+
 /// Records produced or fetched bytes. Returns how long the next request must wait.
 pub fn record_bytes(caller: &Caller, key: QuotaKey, bytes: usize) -> Duration {
+    if is_relayed(caller) {
+        return Duration::ZERO;
+    }
     caller.access.record_usage(key, caller, bytes as f64).min(WAIT_MAX)
 }
 
@@ -33,7 +41,7 @@ pub async fn wait(caller: &Caller, key: QuotaKey) {
 
 /// Limits the size of one response to the burst that the client's quota allows.
 pub fn limit_to_burst(caller: &Caller, bytes: usize) -> usize {
-    let most = caller.access.burst_limit(QuotaKey::ConsumerByteRate, caller);
+    let most = caller.access.burst_limit(QuotaKey::ConsumerByteRate, caller).filter(|_| !is_relayed(caller));
     // The cast saturates.
     most.map_or(bytes, |most| bytes.min(most as usize))
 }

@@ -5,14 +5,17 @@
 //! | `authorisation` | the permissions of each call, and that a refused one changes nothing |
 //! | `budget` | the memory that requests and responses take of the budget of all clients |
 //! | `patterns` | subscriptions by regular expression |
+//! | `pubsub` | publishing and subscribing |
 //! | `streams` | when streams end, and their quotas |
 
 mod authorisation;
 mod budget;
 mod patterns;
+mod pubsub;
 mod streams;
 
 use std::future::pending;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -26,7 +29,6 @@ use tonic::service::Routes;
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Status, Streaming};
 use vltava_access::{Access, AccessSettings, ListenerAccess};
-use vltava_broker_core::channel;
 use vltava_broker_core::channel::GRPC;
 use vltava_broker_core::controller_client::controller_channel::ControllerTarget;
 use vltava_broker_core::options::BrokerOptions;
@@ -80,6 +82,7 @@ async fn with_timeout(test: impl Future<Output = ()>) {
 
 struct Broker {
     state: Arc<BrokerState>,
+    address: SocketAddr,
     channel: Channel,
     payer: ProducerIdentity,
     logs: Vec<PartitionHandle>,
@@ -112,19 +115,19 @@ impl Broker {
                 .serve_with_incoming(incoming)
                 .await
         });
-        let channel = controller.await;
+        let channel = connect(controller.await);
         let committed = state.image().offset();
         state.controller.set(Some(ControllerTarget { node: NodeId::new(2), channel, committed }));
         testing::serve_clients(&state);
         let own = services.clone();
-        let channel = serve(&mut tasks, |listener| async move {
+        let address = serve(&mut tasks, |listener| async move {
             let (_, health) = tonic_health::server::health_reporter();
             listener::serve(own, listener, health, pending()).await;
             Ok(())
         });
-        let channel = channel.await;
+        let address = address.await;
         let payer = populate(&services).await;
-        Self { state, channel, payer, logs, forwarded, _tasks: tasks }
+        Self { state, address, channel: connect(address), payer, logs, forwarded, _tasks: tasks }
     }
 
     /// Replaces the access records of earlier calls with these. [`ALICE`] always exists.
@@ -155,7 +158,8 @@ impl Broker {
         request: Request<Bytes>,
         keep_open: bool,
     ) -> Result<Streaming<Bytes>, Status> {
-        let path: PathAndQuery = format!("/vltava.v1.{method}").parse().unwrap();
+        let package = if method.starts_with("PubSub/") { "vltava.pubsub.v1" } else { "vltava.v1" };
+        let path: PathAndQuery = format!("/{package}.{method}").parse().unwrap();
         let mut client = tonic::client::Grpc::new(self.channel.clone());
         client.ready().await.unwrap();
         let (sender, messages) = tokio::sync::mpsc::channel(1);
@@ -186,16 +190,20 @@ impl Broker {
     }
 }
 
-/// Starts a server on its own port, and returns a channel to it.
-async fn serve<F>(tasks: &mut JoinSet<()>, server: impl FnOnce(Listener) -> F) -> Channel
+/// Starts a server on its own port, and returns its address.
+async fn serve<F>(tasks: &mut JoinSet<()>, server: impl FnOnce(Listener) -> F) -> SocketAddr
 where
     F: Future<Output = Result<(), tonic::transport::Error>> + Send + 'static,
 {
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = socket.local_addr().unwrap().to_string();
+    let address = socket.local_addr().unwrap();
     let server = server(socket.into());
     tasks.spawn(async { server.await.unwrap() });
-    channel::lazy(&Dialer::default(), &address).unwrap()
+    address
+}
+
+fn connect(address: SocketAddr) -> Channel {
+    Dialer::default().connect_lazy(&Channel::from_shared(format!("http://{address}")).unwrap())
 }
 
 /// Makes the broker lead [`ORDERS`] and the coordinators' topics, each with one partition.

@@ -8,9 +8,8 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
-use vltava_broker_core::peers;
 use vltava_broker_core::state::BrokerState;
-use vltava_model::{ErrorCode, NodeId, Refusal, TopicPartition};
+use vltava_model::{NodeId, Refusal, TopicPartition};
 use vltava_proto::v1::share_consume_request::Action;
 use vltava_proto::v1::share_consume_response::Event;
 use vltava_proto::v1::share_group_client::ShareGroupClient;
@@ -19,6 +18,7 @@ use vltava_proto::v1::{
     PartitionAcknowledgements, RecordFormat, ShareConsumeRequest, SharedPartitions,
 };
 
+use crate::relay::RelayedStream;
 use crate::share::messages::partition_to_proto;
 
 /// Counts the sessions of a worker.
@@ -122,16 +122,15 @@ async fn receive(
     requests: mpsc::UnboundedReceiver<ShareConsumeRequest>,
     (id, events): (SessionId, &mpsc::Sender<SessionEvent>),
 ) -> Result<Infallible, Refusal> {
-    let failed = |status| peers::refusal_of(leader, &status);
-    let service = ShareGroupClient::new(state.peers.relay_slot(leader)?.channel());
-    let mut service = service.max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let mut responses =
-        service.consume(UnboundedReceiverStream::new(requests)).await.map_err(failed)?.into_inner();
-    while let Some(response) = responses.message().await.map_err(failed)? {
-        if let Some(event) = response.event {
+    let call = async |channel| {
+        let mut service = ShareGroupClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        service.consume(UnboundedReceiverStream::new(requests)).await
+    };
+    let mut responses = RelayedStream::open(state, leader, call).await?;
+    loop {
+        if let Some(event) = responses.receive().await?.event {
             // The worker may be gone.
             let _ = events.send((id, Ok(event))).await;
         }
     }
-    Err(Refusal::new(ErrorCode::NetworkException, format!("the stream to broker {leader} has ended")))
 }

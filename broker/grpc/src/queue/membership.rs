@@ -13,6 +13,7 @@ use vltava_model::{ErrorClass, ErrorCode, Refusal, TopicPartition};
 use vltava_proto::v1::share_group_client::ShareGroupClient;
 use vltava_proto::v1::{JoinQueue, ShareHeartbeatRequest, ShareHeartbeatResponse};
 
+use crate::relay;
 use crate::share::messages;
 
 /// Well below the default session timeout.
@@ -58,7 +59,7 @@ async fn heartbeat(
     let call = async |channel| {
         ShareGroupClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).heartbeat(request).await
     };
-    state.peers.request(coordinator, REQUEST_TIMEOUT, call).await
+    Ok(relay::call(state, coordinator, REQUEST_TIMEOUT, call).await?.into_inner())
 }
 
 /// Returns an error that retries don't help with.

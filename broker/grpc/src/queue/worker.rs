@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 use vltava_broker_core::configs;
-use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::groups::share_requests;
 use vltava_broker_services::queues::dead_letters::topic::check_no_loop;
@@ -32,7 +32,7 @@ use super::setup;
 use super::turns::Turns;
 use crate::share::heartbeat::CLIENT_ID_MAX;
 use crate::share::messages::{self, invalid};
-use crate::{await_metadata, login, quotas};
+use crate::{login, quotas, relay};
 
 const GRANT_MAX: u32 = 1000;
 /// The worker's messages are not read while so many have no result.
@@ -90,11 +90,7 @@ impl Worker {
         let grant = checked_grant(join.grant)?.max(1);
         let mut first = None;
         for name in &join.topics {
-            await_metadata(&state, &caller, &[], name, None).await;
-            let topic =
-                target::topic(&state, &state.image(), &caller, Operation::Read, TopicRef::named(name))?
-                    .clone();
-            first.get_or_insert(topic);
+            first.get_or_insert(relay::find_topic(&state, &caller, Operation::Read, name).await?);
         }
         let first = first.ok_or_else(|| invalid("a worker must name topics"))?;
         share_requests::check_level(&state)?;
@@ -185,12 +181,9 @@ impl Worker {
         sent.map_err(|_| Status::cancelled("the client has disconnected"))
     }
 
-    /// Only a refusal goes into the audit log. Checked for each job, so that a permission that is taken away counts at once.
+    /// Checked for each job, so that a revoked permission takes effect at once.
     fn check_permission(&self, resource: &Resource<'_>) -> Result<(), Status> {
-        match may(&self.caller, Operation::Read, resource) {
-            true => Ok(()),
-            false => authorise(&self.caller, Operation::Read, resource).map_err(from_refusal),
-        }
+        relay::check_read(&self.caller, resource).map_err(from_refusal)
     }
 
     /// Gives each leader's session its partitions.

@@ -28,7 +28,7 @@ use vltava_proto::v1::{ErrorAction, ErrorDetail, SubscribeRequest, SubscribeResp
 use self::batches::BatchedStream;
 use self::member::Member;
 use self::streams::MemberStreams;
-use super::caller_of;
+use super::relay;
 
 /// The service for members of consumer groups.
 #[derive(Clone)]
@@ -66,7 +66,7 @@ impl ConsumerGroup for ConsumerGroupService {
         &self,
         request: Request<Streaming<SubscribeRequest>>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
-        let caller = caller_of(&request);
+        let caller = relay::client_of(&request)?;
         let mut inbound = request.into_inner();
         let first = inbound.message().await?.and_then(|first| first.action);
         let Some(Action::Join(join)) = first else {

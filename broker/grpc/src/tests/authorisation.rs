@@ -92,6 +92,19 @@ fn access_rows() -> Vec<Row> {
     ]
 }
 
+fn pubsub_rows() -> Vec<Row> {
+    use Operation::{Read, Write};
+    use vltava_proto::pubsub::{self, PublishRequest};
+    let publish = PublishRequest::new(ORDERS, [Record::default()]);
+    let join = pubsub::Join { group: WORKERS.into(), topics: vec![ORDERS.into()], ..Default::default() };
+    let subscribe = pubsub::SubscribeRequest { action: Some(pubsub::subscribe_request::Action::Join(join)) };
+    vec![
+        row("PubSub/Publish", [orders(Write)], publish.clone()),
+        row("PubSub/PublishStream", [orders(Write)], publish),
+        row("PubSub/Subscribe", [workers(Read), orders(Read)], subscribe),
+    ]
+}
+
 fn topic_rows() -> Vec<Row> {
     use Operation::{Alter, Create, Delete, Describe, Read};
     let topics = vec![NewTopic { name: "new".into(), ..Default::default() }];
@@ -574,6 +587,7 @@ async fn each_method_needs_its_permissions_and_no_others() {
             log_rows(&broker.payer),
             group_rows(),
             share_rows(),
+            pubsub_rows(),
             backup_rows(),
             transaction_rows(&broker.payer),
             peer_rows(),

@@ -1,0 +1,128 @@
+//! Divides a request's records among the partitions. The result depends only on the arguments, so a retry with a
+//! token gives each partition the same records.
+
+use std::collections::BTreeMap;
+
+use vltava_model::PartitionIndex;
+use vltava_model::batch::{BatchBuilder, Compression, RecordHeader, record_len_bound};
+use vltava_model::key_hash::partition_of_key;
+use vltava_proto::v1::PlainRecords;
+
+use crate::plain::RecordsError;
+
+/// Records without a key move to the next partition after this many bytes of values.
+const STICKY_BYTES: usize = 256 << 10;
+
+/// Records of one request for one partition, which are stored or rejected together.
+pub struct RecordGroup {
+    pub partition: PartitionIndex,
+    pub records: BatchBuilder,
+    /// Their positions in the request.
+    pub indexes: Vec<u32>,
+}
+
+impl RecordGroup {
+    fn new(partition: PartitionIndex) -> Self {
+        Self { partition, records: BatchBuilder::new(Compression::None), indexes: Vec::new() }
+    }
+}
+
+pub struct Partitioner<'a> {
+    pub partition_count: u32,
+    pub first_keyless_partition: u32,
+    /// Records without a key avoid the other partitions, unless none is available.
+    pub is_available: &'a dyn Fn(PartitionIndex) -> bool,
+    /// A group is larger only if it has a single record.
+    pub group_bytes_max: usize,
+}
+
+impl Partitioner<'_> {
+    /// Returns each partition's groups in order. Records without a timestamp get `now_ms`.
+    pub fn divide(&self, records: &PlainRecords, now_ms: i64) -> Result<Vec<RecordGroup>, RecordsError> {
+        let mut groups = Vec::new();
+        let mut open = BTreeMap::new();
+        let mut sticky = self.next_available(self.first_keyless_partition);
+        let mut sticky_bytes = 0;
+        for (index, record) in (0..).zip(records.records()) {
+            let record = record?;
+            let key = record.key.as_deref();
+            let value = record.value.as_deref();
+            let partition = key.map_or(sticky, |key| partition_of_key(key, self.partition_count));
+            if key.is_none() {
+                sticky_bytes += value.map_or(0, <[u8]>::len);
+                if sticky_bytes >= STICKY_BYTES {
+                    sticky = self.next_available(sticky.get() + 1);
+                    sticky_bytes = 0;
+                }
+            }
+            let headers: Vec<_> =
+                record.headers.into_iter().map(|it| RecordHeader::new(it.key, it.value)).collect();
+            let group = open.entry(partition).or_insert_with(|| RecordGroup::new(partition));
+            let bytes = group.records.encoded_len_estimate() + record_len_bound(key, value, &headers);
+            if bytes > self.group_bytes_max && !group.records.is_empty() {
+                groups.push(std::mem::replace(group, RecordGroup::new(partition)));
+            }
+            group.records.append(record.timestamp_ms.unwrap_or(now_ms), key, value, &headers)?;
+            group.indexes.push(index);
+        }
+        groups.extend(open.into_values());
+        Ok(groups)
+    }
+
+    fn next_available(&self, from: u32) -> PartitionIndex {
+        let nth = |step| PartitionIndex::new((from + step) % self.partition_count);
+        (0..self.partition_count).map(nth).find(|it| (self.is_available)(*it)).unwrap_or(nth(0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_proto::v1::Record;
+
+    use super::*;
+
+    const ALL: Partitioner<'_> = Partitioner {
+        partition_count: 4,
+        first_keyless_partition: 3,
+        is_available: &|_| true,
+        group_bytes_max: usize::MAX,
+    };
+
+    fn divide(
+        partitioner: &Partitioner<'_>,
+        key: Option<&'static str>,
+        sizes: &[usize],
+    ) -> Vec<(u32, Vec<u32>)> {
+        let record = |size: &usize| Record {
+            key: key.map(Into::into),
+            value: Some(vec![0; *size].into()),
+            ..Record::default()
+        };
+        let groups = partitioner.divide(&sizes.iter().map(record).collect(), 1).unwrap();
+        groups.into_iter().map(|group| (group.partition.get(), group.indexes)).collect()
+    }
+
+    #[test]
+    fn a_key_keeps_its_partition_and_its_order_across_groups() {
+        // Kafka's murmur2 of "abc" is 479470107.
+        let small = Partitioner {
+            group_bytes_max: 1000,
+            first_keyless_partition: 0,
+            is_available: &|it| it.get() == 0,
+            ..ALL
+        };
+        assert_eq!(
+            divide(&small, Some("abc"), &[300, 300, 5000, 300]),
+            [(3, vec![0, 1]), (3, vec![2]), (3, vec![3])]
+        );
+    }
+
+    #[test]
+    fn records_without_a_key_fill_one_available_partition_after_another() {
+        let sizes = [1, 256 << 10, 1];
+        assert_eq!(divide(&ALL, None, &sizes), [(0, vec![2]), (3, vec![0, 1])]);
+        let some = Partitioner { is_available: &|it| [1, 2].contains(&it.get()), ..ALL };
+        assert_eq!(divide(&some, None, &sizes), [(1, vec![0, 1]), (2, vec![2])]);
+        assert_eq!(divide(&Partitioner { is_available: &|_| false, ..ALL }, None, &[1]), [(3, vec![0])]);
+    }
+}

@@ -1,0 +1,20 @@
+//! A subscriber is a member of a consumer group that this broker runs for a client.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`subscriber`] | one stream: connects the client, the coordinator and the readers |
+//! | [`ledger`] | decides what may be delivered, committed and released, without I/O |
+//! | [`membership`] | the stream to the group's coordinator |
+//! | [`prefetch`] | the records that are read but not yet delivered |
+//! | [`reader`] | reads one partition through leader changes |
+//! | [`settings`] | the options of a join, and the broker's limits |
+
+mod ledger;
+mod membership;
+mod prefetch;
+mod reader;
+mod settings;
+mod subscriber;
+
+pub use settings::SubscriberLimits;
+pub use subscriber::{Delivery, Subscriber};

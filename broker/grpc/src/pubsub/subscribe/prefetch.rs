@@ -1,0 +1,139 @@
+//! A subscriber's readers, and the records that they have fetched but that are not delivered yet.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+use vltava_broker_core::state::BrokerState;
+use vltava_model::{Offset, TopicPartition};
+
+use super::reader::{CHUNK_ROOM, FetchedChunk, PartitionReader, ReaderContext, ReaderEvent};
+use super::settings::SubscriberSettings;
+
+/// One chunk is fetched while the other is delivered.
+const BUFFER_ROOM: usize = 2 * CHUNK_ROOM as usize;
+
+/// A subscriber that takes no records for this long returns their memory to the others.
+const STALL_TIME: Duration = Duration::from_secs(5);
+
+struct ReaderTask {
+    task: AbortHandle,
+    _limit: OwnedSemaphorePermit,
+}
+
+impl Drop for ReaderTask {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+pub struct BufferedChunk {
+    pub partition: TopicPartition,
+    pub chunk: FetchedChunk,
+    /// An evicted chunk keeps its room, so that nothing else is fetched until the subscriber continues.
+    evicted: Option<EvictedRecords>,
+}
+
+#[derive(Clone, Copy)]
+struct EvictedRecords {
+    first: Offset,
+    count: usize,
+}
+
+impl BufferedChunk {
+    pub fn record_count(&self) -> usize {
+        self.evicted.map_or(self.chunk.records.len(), |it| it.count)
+    }
+
+    /// The offset of the first undelivered record, or the chunk's end.
+    pub fn position(&self) -> Offset {
+        self.chunk.records.as_slice().first().map_or(self.chunk.end, |record| Offset::new(record.offset))
+    }
+}
+
+pub struct PrefetchBuffer {
+    context: Arc<ReaderContext>,
+    events: mpsc::UnboundedReceiver<ReaderEvent>,
+    readers: BTreeMap<TopicPartition, ReaderTask>,
+    chunks: VecDeque<BufferedChunk>,
+    evict_at: Option<Instant>,
+}
+
+impl PrefetchBuffer {
+    pub fn new(state: Arc<BrokerState>, group: String, settings: SubscriberSettings) -> Self {
+        let (sender, events) = mpsc::unbounded_channel();
+        let room = Arc::new(Semaphore::new(BUFFER_ROOM));
+        let context = Arc::new(ReaderContext { state, group, settings, room, events: sender });
+        Self { context, events, readers: BTreeMap::new(), chunks: VecDeque::new(), evict_at: None }
+    }
+
+    pub fn start(
+        &mut self,
+        partition: TopicPartition,
+        position: Option<Offset>,
+        limit: OwnedSemaphorePermit,
+    ) {
+        self.readers.insert(partition, ReaderTask { task: self.spawn(partition, position), _limit: limit });
+    }
+
+    fn spawn(&self, partition: TopicPartition, position: Option<Offset>) -> AbortHandle {
+        tokio::spawn(PartitionReader::run(self.context.clone(), partition, position)).abort_handle()
+    }
+
+    pub fn stop(&mut self, partition: TopicPartition) {
+        self.readers.remove(&partition);
+        self.chunks.retain(|it| it.partition != partition);
+    }
+
+    /// The next event of a reader that has not been stopped. It is cancel safe.
+    pub async fn receive(&mut self) -> ReaderEvent {
+        loop {
+            let event = self.events.recv().await.expect("the context keeps the channel open");
+            if self.readers.get(&event.partition).is_some_and(|it| it.task.id() == event.reader) {
+                return event;
+            }
+        }
+    }
+
+    pub fn push(&mut self, partition: TopicPartition, chunk: FetchedChunk, now: Instant) {
+        self.chunks.push_back(BufferedChunk { partition, chunk, evicted: None });
+        self.evict_at.get_or_insert(now + STALL_TIME);
+    }
+
+    pub fn peek(&self) -> Option<&BufferedChunk> {
+        self.chunks.front()
+    }
+
+    /// Removes the first chunk if it has nothing to deliver.
+    pub fn pop_empty(&mut self) -> Option<BufferedChunk> {
+        self.chunks.pop_front_if(|it| it.record_count() == 0)
+    }
+
+    /// The first chunk, to take records from. If it was evicted, it is fetched again instead.
+    pub fn open_first(&mut self, now: Instant) -> Option<&mut BufferedChunk> {
+        self.evict_at = Some(now + STALL_TIME);
+        let &BufferedChunk { partition, evicted, .. } = self.chunks.front()?;
+        let Some(evicted) = evicted else { return self.chunks.front_mut() };
+        let task = self.spawn(partition, Some(evicted.first));
+        let reader = self.readers.get_mut(&partition).expect("a stopped partition has no chunks");
+        std::mem::replace(&mut reader.task, task).abort();
+        self.chunks.retain(|it| it.partition != partition);
+        None
+    }
+
+    /// Returns when it has to be called again.
+    pub fn evict_if_stalled(&mut self, now: Instant) -> Option<Instant> {
+        if self.evict_at.take_if(|at| *at <= now || self.chunks.is_empty()).is_some() {
+            for buffered in self.chunks.iter_mut().filter(|it| it.chunk.records.len() > 0) {
+                buffered.evicted =
+                    Some(EvictedRecords { first: buffered.position(), count: buffered.record_count() });
+                buffered.chunk.records = Default::default();
+                buffered.chunk.memory = None;
+            }
+        }
+        self.evict_at
+    }
+}

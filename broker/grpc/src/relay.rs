@@ -1,0 +1,96 @@
+//! Calls that this broker makes to leaders and coordinators for clients of `Queue` and `PubSub`.
+//!
+//! They use the same services as direct clients, so brokers of earlier releases understand them. This broker checks
+//! the client's permissions and quotas itself, because the other one may see only the node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status, Streaming};
+use vltava_access::grpc::{on_behalf, original_caller};
+use vltava_broker_core::peers::{self, RelaySlot};
+use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
+use vltava_broker_core::state::BrokerState;
+use vltava_metadata::TopicImage;
+use vltava_model::topic_name::MAX_TOPIC_NAME_LEN;
+use vltava_model::{ErrorCode, NodeId, Refusal};
+use vltava_proto::status::from_refusal;
+
+use crate::await_metadata;
+
+/// How long a broker may take to accept a stream.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Makes a unary call. Fails with the broker's own error, or with `BROKER_NOT_AVAILABLE` if it does not respond.
+pub async fn call<T, F: Future<Output = Result<Response<T>, Status>>>(
+    state: &BrokerState,
+    node: NodeId,
+    timeout: Duration,
+    call: impl FnOnce(Channel) -> F,
+) -> Result<Response<T>, Refusal> {
+    let slot = state.peers.relay_slot(node)?;
+    // Boxed, so that the many callers that wait for something else stay small.
+    peers::await_response(node, timeout, Box::pin(call(slot.channel()))).await
+}
+
+/// The responses of a stream to a broker, which may be this one.
+pub struct RelayedStream<T> {
+    pub node: NodeId,
+    responses: Streaming<T>,
+    _slot: RelaySlot,
+}
+
+impl<T> RelayedStream<T> {
+    pub async fn open<F: Future<Output = Result<Response<Streaming<T>>, Status>>>(
+        state: &BrokerState,
+        node: NodeId,
+        call: impl FnOnce(Channel) -> F,
+    ) -> Result<Self, Refusal> {
+        let slot = state.peers.relay_slot(node)?;
+        let responses = peers::await_response(node, OPEN_TIMEOUT, call(slot.channel())).await?.into_inner();
+        Ok(Self { node, responses, _slot: slot })
+    }
+
+    /// Fails at the end of the stream, too. It is cancel safe.
+    pub async fn receive(&mut self) -> Result<T, Refusal> {
+        let node = self.node;
+        let response = self.responses.message().await.map_err(|status| peers::refusal_of(node, &status))?;
+        response.ok_or_else(|| {
+            Refusal::new(ErrorCode::NetworkException, format!("the stream to broker {node} has ended"))
+        })
+    }
+}
+
+/// A request that names the client, so that operators see it as the producer or group member.
+pub fn request_for<T>(client: &Caller, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    on_behalf(client, &mut request);
+    request
+}
+
+/// The client that [`request_for`] has named, or otherwise the request's sender.
+pub fn client_of<T>(request: &Request<T>) -> Result<Caller, Status> {
+    original_caller(request).map_err(from_refusal)
+}
+
+/// Authorizes an operation on a topic, which may just have been created at another broker.
+pub async fn find_topic(
+    state: &BrokerState,
+    caller: &Caller,
+    operation: Operation,
+    name: &str,
+) -> Result<Arc<TopicImage>, Refusal> {
+    // The error would quote the name, and clients limit the size of a status.
+    if name.len() > MAX_TOPIC_NAME_LEN {
+        let message = format!("no topic has a name of more than {MAX_TOPIC_NAME_LEN} bytes");
+        return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+    }
+    await_metadata(state, caller, &[], name, None).await;
+    target::topic(state, &state.image(), caller, operation, TopicRef::named(name)).cloned()
+}
+
+/// Checks that the caller of an open stream may still read. Only a refusal goes into the audit log.
+pub fn check_read(caller: &Caller, resource: &Resource<'_>) -> Result<(), Refusal> {
+    if may(caller, Operation::Read, resource) { Ok(()) } else { authorise(caller, Operation::Read, resource) }
+}

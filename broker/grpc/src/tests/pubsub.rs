@@ -1,0 +1,227 @@
+//! Publishing and subscribing at a broker that leads everything. Scenarios and the simulator cover forwarding.
+
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::Code;
+use vltava_model::access::{Permission, ResourceType, acl};
+use vltava_proto::pubsub::pub_sub_client::PubSubClient;
+use vltava_proto::pubsub::subscribe_request::Action;
+use vltava_proto::pubsub::*;
+
+use super::authorisation::{self, entry};
+use super::*;
+
+/// Registers the broker's address, at which it reaches its own coordinator.
+fn register(broker: &Broker) -> PubSubClient<Channel> {
+    let image = testing::registered(Some((1, vltava_metadata::BrokerState::Active)));
+    let mut registration = vltava_metadata::BrokerImage::clone(image.broker(broker.state.node_id).unwrap());
+    let endpoint = vltava_metadata::Endpoint {
+        listener: GRPC.into(),
+        host: broker.address.ip().to_string(),
+        port: broker.address.port(),
+    };
+    registration.endpoints = vec![endpoint];
+    broker.publish(&[record::broker(&registration)]);
+    PubSubClient::new(broker.channel.clone())
+}
+
+async fn with_broker(test: impl AsyncFnOnce(&Broker, &mut PubSubClient<Channel>)) {
+    let broker = Broker::start(AccessSettings::default()).await;
+    with_timeout(test(&broker, &mut register(&broker))).await;
+    broker.close().await;
+}
+
+fn request(values: &[&str], token: &Bytes) -> PublishRequest {
+    let record = |value: &&str| Record { value: Some(value.to_string().into()), ..Record::default() };
+    let mut request = PublishRequest::new(ORDERS, values.iter().map(record));
+    request.token = token.clone();
+    request
+}
+
+fn plain(values: &[&str]) -> PublishRequest {
+    request(values, &Bytes::new())
+}
+
+fn offsets(response: &PublishResponse) -> Vec<Option<u64>> {
+    response.results.iter().map(|result| result.offset).collect()
+}
+
+struct Subscription {
+    requests: mpsc::UnboundedSender<SubscribeRequest>,
+    responses: Streaming<SubscribeResponse>,
+}
+
+impl Subscription {
+    /// Each delivery has one record.
+    async fn open(client: &mut PubSubClient<Channel>, acknowledge_timeout_ms: u32) -> Self {
+        let join = Join { max_unacknowledged_records: 3, acknowledge_timeout_ms, ..Join::default() };
+        Self::open_with(client, join).await
+    }
+
+    async fn open_with(client: &mut PubSubClient<Channel>, join: Join) -> Self {
+        let join = Join { group: WORKERS.into(), topics: vec![ORDERS.into()], member_id: "m".into(), ..join };
+        let (requests, sent) = mpsc::unbounded_channel();
+        requests.send(SubscribeRequest { action: Some(Action::Join(join)) }).unwrap();
+        Self {
+            requests,
+            responses: client.subscribe(UnboundedReceiverStream::new(sent)).await.unwrap().into_inner(),
+        }
+    }
+
+    async fn next(&mut self) -> Result<Vec<u64>, Code> {
+        loop {
+            let response = self.responses.message().await.map_err(|status| status.code())?.ok_or(Code::Ok)?;
+            assert_eq!(response.member_id, "m");
+            if !response.records.is_empty() {
+                return Ok(response.records.iter().map(|record| record.offset).collect());
+            }
+        }
+    }
+
+    fn acknowledge(&self, id: u64) {
+        self.requests.send(SubscribeRequest { action: Some(Action::Acknowledge(id)) }).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_token_stores_its_request_once_and_acknowledges_no_other() {
+    with_broker(async |_, client| {
+        let first = client.publish(plain(&[])).await.unwrap().into_inner().next_token;
+        let stored = client.publish(request(&["a", "b"], &first)).await.unwrap().into_inner();
+        assert_eq!(offsets(&stored), [Some(0), Some(1)]);
+        assert_eq!(client.publish(request(&["a", "b"], &first)).await.unwrap().into_inner(), stored);
+        for misuse in
+            [request(&["a", "x"], &first), request(&["a"], &first), request(&["a"], &"made up".into())]
+        {
+            assert_eq!(client.publish(misuse).await.unwrap_err().code(), Code::FailedPrecondition);
+        }
+        let next = client.publish(request(&["a", "b"], &stored.next_token)).await.unwrap();
+        assert_eq!(offsets(next.get_ref()), [Some(2), Some(3)]);
+        let stale = client.publish(request(&["a", "b"], &first)).await;
+        assert_eq!(stale.unwrap_err().code(), Code::FailedPrecondition);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_partly_rejected_request_says_which_records_are_stored() {
+    with_broker(async |_, client| {
+        let large = "x".repeat(2 << 20);
+        let response = client.publish(plain(&["a", &large, "b"])).await.unwrap().into_inner();
+        assert_eq!(offsets(&response), [Some(0), None, Some(1)]);
+        let [failure] = &response.failures[..] else { panic!("{:?}", response.failures) };
+        assert_eq!((&*failure.error, &failure.record_indexes[..]), ("MESSAGE_TOO_LARGE", &[1][..]));
+        assert!(!failure.is_retriable && !failure.is_in_doubt);
+        for refused in [plain(&[&large]), plain(&vec![""; 100_001])] {
+            assert_eq!(client.publish(refused).await.unwrap_err().code(), Code::InvalidArgument);
+        }
+
+        let requests = [plain(&["c"]), plain(&[&large]), plain(&["d"]), PublishRequest::new("missing", [])];
+        let mut stream = client.publish_stream(tokio_stream::iter(requests)).await.unwrap().into_inner();
+        let mut results = Vec::new();
+        let end = loop {
+            match stream.message().await {
+                Ok(message) => results.extend(message.unwrap().responses.iter().flat_map(offsets)),
+                Err(status) => break status.code(),
+            }
+        };
+        assert_eq!((results, end), (vec![Some(2), None, Some(3)], Code::NotFound));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_subscriber_resumes_at_its_first_unacknowledged_record() {
+    with_broker(async |_, client| {
+        client.publish(plain(&["a", "b", "c"])).await.unwrap();
+        let mut first = Subscription::open(client, 0).await;
+        for offset in 0..3 {
+            assert_eq!(first.next().await, Ok(vec![offset]));
+        }
+        first.acknowledge(3);
+        first.acknowledge(1);
+        (first.requests, _) = mpsc::unbounded_channel();
+        assert_eq!(first.next().await, Err(Code::Ok));
+
+        // The second stream is replaced by the third, which never acknowledges.
+        let mut streams = Vec::new();
+        for timeout_ms in [0, 1000] {
+            let mut stream = Subscription::open(client, timeout_ms).await;
+            assert_eq!([stream.next().await, stream.next().await], [Ok(vec![1]), Ok(vec![2])]);
+            streams.push(stream);
+        }
+        for mut stream in streams {
+            assert_eq!(stream.next().await, Err(Code::Aborted));
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn deliveries_fit_the_default_message_limit() {
+    with_broker(async |_, client| {
+        client.publish(plain(&[&*"x".repeat(100_000); 60])).await.unwrap();
+        let mut subscription = Subscription::open_with(client, Join::default()).await;
+        let mut received = Vec::new();
+        while received.len() < 60 {
+            received.extend(subscription.next().await.unwrap());
+        }
+        assert_eq!(received, Vec::from_iter(0..60));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_stalled_subscriber_returns_its_memory_and_then_continues_without_a_gap() {
+    with_broker(async |broker, client| {
+        client.publish(plain(&["a"; 10])).await.unwrap();
+        let mut subscription = Subscription::open(client, 0).await;
+        for offset in 0..3 {
+            assert_eq!(subscription.next().await, Ok(vec![offset]));
+        }
+        assert!(broker.state.relay_memory.used_bytes() > 0);
+        while broker.state.relay_memory.used_bytes() > 0 {
+            let heartbeat = subscription.responses.message().await.unwrap().unwrap();
+            assert_eq!(heartbeat.records, []);
+        }
+        for offset in 3..10 {
+            subscription.acknowledge(offset - 2);
+            assert_eq!(subscription.next().await, Ok(vec![offset]));
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn open_streams_end_when_their_permission_is_revoked() {
+    with_timeout(async {
+        let broker = authorisation::start().await;
+        let mut client = register(&broker);
+        let allow = |resource, name| entry(Permission::Allow, (Operation::All, resource, name));
+        let deny = |operation| entry(Permission::Deny, (operation, ResourceType::Topic, ORDERS));
+        // Without a certificate, the broker's calls to itself are anonymous too.
+        broker.publish(&[
+            allow(ResourceType::Cluster, acl::CLUSTER),
+            allow(ResourceType::Topic, ORDERS),
+            allow(ResourceType::Group, WORKERS),
+        ]);
+        let (requests, sent) = mpsc::unbounded_channel();
+        let mut published =
+            client.publish_stream(UnboundedReceiverStream::new(sent)).await.unwrap().into_inner();
+        let mut subscription = Subscription::open(&mut client, 0).await;
+        requests.send(plain(&["a"])).unwrap();
+        assert_eq!(subscription.next().await, Ok(vec![0]));
+
+        broker.publish(&[deny(Operation::Read), deny(Operation::Write)]);
+        assert_eq!(subscription.next().await, Err(Code::PermissionDenied));
+        requests.send(plain(&["b"])).unwrap();
+        let end = loop {
+            if let Err(status) = published.message().await {
+                break status.code();
+            }
+        };
+        assert_eq!(end, Code::PermissionDenied);
+        broker.close().await;
+    })
+    .await;
+}
