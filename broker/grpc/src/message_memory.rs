@@ -7,7 +7,7 @@
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -15,14 +15,16 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body::{Body, Frame};
 use tokio::time::Sleep;
+use tonic::codec::Codec;
 use tonic::codegen::http;
 use tonic::server::NamedService;
-use tonic::{Request, Status};
+use tonic::{Request, Status, Streaming};
 use tower_service::Service;
 use vltava_broker_core::request_memory::{MemoryPermit, RequestMemory};
 use vltava_broker_core::requests::Caller;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
+use vltava_proto::codec::SizedCodec;
 use vltava_threads::lock;
 use vltava_transport::{MessageSplitBody, PeerInfo};
 
@@ -46,6 +48,7 @@ pub struct MessageMemory(Arc<Mutex<Reservation>>);
 
 #[derive(Default)]
 struct Reservation {
+    body: Weak<Mutex<ReservingBody>>,
     permit: Option<MemoryPermit>,
     is_quota_applied: bool,
     is_relayed: bool,
@@ -87,6 +90,22 @@ impl MessageMemory {
         }
     }
 
+    /// Frees the decoder's buffer if the message that was just read had many `bytes`. tonic would keep it until the
+    /// stream ends. A new decoder misses nothing, because the body is split where each message ends.
+    pub fn release_buffer<T: prost::Message + Default + 'static>(
+        &self,
+        inbound: &mut Streaming<T>,
+        bytes: usize,
+    ) {
+        if bytes <= SMALL_MESSAGE_BYTES {
+            return;
+        }
+        let body = lock(&self.0).body.upgrade();
+        if let Some(body) = body {
+            *inbound = SharedBody(body).into_messages();
+        }
+    }
+
     fn release(&self) {
         lock(&self.0).permit = None;
     }
@@ -112,7 +131,7 @@ impl<S: NamedService> NamedService for WithMessageMemory<S> {
 
 impl<S> Service<http::Request<tonic::body::Body>> for WithMessageMemory<S>
 where
-    S: Service<http::Request<ReservingBody>>,
+    S: Service<http::Request<SharedBody>>,
 {
     type Response = S::Response;
     type Error = S::Error;
@@ -130,16 +149,50 @@ where
         if let Some(memory) = &memory {
             request.extensions_mut().insert(memory.clone());
         }
-        self.service.call(request.map(|body| ReservingBody {
-            body: MessageSplitBody::new(body),
-            state: self.state.clone(),
-            shares: self.shares.clone(),
-            client,
-            memory,
-            appender,
-            message_bytes_max: self.message_bytes_max,
-            stage: Stage::Unreserved,
+        self.service.call(request.map(|body| {
+            SharedBody::new(ReservingBody {
+                body: MessageSplitBody::new(body),
+                state: self.state.clone(),
+                shares: self.shares.clone(),
+                client,
+                memory,
+                appender,
+                message_bytes_max: self.message_bytes_max,
+                stage: Stage::Unreserved,
+            })
         }))
+    }
+}
+
+/// A body that can outlive its decoder: see [`MessageMemory::release_buffer`].
+pub struct SharedBody(Arc<Mutex<ReservingBody>>);
+
+impl SharedBody {
+    fn new(body: ReservingBody) -> Self {
+        let memory = body.memory.clone();
+        let body = Arc::new(Mutex::new(body));
+        if let Some(memory) = memory {
+            lock(&memory.0).body = Arc::downgrade(&body);
+        }
+        Self(body)
+    }
+
+    fn into_messages<T: prost::Message + Default + 'static>(self) -> Streaming<T> {
+        let bytes_max = lock(&self.0).message_bytes_max;
+        Streaming::new_request(SizedCodec::<(), T>::default().decoder(), self, None, Some(bytes_max))
+    }
+}
+
+impl Body for SharedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let mut body = lock(&self.0);
+        Pin::new(&mut *body).poll_frame(context)
     }
 }
 
@@ -268,6 +321,41 @@ mod tests {
             _: &mut Context<'_>,
         ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
             self.0.take().map_or(Poll::Pending, |bytes| Poll::Ready(Some(Ok(Frame::data(bytes)))))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_keeps_no_large_message_and_continues_with_the_next() {
+        let storage = MemoryStorage::new();
+        let state = BrokerState::new(testing::options(&storage), Arc::new(testing::open(&storage))).unwrap();
+        let values = [1_u8, 2, 3].map(|byte| Bytes::from(vec![byte; 2 * SMALL_MESSAGE_BYTES]));
+        let mut sent: Vec<u8> = Vec::new();
+        for value in &values {
+            let message = prost::Message::encode_to_vec(value);
+            sent.push(0);
+            sent.extend((message.len() as u32).to_be_bytes());
+            sent.extend(message);
+        }
+        let memory = MessageMemory::default();
+        let body = SharedBody::new(ReservingBody {
+            body: MessageSplitBody::new(tonic::body::Body::new(Stalling(Some(sent.into())))),
+            state: Arc::new(state),
+            memory: Some(memory.clone()),
+            shares: Arc::new(ConnectionShares::new(1 << 20)),
+            client: None,
+            appender: None,
+            message_bytes_max: usize::MAX,
+            stage: Stage::Unreserved,
+        });
+        let mut inbound = body.into_messages::<Bytes>();
+        for value in values {
+            let reading = tokio::time::timeout(Duration::from_secs(60), inbound.message());
+            let received = reading.await.unwrap().unwrap().unwrap();
+            assert_eq!(received, value);
+            assert!(!received.is_unique(), "the decoder shares the buffer");
+            memory.release_buffer(&mut inbound, received.len());
+            assert!(received.is_unique());
+            memory.release();
         }
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use vltava_model::batch::{
-    Batch, BatchBuilder, BatchError, Compression, ProducerStamp, Record, RecordHeader, Records,
+    Batch, BatchBuilder, BatchError, Compression, HEADER_BYTES, ProducerStamp, Record, RecordHeader, Records,
 };
 use vltava_model::{ErrorCode, Offset, ProducerEpoch, ProducerId, Refusal, Sequence};
 use vltava_proto::plain::PlainError;
@@ -46,6 +46,9 @@ impl From<RecordsError> for Refusal {
 /// How many bytes larger a batch may be than its records on the wire.
 const GROWTH_MAX: usize = 512 * 1024;
 
+/// A record is rarely more than this many bytes larger in a batch than on the wire.
+const RECORD_GROWTH_BYTES: usize = 8;
+
 /// The producer that plain records name.
 pub fn producer(plain: &PlainRecords) -> Result<Option<ProducerStamp>, RecordsError> {
     let Some(id) = plain.producer_id else { return Ok(None) };
@@ -70,7 +73,9 @@ pub fn encode(plain: &PlainRecords, now_ms: i64, is_transactional: bool) -> Resu
         .ok()
         .and_then(|number| Compression::from_number(number).ok())
         .ok_or(RecordsError::Compression(plain.compression))?;
-    let mut builder = BatchBuilder::new(compression);
+    // A buffer that grows by doubling can be half empty, and the log's tail cache counts only its length.
+    let growth = plain.len().saturating_mul(RECORD_GROWTH_BYTES).min(GROWTH_MAX);
+    let mut builder = BatchBuilder::with_capacity(compression, HEADER_BYTES + plain.bytes() + growth);
     builder = match producer(plain)? {
         Some(stamp) if is_transactional => builder.transactional(stamp),
         Some(stamp) => builder.producer(stamp),
@@ -216,6 +221,16 @@ mod tests {
 
     fn offsets(chunk: &RecordChunk) -> Vec<u64> {
         chunk.records.iter().map(|record| record.offset).collect()
+    }
+
+    #[test]
+    fn a_batch_of_plain_records_has_little_spare_capacity() {
+        for (count, bytes) in [(1, 16_000), (1, 500_000), (1_000, 100)] {
+            let record = v1::Record { value: Some(Bytes::from(vec![7_u8; bytes])), ..v1::Record::default() };
+            let records: PlainRecords = std::iter::repeat_n(record, count).collect();
+            let batch = encode(&records, 1, false).unwrap().try_into_mut().unwrap();
+            assert!(batch.capacity() < batch.len() * 11 / 10, "{} for {}", batch.capacity(), batch.len());
+        }
     }
 
     #[test]

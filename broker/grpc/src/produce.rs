@@ -164,6 +164,7 @@ pub async fn stream(
         let sequence = batch_sequence(Some(stream), &request);
         let payload = request.payload.take();
         let length = length(payload.as_ref());
+        memory.release_buffer(&mut inbound, length);
         let kib = u32::try_from(length / 1024 + 1).unwrap_or(u32::MAX).min(STREAM_KIB_MAX);
         let permit = bytes.clone().acquire_many_owned(kib).await.expect("the semaphore is never closed");
         let shared_permit = memory.take_or_acquire(state, length).await;

@@ -67,6 +67,7 @@ async fn read_requests(
     let in_flight = Arc::new(Semaphore::new(STREAM_KIB_MAX));
     while let Some(request) = inbound.message().await? {
         let bytes = request.records().bytes();
+        publisher.memory.release_buffer(&mut inbound, request.encoded_len());
         let request = publisher.prepare(request).await.map_err(status::from_refusal)?;
         let kib = request.memory.num_permits().min(STREAM_KIB_MAX) as u32;
         let stream_permit =
