@@ -16,6 +16,7 @@ use vltava_history::event::{
 use vltava_model::{Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::cluster::Cluster;
+use crate::workload::pubsub::Stubs;
 use crate::{Security, Topic, lock};
 
 /// How often [`Run::sleep`] checks the stop flag. It is polled because a simulation sets it from outside of
@@ -176,6 +177,10 @@ impl Run {
             Some(rack) => client.with_rack(rack),
             None => client,
         }
+    }
+
+    pub(crate) fn pubsub_stubs(&self) -> Stubs {
+        Stubs::new(&self.state.endpoints.grpc)
     }
 
     pub(crate) fn kafka_cluster(&self, client_id: &str) -> Cluster {

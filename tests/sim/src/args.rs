@@ -5,10 +5,11 @@ use crate::search::Search;
 
 pub const HELP: &str = "\
 vltava-sim --seed S [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1] [--zones 0|1]
-           [--mirror 0|1] [--varied 0|1] [--short 0|1] [--trace]
+           [--mirror 0|1] [--pubsub 0|1] [--varied 0|1] [--short 0|1] [--trace]
                                               runs one seed
 vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1]
-           [--zones 0|1] [--mirror 0|1] [--varied 0|1] [--short 0|1] [--limit S] [--branches 0|1]
+           [--zones 0|1] [--mirror 0|1] [--pubsub 0|1] [--varied 0|1] [--short 0|1] [--limit S]
+           [--branches 0|1]
                                               runs many, each in a process of its own
 
   --seed S      the seed; everything follows from it
@@ -22,6 +23,8 @@ vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers
                 by default drawn from the seed, or 0 with --queues, --tiers or --combined
   --mirror 0|1  whether a model of a Kafka cluster is mirrored; by default drawn from the seed, or 0
                 with any of the four options above
+  --pubsub 0|1  whether clients call Publish and Subscribe; by default in every fifth seed, or 0 with
+                --queues, --tiers or --combined; with --short 1, the only workload of every ninth seed
   --varied 0|1  whether the nodes' layout, sizes and thresholds are drawn from the seed, with the faults
                 and clients that recorded seeds lack; by default 1, or 0 with --queues
   --short 0|1   whether one workload runs for a few seconds, instead of all (0)
@@ -53,6 +56,7 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
         is_combined: None,
         has_zones: None,
         has_mirror: None,
+        has_pubsub: None,
         is_varied: None,
         is_short: false,
         trace: false,
@@ -97,6 +101,10 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
                 plan.has_mirror = Some(number != 0);
                 search.run_args.extend([arg, value]);
             }
+            "--pubsub" => {
+                plan.has_pubsub = Some(number != 0);
+                search.run_args.extend([arg, value]);
+            }
             "--varied" => {
                 plan.is_varied = Some(number != 0);
                 search.run_args.extend([arg, value]);
@@ -125,6 +133,9 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
         }
         plan.is_combined = Some(false);
         plan.has_tiers.get_or_insert(false);
+    }
+    if plan.has_pubsub == Some(true) && plan.is_combined == Some(true) {
+        return Err("--combined 1 replaces the workload that --pubsub selects: omit one of them".to_owned());
     }
     search.needs_all_branches =
         needs_all_branches.unwrap_or(search.seeds >= SEEDS_FOR_ALL_BRANCHES && search.run_args.is_empty());

@@ -17,6 +17,7 @@ use vltava_load::moves::{self, ExpectedReplicas, MoveOptions};
 use vltava_load::transactional::Version;
 use vltava_load::workload::combined::CombinedTopic;
 use vltava_load::workload::kafka::{Group, TRANSACTION_TOPICS};
+use vltava_load::workload::pubsub::{self, PubSubWorkload};
 use vltava_load::workload::queues::{self, Queues};
 use vltava_load::workload::schedules::{self, Schedules};
 use vltava_load::workload::{BurstOptions, grpc, kafka};
@@ -65,12 +66,20 @@ pub enum Workload {
     Compaction,
     Queues,
     Schedules,
+    PubSub,
 }
 
 impl Workload {
     /// The workloads that end as soon as they have recovered. The Kafka clients stay, for groups and new topics.
-    const ENDING_EARLY: [Self; 6] =
-        [Self::Grpc, Self::Pipelined, Self::Groups, Self::Transactions, Self::Queues, Self::Schedules];
+    const ENDING_EARLY: [Self; 7] = [
+        Self::Grpc,
+        Self::Pipelined,
+        Self::Groups,
+        Self::Transactions,
+        Self::Queues,
+        Self::Schedules,
+        Self::PubSub,
+    ];
 
     /// Whether it has to run until this topic, group or transactional id makes progress.
     fn waits_for(self, name: &str) -> bool {
@@ -87,6 +96,7 @@ impl Workload {
                     || name == kafka::PROCESSORS.id
                     || name.starts_with(TRANSACTIONAL_PREFIX)
             }
+            Self::PubSub => name.starts_with(pubsub::NAME),
             Self::Queues => name == queues::JOBS || queues::GROUPS.iter().any(|group| group.id == name),
         }
     }
@@ -109,6 +119,7 @@ pub struct LoadOptions {
     pub has_queues: bool,
     pub has_tiers: bool,
     pub has_mirror: bool,
+    pub has_pubsub: bool,
     /// Topics that combine features replace all other workloads, except for moves.
     pub is_combined: bool,
     /// The workload of a short run.
@@ -121,11 +132,12 @@ impl LoadOptions {
             (Some(only), _) => only == workload,
             (None, Workload::Queues | Workload::Schedules) => self.has_queues,
             (None, Workload::Pipelined) => settings::is_varied(),
+            (None, Workload::PubSub) => self.has_pubsub,
             (None, _) => true,
         }
     }
 
-    /// The initial topics, except for those of queues and schedules.
+    /// The initial topics, except for those of queues, schedules and `PubSub`.
     fn topic_names(&self) -> Vec<String> {
         let mut names = Vec::new();
         if [Workload::Grpc, Workload::Kafka, Workload::Pipelined, Workload::Groups]
@@ -204,6 +216,7 @@ pub struct Load {
     pub expected_replicas: ExpectedReplicas,
     pub queues: Queues,
     pub schedules: Schedules,
+    pub pubsub: PubSubWorkload,
     pub combined: Vec<Arc<CombinedTopic>>,
     /// How many of `combined` have been created.
     combined_created: Arc<AtomicUsize>,
@@ -230,8 +243,11 @@ impl Load {
         } else {
             Vec::new()
         };
+        let scopes = BTreeMap::from(Workload::ENDING_EARLY.map(|workload| (workload, run.with_own_stop())));
         Self {
-            scopes: Workload::ENDING_EARLY.map(|workload| (workload, run.with_own_stop())).into(),
+            // At least two partitions, so that a request can fail in part.
+            pubsub: PubSubWorkload::new(scopes[&Workload::PubSub].clone(), options.partitions + 1),
+            scopes,
             run,
             combined,
             combined_created: Arc::default(),
@@ -342,6 +358,16 @@ impl Load {
             self.spawn(schedules::send_in_transactions(run(), format!("planner {number}"), schedules()));
             self.spawn(schedules::watch(run(), schedules()));
         }
+        if runs(Workload::PubSub) {
+            self.spawn(self.pubsub.clone().publish_with_tokens(number, bursts));
+            self.spawn(self.pubsub.clone().publish_on_streams(number, bursts));
+            for which in 0..number {
+                self.spawn(self.pubsub.clone().subscribe(format!("subscriber {number}.{which}")));
+            }
+            if number == 1 {
+                self.spawn(self.pubsub.clone().watch_commits());
+            }
+        }
         if runs(Workload::Queues) {
             let run = || scope(Workload::Queues);
             self.spawn(queues::produce(run(), format!("job producer {number}")));
@@ -378,6 +404,9 @@ impl Load {
             let create = async || {
                 if options.runs(Workload::Queues) {
                     queues::create(&administrator, options.partitions.min(QUEUE_PARTITIONS_MAX)).await?;
+                }
+                if options.runs(Workload::PubSub) {
+                    load.pubsub.create(&administrator).await?;
                 }
                 if options.runs(Workload::Schedules) {
                     schedules::create(&administrator).await
@@ -438,6 +467,10 @@ impl Load {
             for topic in &load.combined {
                 let topic = topic.clone();
                 load.spawn(async move { topic.finish(Instant::now() + timeout).await });
+            }
+            if load.options.runs(Workload::PubSub) {
+                let pubsub = load.pubsub.clone();
+                load.spawn(async move { Box::pin(pubsub.finish(Instant::now() + timeout / 2)).await });
             }
             // A new leader knows its log start only when the store has answered.
             let lookup_timeout = Duration::from_millis(10_000 + tiers::read_time());

@@ -37,6 +37,9 @@ const ZONES_ODDS: u32 = 4;
 /// One in this many seeds also mirrors a model source.
 const MIRROR_ODDS: u32 = 5;
 
+/// The multiples of this also publish and subscribe. A random draw would change some of the recorded seeds.
+const PUBSUB_SEED_INTERVAL: u64 = 5;
+
 /// How often the logs of all replicas are compared.
 const COMPARE_INTERVAL: Millis = 20_000;
 
@@ -70,6 +73,8 @@ pub struct Plan {
     pub has_zones: Option<bool>,
     /// Whether a model source is mirrored; by default drawn from the seed.
     pub has_mirror: Option<bool>,
+    /// Whether clients call the `PubSub` service; by default the seed decides.
+    pub has_pubsub: Option<bool>,
     /// Whether the nodes' settings are drawn, with the faults and clients that recorded seeds lack.
     pub is_varied: Option<bool>,
     /// Whether one workload runs for a few seconds.
@@ -91,7 +96,7 @@ pub fn run(plan: Plan) -> Outcome {
     // Short runs find most bugs, but some need long ones: see tests/sim/README.md.
     let longest = if random.random_ratio(1, LONG_RUN_ODDS) { 180_000 } else { 40_000 };
     let drawn = random.random_range(10_000..longest);
-    let short = plan.is_short.then(|| ShortRun::draw(plan.seed));
+    let short = plan.is_short.then(|| ShortRun::draw(plan.seed, plan.has_pubsub));
     let duration = plan.duration.unwrap_or(short.map_or(drawn, |short| short.duration));
     let topics = random.random_range(1..=3);
     let partitions = random.random_range(1..=4);
@@ -111,7 +116,9 @@ pub fn run(plan: Plan) -> Outcome {
     let bursts = BurstOptions { pause_max, records_max, delivery_timeout };
     // Regression seeds and the searches for seeded bugs pass `--queues`, and must keep their workloads.
     let is_combined = plan.is_combined.unwrap_or_else(|| {
-        plan.has_queues.is_none() && random::stream(plan.seed, "combined").random_ratio(1, COMBINED_ODDS)
+        plan.has_queues.is_none()
+            && plan.has_pubsub != Some(true)
+            && random::stream(plan.seed, "combined").random_ratio(1, COMBINED_ODDS)
     });
     // From a stream of its own, so that `--queues` changes no other draw of the seed.
     let has_queues =
@@ -129,6 +136,9 @@ pub fn run(plan: Plan) -> Outcome {
             && plan.has_zones.is_none()
             && random::stream(plan.seed, "mirror").random_ratio(1, MIRROR_ODDS)
     });
+    let has_pubsub = plan
+        .has_pubsub
+        .unwrap_or(is_workload_drawn && !is_combined && plan.seed.is_multiple_of(PUBSUB_SEED_INTERVAL));
     if plan.is_varied.unwrap_or(plan.has_queues.is_none()) {
         settings::vary(plan.seed, has_zones, plan.is_short);
     }
@@ -150,6 +160,7 @@ pub fn run(plan: Plan) -> Outcome {
         has_queues,
         has_tiers,
         has_mirror,
+        has_pubsub,
         is_combined,
         only: None,
     };
@@ -183,6 +194,9 @@ pub fn run(plan: Plan) -> Outcome {
     }
     if options.runs(Workload::Schedules) {
         verdict = format!("{verdict}; {}", load.schedules.summary());
+    }
+    if options.runs(Workload::PubSub) {
+        verdict = format!("{verdict}; {}", load.pubsub.summary());
     }
     if let Some(short) = short {
         verdict = format!("only {:?}; {verdict}", short.workload);

@@ -23,6 +23,9 @@ const WORKLOADS: [(Workload, &str); 8] = [
     (Workload::Schedules, faults::LATE_DATA),
 ];
 
+/// The multiples of this run [`Workload::PubSub`]. Another entry in the table would change the recorded seeds.
+const PUBSUB_SEED_INTERVAL: u64 = 9;
+
 #[derive(Clone, Copy)]
 pub struct ShortRun {
     pub workload: Workload,
@@ -33,11 +36,12 @@ pub struct ShortRun {
 }
 
 impl ShortRun {
-    pub fn draw(seed: u64) -> Self {
+    pub fn draw(seed: u64, has_pubsub: Option<bool>) -> Self {
         let random = &mut random::stream(seed, "short");
         let (workload, fault) = pick(random, &WORKLOADS);
+        let has_pubsub = has_pubsub.unwrap_or(seed.is_multiple_of(PUBSUB_SEED_INTERVAL));
         Self {
-            workload,
+            workload: if has_pubsub { Workload::PubSub } else { workload },
             duration: random.random_range(4_000..12_000),
             faults: NemesisOptions::draw_few(random, fault),
             partitions: random.random_range(1..=2),

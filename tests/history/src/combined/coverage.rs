@@ -50,6 +50,10 @@ impl CombinedHistory {
             }),
             Feature::SchemaValidation => self.has_schema_refusal && observed.any(|job| !job.is_tombstone),
             Feature::Mirroring => self.has_mirror,
+            // Transactions use another API.
+            Feature::PubSub => {
+                self.subscriber_records.iter().any(|it| !self.jobs[self.records[it].job].is_transactional)
+            }
             Feature::FollowerReads => self.has_follower_reads,
             Feature::ConfigChanges | Feature::Undelete => {
                 self.operations.get(&feature).is_some_and(|at_ms| {

@@ -39,6 +39,7 @@ features! {
     FollowerReads "follower reads"
     SchemaValidation "schema id validation"
     Mirroring "mirroring"
+    PubSub "publish and subscribe"
 }
 
 pub type Features = BTreeSet<Feature>;

@@ -79,6 +79,8 @@ pub struct CombinedHistory {
     pub has_mirror: bool,
     /// Whether a record without a schema id was refused.
     pub has_schema_refusal: bool,
+    /// The records that `PubSub.Subscribe` has delivered.
+    pub subscriber_records: BTreeSet<Position>,
     /// `None` if the final read did not complete. Nothing can then be called missing.
     pub end: Option<FinalState>,
 }

@@ -7,6 +7,7 @@ pub mod combined;
 pub mod grpc;
 pub mod kafka;
 pub mod mirror;
+pub mod pubsub;
 pub mod queues;
 pub mod schedules;
 

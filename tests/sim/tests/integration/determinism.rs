@@ -55,6 +55,15 @@ fn the_same_seed_mirrors_the_same_records() {
 
 #[test]
 #[ignore = "slow; see .ci/test-tiers"]
+fn the_same_seed_publishes_the_same_records() {
+    let args = ["--seed", "3", "--short", "1", "--pubsub", "1"];
+    let output = run(&args);
+    assert!(output.contains("published records"), "{output}");
+    assert_eq!(output, run(&args));
+}
+
+#[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn another_seed_gives_another_trace() {
     let last = |seed: &str| {
         run(&["--seed", seed, "--seconds", "1", "--queues", "0"]).lines().last().map(str::to_owned)

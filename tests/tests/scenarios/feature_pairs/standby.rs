@@ -2,6 +2,7 @@
 
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
+use tonic::Status;
 use vltava_client::Admin;
 use vltava_history::combined::{Feature, Pair};
 use vltava_load::workload::combined::CombinedTopic;
@@ -55,8 +56,10 @@ impl PairMirror {
             Feature::FollowerReads => "--replication-factor 2",
             _ => "",
         };
-        self.command(format!("create {name} --topics (dlq.)?{name}(.later)? --groups {name} {options}"))
-            .await?;
+        self.command(format!(
+            "create {name} --topics (dlq.)?{name}(.later)? --groups {name}(.subscribers)? {options}"
+        ))
+        .await?;
         let admin = self.admin();
         let served = async {
             while !topic.exercised().contains(&Feature::Mirroring) {
@@ -66,7 +69,8 @@ impl PairMirror {
         };
         timeout(TIMEOUT, served)
             .await
-            .map_err(|_| format!("the standby serves nothing: {}", topic.last_errors()))
+            .map_err(|_| format!("the standby serves nothing: {}", topic.last_errors()))?;
+        self.check_pubsub(Box::pin(topic.check_pubsub_on_copy(&self.servers))).await
     }
 
     pub async fn promote_and_check(&self, topic: &CombinedTopic) -> Result<(), String> {
@@ -76,7 +80,7 @@ impl PairMirror {
             self.command(format!("resume {name}")).await?;
         }
         // This finds added partitions without waiting for the next periodic round.
-        self.command(format!("alter {name} --groups {name}")).await?;
+        self.command(format!("alter {name} --groups {name}(.subscribers)?")).await?;
         self.command(format!("promote {name} --quiet-period 0s --wait 90s")).await?;
         let admin = self.admin();
         let mut last_error = None;
@@ -87,7 +91,18 @@ impl PairMirror {
             }
         };
         let result = timeout(TIMEOUT, checked).await;
-        result.map_err(|_| format!("{name} does not settle on the standby: {last_error:?}"))
+        result.map_err(|_| format!("{name} does not settle on the standby: {last_error:?}"))?;
+        self.check_pubsub(Box::pin(topic.check_pubsub_after_promotion(&self.servers))).await
+    }
+
+    async fn check_pubsub(&self, check: impl Future<Output = Result<(), Status>>) -> Result<(), String> {
+        if self.pair.second != Feature::PubSub {
+            return Ok(());
+        }
+        match timeout(TIMEOUT, check).await {
+            Ok(Ok(())) => Ok(()),
+            failed => Err(format!("{} fails on the standby: {failed:?}", self.name)),
+        }
     }
 
     fn admin(&self) -> Admin {

@@ -30,6 +30,9 @@ const WORKING: &[(Feature, &[Feature])] = &[
         Schedules, Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete, FollowerReads]),
     (Mirroring, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive, Schedules,
         Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete, FollowerReads, SchemaValidation]),
+    (PubSub, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive, Schedules,
+        Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete, FollowerReads, SchemaValidation,
+        Mirroring]),
 ];
 
 pub struct Refusal {

@@ -1,12 +1,13 @@
 //! A topic that combines features, with the share group, dead-letter topic and scheduled topic that they need.
 //!
-//! The simulator draws the features from its seed, and the scenario `feature_pairs` runs every pair. All clients
-//! use the Rust client library, and record a [`CombinedHistory`] instead of the run's history.
+//! The simulator draws the features from its seed, and the scenario `feature_pairs` runs every pair. The clients
+//! record a [`CombinedHistory`] instead of the run's history.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `setup` | draws features, derives configs from them, and creates the topics and the group |
 //! | `produce` | producers of direct, scheduled and transactional jobs |
+//! | `pubsub` | publishers that replace the plain producers, and a subscriber |
 //! | `work` | members of the share group |
 //! | `read` | readers of the topic and its dead letters |
 //! | `administer` | the administrator's operations |
@@ -17,7 +18,8 @@ mod administer;
 mod finish;
 mod gate;
 mod produce;
-mod read;
+mod pubsub;
+pub(super) mod read;
 mod setup;
 mod work;
 
@@ -89,8 +91,17 @@ impl CombinedTopic {
                 self.produce_transactions().await;
             }
         };
+        let produce = async {
+            if !self.setup.has(Feature::PubSub) {
+                Box::pin(self.produce(host)).await;
+            } else if host == 1 {
+                tokio::join!(Box::pin(self.publish(host)), Box::pin(self.subscribe_until_caught_up()));
+            } else {
+                Box::pin(self.publish(host)).await;
+            }
+        };
         // Boxed, because unoptimised builds would copy these large futures on the stack.
-        tokio::join!(Box::pin(self.produce(host)), Box::pin(self.work(host)), Box::pin(others));
+        tokio::join!(produce, Box::pin(self.work(host)), Box::pin(others));
     }
 
     /// The features that have had an observable effect so far.

@@ -23,11 +23,11 @@ const SHARED_KEYS: u32 = 6;
 /// The header form of id 1, which the harness registers for the topic.
 const SCHEMA_ID: &[u8] = &[0, 0, 0, 0, 1];
 
-struct NewJob {
-    id: JobId,
-    record: Record,
+pub(super) struct NewJob {
+    pub id: JobId,
+    pub record: Record,
     /// Whether it is scheduled, and no other job has its key.
-    is_cancellable: bool,
+    pub is_cancellable: bool,
 }
 
 fn producer_options() -> ProducerOptions {
@@ -46,7 +46,7 @@ pub(super) fn value_of(job: JobId) -> String {
 
 impl CombinedTopic {
     /// Adds a job to the history.
-    fn draw_job(&self, random: &mut StdRng, is_transactional: bool) -> NewJob {
+    pub(super) fn draw_job(&self, random: &mut StdRng, is_transactional: bool) -> NewJob {
         let mut history = self.history();
         let id = history.jobs.len();
         let sent_ms = now_ms();

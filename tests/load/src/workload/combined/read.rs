@@ -21,11 +21,11 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const SCAN_POLL_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The error for a condition that should become true later.
-pub(super) fn not_yet(message: String) -> ClientError {
+pub(crate) fn not_yet(message: String) -> ClientError {
     ClientError::new(ErrorCode::RequestTimedOut, message)
 }
 
-pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<TopicDescription, ClientError> {
+pub(crate) async fn describe(admin: &Admin, topic: &str) -> Result<TopicDescription, ClientError> {
     let described = admin.describe_topics(vec![topic.to_owned()]).await?.pop();
     let mut described = described.ok_or_else(|| not_yet(format!("{topic} is not described")))?;
     match described.error.take() {
@@ -34,7 +34,7 @@ pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<TopicDescript
     }
 }
 
-pub(super) fn offset_range(partition: &PartitionDescription) -> Result<Range<u64>, ClientError> {
+pub(crate) fn offset_range(partition: &PartitionDescription) -> Result<Range<u64>, ClientError> {
     match (partition.log_start_offset, partition.high_watermark) {
         (Some(start), Some(end)) => Ok(start..end),
         _ => Err(not_yet(format!("the leader does not report its offsets: {partition:?}"))),
@@ -42,7 +42,7 @@ pub(super) fn offset_range(partition: &PartitionDescription) -> Result<Range<u64
 }
 
 /// Waits for open transactions in the range to end. Fails if retention overtakes it.
-pub(super) async fn read_range(
+pub(crate) async fn read_range(
     client: &Client,
     topic: &str,
     partition: u32,

@@ -15,9 +15,10 @@ type Configs = Vec<(&'static str, String)>;
 pub fn draw_setup(random: &mut StdRng, has_store: bool) -> Setup {
     // Follower reads depend on the racks of the whole run.
     let candidates = Feature::ALL.iter().copied().filter(|feature| *feature != Feature::FollowerReads);
-    // The simulation has no registry and no second cluster.
-    let candidates =
-        candidates.filter(|feature| !matches!(feature, Feature::SchemaValidation | Feature::Mirroring));
+    // The simulation has no registry and no second cluster, and it has a separate workload for `PubSub`.
+    let candidates = candidates.filter(|feature| {
+        !matches!(feature, Feature::SchemaValidation | Feature::Mirroring | Feature::PubSub)
+    });
     let mut features: Features = candidates.filter(|_| random.random()).collect();
     if !has_store {
         features.remove(&Feature::Tiering);
