@@ -19,10 +19,17 @@ OPTIONS = [
     # By default gRPC takes 4 MiB, and a record may be larger.
     ("grpc.max_receive_message_length", 64 << 20),
     # A broker whose machine is gone does not end its streams: they end when it leaves a ping unanswered.
-    ("grpc.keepalive_time_ms", 10_000),
-    ("grpc.keepalive_timeout_ms", 5_000),
+    ("grpc.keepalive_time_ms", 2_000),
+    ("grpc.keepalive_timeout_ms", 3_000),
+    ("grpc.http2.ping_timeout_ms", 3_000),  # Current releases of grpcio use this instead of the line above.
     ("grpc.http2.max_pings_without_data", 0),
+    # Despite its name, this is the timeout for connecting. The default is 20 seconds.
+    ("grpc.min_reconnect_backoff_ms", 3_000),
 ]
+
+# Longer than the keepalive's time plus its timeout. A member that loses its coordinator therefore stops reading before
+# another one gets its partitions.
+SESSION_TIMEOUT_MS = 6_000
 
 
 def detail_of(error: grpc.RpcError) -> common_pb2.ErrorDetail:
@@ -38,8 +45,8 @@ def detail_of(error: grpc.RpcError) -> common_pb2.ErrorDetail:
 def check(error: grpc.RpcError) -> None:
     """Ends the program if the request can't succeed; else says once why it is sent again."""
     detail = detail_of(error)
-    too_long = (grpc.StatusCode.OUT_OF_RANGE, grpc.StatusCode.RESOURCE_EXHAUSTED)
-    if detail.action == common_pb2.ERROR_ACTION_GIVE_UP or (not detail.code and error.code() in too_long):
+    permanent = (grpc.StatusCode.OUT_OF_RANGE, grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNIMPLEMENTED)
+    if detail.action == common_pb2.ERROR_ACTION_GIVE_UP or (not detail.code and error.code() in permanent):
         sys.exit(f"{detail.name}: {detail.message}" if detail.code else f"{error.code().name}: {error.details()}")
     say(str(error.details()))
 
@@ -71,19 +78,23 @@ class Cluster:
     """A cluster, by the addresses of some of its brokers: HOST:PORT,HOST:PORT."""
 
     def __init__(self, servers: str) -> None:
-        self.count = len(servers.split(","))
-        self.servers = itertools.cycle(servers.split(","))
+        self.addresses = servers.split(",")
+        self.servers = itertools.cycle(self.addresses)
+        self.metadata_server = self.addresses[0]
 
     def any_server(self) -> str:
         """Another one each time."""
         return next(self.servers)
 
     def metadata(self, request: client_pb2.MetadataRequest) -> client_pb2.MetadataResponse | None:
-        """Asks one broker after the other; returns None if none answers."""
-        for _ in range(self.count):
+        """Asks one broker after the other, starting with the last that answered; returns None if none does."""
+        for address in dict.fromkeys([self.metadata_server, *self.addresses]):
             try:
-                with grpc.insecure_channel(self.any_server(), OPTIONS) as channel:
-                    return client_pb2_grpc.LogStub(channel).Metadata(request, timeout=5)
+                with grpc.insecure_channel(address, OPTIONS) as channel:
+                    metadata = client_pb2_grpc.LogStub(channel).Metadata(request, timeout=3)
+                # A broker without a controller may have stale metadata.
+                self.metadata_server = address if metadata.HasField("controller_id") else self.any_server()
+                return metadata
             except grpc.RpcError as error:
                 check(error)
         return None

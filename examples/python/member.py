@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 
 import grpc
 
-from cluster import OPTIONS, PAUSE, Cluster, check, detail_of
+from cluster import OPTIONS, PAUSE, SESSION_TIMEOUT_MS, Cluster, check, detail_of
 from vltava.v1 import client_pb2, client_pb2_grpc, subscribe_pb2, subscribe_pb2_grpc
 
 
@@ -48,7 +48,9 @@ class Member:
     async def subscribe(self, coordinator: str) -> None:
         """Reads what the coordinator assigns, until it ends the stream."""
         self.requests = asyncio.Queue()
-        join = subscribe_pb2.JoinGroup(group_id=self.group, topics=[self.topic], member_id=self.member_id)
+        join = subscribe_pb2.JoinGroup(
+            group_id=self.group, topics=[self.topic], member_id=self.member_id, session_timeout_ms=SESSION_TIMEOUT_MS
+        )
         self.requests.put_nowait(subscribe_pb2.SubscribeRequest(join=join))
         try:
             async with grpc.aio.insecure_channel(coordinator, OPTIONS) as channel:
@@ -109,7 +111,8 @@ class Member:
         async for response in stream:
             yield response
             # The broker may send as much again as was processed.
-            await stream.write(client_pb2.ConsumeRequest(grant_bytes=response.bytes))
+            if not stream.done():  # Otherwise the next read raises the stream's error.
+                await stream.write(client_pb2.ConsumeRequest(grant_bytes=response.bytes))
 
     def commit(self, given: subscribe_pb2.AssignedPartition, offset: int) -> None:
         processed = subscribe_pb2.OffsetCommit(topic=given.topic, partition=given.partition, offset=offset)

@@ -10,7 +10,7 @@ import time
 
 import grpc
 
-from cluster import OPTIONS, PAUSE, Cluster, ask, check
+from cluster import OPTIONS, PAUSE, SESSION_TIMEOUT_MS, Cluster, ask, check
 from vltava.v1 import (
     client_pb2,
     client_pb2_grpc,
@@ -148,7 +148,9 @@ def main(servers: str, name: str, group: str, source: str, target: str) -> None:
     while True:
         requests: Requests = queue.SimpleQueue()
         events: Events = queue.SimpleQueue()
-        join = subscribe_pb2.JoinGroup(group_id=group, topics=[source], member_id=processor.member_id)
+        join = subscribe_pb2.JoinGroup(
+            group_id=group, topics=[source], member_id=processor.member_id, session_timeout_ms=SESSION_TIMEOUT_MS
+        )
         requests.put(subscribe_pb2.SubscribeRequest(join=join))
         threading.Thread(target=subscribe, args=(coordinator, requests, events), daemon=True).start()
         try:
