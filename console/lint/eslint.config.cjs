@@ -21,4 +21,5 @@ module.exports = [
   // Tests send functions to the browser.
   { files: ["tests/console/**/*.js"], languageOptions: { sourceType: "commonjs", globals: { ...globals.node, ...globals.browser } } },
   { files: ["tests/clients/{shapes,serializers}/*.js"], languageOptions: { sourceType: "commonjs", globals: globals.node } },
+  { files: ["examples/pubsub/node/*.mjs"], languageOptions: { globals: globals.nodeBuiltin } },
 ];
