@@ -15,6 +15,8 @@ pub struct Usage {
     pub rss_mb: f64,
     /// The most that it has been.
     pub peak_rss_mb: f64,
+    /// The part of `rss_mb` that no file backs.
+    pub anonymous_mb: f64,
 }
 
 /// Fails if the process is not running.
@@ -31,7 +33,12 @@ pub fn of(pid: u32) -> Fallible<Usage> {
         Ok(value.trim().trim_end_matches("kB").trim().parse::<f64>()? * 1024.0 / 1e6)
     };
     let cpu_seconds = (ticks(11)? + ticks(12)?) / TICKS_PER_SECOND;
-    Ok(Usage { cpu_seconds, rss_mb: megabytes("VmRSS:")?, peak_rss_mb: megabytes("VmHWM:")? })
+    Ok(Usage {
+        cpu_seconds,
+        rss_mb: megabytes("VmRSS:")?,
+        peak_rss_mb: megabytes("VmHWM:")?,
+        anonymous_mb: megabytes("RssAnon:")?,
+    })
 }
 
 /// The machine's load averages.

@@ -24,7 +24,7 @@ use crate::topics;
 const TOPIC: &str = "measured";
 
 /// A node trims its caches of idle partitions, and its allocator returns memory, within this time.
-const SETTLING_TIME: Duration = Duration::from_secs(12);
+pub const SETTLING_TIME: Duration = Duration::from_secs(12);
 
 fn unreplicated(name: &str, partitions: u32, configs: &[(&str, &str)]) -> NewTopic {
     let configs: HashMap<_, _> =

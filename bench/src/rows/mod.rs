@@ -9,6 +9,7 @@ mod latency;
 mod memory;
 mod moves;
 mod produce;
+mod pubsub;
 mod scale;
 
 use tokio::runtime::Runtime;
@@ -59,6 +60,10 @@ pub const ALL: &[RowSpec] = &[
     spec("batch-1m", "Produce in batches of 1 MB", produce::batch_1m),
     spec("unsynced", "One broker, one replica, not synced: what bytes in cost", broker::unsynced),
     spec("backlog", "One broker: what bytes out cost by gRPC", broker::backlog),
+    spec("pubsub-publish", "Streamed publishing through one broker", pubsub::publish::throughput),
+    spec("pubsub-subscribe", "Subscribing through one broker", pubsub::subscribe::throughput),
+    spec("pubsub-latency", "One record in flight through a follower", pubsub::publish::latency),
+    spec("pubsub-idle", "Memory per idle subscriber", pubsub::idle::memory),
     spec("producers", "50 producers instead of one at the same rate", contention::producers),
     spec("catch-up", "A follower catches up beside a load", contention::catch_up),
     spec("moves-beside", "Producers beside partitions that move", moves::beside),
