@@ -75,6 +75,18 @@ impl States {
         Ok(self.read(partition))
     }
 
+    /// Refuses a step once the metadata has a later leader epoch than its writer. The new leader acknowledges
+    /// cancellations before its load fences the former one, which cannot know of them.
+    pub fn check_step(&self, partition: TopicPartition, metadata_epoch: LeaderEpoch) -> Result<(), Refusal> {
+        let is_stale =
+            self.stored.get(&partition).is_some_and(|it| fence_of(it).leader_epoch < metadata_epoch);
+        if is_stale && !seeded(SeededBug::StoresScheduleOfOldLeader) {
+            let message = format!("the leader of epoch {metadata_epoch} is taking over the schedule");
+            return Err(Refusal::new(ErrorCode::FencedStateEpoch, message));
+        }
+        Ok(())
+    }
+
     pub fn store(
         &mut self,
         partition: TopicPartition,
@@ -224,5 +236,18 @@ mod tests {
         );
         states.store(partition, (new.generation, 1), progress(4)).unwrap();
         assert_eq!(states.read(partition).progress, Some(progress(4)));
+    }
+
+    #[test]
+    fn a_former_leader_saves_no_step_before_its_successor_loads() {
+        let partition = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
+        let mut states = States::default();
+        states.load(partition, LeaderEpoch::new(2)).unwrap();
+        let verdicts = [1, 2, 3]
+            .map(|epoch| states.check_step(partition, LeaderEpoch::new(epoch)).map_err(|it| it.code));
+        assert_eq!(verdicts, [Ok(()), Ok(()), Err(ErrorCode::FencedStateEpoch)]);
+
+        states.load(partition, LeaderEpoch::new(3)).unwrap();
+        states.check_step(partition, LeaderEpoch::new(3)).unwrap();
     }
 }

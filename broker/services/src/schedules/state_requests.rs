@@ -100,7 +100,16 @@ pub async fn store_here(
     write: (u64, u64),
     progress: ScheduleProgress,
 ) -> Result<(), Refusal> {
-    ask(schedules, partition, move |states| states.store(partition, write, progress)).await
+    let state = schedules.state.clone();
+    let store = move |states: &mut States| {
+        if progress.step.is_some()
+            && let Some(current) = state.image().partition(partition)
+        {
+            states.check_step(partition, current.leader_epoch)?;
+        }
+        states.store(partition, write, progress)
+    };
+    ask(schedules, partition, store).await
 }
 
 async fn ask<T: Send + 'static>(
