@@ -15,6 +15,8 @@ pub struct RequestMemory {
     /// The part of `grpc_records` that messages may hold before they have arrived.
     grpc_arriving: Arc<Semaphore>,
     responses: Arc<Semaphore>,
+    /// Records that are read ahead for subscribers.
+    prefetch: Arc<Semaphore>,
     max: usize,
 }
 
@@ -26,7 +28,7 @@ impl RequestMemory {
         let max = kib(bytes).min(Semaphore::MAX_PERMITS);
         let all = || Arc::new(Semaphore::new(max));
         let grpc_arriving = Arc::new(Semaphore::new(max / 2));
-        Self { requests: all(), grpc_records: all(), grpc_arriving, responses: all(), max }
+        Self { requests: all(), grpc_records: all(), grpc_arriving, responses: all(), prefetch: all(), max }
     }
 
     /// Waits for memory for a Kafka request. A request larger than the pool waits for the whole pool.
@@ -61,14 +63,31 @@ impl RequestMemory {
         permit.as_ref().map_or(0, |permit| permit.num_permits() * 1024).min(bytes)
     }
 
-    /// The memory that is left for responses.
-    pub fn available_response_bytes(&self) -> usize {
-        self.responses.available_permits().saturating_mul(1024)
+    /// Waits for memory to read records ahead. Its holders must release it without waiting for a client.
+    pub async fn acquire_for_prefetch(&self, bytes: usize) -> MemoryPermit {
+        self.acquire_of(&self.prefetch, bytes).await
     }
 
-    /// The memory that gRPC requests and all responses hold.
+    pub fn take_for_prefetch(&self, bytes: usize) -> Option<MemoryPermit> {
+        self.prefetch.clone().try_acquire_many_owned(permits(kib(bytes))).ok()
+    }
+
+    pub fn is_short_for_prefetch(&self) -> bool {
+        self.prefetch.available_permits() < self.max / 2
+    }
+
+    pub fn is_short_for_grpc_records(&self) -> bool {
+        self.grpc_records.available_permits() < self.max / 4
+    }
+
+    /// The size of each pool.
+    pub fn pool_bytes(&self) -> usize {
+        self.max.saturating_mul(1024)
+    }
+
+    /// The memory that gRPC requests, responses and prefetched records hold.
     pub fn used_bytes(&self) -> usize {
-        [&self.grpc_records, &self.responses]
+        [&self.grpc_records, &self.responses, &self.prefetch]
             .iter()
             .map(|pool| (self.max - pool.available_permits()) * 1024)
             .sum()

@@ -136,7 +136,7 @@ impl BrokerState {
             open_connections: OpenConnections::default(),
             admission: Admission::default(),
             memory: RequestMemory::new(options.queued_max_bytes),
-            relay_memory: RequestMemory::new(options.queued_max_bytes / 2),
+            relay_memory: RequestMemory::new(options.queued_max_bytes / 3),
             grpc_windows: Arc::new(WindowBudget::new(windows.total, windows.stream)),
             followers: Followers::new(
                 links.clone(),

@@ -147,6 +147,14 @@ pub async fn fetch(
     Ok((response, permit))
 }
 
+/// Removes batches that exceed `max_bytes`. The high watermark still shows that there are records.
+pub fn omit_oversized(response: FetchResponse, offset: u64, max_bytes: u32) -> FetchResponse {
+    if response.batches.len() <= max_bytes as usize {
+        return response;
+    }
+    FetchResponse { batches: Default::default(), bytes: 0, next_offset: offset, ..response }
+}
+
 /// Shrinks the permit to the size of the response.
 pub fn shrink_permit(permit: Option<MemoryPermit>, response: &FetchResponse) -> Option<MemoryPermit> {
     request_memory::shrink(permit, response.bytes as usize)

@@ -116,7 +116,7 @@ fn with_data_services(routes: Routes, services: Services) -> Routes {
             .max_decoding_message_size(client_limit)
             .max_encoding_message_size(MAX_MESSAGE_BYTES),
         state: state.clone(),
-        shares: Arc::new(ConnectionShares::new(state.options.queued_max_bytes / 2)),
+        shares: Arc::new(ConnectionShares::new(state.relay_memory.pool_bytes())),
         message_bytes_max: client_limit,
     };
     let replica = ReplicaServer::new(ReplicaService::new(state.clone()))

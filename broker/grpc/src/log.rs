@@ -31,6 +31,8 @@ use super::{await_metadata, caller_of, consume, fetch, metadata, offsets, produc
 
 /// The response header of an Append whose batch the log already had.
 pub const DUPLICATE_HEADER: &str = "vltava-duplicate";
+/// The request header of a Fetch whose `max_bytes` also applies to the first batch.
+pub const STRICT_LIMIT_HEADER: &str = "vltava-strict-limit";
 
 pub type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -99,14 +101,19 @@ impl Log for LogService {
 
     async fn fetch(&self, request: Request<FetchRequest>) -> Result<Response<FetchResponse>, Status> {
         let caller = caller_of(&request);
+        let is_strict = request.metadata().contains_key(STRICT_LIMIT_HEADER);
         let request = request.into_inner();
+        let FetchRequest { offset, max_bytes, .. } = request;
         await_metadata(&self.state, &caller, &request.topic_id, &request.topic, Some(request.partition))
             .await;
         let (fetched, permit) =
             fetch::fetch(&self.state, &caller, request).await.map_err(status::from_refusal)?;
         let guards = ResponseGuards::default();
         guards.attach(permit);
-        Ok(with_guards(guards, fetched))
+        Ok(with_guards(
+            guards,
+            if is_strict { fetch::omit_oversized(fetched, offset, max_bytes) } else { fetched },
+        ))
     }
 
     async fn consume(

@@ -193,7 +193,7 @@ pub fn plain(record: Record) -> v1::Record {
 }
 
 /// Never less than the record's size on the wire.
-fn memory_size(record: &v1::Record) -> usize {
+pub fn memory_size(record: &v1::Record) -> usize {
     let headers = record.headers.iter();
     let headers =
         headers.map(|header| size_of::<v1::Header>() + header.key.len() + optional_len(&header.value));

@@ -17,6 +17,9 @@ use vltava_proto::v1::{
 /// The longest delay for one request: clients treat a broker that is silent for long as down.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// A publisher is throttled as if it sent batches of this size.
+pub const PUBLISH_STEP_BYTES: usize = 256 << 10;
+
 /// Whether the call comes from a broker, which has applied its client's quota already.
 fn is_relayed(caller: &Caller) -> bool {
     caller.open_connection.as_ref().is_some_and(|connection| connection.identity().is_broker)
@@ -36,6 +39,15 @@ pub async fn wait(caller: &Caller, key: QuotaKey) {
     let wait = record_bytes(caller, key, 0);
     if !wait.is_zero() {
         tokio::time::sleep(wait).await;
+    }
+}
+
+/// Records produced bytes in steps, and waits before each. A single delay is limited, so a request with many
+/// batches would otherwise exceed the quota.
+pub async fn pace_produced(caller: &Caller, bytes: usize, step_bytes: usize) {
+    for done in (0..bytes.max(1)).step_by(step_bytes) {
+        wait(caller, QuotaKey::ProducerByteRate).await;
+        record_bytes(caller, QuotaKey::ProducerByteRate, step_bytes.min(bytes - done));
     }
 }
 

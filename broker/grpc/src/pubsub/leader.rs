@@ -17,7 +17,7 @@ use vltava_proto::v1::{
     RecordFormat, offset_query,
 };
 
-use crate::log::DUPLICATE_HEADER;
+use crate::log::{DUPLICATE_HEADER, STRICT_LIMIT_HEADER};
 use crate::{fetch, relay};
 
 pub const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
@@ -88,6 +88,9 @@ impl PartitionLeader<'_> {
     }
 
     /// Reads stored batches with this node's permissions. It fills in the request's partition and format.
+    ///
+    /// A fetch that waits gets no batch above `max_bytes`, because thousands of them can complete at once. Leaders
+    /// before release 0.5.0 send the first batch regardless.
     pub async fn fetch(self, request: FetchRequest) -> Result<FetchResponse, Refusal> {
         let Self { state, partition } = self;
         let node = target::leader(state, partition)?;
@@ -98,11 +101,20 @@ impl PartitionLeader<'_> {
             leader_epoch: state.image().partition(partition).map(|it| it.leader_epoch.get()),
             ..request
         };
+        let FetchRequest { offset, max_bytes, max_wait_ms, .. } = request;
         if node == state.node_id {
             let (response, _) = Box::pin(fetch::fetch(state, &Caller::node(), request)).await?;
-            return Ok(response);
+            return Ok(if max_wait_ms > 0 {
+                fetch::omit_oversized(response, offset, max_bytes)
+            } else {
+                response
+            });
         }
-        let timeout = REQUEST_TIMEOUT + Duration::from_millis(request.max_wait_ms.into());
+        let timeout = REQUEST_TIMEOUT + Duration::from_millis(max_wait_ms.into());
+        let mut request = tonic::Request::new(request);
+        if max_wait_ms > 0 {
+            request.metadata_mut().insert(STRICT_LIMIT_HEADER, 1.into());
+        }
         let call = async |channel| {
             LogClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).fetch(request).await
         };

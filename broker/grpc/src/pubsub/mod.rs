@@ -108,8 +108,7 @@ impl PubSub for PubSubService {
         tokio::spawn(subscriber.run(inbound, out));
         let guards = ResponseGuards::default();
         let stream_guards = guards.clone();
-        let deliveries = tokio_stream::once(Ok(Delivery::default())).chain(with_heartbeats(deliveries));
-        let responses = deliveries.map(move |delivery| {
+        let responses = with_heartbeats(deliveries).map(move |delivery| {
             let Delivery { response, memory } = delivery?;
             stream_guards.attach(memory);
             Ok(SubscribeResponse { member_id: member_id.clone(), ..response })

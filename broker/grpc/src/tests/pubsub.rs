@@ -59,7 +59,8 @@ impl Subscription {
     }
 
     async fn open_with(client: &mut PubSubClient<Channel>, join: Join) -> Self {
-        let join = Join { group: WORKERS.into(), topics: vec![ORDERS.into()], member_id: "m".into(), ..join };
+        let group = if join.group.is_empty() { WORKERS.into() } else { join.group };
+        let join = Join { group, topics: vec![ORDERS.into()], member_id: "m".into(), ..join };
         let (requests, sent) = mpsc::unbounded_channel();
         requests.send(SubscribeRequest { action: Some(Action::Join(join)) }).unwrap();
         Self {
@@ -152,6 +153,22 @@ async fn a_subscriber_resumes_at_its_first_unacknowledged_record() {
         }
         for mut stream in streams {
             assert_eq!(stream.next().await, Err(Code::Aborted));
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_subscriber_at_the_end_gets_what_is_published_after_its_first_heartbeat() {
+    with_broker(async |_, client| {
+        client.publish(plain(&["old"])).await.unwrap();
+        let join = Join { group: "new".into(), start: StartPosition::Latest.into(), ..Join::default() };
+        let mut subscription = Subscription::open_with(client, join).await;
+        assert_eq!(subscription.responses.message().await.unwrap().unwrap().records, []);
+        // The large record does not fit into the waiting fetch.
+        for (offset, bytes) in [(1, 1), (2, 100_000), (3, 1)] {
+            client.publish(plain(&[&"x".repeat(bytes)])).await.unwrap();
+            assert_eq!(subscription.next().await, Ok(vec![offset]));
         }
     })
     .await;

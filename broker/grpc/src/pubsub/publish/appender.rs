@@ -14,6 +14,9 @@ use crate::pubsub::leader::{PartitionLeader, RETRY_BACKOFF};
 
 /// Several times as long as the election after a leader has frozen.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
+/// While memory is short, a batch that is certainly not stored fails after this time, so that an unavailable
+/// partition does not block the publishers of other topics.
+const RETRY_TIME_MIN: Duration = Duration::from_secs(1);
 
 pub struct BatchAppender<'a> {
     pub leader: PartitionLeader<'a>,
@@ -26,7 +29,8 @@ pub struct BatchAppender<'a> {
 
 impl BatchAppender<'_> {
     pub async fn append(&self, batch: Batch) -> Result<Offset, BatchFailure> {
-        let limit = Instant::now() + RETRY_TIME_MAX;
+        let began = Instant::now();
+        let limit = began + RETRY_TIME_MAX;
         let deadline = self.deadline.map_or(limit, |deadline| deadline.min(limit));
         let mut backoff = RETRY_BACKOFF;
         let mut is_in_doubt = false;
@@ -45,7 +49,10 @@ impl BatchAppender<'_> {
             is_in_doubt |= may_be_stored(refusal.code);
             let is_retriable = self.leader.is_retriable(&refusal);
             let retry_at = Instant::now() + backoff.next_delay_with_jitter(rand::random());
-            if !is_retriable || retry_at >= deadline {
+            let is_blocking = !is_in_doubt
+                && retry_at >= began + RETRY_TIME_MIN
+                && self.leader.state.relay_memory.is_short_for_grpc_records();
+            if !is_retriable || is_blocking || retry_at >= deadline {
                 return Err(self.explain(BatchFailure { refusal, is_retriable, is_in_doubt }));
             }
             tokio::time::sleep_until(retry_at).await;

@@ -8,6 +8,9 @@ use vltava_proto::pubsub::{PublishFailure, PublishResponse, PublishResult};
 use super::partitioning::RecordGroup;
 use crate::pubsub::status;
 
+/// Clients limit the size of a status.
+const LISTED_INDEXES_MAX: usize = 100;
+
 /// Why a batch is not known to be stored.
 #[derive(Clone, Debug)]
 pub struct BatchFailure {
@@ -57,7 +60,12 @@ impl RequestOutcome {
             self.response.results[*index as usize] =
                 PublishResult { partition: group.partition.get(), offset };
         }
-        let Err(failure) = result else { return };
+        let Err(mut failure) = result else { return };
+        if let Some(message) =
+            renumber(&failure.refusal.message, &group.indexes).filter(|_| failure.is_rejection())
+        {
+            failure.refusal.message = message;
+        }
         let BatchFailure { ref refusal, is_retriable, is_in_doubt } = failure;
         // A message for each partition could exceed the client's message limit.
         let same = self.response.failures.iter_mut().find(|it| {
@@ -94,12 +102,45 @@ impl RequestOutcome {
             Some(failure) if stored == 0 => Err(failure.into_status()),
             Some(mut failure) if has_token && failure.is_retriable => {
                 let total = self.response.results.len();
+                let missing = (0..total).filter(|index| self.response.results[*index].offset.is_none());
+                let missing: Vec<_> = missing.take(LISTED_INDEXES_MAX).collect();
+                let more = if stored + missing.len() < total { " and later ones" } else { "" };
                 failure.refusal.message += &format!(
-                    "; {stored} of {total} records are stored: repeat the request with the same token"
+                    "; records {missing:?}{more} failed, and {stored} of {total} records are stored: repeat the request with the same token"
                 );
                 Err(failure.into_status())
             }
             _ => Ok(self.response),
         }
+    }
+}
+
+/// Leaders name an invalid record only in their message, by its position in a batch that the client never saw.
+fn renumber(message: &str, indexes: &[u32]) -> Option<String> {
+    let (position, rest) = message.strip_prefix("record ")?.split_once(" of the batch")?;
+    Some(format!("record {} of the request{rest}", indexes.get(position.parse::<usize>().ok()?)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_broker_core::requests::validation::validate;
+    use vltava_model::batch::{BatchBuilder, Compression};
+    use vltava_model::configs::TopicConfig;
+
+    use super::*;
+
+    #[test]
+    fn an_invalid_record_is_named_by_its_position_in_the_request() {
+        let mut batch = BatchBuilder::new(Compression::None);
+        for timestamp_ms in [1, 1000] {
+            batch.append(timestamp_ms, None, None, &[]).unwrap();
+        }
+        let config = TopicConfig { timestamp_after_max_ms: 10, ..TopicConfig::default() };
+        let refusal = validate(batch.build_batch(), &config, 1, usize::MAX).unwrap_err().refusal;
+        assert!(
+            renumber(&refusal.message, &[4, 6])
+                .unwrap()
+                .starts_with("record 6 of the request can't be stored")
+        );
     }
 }

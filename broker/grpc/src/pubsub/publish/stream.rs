@@ -8,7 +8,7 @@ use std::time::Duration;
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::{Code, Status, Streaming};
-use vltava_model::access::QuotaKey;
+use vltava_broker_core::request_memory::kib;
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::pubsub::{PublishRequest, PublishStreamResponse};
 
@@ -19,6 +19,8 @@ use crate::{login, quotas};
 
 /// The most memory for a stream's requests in flight, in KiB. A larger request is accepted alone.
 const STREAM_KIB_MAX: usize = 16 << 10;
+/// A stream also gets at most this fraction of the memory of all publishers.
+const STREAM_SHARE_DIVISOR: usize = 16;
 /// A message gets no further response once it has this size.
 const MESSAGE_BYTES: usize = 1 << 20;
 /// How long a client that reads no responses keeps the memory of its queued requests.
@@ -64,21 +66,19 @@ async fn read_requests(
     mut inbound: Streaming<PublishRequest>,
     queue: mpsc::UnboundedSender<QueuedRequest>,
 ) -> Result<(), Status> {
-    let in_flight = Arc::new(Semaphore::new(STREAM_KIB_MAX));
+    let kib_max = STREAM_KIB_MAX.min(kib(publisher.state.relay_memory.pool_bytes() / STREAM_SHARE_DIVISOR));
+    let in_flight = Arc::new(Semaphore::new(kib_max));
     while let Some(request) = inbound.message().await? {
         let bytes = request.records().bytes();
         publisher.memory.release_buffer(&mut inbound, request.encoded_len());
         let request = publisher.prepare(request).await.map_err(status::from_refusal)?;
-        let kib = request.memory.num_permits().min(STREAM_KIB_MAX) as u32;
+        let kib = request.memory.num_permits().min(kib_max) as u32;
         let stream_permit =
             in_flight.clone().acquire_many_owned(kib).await.expect("the semaphore is never closed");
         if queue.send(QueuedRequest { request, stream_permit }).is_err() {
             break;
         }
-        let wait = quotas::record_bytes(&publisher.caller, QuotaKey::ProducerByteRate, bytes);
-        if !wait.is_zero() {
-            tokio::time::sleep(wait).await;
-        }
+        quotas::pace_produced(&publisher.caller, bytes, quotas::PUBLISH_STEP_BYTES).await;
     }
     Ok(())
 }

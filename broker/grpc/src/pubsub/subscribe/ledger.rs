@@ -217,6 +217,14 @@ impl DeliveryLedger {
         self.lease_end = self.lease_end.max(self.commits.pop_front().flatten());
     }
 
+    /// Whether there are partitions, and each has a committed position.
+    pub fn is_positioned(&self) -> bool {
+        let is_committed = self.uncommitted.is_empty() && self.commits.is_empty();
+        is_committed
+            && !self.partitions.is_empty()
+            && self.partitions.values().all(|it| it.position.is_some())
+    }
+
     pub fn has_commits_in_flight(&self) -> bool {
         !self.commits.is_empty()
     }

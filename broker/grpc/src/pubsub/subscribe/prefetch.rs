@@ -7,17 +7,20 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
+use vltava_broker_core::request_memory::kib;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::{Offset, TopicPartition};
 
-use super::reader::{CHUNK_ROOM, FetchedChunk, PartitionReader, ReaderContext, ReaderEvent};
+use super::reader::{FetchedChunk, PartitionReader, ReadPosition, ReaderContext, ReaderEvent, chunk_bytes};
 use super::settings::SubscriberSettings;
 
 /// One chunk is fetched while the other is delivered.
-const BUFFER_ROOM: usize = 2 * CHUNK_ROOM as usize;
+const BUFFER_CHUNKS: usize = 2;
 
-/// A subscriber that takes no records for this long returns their memory to the others.
-const STALL_TIME: Duration = Duration::from_secs(5);
+/// Other subscribers may wait for memory, so a chunk is evicted after this time, and later fetched again.
+const HOLD_TIME: Duration = Duration::from_secs(5);
+/// The same while memory is short.
+const SHORT_HOLD_TIME: Duration = Duration::from_millis(100);
 
 struct ReaderTask {
     task: AbortHandle,
@@ -33,6 +36,7 @@ impl Drop for ReaderTask {
 pub struct BufferedChunk {
     pub partition: TopicPartition,
     pub chunk: FetchedChunk,
+    evict_at: Instant,
     /// An evicted chunk keeps its room, so that nothing else is fetched until the subscriber continues.
     evicted: Option<EvictedRecords>,
 }
@@ -59,27 +63,23 @@ pub struct PrefetchBuffer {
     events: mpsc::UnboundedReceiver<ReaderEvent>,
     readers: BTreeMap<TopicPartition, ReaderTask>,
     chunks: VecDeque<BufferedChunk>,
-    evict_at: Option<Instant>,
+    /// No chunk expires earlier.
+    next_eviction: Option<Instant>,
 }
 
 impl PrefetchBuffer {
     pub fn new(state: Arc<BrokerState>, group: String, settings: SubscriberSettings) -> Self {
         let (sender, events) = mpsc::unbounded_channel();
-        let room = Arc::new(Semaphore::new(BUFFER_ROOM));
+        let room = Arc::new(Semaphore::new(BUFFER_CHUNKS * kib(chunk_bytes(&state))));
         let context = Arc::new(ReaderContext { state, group, settings, room, events: sender });
-        Self { context, events, readers: BTreeMap::new(), chunks: VecDeque::new(), evict_at: None }
+        Self { context, events, readers: BTreeMap::new(), chunks: VecDeque::new(), next_eviction: None }
     }
 
-    pub fn start(
-        &mut self,
-        partition: TopicPartition,
-        position: Option<Offset>,
-        limit: OwnedSemaphorePermit,
-    ) {
+    pub fn start(&mut self, partition: TopicPartition, position: ReadPosition, limit: OwnedSemaphorePermit) {
         self.readers.insert(partition, ReaderTask { task: self.spawn(partition, position), _limit: limit });
     }
 
-    fn spawn(&self, partition: TopicPartition, position: Option<Offset>) -> AbortHandle {
+    fn spawn(&self, partition: TopicPartition, position: ReadPosition) -> AbortHandle {
         tokio::spawn(PartitionReader::run(self.context.clone(), partition, position)).abort_handle()
     }
 
@@ -99,8 +99,18 @@ impl PrefetchBuffer {
     }
 
     pub fn push(&mut self, partition: TopicPartition, chunk: FetchedChunk, now: Instant) {
-        self.chunks.push_back(BufferedChunk { partition, chunk, evicted: None });
-        self.evict_at.get_or_insert(now + STALL_TIME);
+        let hold_time =
+            if self.context.state.relay_memory.is_short_for_prefetch() { SHORT_HOLD_TIME } else { HOLD_TIME };
+        let evict_at = now + hold_time;
+        self.next_eviction = Some(self.next_eviction.map_or(evict_at, |at| at.min(evict_at)));
+        self.chunks.push_back(BufferedChunk { partition, chunk, evict_at, evicted: None });
+    }
+
+    /// Stops all readers, and releases their memory.
+    pub fn clear(&mut self) {
+        self.readers.clear();
+        self.chunks.clear();
+        while self.events.try_recv().is_ok() {}
     }
 
     pub fn peek(&self) -> Option<&BufferedChunk> {
@@ -113,11 +123,10 @@ impl PrefetchBuffer {
     }
 
     /// The first chunk, to take records from. If it was evicted, it is fetched again instead.
-    pub fn open_first(&mut self, now: Instant) -> Option<&mut BufferedChunk> {
-        self.evict_at = Some(now + STALL_TIME);
+    pub fn open_first(&mut self) -> Option<&mut BufferedChunk> {
         let &BufferedChunk { partition, evicted, .. } = self.chunks.front()?;
         let Some(evicted) = evicted else { return self.chunks.front_mut() };
-        let task = self.spawn(partition, Some(evicted.first));
+        let task = self.spawn(partition, ReadPosition::Offset(evicted.first));
         let reader = self.readers.get_mut(&partition).expect("a stopped partition has no chunks");
         std::mem::replace(&mut reader.task, task).abort();
         self.chunks.retain(|it| it.partition != partition);
@@ -125,15 +134,18 @@ impl PrefetchBuffer {
     }
 
     /// Returns when it has to be called again.
-    pub fn evict_if_stalled(&mut self, now: Instant) -> Option<Instant> {
-        if self.evict_at.take_if(|at| *at <= now || self.chunks.is_empty()).is_some() {
-            for buffered in self.chunks.iter_mut().filter(|it| it.chunk.records.len() > 0) {
+    pub fn evict_expired(&mut self, now: Instant) -> Option<Instant> {
+        if self.next_eviction.is_some_and(|at| at <= now) {
+            for buffered in
+                self.chunks.iter_mut().filter(|it| it.chunk.memory.is_some() && it.evict_at <= now)
+            {
                 buffered.evicted =
                     Some(EvictedRecords { first: buffered.position(), count: buffered.record_count() });
                 buffered.chunk.records = Default::default();
                 buffered.chunk.memory = None;
             }
+            self.next_eviction = self.chunks.iter().map(|it| it.evict_at).filter(|at| now < *at).min();
         }
-        self.evict_at
+        self.next_eviction
     }
 }

@@ -5,37 +5,38 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status, Streaming};
-use vltava_broker_core::request_memory::MemoryPermit;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
 use vltava_model::{ErrorCode, Offset, PartitionIndex, Refusal, TopicId, TopicPartition};
 use vltava_proto::pubsub::subscribe_request::Action;
-use vltava_proto::pubsub::{Join, Record, SubscribeRequest, SubscribeResponse};
+use vltava_proto::pubsub::{Join, SubscribeRequest};
+use vltava_proto::v1::offset_query::At;
 use vltava_proto::v1::subscribe_response::Event;
 use vltava_proto::v1::{self, LeaveGroup};
 
+use super::delivery::{Delivery, DeliveryCredit};
 use super::ledger::DeliveryLedger;
 use super::membership::{GroupMembership, lease_duration};
 use super::prefetch::PrefetchBuffer;
-use super::reader::{ReadOutput, ReaderEvent};
+use super::reader::{ReadOutput, ReadPosition, ReaderEvent};
 use super::settings::{SubscriberLimits, SubscriberSettings};
+use crate::plain::memory_size;
 use crate::pubsub::status::{self, from_refusal};
 use crate::{login, partition_with_id, quotas, relay};
 
-/// A quarter of gRPC's default message limit.
-const DELIVERY_BYTES_MAX: usize = 1 << 20;
+/// tonic reports a cancelled call like a closed sending side. Only its response stream is then dropped as well.
+const CANCELLATION_WAIT: Duration = Duration::from_millis(100);
 /// How long the last commit, and then leaving the group, may take.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A response, and the memory that it holds until it is sent.
-#[derive(Default)]
-pub struct Delivery {
-    pub response: SubscribeResponse,
-    pub memory: Option<Arc<MemoryPermit>>,
+struct SubscribedTopic {
+    id: TopicId,
+    /// At the time of the join.
+    partition_count: u32,
 }
 
 type Deliveries = mpsc::Sender<Result<Delivery, Status>>;
@@ -45,7 +46,8 @@ pub struct Subscriber {
     caller: Caller,
     group: String,
     member_id: String,
-    topics: BTreeMap<Arc<str>, TopicId>,
+    topics: BTreeMap<Arc<str>, SubscribedTopic>,
+    start: At,
     /// The coordinator names revoked partitions without their topic ids.
     assigned_topics: BTreeMap<String, TopicId>,
     membership: GroupMembership,
@@ -69,7 +71,10 @@ impl Subscriber {
         for name in &join.topics {
             let topic =
                 relay::find_topic(&state, &caller, Operation::Read, name).await.map_err(from_refusal)?;
-            topics.insert(topic.name.clone(), topic.id);
+            topics.insert(
+                topic.name.clone(),
+                SubscribedTopic { id: topic.id, partition_count: topic.partition_count() },
+            );
         }
         let limit = limits.admit_subscriber()?;
         if join.member_id.is_empty() {
@@ -92,6 +97,7 @@ impl Subscriber {
             group: join.group,
             member_id: join.member_id,
             topics,
+            start: settings.start,
             assigned_topics: BTreeMap::new(),
             membership,
             throttled_until: now,
@@ -111,6 +117,7 @@ impl Subscriber {
             status = login::end(&caller) => Err(status),
             result = self.serve(&mut inbound, &out) => result,
         };
+        self.buffer.clear();
         let committed = timeout(END_TIMEOUT, self.commit_last()).await.unwrap_or_else(|_| {
             Err(Refusal::new(
                 ErrorCode::RequestTimedOut,
@@ -118,7 +125,7 @@ impl Subscriber {
             ))
         });
         let result = result.and(committed.map_err(from_refusal));
-        let may_resume = out.is_closed()
+        let may_resume = timeout(CANCELLATION_WAIT, out.closed()).await.is_ok()
             || result
                 .as_ref()
                 .is_err_and(|it| matches!(it.code(), Code::Unavailable | Code::Unauthenticated));
@@ -152,7 +159,15 @@ impl Subscriber {
     ) -> Result<(), Status> {
         let mut published = self.state.metadata_published();
         published.mark_changed();
+        let overdraft = Arc::new(Semaphore::new(1));
+        let mut is_confirmed = false;
         loop {
+            // A client that publishes after the confirmation must get its own record.
+            if !is_confirmed && (matches!(self.start, At::Earliest(_)) || self.ledger.is_positioned()) {
+                // If the channel is full, a delivery confirms the join.
+                let _ = out.try_send(Ok(Delivery::default()));
+                is_confirmed = true;
+            }
             let now = Instant::now();
             while let Some(empty) = self.buffer.pop_empty() {
                 self.ledger.skip_to(empty.partition, empty.position());
@@ -160,10 +175,16 @@ impl Subscriber {
             let is_deliverable = self.allowed_records(now) > 0;
             self.membership.send(self.ledger.take_actions(now));
             let throttled_until = Some(self.throttled_until).filter(|until| *until > now);
-            let wake_at = [self.ledger.next_deadline(), self.buffer.evict_if_stalled(now), throttled_until]
+            let wake_at = [self.ledger.next_deadline(), self.buffer.evict_expired(now), throttled_until]
                 .into_iter()
                 .flatten()
                 .min();
+            let first_bytes =
+                self.buffer.peek().and_then(|it| it.chunk.records.as_slice().first()).map_or(0, memory_size);
+            let budget = &self.state.relay_memory;
+            let writable = async {
+                (out.reserve().await, DeliveryCredit::acquire(budget, &overdraft, first_bytes).await)
+            };
             // Whatever can stop a delivery comes before it, and acknowledgements before their timeout.
             tokio::select! {
                 biased;
@@ -176,8 +197,8 @@ impl Subscriber {
                 () = out.closed() => return Ok(()),
                 () = tokio::time::sleep_until(wake_at.unwrap_or(now)), if wake_at.is_some() => self.check_progress()?,
                 event = self.buffer.receive() => self.handle_reader_event(event).map_err(from_refusal)?,
-                Ok(slot) = out.reserve(), if is_deliverable => {
-                    if let Some(delivery) = self.next_delivery().map_err(from_refusal)? {
+                (Ok(slot), credit) = writable, if is_deliverable => {
+                    if let Some(delivery) = self.next_delivery(credit).map_err(from_refusal)? {
                         slot.send(Ok(delivery));
                     }
                 }
@@ -188,9 +209,13 @@ impl Subscriber {
     fn check_subscription(&self) -> Result<(), Refusal> {
         relay::check_read(&self.caller, &Resource::Group(&self.group))?;
         let image = self.state.image();
-        self.topics.iter().try_for_each(|(name, id)| {
+        self.topics.iter().try_for_each(|(name, subscribed)| {
             relay::check_read(&self.caller, &Resource::Topic(name))?;
-            image.topic_named(name).filter(|topic| topic.id == *id).map(drop).ok_or_else(|| deleted(name))
+            image
+                .topic_named(name)
+                .filter(|topic| topic.id == subscribed.id)
+                .map(drop)
+                .ok_or_else(|| deleted(name))
         })
     }
 
@@ -223,8 +248,15 @@ impl Subscriber {
                     let position = new.committed_offset.map(Offset::new);
                     self.ledger.assign(partition, new.topic.as_str().into(), position);
                     match self.topics.get(new.topic.as_str()) {
-                        Some(id) if *id == partition.topic => {
-                            self.buffer.start(partition, position, self.limits.admit_partition()?)
+                        Some(topic) if topic.id == partition.topic => {
+                            // All records of an added partition are newer than the subscription.
+                            let start = if new.partition < topic.partition_count {
+                                self.start
+                            } else {
+                                At::Earliest(true)
+                            };
+                            let position = position.map_or(ReadPosition::Lookup(start), ReadPosition::Offset);
+                            self.buffer.start(partition, position, self.limits.admit_partition()?);
                         }
                         Some(_) => {
                             let message =
@@ -272,31 +304,25 @@ impl Subscriber {
     }
 
     /// Asks the ledger again, because the lease may have expired while the client did not read.
-    fn next_delivery(&mut self) -> Result<Option<Delivery>, Refusal> {
+    fn next_delivery(&mut self, mut credit: DeliveryCredit) -> Result<Option<Delivery>, Refusal> {
         let now = Instant::now();
         let allowed = self.allowed_records(now);
-        let Some(first) = self.buffer.open_first(now).filter(|_| allowed > 0) else { return Ok(None) };
+        let Some(first) = self.buffer.open_first().filter(|_| allowed > 0) else { return Ok(None) };
         let topic = self.ledger.topic(first.partition).to_owned();
         relay::check_read(&self.caller, &Resource::Group(&self.group))?;
         relay::check_read(&self.caller, &Resource::Topic(&topic))?;
-        let bytes_max = quotas::limit_to_burst(&self.caller, DELIVERY_BYTES_MAX);
+        credit.bytes = quotas::limit_to_burst(&self.caller, credit.bytes);
         let start = first.position();
-        let mut records: Vec<Record> = Vec::with_capacity(allowed);
-        let mut bytes = 0;
-        while records.len() < allowed
-            && let Some(size) = first.chunk.records.as_slice().first().map(Message::encoded_len)
-            && (records.is_empty() || bytes + size <= bytes_max)
-        {
-            bytes += size;
-            records.extend(first.chunk.records.next());
-        }
-        self.throttled_until = now + quotas::record_bytes(&self.caller, QuotaKey::ConsumerByteRate, bytes);
-        let delivery_id = self.ledger.deliver(first.partition, start..first.position(), records.len(), now);
-        let partition = first.partition.partition.get();
-        let response = SubscribeResponse { records, topic, partition, delivery_id, member_id: String::new() };
-        let memory = first.chunk.memory.clone();
+        let mut delivery = credit.fill(&mut first.chunk.records, allowed);
+        let response = &mut delivery.response;
+        self.throttled_until =
+            now + quotas::record_bytes(&self.caller, QuotaKey::ConsumerByteRate, response.encoded_len());
+        response.delivery_id =
+            self.ledger.deliver(first.partition, start..first.position(), response.records.len(), now);
+        response.partition = first.partition.partition.get();
+        response.topic = topic;
         self.buffer.pop_empty();
-        Ok(Some(Delivery { response, memory }))
+        Ok(Some(delivery))
     }
 }
 
