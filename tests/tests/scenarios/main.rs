@@ -12,6 +12,7 @@
 //! | `restarts` | rolling and full restarts, replaced disks, separate controllers and brokers |
 //! | `quorum` | controllers lost, wiped, added and removed; many changes of metadata |
 //! | `replicas` | too few replicas, and replicas with a large backlog |
+//! | `pubsub` | quotas, schema id validation and partial failures of forwarded records |
 //! | `rebuilds` | the throttle for replicas that catch up outside the ISR |
 //! | `moves` | reassignments while nodes are killed |
 //! | `command_failover` | long commands that lose their server |
@@ -134,6 +135,7 @@ mod paused_consumers;
 mod pauses;
 mod pipes;
 mod point_in_time;
+mod pubsub;
 mod quorum;
 mod rack_aware_clients;
 mod racks;

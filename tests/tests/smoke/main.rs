@@ -36,6 +36,7 @@ mod operator_commands;
 mod pauses;
 mod pipes;
 mod point_in_time;
+mod pubsub;
 mod quick_start;
 mod quorum;
 mod rack_aware_clients;
