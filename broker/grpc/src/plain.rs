@@ -156,6 +156,11 @@ impl Unpacker {
         }
     }
 
+    /// Whether any batch that has not been opened is compressed.
+    pub fn is_compressed(&self) -> bool {
+        self.batches.as_slice().iter().any(|batch| batch.header().compression != Compression::None)
+    }
+
     pub fn is_done(&self) -> bool {
         self.carried_over.is_none() && self.open.is_none() && self.batches.as_slice().is_empty()
     }

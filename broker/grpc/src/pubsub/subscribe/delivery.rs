@@ -7,7 +7,6 @@ use tokio::sync::Semaphore;
 use vltava_broker_core::request_memory::{MemoryPermit, RequestMemory, shrink};
 use vltava_proto::pubsub::{Record, SubscribeResponse};
 
-use super::reader::detach;
 use crate::plain::memory_size;
 
 /// A quarter of gRPC's default message limit.
@@ -55,8 +54,7 @@ impl DeliveryCredit {
             count += 1;
             bytes += size;
         }
-        let mut records: Vec<_> = source.take(count).collect();
-        detach(&mut records);
+        let records = source.take(count).collect();
         Delivery {
             response: SubscribeResponse { records, ..SubscribeResponse::default() },
             memory: shrink(self.permit, bytes),

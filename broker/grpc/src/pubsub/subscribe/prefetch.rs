@@ -36,6 +36,8 @@ impl Drop for ReaderTask {
 pub struct BufferedChunk {
     pub partition: TopicPartition,
     pub chunk: FetchedChunk,
+    /// Whether it takes more than one delivery.
+    pub is_split: bool,
     evict_at: Instant,
     /// An evicted chunk keeps its room, so that nothing else is fetched until the subscriber continues.
     evicted: Option<EvictedRecords>,
@@ -103,7 +105,7 @@ impl PrefetchBuffer {
             if self.context.state.relay_memory.is_short_for_prefetch() { SHORT_HOLD_TIME } else { HOLD_TIME };
         let evict_at = now + hold_time;
         self.next_eviction = Some(self.next_eviction.map_or(evict_at, |at| at.min(evict_at)));
-        self.chunks.push_back(BufferedChunk { partition, chunk, evict_at, evicted: None });
+        self.chunks.push_back(BufferedChunk { partition, chunk, is_split: false, evict_at, evicted: None });
     }
 
     /// Stops all readers, and releases their memory.

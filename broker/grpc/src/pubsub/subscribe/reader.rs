@@ -13,12 +13,12 @@ use tokio::time::Instant;
 use vltava_broker_core::request_memory::{MemoryPermit, kib, shrink};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::batch::BatchHeader;
-use vltava_model::{ErrorCode, Offset, Refusal, TopicPartition};
+use vltava_model::{Backoff, ErrorCode, Offset, Refusal, TopicPartition};
 use vltava_proto::v1::{FetchRequest, Record, offset_query};
 
 use super::settings::SubscriberSettings;
 use crate::plain::{RecordChunk, RecordsError, Unpacker};
-use crate::pubsub::leader::{PartitionLeader, RETRY_BACKOFF};
+use crate::pubsub::leader::PartitionLeader;
 
 const CHUNK_BYTES_MAX: usize = 4 << 20;
 /// Unpacked records take up to about this many times their stored size. The excess has to be fetched again.
@@ -26,6 +26,9 @@ const EXPANSION: usize = 8;
 
 const WAITING_FETCH_BYTES: usize = 32 << 10;
 const FETCH_WAIT_MS: u32 = 30_000;
+
+/// Slower than a publisher's, because all readers of a failed leader retry at once.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 
 /// If a leader cannot be reached for this long and is not replaced, the subscriber should try another broker.
 const UNREACHABLE_TIME_MAX: Duration = Duration::from_secs(30);
@@ -131,6 +134,9 @@ impl PartitionReader {
     }
 
     async fn look_up(&self, at: offset_query::At) -> Result<Offset, Refusal> {
+        let state = &self.context.state;
+        // It queues like a fetch, so that many new subscribers do not flood the leaders.
+        let _turn = state.relay_memory.acquire_for_prefetch(chunk_bytes(state)).await;
         Box::pin(self.leader().list_offset(at, self.context.settings.isolation)).await
     }
 
@@ -179,9 +185,7 @@ impl PartitionReader {
             self.is_behind = !self.is_behind && offset.get() < response.high_watermark;
             return Ok(());
         }
-        // A few bytes may decompress to many, which must not block a runtime worker.
-        let unpacking = vltava_threads::offload(move || unpack(response.batches, offset, end, bytes));
-        let chunk = vltava_threads::joined(unpacking).await?;
+        let chunk = unpack(response.batches, offset, end, bytes).await?;
         self.is_behind = chunk.next.get() < response.high_watermark;
         self.position = ReadPosition::Offset(chunk.next);
         self.emit(ReadOutput::Chunk(FetchedChunk {
@@ -218,14 +222,24 @@ impl PartitionReader {
     }
 }
 
-fn unpack(batches: Bytes, from: Offset, end: Offset, max_bytes: usize) -> Result<RecordChunk, RecordsError> {
+async fn unpack(
+    batches: Bytes,
+    from: Offset,
+    end: Offset,
+    max_bytes: usize,
+) -> Result<RecordChunk, RecordsError> {
     let is_start_skipped = BatchHeader::peek(&batches)?.is_some_and(|header| header.base_offset < from);
     let mut unpacker = Unpacker::new(batches, from, end)?;
-    let mut chunk = unpacker.next_chunk(max_bytes)?;
-    if is_start_skipped || !unpacker.is_done() {
-        detach(&mut chunk.records);
-    }
-    Ok(chunk)
+    let is_compressed = unpacker.is_compressed();
+    let mut unpack = move || {
+        let mut chunk = unpacker.next_chunk(max_bytes)?;
+        if is_start_skipped || !unpacker.is_done() {
+            detach(&mut chunk.records);
+        }
+        Ok(chunk)
+    };
+    // A few bytes may decompress to many, which must not block a runtime worker.
+    if is_compressed { vltava_threads::joined(vltava_threads::offload(unpack)).await } else { unpack() }
 }
 
 /// Copies records that are only a part of their buffer, all of which they would otherwise keep in memory uncounted.

@@ -22,7 +22,7 @@ use super::delivery::{Delivery, DeliveryCredit};
 use super::ledger::DeliveryLedger;
 use super::membership::{GroupMembership, lease_duration};
 use super::prefetch::PrefetchBuffer;
-use super::reader::{ReadOutput, ReadPosition, ReaderEvent};
+use super::reader::{ReadOutput, ReadPosition, ReaderEvent, detach};
 use super::settings::{SubscriberLimits, SubscriberSettings};
 use crate::plain::memory_size;
 use crate::pubsub::status::{self, from_refusal};
@@ -315,6 +315,10 @@ impl Subscriber {
         let start = first.position();
         let mut delivery = credit.fill(&mut first.chunk.records, allowed);
         let response = &mut delivery.response;
+        first.is_split |= first.record_count() > 0;
+        if first.is_split {
+            detach(&mut response.records);
+        }
         self.throttled_until =
             now + quotas::record_bytes(&self.caller, QuotaKey::ConsumerByteRate, response.encoded_len());
         response.delivery_id =
