@@ -23,6 +23,7 @@ use tower_service::Service;
 use vltava_broker_core::request_memory::{MemoryPermit, RequestMemory};
 use vltava_broker_core::requests::Caller;
 use vltava_broker_core::state::BrokerState;
+use vltava_model::access::QuotaKey;
 use vltava_proto::codec::SizedCodec;
 use vltava_threads::lock;
 use vltava_transport::{MessageSplitBody, PeerInfo};
@@ -84,8 +85,8 @@ impl MessageMemory {
     pub async fn apply_quota(&self, caller: &Caller, bytes: usize) {
         let is_applied = std::mem::replace(&mut lock(&self.0).is_quota_applied, true);
         if !is_applied {
-            let step_bytes = if lock(&self.0).is_relayed { quotas::PUBLISH_STEP_BYTES } else { usize::MAX };
-            quotas::pace_produced(caller, bytes, step_bytes).await;
+            quotas::wait(caller, QuotaKey::ProducerByteRate).await;
+            quotas::record_bytes(caller, QuotaKey::ProducerByteRate, bytes);
         }
     }
 

@@ -18,7 +18,7 @@ use vltava_proto::v1::{
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A publisher is throttled as if it sent batches of this size.
-pub const PUBLISH_STEP_BYTES: usize = 256 << 10;
+const PUBLISH_STEP_BYTES: usize = 256 << 10;
 
 /// Whether the call comes from a broker, which has applied its client's quota already.
 fn is_relayed(caller: &Caller) -> bool {
@@ -44,11 +44,24 @@ pub async fn wait(caller: &Caller, key: QuotaKey) {
 
 /// Records produced bytes in steps, and waits before each. A single delay is limited, so a request with many
 /// batches would otherwise exceed the quota.
-pub async fn pace_produced(caller: &Caller, bytes: usize, step_bytes: usize) {
-    for done in (0..bytes.max(1)).step_by(step_bytes) {
+pub async fn pace_produced(caller: &Caller, bytes: usize) {
+    for done in (0..bytes).step_by(PUBLISH_STEP_BYTES) {
         wait(caller, QuotaKey::ProducerByteRate).await;
-        record_bytes(caller, QuotaKey::ProducerByteRate, step_bytes.min(bytes - done));
+        record_bytes(caller, QuotaKey::ProducerByteRate, PUBLISH_STEP_BYTES.min(bytes - done));
     }
+}
+
+/// Refuses a unary call with more records than its quota allows at once. Pacing it would only exceed its deadline.
+pub fn check_produced_burst(caller: &Caller, bytes: usize) -> Result<(), Refusal> {
+    let burst = caller.access.burst_limit(QuotaKey::ProducerByteRate, caller);
+    let max = burst.map_or(usize::MAX, |burst| PUBLISH_STEP_BYTES.max(burst as usize));
+    if bytes <= max {
+        return Ok(());
+    }
+    let message = format!(
+        "the request has {bytes} bytes, but the quota producer_byte_rate allows {max} at once: send smaller requests, or use PublishStream"
+    );
+    Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message))
 }
 
 /// Limits the size of one response to the burst that the client's quota allows.

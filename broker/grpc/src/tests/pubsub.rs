@@ -3,7 +3,7 @@
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Code;
-use vltava_model::access::{Permission, ResourceType, acl};
+use vltava_model::access::{Permission, QuotaEntity, QuotaKey, ResourceType, acl};
 use vltava_proto::pubsub::pub_sub_client::PubSubClient;
 use vltava_proto::pubsub::subscribe_request::Action;
 use vltava_proto::pubsub::*;
@@ -170,6 +170,17 @@ async fn a_subscriber_at_the_end_gets_what_is_published_after_its_first_heartbea
             client.publish(plain(&[&"x".repeat(bytes)])).await.unwrap();
             assert_eq!(subscription.next().await, Ok(vec![offset]));
         }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_request_that_exceeds_the_burst_of_its_quota_is_refused() {
+    with_broker(async |broker, client| {
+        let everybody = QuotaEntity::Client { user: Some(None), client_id: None };
+        broker.set_access(&[record::quota(&everybody, QuotaKey::ProducerByteRate, Some(1000.0))]);
+        let refused = client.publish(plain(&[&*"x".repeat(200_000); 2])).await;
+        assert_eq!(refused.unwrap_err().code(), Code::ResourceExhausted);
     })
     .await;
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use tonic::Status;
+use tonic::{Code, Status};
 use vltava_broker_core::request_memory::MemoryPermit;
 use vltava_broker_core::requests::append::max_batch_bytes;
 use vltava_broker_core::requests::{Caller, Operation};
@@ -27,7 +27,7 @@ use super::token::PublishToken;
 use crate::message_memory::MessageMemory;
 use crate::pubsub::leader::PartitionLeader;
 use crate::pubsub::status;
-use crate::relay;
+use crate::{quotas, relay};
 
 /// The results of this many records fit into gRPC's default message limit.
 const RECORDS_MAX: usize = 100_000;
@@ -69,6 +69,10 @@ impl Publisher {
         request: PublishRequest,
         deadline: Option<Instant>,
     ) -> Result<PublishResponse, Status> {
+        if request.records().len() > 1 {
+            quotas::check_produced_burst(&self.caller, request.records().bytes())
+                .map_err(|refusal| status::with_code(Code::ResourceExhausted, refusal))?;
+        }
         self.memory.apply_quota(&self.caller, request.records().bytes()).await;
         let request = self.prepare(request).await.map_err(status::from_refusal)?;
         let mut outcomes = self.run_round(&[request], deadline).await.map_err(status::from_refusal)?;

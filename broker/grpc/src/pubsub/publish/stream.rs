@@ -78,7 +78,7 @@ async fn read_requests(
         if queue.send(QueuedRequest { request, stream_permit }).is_err() {
             break;
         }
-        quotas::pace_produced(&publisher.caller, bytes, quotas::PUBLISH_STEP_BYTES).await;
+        quotas::pace_produced(&publisher.caller, bytes).await;
     }
     Ok(())
 }

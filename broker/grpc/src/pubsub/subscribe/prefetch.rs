@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -38,6 +39,7 @@ pub struct BufferedChunk {
     pub chunk: FetchedChunk,
     /// Whether it takes more than one delivery.
     pub is_split: bool,
+    fetched_at: Instant,
     evict_at: Instant,
     /// An evicted chunk keeps its room, so that nothing else is fetched until the subscriber continues.
     evicted: Option<EvictedRecords>,
@@ -73,7 +75,8 @@ impl PrefetchBuffer {
     pub fn new(state: Arc<BrokerState>, group: String, settings: SubscriberSettings) -> Self {
         let (sender, events) = mpsc::unbounded_channel();
         let room = Arc::new(Semaphore::new(BUFFER_CHUNKS * kib(chunk_bytes(&state))));
-        let context = Arc::new(ReaderContext { state, group, settings, room, events: sender });
+        let context =
+            Arc::new(ReaderContext { state, group, settings, room, is_slow: false.into(), events: sender });
         Self { context, events, readers: BTreeMap::new(), chunks: VecDeque::new(), next_eviction: None }
     }
 
@@ -105,7 +108,14 @@ impl PrefetchBuffer {
             if self.context.state.relay_memory.is_short_for_prefetch() { SHORT_HOLD_TIME } else { HOLD_TIME };
         let evict_at = now + hold_time;
         self.next_eviction = Some(self.next_eviction.map_or(evict_at, |at| at.min(evict_at)));
-        self.chunks.push_back(BufferedChunk { partition, chunk, is_split: false, evict_at, evicted: None });
+        self.chunks.push_back(BufferedChunk {
+            partition,
+            chunk,
+            is_split: false,
+            fetched_at: now,
+            evict_at,
+            evicted: None,
+        });
     }
 
     /// Stops all readers, and releases their memory.
@@ -122,6 +132,13 @@ impl PrefetchBuffer {
     /// Removes the first chunk if it has nothing to deliver.
     pub fn pop_empty(&mut self) -> Option<BufferedChunk> {
         self.chunks.pop_front_if(|it| it.record_count() == 0)
+    }
+
+    /// Ends a delivery from the first chunk. A subscriber that drains a chunk quickly is no longer slow.
+    pub fn close_first(&mut self, now: Instant) {
+        if self.pop_empty().is_some_and(|drained| now < drained.fetched_at + SHORT_HOLD_TIME) {
+            self.context.is_slow.store(false, Ordering::Relaxed);
+        }
     }
 
     /// The first chunk, to take records from. If it was evicted, it is fetched again instead.
@@ -145,6 +162,7 @@ impl PrefetchBuffer {
                     Some(EvictedRecords { first: buffered.position(), count: buffered.record_count() });
                 buffered.chunk.records = Default::default();
                 buffered.chunk.memory = None;
+                self.context.is_slow.store(true, Ordering::Relaxed);
             }
             self.next_eviction = self.chunks.iter().map(|it| it.evict_at).filter(|at| now < *at).min();
         }

@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -21,6 +22,9 @@ use crate::plain::{RecordChunk, RecordsError, Unpacker};
 use crate::pubsub::leader::PartitionLeader;
 
 const CHUNK_BYTES_MAX: usize = 4 << 20;
+/// A slow subscriber would fetch large chunks again after every eviction. It gets two of this size instead, which it
+/// keeps outside the budget.
+const SLOW_CHUNK_BYTES: usize = 64 << 10;
 /// Unpacked records take up to about this many times their stored size. The excess has to be fetched again.
 const EXPANSION: usize = 8;
 
@@ -70,6 +74,7 @@ pub struct ReaderContext {
     pub settings: SubscriberSettings,
     /// The free part of the subscriber's buffer, in KiB.
     pub room: Arc<Semaphore>,
+    pub is_slow: AtomicBool,
     /// Bounded by `room`.
     pub events: mpsc::UnboundedSender<ReaderEvent>,
 }
@@ -159,16 +164,22 @@ impl PartitionReader {
 
     async fn read_chunk(&mut self, offset: Offset) -> Result<(), Refusal> {
         let ReaderContext { state, settings, room: buffer, .. } = &*self.context;
-        let mut bytes = chunk_bytes(state);
+        let full_bytes = chunk_bytes(state);
         let mut room = None;
         let mut memory = None;
         if self.is_behind {
-            room = buffer.clone().acquire_many_owned(kib(bytes) as u32).await.ok();
-            memory = Some(state.relay_memory.acquire_for_prefetch(bytes).await);
+            room = buffer.clone().acquire_many_owned(kib(full_bytes) as u32).await.ok();
+            memory = Some(state.relay_memory.acquire_for_prefetch(full_bytes).await);
         }
+        let is_slow = self.context.is_slow.load(Ordering::Relaxed);
+        let mut bytes = if is_slow { SLOW_CHUNK_BYTES } else { full_bytes };
         let request = FetchRequest {
             offset: offset.get(),
-            max_bytes: if self.is_behind { bytes / EXPANSION } else { WAITING_FETCH_BYTES } as u32,
+            max_bytes: if self.is_behind {
+                WAITING_FETCH_BYTES.max(bytes / EXPANSION)
+            } else {
+                WAITING_FETCH_BYTES
+            } as u32,
             max_wait_ms: if self.is_behind { 0 } else { FETCH_WAIT_MS },
             isolation_level: settings.isolation.into(),
             ..FetchRequest::default()
@@ -177,7 +188,10 @@ impl PartitionReader {
         let end = Offset::new(response.next_offset);
         if !self.is_behind {
             bytes = bytes.min(response.batches.len() * EXPANSION);
-            room = buffer.clone().try_acquire_many_owned(kib(bytes) as u32).ok();
+            room = buffer
+                .clone()
+                .try_acquire_many_owned(kib(if is_slow { full_bytes } else { bytes }) as u32)
+                .ok();
             memory = state.relay_memory.take_for_prefetch(bytes);
         }
         if end <= offset || room.is_none() || memory.is_none() {
@@ -191,8 +205,8 @@ impl PartitionReader {
         self.emit(ReadOutput::Chunk(FetchedChunk {
             records: chunk.records.into_iter(),
             end: chunk.next,
-            memory: shrink(memory, chunk.bytes),
-            _room: shrink(room, chunk.bytes),
+            memory: shrink(memory, chunk.bytes).filter(|_| !is_slow || chunk.bytes > SLOW_CHUNK_BYTES),
+            _room: if is_slow { room } else { shrink(room, chunk.bytes) },
         }));
         Ok(())
     }

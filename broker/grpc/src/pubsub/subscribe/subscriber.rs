@@ -325,7 +325,7 @@ impl Subscriber {
             self.ledger.deliver(first.partition, start..first.position(), response.records.len(), now);
         response.partition = first.partition.partition.get();
         response.topic = topic;
-        self.buffer.pop_empty();
+        self.buffer.close_first(now);
         Ok(Some(delivery))
     }
 }
