@@ -47,7 +47,7 @@ async function subscribe(memberId) {
   stream.write({ join: { group, topics: [topic], memberId } });
   for await (const delivery of stream) {
     for (const record of delivery.records) {
-      console.log(String(record.value)); // Process the record here.
+      console.log(String(record.value ?? "")); // Process the record here.
     }
     stream.write({ acknowledge: delivery.deliveryId });
   }

@@ -47,7 +47,7 @@ def subscribe(topic: str, group: str) -> None:
         try:
             for delivery in broker.Subscribe(iter(requests.get, None)):
                 for record in delivery.records:
-                    print(record.value.decode(), flush=True)  # Process the record here.
+                    print(record.value.decode(errors="replace"), flush=True)  # Process the record here.
                 requests.put(pb.SubscribeRequest(acknowledge=delivery.delivery_id))
         except grpc.RpcError as error:
             back_off(error)
