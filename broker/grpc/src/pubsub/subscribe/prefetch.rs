@@ -14,6 +14,7 @@ use vltava_model::{Offset, TopicPartition};
 
 use super::reader::{FetchedChunk, PartitionReader, ReadPosition, ReaderContext, ReaderEvent, chunk_bytes};
 use super::settings::SubscriberSettings;
+use crate::plain::memory_size;
 
 /// One chunk is fetched while the other is delivered.
 const BUFFER_CHUNKS: usize = 2;
@@ -49,11 +50,20 @@ pub struct BufferedChunk {
 struct EvictedRecords {
     first: Offset,
     count: usize,
+    first_bytes: usize,
 }
 
 impl BufferedChunk {
     pub fn record_count(&self) -> usize {
         self.evicted.map_or(self.chunk.records.len(), |it| it.count)
+    }
+
+    /// It survives an eviction, so that a record is fetched again only when it can be delivered.
+    pub fn first_record_bytes(&self) -> usize {
+        self.evicted
+            .map(|it| it.first_bytes)
+            .or(self.chunk.records.as_slice().first().map(memory_size))
+            .unwrap_or(0)
     }
 
     /// The offset of the first undelivered record, or the chunk's end.
@@ -158,8 +168,11 @@ impl PrefetchBuffer {
             for buffered in
                 self.chunks.iter_mut().filter(|it| it.chunk.memory.is_some() && it.evict_at <= now)
             {
-                buffered.evicted =
-                    Some(EvictedRecords { first: buffered.position(), count: buffered.record_count() });
+                buffered.evicted = Some(EvictedRecords {
+                    first: buffered.position(),
+                    count: buffered.record_count(),
+                    first_bytes: buffered.first_record_bytes(),
+                });
                 buffered.chunk.records = Default::default();
                 buffered.chunk.memory = None;
                 self.context.is_slow.store(true, Ordering::Relaxed);

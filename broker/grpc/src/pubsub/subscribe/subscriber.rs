@@ -24,7 +24,6 @@ use super::membership::{GroupMembership, lease_duration};
 use super::prefetch::PrefetchBuffer;
 use super::reader::{ReadOutput, ReadPosition, ReaderEvent, detach};
 use super::settings::{SubscriberLimits, SubscriberSettings};
-use crate::plain::memory_size;
 use crate::pubsub::status::{self, from_refusal};
 use crate::{login, partition_with_id, quotas, relay};
 
@@ -179,8 +178,7 @@ impl Subscriber {
                 .into_iter()
                 .flatten()
                 .min();
-            let first_bytes =
-                self.buffer.peek().and_then(|it| it.chunk.records.as_slice().first()).map_or(0, memory_size);
+            let first_bytes = self.buffer.peek().map_or(0, |first| first.first_record_bytes());
             let budget = &self.state.relay_memory;
             let writable = async {
                 (out.reserve().await, DeliveryCredit::acquire(budget, &overdraft, first_bytes).await)
