@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
+use vltava_broker_core::requests::append::max_batch_bytes;
 use vltava_broker_core::requests::{Caller, target};
 use vltava_model::batch::{Batch, BatchError};
 use vltava_model::{ErrorCode, Offset, Refusal};
@@ -25,6 +26,7 @@ pub struct BatchAppender<'a> {
     pub attempts: &'a Semaphore,
     pub deadline: Option<Instant>,
     pub has_token: bool,
+    pub has_client_timestamps: bool,
 }
 
 impl BatchAppender<'_> {
@@ -60,6 +62,14 @@ impl BatchAppender<'_> {
     }
 
     async fn attempt(&self, batch: &Batch, is_in_doubt: &mut bool) -> Result<Offset, Refusal> {
+        // Checked here too, so that a failing leader cannot leave an oversized record in doubt.
+        let bytes = batch.bytes().len();
+        let max =
+            max_batch_bytes(self.leader.state, &self.leader.state.topic_config(self.leader.partition.topic));
+        if bytes > max && !*is_in_doubt {
+            let message = format!("the batch has {bytes} bytes, but max.message.bytes allows {max}");
+            return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
+        }
         let stored = self.leader.append(self.client, batch.bytes().clone()).await?;
         if stored.is_duplicate {
             let is_same =
@@ -91,6 +101,13 @@ impl BatchAppender<'_> {
     }
 
     fn explain(&self, mut failure: BatchFailure) -> BatchFailure {
+        if failure.refusal.code == ErrorCode::InvalidTimestamp && !self.has_client_timestamps {
+            let node = self.leader.state.node_id;
+            failure.refusal.message = format!(
+                "the leader rejects the timestamps that broker {node} has set: retry at another broker, and synchronize the brokers' clocks"
+            );
+            failure.is_retriable = true;
+        }
         if failure.is_producer_conflict() {
             if self.has_token {
                 failure.is_in_doubt |= failure.refusal.code == ErrorCode::InvalidProducerEpoch;

@@ -1,7 +1,7 @@
 //! Appends a round's records for one partition in order, in as few batches as possible.
 
-use vltava_model::Offset;
 use vltava_model::batch::{Batch, BatchBuilder, ProducerStamp};
+use vltava_model::{Offset, Refusal};
 
 use super::outcome::BatchFailure;
 
@@ -34,8 +34,16 @@ pub async fn append_in_order<F: Future<Output = Result<Offset, BatchFailure>>>(
             Err(failure) if failure.is_rejection() && count > 1 => count_max = count / 2,
             Err(failure) if failure.is_rejection() => results.push(Err(failure)),
             Err(failure) => {
-                results.resize(results.len() + count, Err(failure.clone()));
-                results.resize(groups.len(), Err(BatchFailure { is_in_doubt: false, ..failure }));
+                // A batch that was rejected after an attempt in doubt cannot be bisected, but may have valid groups.
+                let is_retriable = failure.is_retriable || count > 1;
+                results.resize(results.len() + count, Err(BatchFailure { is_retriable, ..failure.clone() }));
+                let message =
+                    format!("not sent, because earlier records failed: {}", failure.refusal.message);
+                let refusal = Refusal { message, ..failure.refusal };
+                results.resize(
+                    groups.len(),
+                    Err(BatchFailure { refusal, is_retriable: true, is_in_doubt: false }),
+                );
             }
         }
     }
@@ -46,7 +54,7 @@ pub async fn append_in_order<F: Future<Output = Result<Offset, BatchFailure>>>(
 mod tests {
     use futures_util::FutureExt;
     use vltava_model::batch::Compression;
-    use vltava_model::{ErrorCode, ProducerEpoch, ProducerId, Refusal, Sequence};
+    use vltava_model::{ErrorCode, ProducerEpoch, ProducerId, Sequence};
 
     use super::*;
 

@@ -19,11 +19,17 @@ pub struct RecordGroup {
     pub records: BatchBuilder,
     /// Their positions in the request.
     pub indexes: Vec<u32>,
+    pub has_client_timestamps: bool,
 }
 
 impl RecordGroup {
     fn new(partition: PartitionIndex) -> Self {
-        Self { partition, records: BatchBuilder::new(Compression::None), indexes: Vec::new() }
+        Self {
+            partition,
+            records: BatchBuilder::new(Compression::None),
+            indexes: Vec::new(),
+            has_client_timestamps: false,
+        }
     }
 }
 
@@ -63,6 +69,7 @@ impl Partitioner<'_> {
                 groups.push(std::mem::replace(group, RecordGroup::new(partition)));
             }
             group.records.append(record.timestamp_ms.unwrap_or(now_ms), key, value, &headers)?;
+            group.has_client_timestamps |= record.timestamp_ms.is_some();
             group.indexes.push(index);
         }
         groups.extend(open.into_values());

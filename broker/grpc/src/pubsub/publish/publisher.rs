@@ -225,7 +225,15 @@ impl Publisher {
         let mut appends = Vec::with_capacity(partitions.len());
         for (&partition, entries) in &partitions {
             let leader = PartitionLeader { state: &self.state, partition };
-            let appender = BatchAppender { leader, client: &self.caller, attempts, deadline, has_token };
+            let has_client_timestamps = entries.iter().any(|entry| entry.group.has_client_timestamps);
+            let appender = BatchAppender {
+                leader,
+                client: &self.caller,
+                attempts,
+                deadline,
+                has_token,
+                has_client_timestamps,
+            };
             let groups: Vec<_> = entries.iter().map(|entry| &entry.group.records).collect();
             appends.push(async move {
                 append_in_order(&groups, stamp, self.batch_bytes(partition.topic), |batch| {
@@ -237,6 +245,9 @@ impl Publisher {
         let results = join_all(appends).await;
         for (entry, result) in partitions.values().flatten().zip(results.into_iter().flatten()) {
             outcomes[entry.request].record(entry.group, result);
+        }
+        for failure in outcomes.iter_mut().flat_map(|it| &mut it.response.failures) {
+            failure.record_indexes.sort_unstable();
         }
         outcomes
     }

@@ -12,7 +12,7 @@ use vltava_broker_core::request_memory::kib;
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::pubsub::{PublishRequest, PublishStreamResponse};
 
-use super::outcome::RequestOutcome;
+use super::outcome::{BatchFailure, RequestOutcome};
 use super::publisher::{PreparedRequest, Publisher};
 use crate::pubsub::status;
 use crate::{login, quotas};
@@ -113,6 +113,9 @@ async fn respond(outcomes: Vec<RequestOutcome>, out: &Responses) -> Result<(), S
             bytes = 0;
         }
         let failure = outcome.failure.clone().filter(|it| !it.is_rejection());
+        // Without a token, a new stream can always continue.
+        let failure =
+            failure.map(|it| BatchFailure { is_retriable: it.is_retriable || !outcome.has_token(), ..it });
         // The client must not get the next token for a request that it should repeat.
         let response =
             if failure.is_some() && outcome.has_token() { outcome.into_result()? } else { outcome.response };
