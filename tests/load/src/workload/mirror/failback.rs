@@ -7,7 +7,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 use vltava_client::{ClientError, Isolation, Record, TransactionalOptions, TransactionalProducer};
-use vltava_model::TopicId;
+use vltava_model::{ErrorCode, TopicId};
 use vltava_proto::v1::{MirrorState, MirrorTopicsRequest, NewTopic};
 
 use super::{MirrorWorkload, REQUEST_TIMEOUT, RETRY_PAUSE, SETTLE_TIMEOUT, not_yet, request};
@@ -86,7 +86,11 @@ impl MirrorWorkload {
             ..NewTopic::default()
         };
         // An earlier attempt may have created it.
-        let created = self.admin.create_topic(new).await;
+        let mut created = self.admin.create_topic(new.clone()).await;
+        if created.as_ref().is_err_and(|error| error.code() == ErrorCode::InvalidReplicationFactor) {
+            // One of three brokers has left for good.
+            created = self.admin.create_topic(NewTopic { replication_factor: 2, ..new }).await;
+        }
         let described = self.admin.describe_topics(vec![topic.to_owned()]).await?;
         described
             .first()
