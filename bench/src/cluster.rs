@@ -38,7 +38,7 @@ pub struct Cluster {
     nodes: Vec<Node>,
     /// Declared before the directory, so that the nodes are killed before their files are removed.
     processes: Processes,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl Cluster {
@@ -80,7 +80,7 @@ impl Cluster {
             };
             fs::write(processes.config_file(node.id), format!("{config}{settings}"))?;
         }
-        Ok(Self { binary: site.binary.clone(), nodes, processes, _dir: dir })
+        Ok(Self { binary: site.binary.clone(), nodes, processes, dir })
     }
 
     pub fn ids(&self) -> Vec<u32> {
@@ -121,6 +121,11 @@ impl Cluster {
     /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self, id: u32) -> Fallible<()> {
         Ok(self.processes.kill(id)?)
+    }
+
+    /// Deletes the replicas and the metadata of a stopped node.
+    pub fn wipe(&self, id: u32) -> Fallible<()> {
+        Ok(fs::remove_dir_all(self.dir.path().join(format!("node{id}")))?)
     }
 
     pub fn signal(&mut self, id: u32, signal: Signal) -> Fallible<()> {

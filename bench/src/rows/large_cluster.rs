@@ -1,4 +1,4 @@
-//! A real controller quorum with 100 stand-in brokers and 500,000 partitions.
+//! A real controller quorum with 100 stand-in brokers and up to 500,000 partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,10 +8,14 @@ use tokio::net::TcpListener;
 use vltava_cluster::Role;
 use vltava_metadata::{BrokerState, Image};
 use vltava_model::NodeId;
-use vltava_proto::v1::CreateTopicsRequest;
 use vltava_proto::v1::admin_client::AdminClient;
+use vltava_proto::v1::controller_client::ControllerClient;
+use vltava_proto::v1::{
+    CreateTopicsRequest, DescribeHealingRequest, DiskUsage, ReplicaUsage, ReportDisksRequest,
+};
 
 use super::Bench;
+use super::healing::{mode_request, wait_until};
 use crate::Fallible;
 use crate::cluster::Cluster;
 use crate::report::{Row, Target};
@@ -21,6 +25,9 @@ use crate::topics;
 const BROKERS: u32 = 100;
 const FIRST_BROKER: u32 = 100;
 const PARTITIONS: u32 = 500_000;
+const PLANNED_PARTITIONS: u32 = 100_000;
+/// In each mode. All of them together are in one rack, and too few for an outage.
+const PLANNED_FAILOVERS: u32 = 10;
 const PARTITIONS_PER_TOPIC: u32 = 100;
 const TOPICS_PER_REQUEST: u32 = 100;
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -30,6 +37,8 @@ struct LargeCluster {
     identity: Identity,
     /// The first is the observer.
     brokers: BTreeMap<u32, StandIn>,
+    /// All stand-ins advertise its port.
+    _listener: TcpListener,
 }
 
 pub fn large_cluster(bench: &Bench, row: &mut Row) -> Fallible<()> {
@@ -39,12 +48,8 @@ pub fn large_cluster(bench: &Bench, row: &mut Row) -> Fallible<()> {
     );
     let controllers = Cluster::start_with(&bench.site, 3, Role::Controller, "")?;
     bench.runtime.block_on(async {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let addresses: Arc<[String]> = controllers.controller_addresses().into();
-        let identity =
-            Identity { node: 0, incarnation: 1, port: listener.local_addr()?.port(), controllers: addresses };
-        let mut cluster = LargeCluster { controllers, identity, brokers: BTreeMap::new() };
-        cluster.create(row).await?;
+        let mut cluster = LargeCluster::new(controllers).await?;
+        cluster.create(PARTITIONS, row).await?;
         for repetition in 1..=bench.repetitions {
             cluster.kill_and_restart_broker(FIRST_BROKER + repetition, row).await?;
         }
@@ -56,7 +61,103 @@ pub fn large_cluster(bench: &Bench, row: &mut Row) -> Fallible<()> {
     })
 }
 
+pub fn planning(bench: &Bench, row: &mut Row) -> Fallible<()> {
+    row.setting = format!(
+        "3 controllers, {BROKERS} stand-in brokers, {PLANNED_PARTITIONS} partitions x 3; {PLANNED_FAILOVERS} brokers fail in mode \
+         off, and as many in mode advise, in which every round places all lost replicas again; each at another time in the round"
+    );
+    let controllers =
+        Cluster::start_with(&bench.site, 3, Role::Controller, "self.healing.broker.delay.ms = 1000\n")?;
+    bench.runtime.block_on(async {
+        let mut cluster = LargeCluster::new(controllers).await?;
+        cluster.create(PLANNED_PARTITIONS, row).await?;
+        cluster.wait_until_quiet().await?;
+        let mut admin = AdminClient::new(active_controller(&cluster.identity.controllers).await?.0);
+        admin.alter_configs(mode_request("off")).await?;
+        let alone = cluster.time_failovers(FIRST_BROKER + 1, "failover, off", row).await?;
+        admin.alter_configs(mode_request("advise")).await?;
+        cluster.report_disks().await?;
+        wait_until("a plan with sizes", async || {
+            let plan = admin.clone().describe_healing(DescribeHealingRequest {}).await;
+            plan.is_ok_and(|plan| plan.get_ref().repairs.iter().any(|repair| repair.bytes.is_some()))
+        })
+        .await?;
+        let beside = cluster
+            .time_failovers(FIRST_BROKER + 1 + 3 * PLANNED_FAILOVERS, "failover, planning", row)
+            .await?;
+        row.record("added to the slowest", "ms", Target::AtMost(50.0), beside - alone);
+        Ok(())
+    })
+}
+
 impl LargeCluster {
+    async fn new(controllers: Cluster) -> Fallible<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let addresses: Arc<[String]> = controllers.controller_addresses().into();
+        let identity =
+            Identity { node: 0, incarnation: 1, port: listener.local_addr()?.port(), controllers: addresses };
+        Ok(Self { controllers, identity, brokers: BTreeMap::new(), _listener: listener })
+    }
+
+    /// Kills brokers of one rack, and returns the slowest failover in milliseconds.
+    async fn time_failovers(&mut self, first: u32, what: &str, row: &mut Row) -> Fallible<f64> {
+        let mut ticks =
+            tokio::time::interval(Duration::from_secs(1) + Duration::from_secs(1) / PLANNED_FAILOVERS);
+        let mut slowest = 0.0;
+        for node in (first..).step_by(3).take(PLANNED_FAILOVERS as usize) {
+            ticks.tick().await;
+            let began = Instant::now();
+            self.kill_broker(node).await?;
+            let millis = began.elapsed().as_secs_f64() * 1e3;
+            row.record(what, "ms", Target::Unset, millis);
+            slowest = millis.max(slowest);
+        }
+        Ok(slowest)
+    }
+
+    /// Reports a half-full disk of 8 TiB for each stand-in, with 1 GiB in each replica.
+    async fn report_disks(&self) -> Fallible<()> {
+        let image = self.image()?;
+        let mut controller = ControllerClient::new(active_controller(&self.identity.controllers).await?.0);
+        for broker in image.active_brokers() {
+            let replicas = image.partitions_on(broker.node_id).map(|of| ReplicaUsage {
+                topic_id: of.topic.to_bytes().to_vec().into(),
+                partition: of.partition.get(),
+                bytes: 1 << 30,
+                is_in_sync: true,
+            });
+            let disk = DiskUsage {
+                directory_ids: broker.to_record().directories,
+                used_bytes: 4 << 40,
+                free_bytes: 4 << 40,
+                replicas: replicas.collect(),
+                ..DiskUsage::default()
+            };
+            let request = ReportDisksRequest {
+                broker_id: broker.node_id.get(),
+                broker_epoch: broker.broker_epoch.get(),
+                disks: vec![disk],
+                has_replicas: true,
+                moves: Vec::new(),
+            };
+            controller.report_disks(request).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns when the observer knows the new leaders.
+    async fn kill_broker(&mut self, node: u32) -> Fallible<Progress> {
+        let id = NodeId::new(node);
+        if self.image()?.leader_count(id) == 0 {
+            return Err(format!("broker {node} leads nothing").into());
+        }
+        self.brokers.remove(&node);
+        let is_fenced =
+            |image: &Image| image.broker(id).is_some_and(|broker| broker.state == BrokerState::Fenced);
+        let has_fenced = |progress: &Progress| progress.image.as_ref().is_some_and(is_fenced);
+        self.wait_for(FIRST_BROKER, "told of the fencing", has_fenced).await
+    }
+
     fn start_broker(&mut self, node: u32, incarnation: u128) {
         let identity =
             Identity { node, incarnation: u128::from(node) << 64 | incarnation, ..self.identity.clone() };
@@ -88,13 +189,13 @@ impl LargeCluster {
         Ok(self.brokers[&FIRST_BROKER].progress.borrow().image.clone().ok_or("the observer has no image")?)
     }
 
-    async fn create(&mut self, row: &mut Row) -> Fallible<()> {
+    async fn create(&mut self, partitions: u32, row: &mut Row) -> Fallible<()> {
         (FIRST_BROKER..FIRST_BROKER + BROKERS).for_each(|node| self.start_broker(node, 1));
         self.wait_for_all("active", |progress| progress.is_active).await?;
         let mut admin = AdminClient::new(active_controller(&self.identity.controllers).await?.0);
         let began = Instant::now();
         let mut end = 0;
-        for first in (0..PARTITIONS / PARTITIONS_PER_TOPIC).step_by(TOPICS_PER_REQUEST as usize) {
+        for first in (0..partitions / PARTITIONS_PER_TOPIC).step_by(TOPICS_PER_REQUEST as usize) {
             let names = (first..first + TOPICS_PER_REQUEST).map(|topic| format!("topic-{topic}"));
             let topics = names.map(|name| topics::replicated(&name, PARTITIONS_PER_TOPIC)).collect();
             let response =
@@ -126,15 +227,8 @@ impl LargeCluster {
     async fn kill_and_restart_broker(&mut self, node: u32, row: &mut Row) -> Fallible<()> {
         self.wait_until_quiet().await?;
         let id = NodeId::new(node);
-        if self.image()?.leader_count(id) == 0 {
-            return Err(format!("broker {node} leads nothing").into());
-        }
         let began = Instant::now();
-        self.brokers.remove(&node);
-        let is_fenced =
-            |image: &Image| image.broker(id).is_some_and(|broker| broker.state == BrokerState::Fenced);
-        let has_fenced = |progress: &Progress| progress.image.as_ref().is_some_and(is_fenced);
-        let fenced = self.wait_for(FIRST_BROKER, "told of the fencing", has_fenced).await?;
+        let fenced = self.kill_broker(node).await?;
         row.record("new leaders, at one broker", "s", Target::AtMost(1.0), began.elapsed().as_secs_f64());
         self.wait_for_all("up to date", |progress| progress.offset >= fenced.offset).await?;
         row.record("new leaders, at all", "s", Target::Unset, began.elapsed().as_secs_f64());

@@ -3,6 +3,7 @@
 mod broker;
 mod contention;
 mod faults;
+mod healing;
 mod image;
 mod large_cluster;
 mod latency;
@@ -68,6 +69,14 @@ pub const ALL: &[RowSpec] = &[
     spec("catch-up", "A follower catches up beside a load", contention::catch_up),
     spec("moves-beside", "Producers beside partitions that move", moves::beside),
     spec("moves-alone", "How fast partitions move", moves::alone),
+    spec("heal-voter", "An emptied voter regains its vote", healing::voter),
+    spec("heal-rebuild", "How fast a lost broker's replicas are rebuilt", healing::rebuild),
+    spec(
+        "heal-planning",
+        "Failovers while repairs of 100,000 partitions are planned",
+        large_cluster::planning,
+    ),
+    spec("heal-idle", "The CPU time of self-healing in a healthy cluster", healing::idle),
     spec("image", "The image of 200,000 partitions", image::image),
     spec("kill-leader", "kill -9 of a leader", faults::kill_leader),
     spec("kill-follower", "kill -9 of a follower", faults::kill_follower),

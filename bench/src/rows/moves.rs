@@ -22,12 +22,12 @@ const LIVE_PARTITIONS: u32 = 4;
 
 /// The total size of the partitions that move.
 const MOVED_BYTES: u64 = 3_000_000_000;
-const MOVED_BYTES_QUICK: u64 = 1_000_000_000;
-const MOVED: &str = "moved";
+pub const MOVED_BYTES_QUICK: u64 = 1_000_000_000;
+pub const MOVED: &str = "moved";
 /// The original broker of each partition; never node 4.
-const SOURCE_BROKERS: [u32; 6] = [1, 2, 3, 1, 2, 3];
+pub const SOURCE_BROKERS: [u32; 6] = [1, 2, 3, 1, 2, 3];
 /// The broker that the partitions move to and back from.
-const TARGET_BROKER: u32 = 4;
+pub const TARGET_BROKER: u32 = 4;
 
 /// How long a move may take.
 const TIMEOUT: Duration = Duration::from_secs(900);
@@ -53,7 +53,7 @@ fn prepare(bench: &Bench) -> Fallible<Cluster> {
 }
 
 /// Writes `bytes` bytes in large batches, round-robin over the partitions. Returns the number of records.
-async fn fill(servers: &str, bytes: u64) -> Fallible<u64> {
+pub async fn fill(servers: &str, bytes: u64) -> Fallible<u64> {
     let options = ProducerOptions { batch_size: 256 * 1024, ..ProducerOptions::default() };
     let producer = Producer::new(Client::connect(servers)?, options);
     let value = load::value();
@@ -75,18 +75,20 @@ enum Direction {
     ToSource,
 }
 
-/// Reassigns all partitions and waits for completion. Returns the time taken.
 async fn reassign(servers: &str, direction: Direction) -> Fallible<Duration> {
+    let target = |source| match direction {
+        Direction::ToTarget => vec![TARGET_BROKER],
+        Direction::ToSource => vec![source],
+    };
+    reassign_to(servers, target).await
+}
+
+/// Reassigns each partition to the target for its original broker, and waits for completion. Returns the time taken.
+pub async fn reassign_to(servers: &str, target: impl Fn(u32) -> Vec<u32>) -> Fallible<Duration> {
     let admin = Admin::new(Client::connect(servers)?);
-    let partitions = (0..).zip(SOURCE_BROKERS).map(|(partition, source)| {
-        let broker = match direction {
-            Direction::ToTarget => TARGET_BROKER,
-            Direction::ToSource => source,
-        };
-        PartitionReassignment {
-            partition: Some(NamedPartition { topic: MOVED.to_owned(), partition }),
-            target: Some(ReplicaAssignment { brokers: vec![broker] }),
-        }
+    let partitions = (0..).zip(SOURCE_BROKERS).map(|(partition, source)| PartitionReassignment {
+        partition: Some(NamedPartition { topic: MOVED.to_owned(), partition }),
+        target: Some(ReplicaAssignment { brokers: target(source) }),
     });
     let request = ReassignPartitionsRequest { partitions: partitions.collect(), ..Default::default() };
     let began = Instant::now();
