@@ -27,6 +27,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "backup",
         "remote_store",
         "mirror_admin",
+        "healing",
     ]
     .map(|name| format!("proto/vltava/v1/{name}.proto"));
     let files = [&files[..], &["proto/vltava/pubsub/v1/pubsub.proto".to_owned()]].concat();

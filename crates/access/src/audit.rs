@@ -172,6 +172,11 @@ impl Audit {
     }
 }
 
+/// Logs a change that self-healing has made. Nobody requested it, so it is logged even without an authorizer.
+pub fn log_automatic_change(resource: &str, change: &str) {
+    tracing::info!(target: TARGET, request = "self_healing", resource, change, "changed");
+}
+
 impl Caller {
     /// Logs a change that the caller has made. Does nothing without an authorizer, because callers are
     /// unknown then, nor for this node's own changes.

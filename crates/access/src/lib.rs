@@ -37,6 +37,7 @@ mod throttled;
 mod unauthenticated;
 
 pub use access::{Access, AccessCounters, AccessSettings, ExplainedDecision};
+pub use audit::log_automatic_change;
 pub use caller::{Caller, Resource, authorise, authorise_any_topic, may};
 pub use configured_users::ConfiguredUsers;
 pub use http::HttpLoginError;

@@ -95,7 +95,11 @@ impl TouchedKeys {
             }
             Record::Cluster(_) | Record::Feature(_) | Record::Level(_) | Record::ProducerIds(_) => {}
             // Readers look these up in the image when they need them.
-            Record::RemoteStore(_) | Record::Tier(_) | Record::Mirror(_) | Record::MirrorRemoved(_) => {}
+            Record::RemoteStore(_)
+            | Record::Tier(_)
+            | Record::Mirror(_)
+            | Record::MirrorRemoved(_)
+            | Record::Healing(_) => {}
             Record::MirroredTopic(record) => self.topics.extend(TopicId::from_slice(&record.topic_id)),
             // Readers compare `Image::access` of before and after.
             Record::Acl(_)

@@ -1,8 +1,9 @@
 //! Queries about the racks of brokers, and the preferred leaders that follow from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_model::configs::table::LEADER_PREFERRED_RACKS;
+use vltava_model::configs::ConfigKey;
+use vltava_model::configs::table::{LEADER_PREFERRED_RACKS, MIN_INSYNC_RACKS};
 use vltava_model::racks::{BrokerRacks, PreferredRacks};
 use vltava_model::{NodeId, TopicId, TopicPartition};
 
@@ -28,6 +29,26 @@ impl Image {
         brokers.retain(|node| !self.is_cordoned(*node));
         let settled = self.partitions().filter(|(_, partition)| !partition.is_reassigning());
         settled.filter(|(_, partition)| racks.can_spread(&partition.replicas, &brokers)).count()
+    }
+
+    /// Whether two of the replicas share a rack while one of `racks` has none.
+    pub fn could_span_more_racks(&self, replicas: &[NodeId], racks: &BTreeSet<&str>) -> bool {
+        if racks.is_empty() {
+            return false;
+        }
+        let used: BTreeSet<&str> = replicas.iter().filter_map(|node| self.rack_of(*node)).collect();
+        used.len() < replicas.len() && !racks.is_subset(&used)
+    }
+
+    /// The value of a rack config on a topic, or else on the cluster. Config files cannot set these.
+    pub fn rack_config<'a>(&'a self, topic: &'a TopicImage, key: &ConfigKey) -> Option<&'a str> {
+        self.own_config(topic, key.name())
+            .or_else(|| self.configs().value(&ConfigTarget::Cluster, key.name()))
+    }
+
+    /// A topic's effective `min.insync.racks`, without the cost of resolving its other configs.
+    pub fn min_insync_racks(&self, topic: &TopicImage) -> usize {
+        self.rack_config(topic, &MIN_INSYNC_RACKS).and_then(|value| value.parse().ok()).unwrap_or(1)
     }
 
     /// A topic's effective `leader.preferred.racks`.

@@ -3,9 +3,9 @@
 use vltava_model::access::{Acl, QuotaEntity, QuotaKey, ScramCredential, ScramMechanism};
 use vltava_model::{BrokerEpoch, ClusterId, Level, NodeId, ProducerId, TopicId, TopicPartition};
 use vltava_proto::v1::{
-    BrokerRemovedRecord, ClusterRecord, ConfigRecord, FeatureRecord, LevelRecord, LoginSecretRecord,
-    MetadataRecord, MirrorRemovedRecord, ProducerIdsRecord, ScramRemovedRecord, TopicRecord,
-    TopicRemovedRecord, TopicStateRecord, metadata_record::Record,
+    BrokerRemovedRecord, ClusterRecord, ConfigRecord, FeatureRecord, HealingRecord, LevelRecord,
+    LoginSecretRecord, MetadataRecord, MirrorRemovedRecord, ProducerIdsRecord, ScramRemovedRecord,
+    TopicRecord, TopicRemovedRecord, TopicStateRecord, metadata_record::Record,
 };
 
 use crate::access::{acl_to_proto, credential_to_proto, quota_to_proto};
@@ -148,4 +148,8 @@ pub fn mirror_removed(name: &str) -> MetadataRecord {
 
 pub fn mirrored_topic(topic: &MirroredTopic) -> MetadataRecord {
     wrap(Record::MirroredTopic(topic.to_record()))
+}
+
+pub fn healing(healing: HealingRecord) -> MetadataRecord {
+    wrap(Record::Healing(healing))
 }

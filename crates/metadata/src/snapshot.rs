@@ -4,7 +4,7 @@
 //! The order: cluster, features by name, brokers by number, topics by id (each with its partitions before its
 //! own record), deleted topics likewise, the partitions of unfinished topics, configs by target and name,
 //! producer ids, the login secret, access control lists, users by name and mechanism, quotas by entity and
-//! key, manifests by partition, the remote store, mirrors by name, mirrored topics by id.
+//! key, manifests by partition, the remote store, mirrors by name, mirrored topics by id, self-healing.
 //! It knows no file and no transport.
 
 use vltava_model::{MetadataOffset, TopicPartition};
@@ -39,6 +39,9 @@ impl Image {
         records.extend(self.tiers.store().map(record::remote_store));
         records.extend(self.mirrors.iter().map(|mirror| record::mirror(mirror)));
         records.extend(self.mirrors.topics().map(|topic| record::mirrored_topic(topic)));
+        if *self.healing() != Default::default() {
+            records.push(record::healing(self.healing().clone()));
+        }
         MetadataSnapshot { offset: self.offset.get(), records }
     }
 

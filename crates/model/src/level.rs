@@ -102,6 +102,10 @@ impl Level {
     /// A mirror's overrides that name topics, and the source ids of its deleted topics, which earlier releases do not
     /// know.
     pub const MIRROR_TOPIC_SETTINGS: Self = Self(5);
+    /// Automatic repairs: earlier releases could not read their metadata.
+    pub const SELF_HEALING: Self = Self(5);
+    /// Moves between log directories: earlier releases could not recover from a crash during one.
+    pub const DIRECTORY_MOVES: Self = Self(5);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

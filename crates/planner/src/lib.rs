@@ -9,6 +9,7 @@
 //! | `cluster` | input and output |
 //! | `layout` | the placement of replicas while a plan is built, and where a replica may move |
 //! | `replicas` | empties a broker; changes the number of replicas; applies an explicit assignment |
+//! | `placer` | places single replicas, for self-healing |
 //! | `spread` | spreads each partition over the racks |
 //! | `balance` | evens out bytes and replicas |
 //! | `leaders` | evens out leaderships and their load; takes them from a broker |
@@ -38,12 +39,14 @@ mod cluster;
 mod layout;
 mod leaders;
 mod order;
+mod placer;
 mod replicas;
 mod shares;
 mod spread;
 mod usage;
 
 pub use cluster::{Broker, Cluster, Goal, Move, Obstacle, Partition, PlanError};
+pub use placer::{Placer, Relocation};
 pub use usage::BrokerUsage;
 
 use std::collections::BTreeSet;

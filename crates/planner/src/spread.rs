@@ -23,13 +23,13 @@ pub(crate) fn repair(layout: &mut Layout) {
     }
 }
 
-struct ReplicaMove {
-    from: usize,
-    to: usize,
+pub(crate) struct ReplicaMove {
+    pub(crate) from: usize,
+    pub(crate) to: usize,
 }
 
 /// Moves from the fullest broker to the emptiest one, so that the balancer has little left to copy.
-fn next_move(layout: &Layout, partition: usize) -> Option<ReplicaMove> {
+pub(crate) fn next_move(layout: &Layout, partition: usize) -> Option<ReplicaMove> {
     let replicas = layout.replicas(partition);
     let brokers = &layout.brokers;
     let in_rack =

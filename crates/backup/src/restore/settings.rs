@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use prost::Message;
 use serde::Serialize;
 use vltava_client::Admin;
+use vltava_model::configs::table::SELF_HEALING_MODE;
 use vltava_proto::v1::{
     Acl, AclFilter, AlterConfigsRequest, AlterUsersRequest, Catalog, ConfigResource, ConfigSource,
     ConfigTarget, QuotaRecord, ScramRecord,
@@ -159,7 +160,8 @@ async fn missing_configs(
     catalog: &Catalog,
 ) -> Result<Vec<(ConfigTarget, HashMap<String, String>)>, BackupError> {
     let mut saved: BTreeMap<_, HashMap<_, _>> = BTreeMap::new();
-    for config in &catalog.configs {
+    // Every new cluster stores its mode. Restoring that would turn on repairs in a cluster that has not opted in.
+    for config in catalog.configs.iter().filter(|config| config.name != SELF_HEALING_MODE.name()) {
         let set = saved.entry((config.resource, config.resource_name.clone())).or_default();
         set.extend(config.value.clone().map(|value| (config.name.clone(), value)));
     }

@@ -23,6 +23,11 @@ impl ReplicaIndex {
         self.replicas.get(&node).into_iter().flatten().copied()
     }
 
+    /// The brokers that have a replica.
+    pub fn holders(&self) -> impl Iterator<Item = NodeId> {
+        self.replicas.keys().copied()
+    }
+
     /// Partitions that a broker leads.
     pub fn led_by(&self, node: NodeId) -> impl Iterator<Item = TopicPartition> {
         self.leaders.get(&node).into_iter().flatten().copied()

@@ -10,6 +10,7 @@ mod configs;
 mod convert;
 mod deletion;
 mod features;
+mod healing;
 mod index;
 mod log_cuts;
 mod mirrors;
@@ -62,6 +63,7 @@ vltava_model::send_and_sync! {
         pub(crate) producer_ids: ProducerIdsImage,
         pub(crate) tiers: TiersImage,
         pub(crate) mirrors: MirrorsImage,
+        pub(crate) healing: healing::HealingImage,
         /// Readers keep an index of it, and compare the pointer to see whether that is still valid.
         pub(crate) access: Arc<AccessImage>,
     }
@@ -118,7 +120,15 @@ impl Image {
             Record::Cluster(record) => self.cluster.replay(record),
             Record::Feature(record) => self.features.replay(record),
             Record::Level(record) => self.features.replay_level(record),
-            Record::Broker(record) => self.brokers.replay(record),
+            Record::Broker(record) => {
+                self.healing.replay_broker(record);
+                self.brokers.replay(record)
+            }
+            Record::Healing(record) => {
+                self.check_healing_level()?;
+                self.healing.replay(record);
+                Ok(())
+            }
             Record::BrokerRemoved(record) => {
                 let node = self.brokers.replay_removed(record)?;
                 self.configs.forget(&ConfigTarget::Broker(node));
@@ -152,6 +162,9 @@ impl Image {
                     let what = "a reassignment";
                     let needs = Level::REASSIGNMENT;
                     return Err(RecordError::TooEarly { what, needs, level });
+                }
+                if record.repair != 0 || record.has_pinned_racks {
+                    self.check_healing_level()?;
                 }
                 self.topics.replay_partition(record, source, level)
             }

@@ -59,6 +59,10 @@ pub struct PartitionImage {
     pub damaged: Vec<DamagedReplica>,
     /// Replicas that began with an empty log and have not been in sync since.
     pub emptied: Vec<NodeId>,
+    /// Why self-healing started the reassignment in progress; `None` for a manual one.
+    pub repair: Option<v1::RepairKind>,
+    /// Whether an administrator chose fewer racks than were available.
+    pub has_pinned_racks: bool,
 }
 
 impl PartitionImage {
@@ -103,8 +107,11 @@ impl PartitionImage {
     }
 
     /// The first replica. [`crate::Image::preferred_leader`] also considers `leader.preferred.racks`.
+    ///
+    /// During an automatic move it is the first in-sync replica that stays, so that a drain need not wait for the copy.
     pub fn preferred_leader(&self) -> Option<NodeId> {
-        self.replicas.first().copied()
+        let staying = self.repair.and_then(|_| self.target().find(|node| self.isr.contains(node)));
+        staying.or(self.replicas.first().copied())
     }
 
     pub fn to_record(&self, of: TopicPartition) -> PartitionRecord {
@@ -132,6 +139,8 @@ impl PartitionImage {
             removing_replicas: raw_nodes(&self.removing),
             damaged_replicas: self.damaged.iter().map(DamagedReplica::to_proto).collect(),
             emptied_replicas: raw_nodes(&self.emptied),
+            repair: self.repair.unwrap_or_default().into(),
+            has_pinned_racks: self.has_pinned_racks,
         }
     }
 
@@ -153,6 +162,8 @@ impl PartitionImage {
             removing: nodes(&record.removing_replicas),
             damaged: record.damaged_replicas.iter().map(DamagedReplica::from_proto).collect(),
             emptied: nodes(&record.emptied_replicas),
+            repair: Some(record.repair()).filter(|kind| *kind != v1::RepairKind::Unspecified),
+            has_pinned_racks: record.has_pinned_racks,
         };
         match image.contradiction() {
             Some(why) => Err(RecordError::Partition { of: of.to_string(), why }),

@@ -21,6 +21,8 @@ pub struct BrokerLimits {
     pub reassignment_min_rate: u64,
     /// `follower.rebuild.throttled.rate`; `None` for no limit.
     pub rebuild_rate: Option<u64>,
+    /// `replica.alter.log.dirs.io.max.bytes.per.second`; `None` for no limit.
+    pub directory_move_rate: Option<u64>,
     /// `producer.id.expiration.ms`.
     pub producer_expiration: Duration,
     /// `producer.id.warning.threshold`.
@@ -50,6 +52,7 @@ impl BrokerLimits {
             scrubber_rate: layers.limit(&table::LOG_SCRUBBER_IO_MAX_BYTES_PER_SECOND)?,
             reassignment_min_rate: layers.integer(&table::REPLICA_REASSIGNMENT_MIN_BYTES_PER_SECOND)?,
             rebuild_rate: layers.limit(&table::FOLLOWER_REBUILD_THROTTLED_RATE)?,
+            directory_move_rate: layers.limit(&table::REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND)?,
             producer_expiration: Duration::from_millis(layers.integer(&table::PRODUCER_ID_EXPIRATION_MS)?),
             producer_warning_threshold: layers.integer(&table::PRODUCER_ID_WARNING_THRESHOLD)?,
             connections: layers.count(&table::MAX_CONNECTIONS)?,

@@ -11,6 +11,7 @@
 mod broker;
 mod cluster;
 mod error;
+mod healing;
 pub mod kafka;
 mod limits;
 mod nearest;
@@ -28,6 +29,7 @@ use std::fmt;
 pub use broker::BrokerConfig;
 pub use cluster::{ClusterConfig, SessionTimeoutTooShort};
 pub use error::{ConfigError, Remedy};
+pub use healing::{HealingConfig, HealingMode};
 pub use limits::BrokerLimits;
 pub use nearest::{in_millis, nearest};
 pub use registry::RegistryConfig;

@@ -289,6 +289,27 @@ keys! {
     BROKER_HEARTBEAT_INTERVAL_MS = cluster("broker.heartbeat.interval.ms", integer(10, 60_000), "500", "1s",
         "How often a broker sends a heartbeat to the controller, in milliseconds: at least twice within \
          broker.session.timeout.ms. Kafka's default is 2,000.");
+    SELF_HEALING_MODE = cluster("self.healing.mode", ConfigKind::Word(&["off", "advise", "on"]), "advise", "on",
+        "Whether the cluster repairs lost voters, brokers and disks by itself (on), only reports the repairs \
+         (advise), or does neither (off). A new cluster sets it to on, unless the config file has a value. \
+         Kafka has no such config.");
+    SELF_HEALING_BROKER_DELAY_MS = cluster("self.healing.broker.delay.ms", integer(1000, CENTURY_MS), "1800000",
+        "2h",
+        "How long a broker must be fenced before its replicas are rebuilt on other brokers, in milliseconds. \
+         Rack spread and rebalancing wait as long after the last change of a broker. Kafka has no such config.");
+    SELF_HEALING_DIRECTORY_DELAY_MS = cluster("self.healing.directory.delay.ms", integer(1000, CENTURY_MS),
+        "60000", "10m",
+        "How long a log directory must be offline before its replicas are rebuilt, in milliseconds. Kafka has \
+         no such config.");
+    SELF_HEALING_DISK_MAX_PERCENT = cluster("self.healing.disk.max.percent", integer(20, 99), "85", "90",
+        "The disk usage above which replicas move away, until it is ten points lower. No repair is planned to \
+         fill a disk beyond it. Kafka has no such config.");
+    SELF_HEALING_MAX_MOVES_PER_BROKER = cluster("self.healing.max.moves.per.broker", integer(1, 10_000), "500",
+        "4",
+        "The maximum number of replicas that automatic repairs copy to one broker at a time. More than eight \
+         are copied only while less than 4 GiB remain. Kafka has no such config.");
+    SELF_HEALING_REBALANCE_ENABLE = cluster("self.healing.rebalance.enable", ConfigKind::Boolean, "false", "true",
+        "Whether a broker without replicas starts an automatic rebalance. Kafka has no such config.");
 }
 
 keys! {
@@ -321,10 +342,9 @@ keys! {
         ConfigKind::Limit { min: 1 }, "-1", "100MiB",
         "The maximum bytes per second that a broker receives for replicas that are catching up outside the \
          ISR, as after the loss of a disk; -1 means no limit. Kafka has no such config.");
-    REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND = ConfigKey { has_effect: false, ..broker(
+    REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND = broker(
         "replica.alter.log.dirs.io.max.bytes.per.second", ConfigKind::Limit { min: 1 }, "-1", "50000000",
-        "Has no effect: replicas do not move from one log directory of a broker to another. Kafka's tools \
-         set and clear it.") };
+        "The maximum bytes per second that a broker copies between its log directories; -1 means no limit.");
 }
 
 keys! {

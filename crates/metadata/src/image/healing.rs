@@ -1,0 +1,63 @@
+//! What self-healing remembers, and its queries.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use vltava_model::configs::{HealingConfig, HealingMode, Layer};
+use vltava_model::{Level, NodeId};
+use vltava_proto::v1::{self, BrokerRecord, HealingRecord};
+
+use super::{BrokerState, ConfigTarget, Image};
+use crate::error::RecordError;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct HealingImage(Arc<HealingRecord>);
+
+// The record has no floating-point field.
+impl Eq for HealingImage {}
+
+impl HealingImage {
+    pub(super) fn replay(&mut self, record: &HealingRecord) {
+        self.0 = Arc::new(record.clone());
+    }
+
+    /// An absence and its approval end in the same record as the fencing, so no failover can carry them over to the
+    /// broker's next absence.
+    pub(super) fn replay_broker(&mut self, broker: &BrokerRecord) {
+        let position = self.0.absences.iter().position(|absence| absence.node_id == broker.node_id);
+        if let Some(position) = position.filter(|_| broker.state() != v1::BrokerState::Fenced) {
+            Arc::make_mut(&mut self.0).absences.remove(position);
+        }
+    }
+}
+
+impl Image {
+    pub fn healing(&self) -> &HealingRecord {
+        &self.healing.0
+    }
+
+    /// The effective configs of self-healing. The cluster only advises below the feature level, and if this release
+    /// cannot parse a value.
+    pub fn healing_config<'a>(&'a self, file: Layer<'_, 'a>) -> HealingConfig {
+        let of_cluster = |name: &str| self.configs.value(&ConfigTarget::Cluster, name);
+        let mut config = HealingConfig::resolve(&[&of_cluster, &|name| file(name)]).unwrap_or_default();
+        if config.mode == HealingMode::On && self.level() < Level::SELF_HEALING {
+            config.mode = HealingMode::Advise;
+        }
+        config
+    }
+
+    /// The fenced brokers, and the unregistered ones that have replicas of live topics.
+    pub fn missing_brokers(&self) -> BTreeSet<NodeId> {
+        let known = self.brokers().map(|broker| broker.node_id).chain(self.topics.live.index().holders());
+        known.filter(|node| self.broker(*node).is_none_or(|it| it.state == BrokerState::Fenced)).collect()
+    }
+
+    pub(super) fn check_healing_level(&self) -> Result<(), RecordError> {
+        let level = self.level();
+        if level < Level::SELF_HEALING {
+            return Err(RecordError::TooEarly { what: "self-healing", needs: Level::SELF_HEALING, level });
+        }
+        Ok(())
+    }
+}
