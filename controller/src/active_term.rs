@@ -12,6 +12,7 @@ use vltava_model::{BrokerEpoch, NodeId};
 use vltava_proto::v1::BrokerClock;
 
 use crate::clocks::BrokerClocks;
+use crate::healing_exchange::HealingExchange;
 use crate::liveness::{Liveness, SessionId, SessionTimeouts};
 
 /// The most that one tick can advance the session clock.
@@ -23,6 +24,7 @@ const GRPC: &str = "GRPC";
 #[derive(Debug)]
 pub(crate) struct ActiveTerm {
     pub term: u64,
+    pub healing: HealingExchange,
     liveness: Mutex<Liveness>,
     clock: Mutex<SessionClock>,
     started_at: Instant,
@@ -56,7 +58,16 @@ impl ActiveTerm {
         let clock = Mutex::new(SessionClock { elapsed: Duration::ZERO, last_tick: Instant::now() });
         let started_at = Instant::now();
         let wall_clocks = Mutex::default();
-        Self { term, liveness, clock, started_at, wall_clocks, deadline_changed: Notify::new(), addresses }
+        Self {
+            term,
+            healing: HealingExchange::default(),
+            liveness,
+            clock,
+            started_at,
+            wall_clocks,
+            deadline_changed: Notify::new(),
+            addresses,
+        }
     }
 
     /// The address of a broker that is expected to reconnect.

@@ -157,13 +157,13 @@ impl Components {
         failure: vltava_raft_store::FailureWatch,
     ) -> (Self, ChannelEnds) {
         let local = peers.local().clone();
-        let members = Members::new(raft.clone(), local.clone(), peers.clone());
         let start = LeaderState { term: 0, leadership: Leadership::Unknown };
         let (leader_state_sender, leader_state) = watch::channel(start);
         let (active_term_sender, active_term) = watch::channel(None);
         let (jobs_sender, jobs) = mpsc::channel(settings.queue_capacity.max(1));
         let timeout = settings.request_timeout;
         let queue = Queue::new(jobs_sender, active_term, leader_state.clone(), local.node(), timeout);
+        let members = Members::new(raft.clone(), local.clone(), peers.clone(), queue.clone());
         let identity = Arc::new(Mutex::new(identity));
         let leader_contact = LeaderContact::default();
         let ends =
@@ -248,6 +248,7 @@ impl Components {
                 queue: self.queue.clone(),
                 published: self.local.published.clone(),
                 members: self.members.clone(),
+                timing: self.timing.clone(),
                 condition,
             },
             access: AccessService { queue: self.queue.clone(), published: self.local.published.clone() },

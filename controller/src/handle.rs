@@ -1,5 +1,6 @@
 //! The handle of a running controller: metrics, readiness, shutdown.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,11 +9,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use vltava_model::{DirectoryId, MetadataOffset, NodeId, TopicPartition};
-use vltava_raft_store::{LogCloser, Position};
+use vltava_proto::v1::DescribeHealingResponse;
+use vltava_raft_store::{LogCloser, Position, VoterId};
 
 use crate::queue::Queue;
 use crate::raft::leadership::{LeaderState, Leadership};
 use crate::raft::local_node::LocalNode;
+use crate::raft::membership::is_displaced;
 use crate::raft::{Metrics, Raft};
 use crate::state_machine::PublishedMetadata;
 
@@ -116,6 +119,10 @@ impl ControllerHandle {
     /// Ready when the quorum can commit, as far as this controller knows: it leads with a quorum, or heard
     /// from the leader within the election timeout. The error is the reason why it is not ready.
     pub fn readiness(&self) -> Result<(), String> {
+        // Otherwise a rolling replacement would stop the next voter too early.
+        if is_displaced(&self.raft_metrics.borrow()) {
+            return Err("another metadata directory has this node's vote: see `vltava healing status`".into());
+        }
         let leader_state = self.leader_state.borrow();
         match leader_state.leadership {
             Leadership::Unknown => Err("no leader of the controller quorum is known".into()),
@@ -131,6 +138,18 @@ impl ControllerHandle {
 
     fn is_cluster_formed(&self) -> bool {
         self.local.published.image().cluster_id().is_some()
+    }
+
+    /// The status of self-healing; `None` unless this controller is active and has planned a round.
+    pub fn healing(&self) -> Option<DescribeHealingResponse> {
+        self.queue.active().ok()?.healing.describe(&self.local.published.image())
+    }
+
+    /// The voters of this controller's latest membership, which may be uncommitted: two sets in joint consensus.
+    pub fn voter_sets(&self) -> Vec<BTreeSet<(NodeId, DirectoryId)>> {
+        let stored = self.raft_metrics.borrow().membership_config.clone();
+        let identity = |voter: &VoterId| (NodeId::new(voter.node), DirectoryId::new(voter.directory));
+        stored.membership().get_joint_config().iter().map(|set| set.iter().map(identity).collect()).collect()
     }
 
     pub fn metrics(&self) -> ControllerMetrics {
@@ -149,7 +168,7 @@ impl ControllerHandle {
             last_log_index: raft.last_log_index,
             last_applied_index: raft.last_applied.map(|id| id.index),
             metadata_offset: image.offset(),
-            voters: raft.membership_config.voter_ids().count(),
+            voters: raft.membership_config.voter_ids().map(|id| id.node).collect::<BTreeSet<_>>().len(),
             queue_depth: self.queue.depth(),
             brokers: image.brokers().count(),
             active_brokers: image.active_brokers().count(),

@@ -8,9 +8,10 @@
 //! | `active_term` | state of the active controller, for one term |
 //! | `session`, `feed`, `feed_snapshot`, `clocks` | brokers: registration, heartbeats, committed metadata, wall clocks |
 //! | `maintenance` | fencing, leader rebalancing, unfinished changes of voters |
+//! | `healing`, `healing_exchange` | the rounds of self-healing, and their input and status |
 //! | `upgrade` | raising the feature level |
 //! | `state_machine`, `snapshots` | committed entries become the image, and the image a snapshot |
-//! | `raft` | openraft's network, cluster formation, membership, leadership, elections |
+//! | `raft` | openraft's network, cluster formation, membership, succession of voters, leadership, elections |
 //! | `services`, `listener` | gRPC |
 //! | [`identity`] | the metadata directory's own id |
 //! | `metadata_directory` | opening the metadata directory |
@@ -23,7 +24,7 @@
 //! - This controller is active only while a quorum responds to it and it has applied all entries before its
 //!   term.
 //! - A voter is a node with its directory. A node whose disk was wiped is a new member, and does not vote
-//!   until it is added.
+//!   until it is added, or replaces its former directory.
 
 mod active_term;
 mod clocks;
@@ -33,6 +34,8 @@ pub mod elections;
 mod feed;
 mod feed_snapshot;
 pub mod handle;
+mod healing;
+mod healing_exchange;
 pub mod identity;
 mod listener;
 pub mod liveness;

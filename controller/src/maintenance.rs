@@ -14,6 +14,7 @@ use crate::decide::rebalance_leaders::RebalanceProgress;
 use crate::decide::{self, Decision};
 use crate::queue::{Queue, QueueError};
 use crate::raft::membership::Members;
+use crate::raft::succession;
 use crate::timing::Timing;
 
 /// The shortest pause between two rounds, and so the retry backoff.
@@ -35,11 +36,11 @@ pub(crate) async fn run(queue: Queue, members: Members, timing: Timing) {
         let current = active_terms.borrow_and_update().clone();
         let changed = match current {
             Some(active_term) => {
-                let task_members = members.clone();
-                tokio::spawn(async move { task_members.complete_joint_change().await });
                 tokio::select! {
                     changed = active_terms.changed() => changed,
                     () = fence_and_rebalance(&queue, &active_term, &timing) => Ok(()),
+                    () = crate::healing::run(&queue, &active_term, &timing) => Ok(()),
+                    () = succession::run(&members, &queue, &active_term, &timing) => Ok(()),
                     () = run_clock(&active_term) => Ok(()),
                     () = probe_expected_brokers(&active_term) => Ok(()),
                     () = correct_addresses(&members) => Ok(()),

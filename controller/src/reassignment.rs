@@ -47,6 +47,7 @@ pub fn towards(
     after.emptied.retain(|node| replicas.contains(node));
     after.damaged.retain(|damaged| replicas.contains(&damaged.node));
     (after.replicas, after.adding, after.removing) = (replicas, adding, removing);
+    after.repair = before.repair.filter(|_| after.is_reassigning());
     after
 }
 
@@ -99,6 +100,7 @@ pub fn complete(partition: &mut PartitionImage) {
     partition.emptied.retain(|node| target.contains(node));
     partition.damaged.retain(|damaged| target.contains(&damaged.node));
     partition.replicas = target;
+    partition.repair = None;
     for set in
         [&mut partition.adding, &mut partition.removing, &mut partition.elr, &mut partition.last_known_elr]
     {

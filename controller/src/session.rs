@@ -309,7 +309,16 @@ impl Sessions {
         let (state, shutdown) = if is_unchanged {
             (BrokerState::Active, ShutdownStatus::Pending)
         } else {
-            match self.queue.decide(move |view| decide::heartbeat::decide(view, &sender, &heartbeat)).await {
+            let active_term = session.active_term.clone();
+            let decided = self.queue.decide(move |view| {
+                let decision = decide::heartbeat::decide(view, &sender, &heartbeat)?;
+                // Here, because the session may end before the unfencing is committed.
+                if decision.response.state == BrokerState::Active {
+                    active_term.healing.record_presence(sender.node);
+                }
+                Ok(decision)
+            });
+            match decided.await {
                 Ok(decided) => (decided.response.state, decided.response.shutdown),
                 // The broker is alive and retries: a slow queue must not end its session.
                 Err(QueueError::Full | QueueError::OutcomeUnknown) => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_metadata::Image;
-use vltava_model::configs::ClusterConfig;
+use vltava_model::configs::{ClusterConfig, HealingConfig};
 
 use crate::state_machine::PublishedMetadata;
 
@@ -46,6 +46,14 @@ impl Timing {
         let config = self.config(&self.published.image());
         let interval = Duration::from_millis(config.leader_imbalance_check_interval_ms);
         config.auto_leader_rebalance.then_some(interval)
+    }
+
+    pub(crate) fn image(&self) -> Arc<Image> {
+        self.published.image()
+    }
+
+    pub(crate) fn healing_in(&self, image: &Image) -> HealingConfig {
+        image.healing_config(&|name| self.file.get(name).map(String::as_str))
     }
 
     /// Falls back to the defaults if this version does not understand a value.

@@ -28,10 +28,12 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("crates/client-config", &["transport", "model"]),
     ("crates/kafka-client", &["client-config", "kafka", "security", "threads", "transport", "model"]),
     ("crates/planner", &["model"]),
+    ("crates/healing", &["planner", "metadata", "proto", "model"]),
     ("crates/access", &["security", "metadata", "threads", "transport", "model"]),
     (
         "controller",
         &[
+            "healing",
             "access",
             "security",
             "raft-store",

@@ -253,6 +253,11 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     gated(&vltava_model::configs::share::ACQUIRE_POLICY, Level::ACQUIRE_POLICY),
     gated(&vltava_model::configs::share::DEAD_LETTER_MAX_ROUNDS, Level::DEAD_LETTER_ROUNDS),
     GatedConfig {
+        key: &table::SELF_HEALING_MODE,
+        level: Level::SELF_HEALING,
+        is_readable: |_, value| value != "on",
+    },
+    GatedConfig {
         key: &table::CLEANUP_POLICY,
         level: Level::EMPTY_CLEANUP_POLICY,
         is_readable: |_, value| !value.is_empty(),

@@ -43,7 +43,7 @@ pub fn decide(
     Ok(decision)
 }
 
-fn read(assignment: &DirectoryAssignment) -> Result<(TopicPartition, DirectoryId), Refusal> {
+pub(super) fn read(assignment: &DirectoryAssignment) -> Result<(TopicPartition, DirectoryId), Refusal> {
     let topic = TopicId::from_slice(&assignment.topic_id);
     let topic = topic.ok_or_else(|| invalid("a topic id must be 16 bytes"))?;
     let directory = DirectoryId::from_slice(&assignment.directory_id);
@@ -56,7 +56,7 @@ fn invalid(what: &str) -> Refusal {
 }
 
 /// The partition with the replica in that directory; `None` when nothing changes.
-fn with_directory(
+pub(super) fn with_directory(
     view: &View,
     node: NodeId,
     of: TopicPartition,

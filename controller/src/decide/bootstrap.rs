@@ -1,8 +1,10 @@
 //! The first records of a new cluster's log.
 
 use vltava_metadata::access::credential_to_proto;
-use vltava_metadata::record;
+use vltava_metadata::{ConfigTarget, record};
 use vltava_model::access::ScramCredential;
+use vltava_model::configs::HealingMode;
+use vltava_model::configs::table::SELF_HEALING_MODE;
 use vltava_model::{ClusterId, ErrorCode, Level, MetadataOffset};
 
 use super::{Decision, Refusal, View, alter_users};
@@ -38,6 +40,11 @@ pub fn decide(
         return Err(Refusal::new(ErrorCode::InvalidRequest, "the cluster is formed already"));
     }
     let mut records = vec![record::cluster(cluster), record::level(level)];
+    // The config's default must stay `advise`, so that an upgrade changes nothing.
+    let mode = SELF_HEALING_MODE.name();
+    if level >= Level::SELF_HEALING && view.settings.in_file(mode).is_none() {
+        records.push(record::config(&ConfigTarget::Cluster, mode, Some(HealingMode::On.name())));
+    }
     if let Some(user) = first_user.filter(|_| level >= Level::ACCESS_CONTROL) {
         records.extend(alter_users::login_secret(view));
         records.extend(user.credentials.iter().map(|credential| record::scram(&user.name, credential)));

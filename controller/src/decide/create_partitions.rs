@@ -69,11 +69,12 @@ pub(super) fn add(
         check_assignments(view, &request.assignments, Some(factor as usize))?
     };
     rack_rules::check_new_partitions(view, rules, &assignments, !request.assignments.is_empty())?;
+    let racks = (!request.assignments.is_empty()).then(|| rack_rules::available_racks(view));
     let mut records = Vec::new();
     if !request.validate_only {
         for (index, replicas) in (before..).zip(&assignments) {
             let of = topic.topic_partition(PartitionIndex::new(index));
-            records.push(record::partition(of, &new_partition(view, rules, replicas)));
+            records.push(record::partition(of, &new_partition(view, rules, replicas, racks.as_ref())));
         }
     }
     let mut decision = Decision { records, response: CreatePartitionsResponse::default() };

@@ -139,10 +139,13 @@ impl<'a> TopicCreator<'a> {
         let partition_count = self.reserve_partitions(assignments.len())?;
         let id = requested_id.filter(|id| self.is_free(*id)).unwrap_or_else(|| self.fresh_id());
         let min_insync_replicas = Some(rules.min_insync_replicas);
+        let racks = (!new_topic.assignments.is_empty()).then(|| rack_rules::available_racks(self.view));
         let mut records: Vec<_> = (0..)
             .map(|index| TopicPartition::new(id, PartitionIndex::new(index)))
             .zip(&assignments)
-            .map(|(of, replicas)| record::partition(of, &new_partition(self.view, rules, replicas)))
+            .map(|(of, replicas)| {
+                record::partition(of, &new_partition(self.view, rules, replicas, racks.as_ref()))
+            })
             .collect();
         records.push(record::topic_of_kind(id, &new_topic.name, internal));
         let target = ConfigTarget::Topic(new_topic.name.as_str().into());

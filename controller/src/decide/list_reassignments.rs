@@ -42,6 +42,7 @@ fn describe(view: &View, topic: &TopicImage, index: PartitionIndex) -> Option<Re
         adding_replicas: node_ids(&image.adding),
         removing_replicas: node_ids(&image.removing),
         awaited_replicas: awaited.collect(),
+        repair: image.repair.unwrap_or_default().into(),
     })
 }
 

@@ -28,7 +28,7 @@ const NAMES_SHOWN: usize = 3;
 ///
 /// # Errors
 /// UNSUPPORTED_VERSION while the cluster's feature level is too low; POLICY_VIOLATION beyond the limit of one
-/// request; REASSIGNMENT_IN_PROGRESS when `alone` is set and other reassignments are in progress.
+/// request; REASSIGNMENT_IN_PROGRESS when `alone` is set and other manual reassignments are in progress.
 pub fn decide(
     view: &View,
     request: &ReassignPartitionsRequest,
@@ -76,21 +76,33 @@ pub fn decide(
 pub(super) fn cancel_all(view: &View, topic: &TopicImage) -> Vec<MetadataRecord> {
     let rules = TopicRules::of(view, topic).elections();
     let cancel = |(index, image): (PartitionIndex, &Arc<PartitionImage>)| {
-        let after = with_target(view, image, rules, &image.original().collect::<Vec<_>>())?;
+        let cancelled = reassignment::towards(image, &image.original().collect::<Vec<_>>(), |_| None);
+        let after = with_replicas(view, image, rules, cancelled)?;
         Some(record::partition(topic.topic_partition(index), &after))
     };
     topic.partitions().filter(|(_, image)| image.is_reassigning()).filter_map(cancel).collect()
 }
 
-/// The partition on its way to `target`; `None` if nothing changes.
-fn with_target(
+/// The partitions whose automatic moves a request cancels.
+pub fn cancelled_repairs(
+    view: &View,
+    request: &ReassignPartitionsRequest,
+) -> impl Iterator<Item = TopicPartition> {
+    let cancellations = request.partitions.iter().filter(|it| it.target.is_none() && !request.validate_only);
+    cancellations.filter_map(|wanted| {
+        let (topic, index, image) = view.partition_named(wanted.partition.as_ref()?).ok()?;
+        image.repair.map(|_| topic.topic_partition(index))
+    })
+}
+
+/// The partition's next state with the replicas of `reassigned`; `None` if nothing changes.
+pub(super) fn with_replicas(
     view: &View,
     image: &PartitionImage,
     rules: ElectionRules,
-    target: &[NodeId],
+    reassigned: PartitionImage,
 ) -> Option<PartitionImage> {
     let may_lead = |node: NodeId| view.may_lead(node, image);
-    let reassigned = reassignment::towards(image, target, |node| only_directory(view, node));
     view.change(image, rules, &may_lead).reassigned(reassigned).build()
 }
 
@@ -99,6 +111,7 @@ struct Reassigner<'a> {
     view: &'a View<'a>,
     request: &'a ReassignPartitionsRequest,
     cordoned: BTreeSet<NodeId>,
+    available_racks: BTreeSet<&'a str>,
     /// Cached for the last partition's topic: requests name one topic after the other.
     rules: Option<(TopicId, ElectionRules<'a>)>,
 }
@@ -107,7 +120,7 @@ impl<'a> Reassigner<'a> {
     fn new(view: &'a View<'a>, request: &'a ReassignPartitionsRequest) -> Self {
         let brokers = view.image.brokers().map(|broker| broker.node_id);
         let cordoned = brokers.filter(|node| view.image.is_cordoned(*node)).collect();
-        Self { view, request, cordoned, rules: None }
+        Self { view, request, cordoned, available_racks: rack_rules::available_racks(view), rules: None }
     }
 
     fn rules_of(&mut self, topic: &'a TopicImage) -> ElectionRules<'a> {
@@ -121,7 +134,7 @@ impl<'a> Reassigner<'a> {
         }
     }
 
-    /// Refuses while a partition is being reassigned that the request does not name.
+    /// Refuses while a partition is being reassigned manually that the request does not name.
     fn check_alone(&self) -> Result<(), Refusal> {
         let view = self.view;
         let named = |wanted: &PartitionReassignment| {
@@ -130,8 +143,10 @@ impl<'a> Reassigner<'a> {
             Some(topic.topic_partition(PartitionIndex::new(named.partition)))
         };
         let requested: BTreeSet<TopicPartition> = self.request.partitions.iter().filter_map(named).collect();
-        let others: Vec<_> =
-            view.image.reassigning_partitions().filter(|of| !requested.contains(of)).collect();
+        let mut others: Vec<_> = view.image.reassigning_partitions().collect();
+        others.retain(|of| {
+            !requested.contains(of) && view.image.partition(*of).is_some_and(|it| it.repair.is_none())
+        });
         if others.is_empty() {
             return Ok(());
         }
@@ -193,7 +208,14 @@ impl<'a> Reassigner<'a> {
         if wanted.target.is_some() {
             rack_rules::check_reassignment(view, rules, image, &target)?;
         }
-        let after = with_target(view, image, rules, &target);
+        let mut reassigned = reassignment::towards(image, &target, |node| only_directory(view, node));
+        // A cancellation, or a mere reordering as by a drain, does not choose the partition's brokers.
+        if wanted.target.is_some() && BTreeSet::from_iter(image.target()) != target.iter().copied().collect()
+        {
+            reassigned.repair = None;
+            reassigned.has_pinned_racks = view.image.could_span_more_racks(&target, &self.available_racks);
+        }
+        let after = with_replicas(view, image, rules, reassigned);
         Ok(after.map(|after| record::partition(topic.topic_partition(index), &after)))
     }
 

@@ -2,6 +2,7 @@
 //! describes the quorum.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tonic::{Request, Response, Status};
 use vltava_model::{DirectoryId, ErrorCode, NodeId};
@@ -10,14 +11,18 @@ use vltava_proto::v1::admin_server::Admin;
 use vltava_proto::v1::*;
 
 use super::authorisation::{Operation, admit, log_changes};
-use super::changes::Change;
-use super::{delivery_author, describe, refused, status_of};
+use super::changes::{Change, with_changes};
+use super::{delivery_author, describe, status_of};
 use crate::decide;
 use crate::options::ConditionHook;
 use crate::queue::{Queue, QueueError};
 use crate::raft::membership::Members;
 use crate::state_machine::PublishedMetadata;
+use crate::timing::Timing;
 use crate::upgrade;
+
+/// How long a request for the status of self-healing waits for a round.
+const HEALING_STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub(crate) struct AdminService {
@@ -25,6 +30,7 @@ pub(crate) struct AdminService {
     pub queue: Queue,
     pub published: PublishedMetadata,
     pub members: Members,
+    pub timing: Timing,
     pub condition: Option<ConditionHook>,
 }
 
@@ -160,7 +166,7 @@ impl Admin for AdminService {
         self.image()?;
         let AddVoterRequest { node_id, address } = request.into_inner();
         let directory = self.members.add(NodeId::new(node_id), address.clone()).await;
-        let directory = directory.map_err(|refusal| refused(&refusal))?;
+        let directory = directory.map_err(|error| status_of(&error))?;
         let change = Change::of_controller(node_id, format!("made a voter at {address}"));
         log_changes(&caller, "add_voter", &[change]);
         Ok(Response::new(AddVoterResponse { directory_id: directory.to_bytes().to_vec().into() }))
@@ -197,7 +203,7 @@ impl Admin for AdminService {
             })?),
         };
         let removed = self.members.remove(NodeId::new(node_id), directory).await;
-        removed.map_err(|refusal| refused(&refusal))?;
+        removed.map_err(|error| status_of(&error))?;
         let change = Change::of_controller(node_id, "no voter any more".to_owned());
         log_changes(&caller, "remove_voter", &[change]);
         Ok(Response::new(RemoveVoterResponse {}))
@@ -207,7 +213,59 @@ impl Admin for AdminService {
         &self,
         request: Request<ReassignPartitionsRequest>,
     ) -> Result<Response<ReassignPartitionsResponse>, Status> {
-        decide!(self, request, reassign_partitions, Alter)
+        let caller = admit(&request, Operation::Alter)?;
+        let active_term = self.queue.active().map_err(|error| status_of(&error))?;
+        let request = request.into_inner();
+        let is_audited = caller.access.is_enabled();
+        let decided = self.queue.decide(move |view| {
+            let decision = decide::reassign_partitions::decide(view, &request)?;
+            // Before the commit, so that no round sees the cancellation and starts the move again.
+            active_term
+                .healing
+                .postpone(decide::reassign_partitions::cancelled_repairs(view, &request), view.now);
+            Ok(with_changes(view, decision, is_audited))
+        });
+        let (response, changes) = decided.await.map_err(|error| status_of(&error))?.response;
+        log_changes(&caller, "reassign_partitions", &changes);
+        Ok(Response::new(response))
+    }
+
+    async fn describe_healing(
+        &self,
+        request: Request<DescribeHealingRequest>,
+    ) -> Result<Response<DescribeHealingResponse>, Status> {
+        admit(&request, Operation::Describe)?;
+        let active_term = self.queue.active().map_err(|error| status_of(&error))?;
+        let mode = self.timing.healing_in(&self.published.image()).mode;
+        let planned =
+            tokio::time::timeout(HEALING_STATUS_TIMEOUT, active_term.healing.wait_for_mode(mode)).await;
+        let described = planned.ok().and_then(|()| active_term.healing.describe(&self.published.image()));
+        described.map(Response::new).ok_or_else(|| {
+            status::status(
+                ErrorCode::RequestTimedOut,
+                "self-healing is still planning: try again after a pause",
+            )
+        })
+    }
+
+    async fn approve_healing(
+        &self,
+        request: Request<ApproveHealingRequest>,
+    ) -> Result<Response<ApproveHealingResponse>, Status> {
+        let approved = decide!(self, request, approve_healing, Alter);
+        // Postponements end with their term anyway.
+        if let Ok(active_term) = self.queue.active() {
+            active_term.healing.resume_postponed();
+        }
+        approved
+    }
+
+    async fn alter_replica_log_dirs(
+        &self,
+        request: Request<AlterReplicaLogDirsRequest>,
+    ) -> Result<Response<AlterReplicaLogDirsResponse>, Status> {
+        admit(&request, Operation::Alter)?;
+        Err(no_log_directories())
     }
 
     async fn list_reassignments(
@@ -225,7 +283,11 @@ impl Admin for AdminService {
         request: Request<DescribeLogDirsRequest>,
     ) -> Result<Response<DescribeLogDirsResponse>, Status> {
         admit(&request, Operation::Describe)?;
-        let text = "a controller has no log directories: send this to a broker's GRPC listener";
-        Err(status::status(ErrorCode::InvalidRequest, text))
+        Err(no_log_directories())
     }
+}
+
+fn no_log_directories() -> Status {
+    let text = "a controller has no log directories: send this to a broker's GRPC listener";
+    status::status(ErrorCode::InvalidRequest, text)
 }

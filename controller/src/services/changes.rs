@@ -39,7 +39,7 @@ impl Change {
 }
 
 /// Adds a decision's changes to its response, if it is audited.
-pub(super) fn with_changes<T>(
+pub(crate) fn with_changes<T>(
     view: &View,
     decision: Decision<T>,
     is_audited: bool,
@@ -128,6 +128,12 @@ impl ChangeCollector {
                 let topic = TopicId::from_slice(&mirrored.topic_id).and_then(|id| image.stored_topic(id));
                 if let Some((topic, state)) = topic.zip(mirrored.state().to_model()) {
                     self.push(format!("topic {}", topic.name), format!("mirror state: {state}"));
+                }
+            }
+            Record::Healing(healing) => {
+                let changed = healing.absences.iter().filter(|it| !image.healing().absences.contains(it));
+                for absence in changed.filter(|it| it.is_approved) {
+                    self.push(format!("broker {}", absence.node_id), "rebuild approved".into());
                 }
             }
             // No administrator requests these: they follow from other records, or from brokers that join and
@@ -238,6 +244,10 @@ fn describe_partition(
             target_list(before),
             target_list(after)
         ));
+    }
+    if let Some(node) = after.target().find(|node| before.directory_of(*node) != after.directory_of(*node)) {
+        let directory = or_none(after.directory_of(node));
+        return Some(format!("partition {index}: broker {node} uses log directory {directory}"));
     }
     (before.leader != after.leader)
         .then(|| format!("partition {index}: leader {} -> {}", or_none(before.leader), or_none(after.leader)))

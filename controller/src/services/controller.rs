@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
 use tonic::{Request, Response, Status, Streaming};
+use vltava_healing::DiskReport;
 use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, ErrorCode, NodeId};
 use vltava_proto::status::status;
 use vltava_proto::v1::controller_server::Controller;
@@ -13,11 +14,13 @@ use vltava_proto::v1::{
     AssignDirectoriesRequest, AssignDirectoriesResponse, BrokerMessage, ChangeMirrorRequest,
     ChangeMirrorResponse, ControllerMessage, CreateInternalTopicRequest, CreateInternalTopicResponse,
     ExpireDeletedTopicsRequest, ExpireDeletedTopicsResponse, IdentifyRequest, IdentifyResponse,
-    ObserveRequest, ObserveResponse, RaftPosition, RecordManifestRequest, RecordManifestResponse,
-    RecordStoreRequest, RecordStoreResponse, ReportReplicasRequest, ReportReplicasResponse,
+    MoveDirectoriesRequest, MoveDirectoriesResponse, ObserveRequest, ObserveResponse, RaftPosition,
+    RecordManifestRequest, RecordManifestResponse, RecordStoreRequest, RecordStoreResponse,
+    ReportDisksRequest, ReportDisksResponse, ReportReplicasRequest, ReportReplicasResponse,
 };
 
 use vltava_raft_store::{Position, VoterId};
+use vltava_security::principal::Principal;
 use vltava_transport::EncodedMessages;
 
 use super::authorisation::{Operation, admit, log_changes};
@@ -25,6 +28,7 @@ use super::{refused, status_of};
 use crate::decide;
 use crate::raft::leadership::{LeaderState, Leadership};
 use crate::raft::membership::Members;
+use crate::raft::succession::VoteClaim;
 use crate::raft::{self, Raft};
 use crate::session::{OUTBOUND_CAPACITY, Sessions};
 
@@ -92,6 +96,34 @@ impl Controller for ControllerService {
         let decide = move |view: &decide::View| decide::assign_directories::decide(view, &request);
         let decided = self.sessions.queue.decide(decide).await.map_err(|error| status_of(&error))?;
         Ok(Response::new(decided.response))
+    }
+
+    async fn move_directories(
+        &self,
+        request: Request<MoveDirectoriesRequest>,
+    ) -> Result<Response<MoveDirectoriesResponse>, Status> {
+        let sessions = &self.sessions;
+        decide!(sessions, request, move_directories, ClusterAction)
+    }
+
+    async fn report_disks(
+        &self,
+        request: Request<ReportDisksRequest>,
+    ) -> Result<Response<ReportDisksResponse>, Status> {
+        admit(&request, Operation::ClusterAction)?;
+        let active_term = self.sessions.queue.active().map_err(|error| status_of(&error))?;
+        let request = request.into_inner();
+        let node = NodeId::new(request.broker_id);
+        let image = self.sessions.published.image();
+        if !image.is_current(node, BrokerEpoch::new(request.broker_epoch)) {
+            let text = format!("broker {node} is not registered with epoch {}", request.broker_epoch);
+            return Err(status(ErrorCode::StaleBrokerEpoch, text));
+        }
+        let report = DiskReport::from_proto(&request, active_term.now()).ok_or_else(|| {
+            status(ErrorCode::InvalidRequest, "a disk needs a directory, and ids must be 16 bytes")
+        })?;
+        let mode = self.sessions.timing.healing_in(&image).mode;
+        Ok(Response::new(active_term.healing.record_report(node, report, mode)))
     }
 
     async fn create_internal_topic(
@@ -185,7 +217,7 @@ impl Controller for ControllerService {
     }
 
     async fn observe(&self, request: Request<ObserveRequest>) -> Result<Response<ObserveResponse>, Status> {
-        admit(&request, Operation::ClusterAction)?;
+        let caller = admit(&request, Operation::ClusterAction)?;
         self.sessions.queue.active().map_err(|error| status_of(&error))?;
         let ObserveRequest { node_id, directory_id, cluster_id, address } = request.into_inner();
         let directory = DirectoryId::from_slice(&directory_id)
@@ -194,7 +226,9 @@ impl Controller for ControllerService {
             return Err(status(ErrorCode::InconsistentClusterId, "the cluster id does not match"));
         }
         let voter = VoterId::new(node_id, directory.get());
-        self.members.add_observer(voter, address).await.map_err(|refusal| refused(&refusal))?;
+        let is_authenticated = caller.access.is_enabled() && caller.principal != Principal::anonymous();
+        let claim = VoteClaim { address, is_authenticated };
+        self.members.add_observer(voter, claim).await.map_err(|refusal| refused(&refusal))?;
         Ok(Response::new(ObserveResponse {}))
     }
 }

@@ -1,5 +1,7 @@
 //! The brokers of new partitions: from the request, or chosen by the controller.
 
+use std::collections::BTreeSet;
+
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use vltava_metadata::{BrokerState, PartitionImage};
@@ -98,10 +100,13 @@ fn invalid_brokers(what: &str) -> Refusal {
 /// If they are fewer than `min.insync.replicas`, they can commit nothing, so the others lack nothing and are
 /// eligible (KIP-966): the partition does not depend on one broker that may be dead already, or may lose its
 /// still empty disk.
+///
+/// `available_racks` is present for a manual assignment.
 pub(in crate::decide) fn new_partition(
     view: &View,
     rules: ElectionRules,
     replicas: &[NodeId],
+    available_racks: Option<&BTreeSet<&str>>,
 ) -> PartitionImage {
     let (isr, others): (Vec<NodeId>, Vec<NodeId>) = replicas.iter().partition(|node| is_active(view, **node));
     let racks = view.racks_for(rules, replicas);
@@ -111,7 +116,17 @@ pub(in crate::decide) fn new_partition(
         .iter()
         .copied()
         .min_by_key(|node| rules.preferred_racks.rank(racks.of(*node), view.is_drained(*node)));
-    PartitionImage { leader, replicas: replicas.to_vec(), isr, elr, directories, ..PartitionImage::default() }
+    let has_pinned_racks =
+        available_racks.is_some_and(|racks| view.image.could_span_more_racks(replicas, racks));
+    PartitionImage {
+        leader,
+        has_pinned_racks,
+        replicas: replicas.to_vec(),
+        isr,
+        elr,
+        directories,
+        ..PartitionImage::default()
+    }
 }
 
 fn is_active(view: &View, node: NodeId) -> bool {
