@@ -51,8 +51,7 @@ Examples:
   vltava quorum remove 1 --directory-id 4f1d2c3b4a5968778695a4b3c2d1e0f9
 
 A removed controller that keeps running becomes an observer. To remove it entirely, stop it and run the \
-command again. After a disk replacement, remove the voter with the old directory ID and add the controller \
-again.")]
+command again. Self-healing gives a replaced disk its vote, but never adds a removed controller again.")]
     Remove {
         /// The controller's `node.id`
         id: u32,
@@ -239,7 +238,8 @@ fn table(quorum: &Quorum) -> String {
     for Replica { id, directory_id, address, answering_directory_id, .. } in &quorum.voters {
         if answering_directory_id.is_some() {
             text.push_str(&format!(
-                "Controller {id} has another disk now, and can't vote. To give it to the new disk:\n  \
+                "Controller {id} has another disk now, and can't vote. Unless self-healing restores its \
+                 vote (see `vltava healing status`), run:\n  \
                  vltava quorum remove {id} --directory-id {directory_id}\n  vltava quorum add \
                  {id}@{address}\n"
             ));

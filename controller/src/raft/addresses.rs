@@ -17,7 +17,7 @@ use crate::options::ConfiguredVoter;
 /// How many reported addresses are kept for each member.
 const REPORTED_MAX: usize = 4;
 /// The longest address that is accepted from others: a host name has 253 bytes at most.
-const LENGTH_MAX: usize = 300;
+pub(super) const LENGTH_MAX: usize = 300;
 
 /// Known addresses of the quorum's members.
 #[derive(Debug, Default)]

@@ -3,8 +3,8 @@
 //! There is no format step. Until its Raft log is initialised, a controller asks all configured voters for
 //! their identity. Only when all respond, none is initialised and no two name different clusters, the one
 //! with the lowest node id initialises the log with all of them; the others wait for it. A controller that is
-//! not among the voters of an existing cluster waits to be added. One whose disk was replaced has no vote,
-//! and logs the two commands that replace the old voter.
+//! not among the voters of an existing cluster waits to be added. One whose disk was replaced has no vote
+//! until `succession` or an administrator replaces the old voter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -223,9 +223,10 @@ fn log_action(local: &LocalNode, action: &FormationAction) {
             "this controller is not a voter of its cluster; to make it one, run `vltava quorum add \
              {id}@{address}`"
         ),
-        FormationAction::Replaced(old) => tracing::error!(
+        FormationAction::Replaced(old) => tracing::warn!(
             "this controller's metadata directory is new (directory id {}), but the cluster's voter {id} has directory \
-             id {old}: the disk was wiped or replaced. It does not vote. Run `vltava quorum remove {id} --directory-id {old}`, \
+             id {old}: the disk was wiped or replaced. It does not vote yet. If self-healing does not restore its \
+             vote (see `vltava healing status`), run `vltava quorum remove {id} --directory-id {old}`, \
              then `vltava quorum add {id}@{address}`",
             local.directory()
         ),

@@ -19,9 +19,12 @@ use vltava_raft_store::{VoterId, VoterNode};
 
 use super::local_node::LocalNode;
 use super::peers::Peers;
+use super::succession::{SuccessionInbox, VoteClaim};
 use super::{Metrics, Raft};
 use crate::decide::Refusal;
 use crate::decide::finalize_upgrade::ControllerLevels;
+use crate::decide::retire_voters::{self, VoterRetirement};
+use crate::queue::{Queue, QueueError};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Adding a controller fails if it makes no progress for this long.
@@ -38,43 +41,71 @@ pub(crate) struct Members {
     raft: Raft,
     local: Arc<LocalNode>,
     peers: Peers,
+    queue: Queue,
     change_lock: Arc<Mutex<()>>,
+    /// Held by the one administrator's request that holds `change_lock` or waits for it.
+    administrator_lock: Arc<Mutex<()>>,
+    inbox: Arc<std::sync::Mutex<SuccessionInbox>>,
 }
 
 impl Members {
-    pub(crate) fn new(raft: Raft, local: Arc<LocalNode>, peers: Peers) -> Self {
-        Self { raft, local, peers, change_lock: Arc::default() }
+    pub(crate) fn new(raft: Raft, local: Arc<LocalNode>, peers: Peers, queue: Queue) -> Self {
+        Self {
+            raft,
+            local,
+            peers,
+            queue,
+            change_lock: Arc::default(),
+            administrator_lock: Arc::default(),
+            inbox: Arc::default(),
+        }
     }
 
-    fn metrics(&self) -> Metrics {
+    pub(super) fn metrics(&self) -> Metrics {
         self.raft.metrics().borrow().clone()
     }
 
-    /// Makes the controller at `address` a voter.
+    pub(super) fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    pub(super) fn take_inbox(&self) -> SuccessionInbox {
+        std::mem::take(&mut *vltava_threads::lock(&self.inbox))
+    }
+
+    /// Makes the controller at `address` a voter. Also succeeds if self-healing has done that.
     ///
     /// # Errors
     /// DUPLICATE_VOTER, INVALID_REQUEST when another node responds there, or a retryable error.
-    pub(crate) async fn add(&self, node: NodeId, address: String) -> Result<DirectoryId, Refusal> {
+    pub(crate) async fn add(&self, node: NodeId, address: String) -> Result<DirectoryId, QueueError> {
         let this = self.clone();
         run_detached(async move { this.add_now(node, address).await }).await
     }
 
     /// Removes a voter, possibly this controller, or an observer. A removed controller that keeps running
-    /// rejoins as an observer by itself.
+    /// rejoins as an observer by itself. Also succeeds for a directory that self-healing has replaced.
     ///
     /// # Errors
     /// VOTER_NOT_FOUND, INVALID_REQUEST when it can not be done, or a retryable error.
-    pub(crate) async fn remove(&self, node: NodeId, directory: Option<DirectoryId>) -> Result<(), Refusal> {
+    pub(crate) async fn remove(
+        &self,
+        node: NodeId,
+        directory: Option<DirectoryId>,
+    ) -> Result<(), QueueError> {
         let this = self.clone();
         run_detached(async move { this.remove_now(node, directory).await }).await
     }
 
-    /// Adds an observer.
+    /// Adds an observer. One with a voter's node id is left to `succession`.
     ///
     /// # Errors
     /// DUPLICATE_VOTER when the node has a vote with this or another directory, INVALID_REQUEST when another
     /// node responds at its address, or a retryable error.
-    pub(crate) async fn add_observer(&self, voter: VoterId, address: String) -> Result<(), Refusal> {
+    pub(crate) async fn add_observer(&self, voter: VoterId, claim: VoteClaim) -> Result<(), Refusal> {
+        let address = claim.address.clone();
+        if self.voters().iter().any(|known| known.node == voter.node && *known != voter) {
+            vltava_threads::lock(&self.inbox).add_claim(voter, claim);
+        }
         let this = self.clone();
         run_detached(async move { this.add_observer_now(voter, address).await }).await
     }
@@ -111,19 +142,21 @@ impl Members {
         Ok(())
     }
 
-    async fn add_now(&self, node: NodeId, address: String) -> Result<DirectoryId, Refusal> {
-        let _guard = self.change_lock.try_lock().map_err(|_| busy())?;
+    async fn add_now(&self, node: NodeId, address: String) -> Result<DirectoryId, QueueError> {
+        let _guards = self.lock_for_administrator().await?;
         let voters = self.voters();
         if let Some(known) = voters.iter().find(|voter| voter.node == node.get()) {
-            if self.is_joint() {
-                // Until the joint change is complete, the quorum still needs some of the old voters.
-                return Err(busy());
+            let image = self.local.published.image();
+            let directory = DirectoryId::new(known.directory);
+            if retire_voters::is_successor(&image.healing().retired_voters, *known)
+                && self.verify_node_at(node, &address).await == Ok(directory)
+            {
+                return Ok(directory);
             }
             let text = format!(
-                "controller {node} is a voter already, with directory id {}; if its disk was replaced, remove that one first",
-                DirectoryId::new(known.directory)
+                "controller {node} is a voter already, with directory id {directory}; if its disk was replaced, remove that one first"
             );
-            return Err(Refusal::new(ErrorCode::DuplicateVoter, text));
+            return Err(Refusal::new(ErrorCode::DuplicateVoter, text).into());
         }
         let directory = self.verify_node_at(node, &address).await?;
         let voter = VoterId::new(node.get(), directory.get());
@@ -138,8 +171,9 @@ impl Members {
                      `vltava quorum remove`, or retry `vltava quorum add`"
                 );
             }
-            return Err(refusal);
+            return Err(refusal.into());
         }
+        self.record_retirement(voter, None).await?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([voter])), true).await?;
         tracing::info!(%voter, "a controller was added to the voters");
         Ok(directory)
@@ -177,6 +211,28 @@ impl Members {
         tokio::time::timeout(REQUEST_TIMEOUT, self.change_lock.clone().lock_owned()).await.map_err(|_| busy())
     }
 
+    pub(super) fn try_lock(&self) -> Option<OwnedMutexGuard<()>> {
+        self.change_lock.clone().try_lock_owned().ok()
+    }
+
+    /// Refuses during another administrator's change, but waits for an automatic one, which a script cannot foresee.
+    async fn lock_for_administrator(&self) -> Result<[OwnedMutexGuard<()>; 2], QueueError> {
+        let administrator = self.administrator_lock.clone().try_lock_owned().map_err(|_| busy())?;
+        let change = tokio::time::timeout(COMMIT_TIMEOUT, self.change_lock.clone().lock_owned());
+        let change = change.await.map_err(|_| busy())?;
+        self.queue.active()?;
+        self.complete_joint_change().await?;
+        Ok([change, administrator])
+    }
+
+    pub(super) async fn record_retirement(
+        &self,
+        voter: VoterId,
+        retirement: Option<VoterRetirement>,
+    ) -> Result<(), QueueError> {
+        self.queue.decide(move |view| Ok(retire_voters::decide(view, voter, retirement))).await.map(drop)
+    }
+
     /// All controllers of the quorum, each with the feature levels that it reports.
     pub(crate) async fn levels(&self) -> Vec<ControllerLevels> {
         let metrics = self.metrics();
@@ -209,7 +265,7 @@ impl Members {
             let seen = metrics.borrow_and_update().clone();
             let Some(replication) = &seen.replication else { return Err(not_leader()) };
             let matched = replication.get(&voter).copied().flatten().map(|id| id.index);
-            if matched.is_some_and(|matched| matched + CAUGHT_UP_LAG >= seen.last_log_index.unwrap_or(0)) {
+            if has_caught_up(&seen, voter) {
                 return Ok(());
             }
             if matched > best {
@@ -226,8 +282,8 @@ impl Members {
         }
     }
 
-    async fn remove_now(&self, node: NodeId, directory: Option<DirectoryId>) -> Result<(), Refusal> {
-        let _guard = self.change_lock.try_lock().map_err(|_| busy())?;
+    async fn remove_now(&self, node: NodeId, directory: Option<DirectoryId>) -> Result<(), QueueError> {
+        let _guards = self.lock_for_administrator().await?;
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let voters = self.voters();
@@ -237,8 +293,9 @@ impl Members {
         if let Some(voter) = voters.iter().find(is_target).copied() {
             if voters.len() == 1 {
                 let text = "the last voter can not be removed: the cluster would have no controller";
-                return Err(Refusal::new(ErrorCode::InvalidRequest, text));
+                return Err(Refusal::new(ErrorCode::InvalidRequest, text).into());
             }
+            self.record_retirement(voter, Some(VoterRetirement::Removed)).await?;
             self.change(ChangeMembers::RemoveVoters(BTreeSet::from([voter])), false).await?;
             tracing::info!(%voter, "a controller was removed from the voters");
             return Ok(());
@@ -246,27 +303,34 @@ impl Members {
         // An observer: it lost its vote before, or never had one.
         let learner = membership.learner_ids().find(|voter| is_target(&voter));
         let Some(learner) = learner else {
+            if directory.is_some_and(|id| self.was_succeeded(VoterId::new(node.get(), id.get()))) {
+                return Ok(());
+            }
             let known: Vec<_> = voters.iter().map(|voter| voter.to_string()).collect();
             let text =
                 format!("controller {node} does not match any voter; the voters are {}", known.join(", "));
-            return Err(Refusal::new(ErrorCode::VoterNotFound, text));
+            return Err(Refusal::new(ErrorCode::VoterNotFound, text).into());
         };
-        self.change(ChangeMembers::RemoveNodes(BTreeSet::from([learner])), true).await
+        if voters.iter().any(|voter| voter.node == learner.node) {
+            // Otherwise self-healing would admit it again.
+            self.record_retirement(learner, Some(VoterRetirement::Removed)).await?;
+        }
+        Ok(self.change(ChangeMembers::RemoveNodes(BTreeSet::from([learner])), true).await?)
     }
 
-    /// Completes a change of voters that a previous leader left in joint consensus.
-    pub(crate) async fn complete_joint_change(&self) {
-        let Ok(_guard) = self.change_lock.try_lock() else { return };
+    /// Whether self-healing has given this directory's vote to a current voter.
+    fn was_succeeded(&self, old: VoterId) -> bool {
+        let image = self.local.published.image();
+        let retirement = retire_voters::retirement_of(&image.healing().retired_voters, old);
+        matches!(retirement, Some(VoterRetirement::SucceededBy(new)) if self.voters().contains(&new))
+    }
+
+    /// Completes a change of voters that was left in joint consensus. The caller holds the lock.
+    pub(super) async fn complete_joint_change(&self) -> Result<(), Refusal> {
         if self.is_joint() {
-            let change = ChangeMembers::ReplaceAllVoters(self.voters());
-            if let Err(error) = self.change(change, false).await {
-                tracing::warn!(
-                    %error,
-                    "an unfinished change of voters could not be completed yet: check with `vltava quorum \
-                     describe` that the old and the new voters are running"
-                );
-            }
+            self.change(ChangeMembers::ReplaceAllVoters(self.voters()), false).await?;
         }
+        Ok(())
     }
 
     /// Corrects the membership where members were found at other addresses: a controller whose config file
@@ -316,10 +380,15 @@ impl Members {
         }
         if let Some(known) = self.metrics().membership_config.membership().get_node(&member) {
             self.peers.addresses().report(member, &known.address, &request.address);
+            vltava_threads::lock(&self.inbox).callers.insert(member);
         }
     }
 
-    async fn change(&self, change: ChangeMembers<VoterId, VoterNode>, retain: bool) -> Result<(), Refusal> {
+    pub(super) async fn change(
+        &self,
+        change: ChangeMembers<VoterId, VoterNode>,
+        retain: bool,
+    ) -> Result<(), Refusal> {
         // openraft has a removed leader step down only at its next tick. If it added itself as an observer until then, it would go
         // on leading without a vote.
         if self.metrics().membership_config.membership().get_node(&self.local.voter).is_none() {
@@ -338,12 +407,12 @@ impl Members {
     }
 
     /// Whether the quorum is in joint consensus.
-    fn is_joint(&self) -> bool {
+    pub(super) fn is_joint(&self) -> bool {
         self.metrics().membership_config.membership().get_joint_config().len() > 1
     }
 
     /// The voters after the change in progress, if any.
-    fn voters(&self) -> BTreeSet<VoterId> {
+    pub(super) fn voters(&self) -> BTreeSet<VoterId> {
         self.metrics().membership_config.membership().get_joint_config().last().cloned().unwrap_or_default()
     }
 
@@ -385,17 +454,35 @@ impl Members {
                 ..QuorumReplica::default()
             }
         };
+        // A node is listed with one vote, also during a swap.
+        let successor = incoming_successor(&metrics);
         DescribeQuorumResponse {
             leader_id: leader.map(NodeId::get),
             leader_epoch: metrics.current_term,
             high_watermark: metrics.last_applied.map_or(0, |id| id.index),
-            voters: membership.voter_ids().map(replica).collect(),
-            observers: membership.learner_ids().map(replica).collect(),
+            voters: membership.voter_ids().filter(|id| Some(*id) != successor).map(replica).collect(),
+            observers: membership.learner_ids().chain(successor).map(replica).collect(),
             describer_id: Some(self.local.voter.node),
             describer_directory_id: self.local.directory().to_bytes().to_vec().into(),
             describer_condition: None,
         }
     }
+}
+
+pub(super) fn has_caught_up(metrics: &Metrics, member: VoterId) -> bool {
+    let matched = metrics.replication.as_ref().and_then(|all| all.get(&member).copied().flatten());
+    matched.is_some_and(|matched| matched.index + CAUGHT_UP_LAG >= metrics.last_log_index.unwrap_or(0))
+}
+
+/// Whether another directory has the vote of this controller's node.
+pub(crate) fn is_displaced(metrics: &Metrics) -> bool {
+    metrics.membership_config.voter_ids().any(|id| id.node == metrics.id.node && id != metrics.id)
+}
+
+/// The directory that takes over its node's vote in the current joint consensus.
+pub(super) fn incoming_successor(metrics: &Metrics) -> Option<VoterId> {
+    let [old, new] = &metrics.membership_config.membership().get_joint_config()[..] else { return None };
+    new.difference(old).find(|added| old.iter().any(|voter| voter.node == added.node)).copied()
 }
 
 fn busy() -> Refusal {
@@ -414,13 +501,14 @@ fn invalid(text: String) -> Refusal {
 }
 
 /// Runs to completion even if the caller goes away.
-async fn run_detached<T: Send + 'static>(
-    work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
-) -> Result<T, Refusal> {
+async fn run_detached<T: Send + 'static, E: From<Refusal> + Send + 'static>(
+    work: impl Future<Output = Result<T, E>> + Send + 'static,
+) -> Result<T, E> {
     match tokio::spawn(work).await {
         Ok(result) => result,
         Err(error) => {
-            Err(Refusal::new(ErrorCode::UnknownServerError, format!("the change was aborted: {error}")))
+            Err(Refusal::new(ErrorCode::UnknownServerError, format!("the change was aborted: {error}"))
+                .into())
         }
     }
 }

@@ -3,6 +3,8 @@
 //!
 //! So a controller that lost its vote keeps serving its metadata, and a new one is close to the end of the
 //! log before it gets a vote. Whether it may vote is decided elsewhere.
+//!
+//! While another directory has its node's vote, it asks every second: `succession` takes that as its claim.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use vltava_proto::v1::IdentifyResponse;
 use super::Raft;
 use super::leadership::{LeaderState, Leadership};
 use super::local_node::LocalNode;
+use super::membership::is_displaced;
 use super::peers::Peers;
 use crate::options::ConfiguredVoter;
 
@@ -39,14 +42,23 @@ pub(crate) async fn run(
         }
         let has_leader = leader_state.borrow().leadership != Leadership::Unknown;
         leaderless_checks = if has_leader { 0 } else { leaderless_checks + 1 };
-        if leaderless_checks < LEADERLESS_CHECKS {
+        let is_leaderless = leaderless_checks >= LEADERLESS_CHECKS;
+        let may_be_displaced = metrics.last_log_index.is_none() || is_displaced(&metrics);
+        if !is_leaderless && !may_be_displaced {
             continue;
         }
         let members = metrics.membership_config.membership().nodes().map(|(_, node)| node.address.clone());
         let configured = voters.iter().map(|voter| voter.address.clone());
         let addresses: BTreeSet<String> =
             members.chain(configured).filter(|address| *address != local.address).collect();
-        if let Some(leader) = find_leader_to_observe(&local, &peers, addresses).await {
+        let Some((leader, response)) = find_leader_to_observe(&local, &peers, addresses).await else {
+            continue;
+        };
+        if response.voters.iter().any(|voter| voter.node_id == local.voter.node) {
+            // The refusal is expected. The leader reports what becomes of the claim.
+            let result = peers.observe(&leader, REQUEST_TIMEOUT).await;
+            tracing::debug!(leader, ?result, "this controller has claimed the vote of its node");
+        } else if is_leaderless {
             match peers.observe(&leader, REQUEST_TIMEOUT).await {
                 Ok(()) => tracing::info!(leader, "this controller follows the quorum as an observer"),
                 Err(status) => {
@@ -58,12 +70,12 @@ pub(crate) async fn run(
     }
 }
 
-/// The address of the active controller, if it confirms that this node has no vote.
+/// The address and the response of the active controller, if it confirms that this directory has no vote.
 async fn find_leader_to_observe(
     local: &LocalNode,
     peers: &Peers,
     addresses: BTreeSet<String>,
-) -> Option<String> {
+) -> Option<(String, IdentifyResponse)> {
     let responses = peers.identify_all(addresses.into_iter().collect(), REQUEST_TIMEOUT).await;
     let named: BTreeSet<String> = responses
         .into_iter()
@@ -76,7 +88,7 @@ async fn find_leader_to_observe(
         if let Ok(response) = peers.identify(&address, REQUEST_TIMEOUT).await
             && has_no_vote(local, &response)
         {
-            return Some(address);
+            return Some((address, response));
         }
     }
     None
@@ -84,5 +96,5 @@ async fn find_leader_to_observe(
 
 fn has_no_vote(local: &LocalNode, leader: &IdentifyResponse) -> bool {
     leader.leader_id == Some(leader.node_id)
-        && leader.voters.iter().all(|voter| voter.node_id != local.voter.node)
+        && leader.voters.iter().all(|voter| voter.directory_id != local.voter.directory.to_be_bytes()[..])
 }

@@ -122,7 +122,7 @@ async fn a_silent_broker_is_fenced_and_comes_back() {
     cluster.assert_no_fatal_errors();
 }
 
-async fn alter(cluster: &Cluster, configs: &[(&str, &str)]) -> Result<(), String> {
+pub async fn alter(cluster: &Cluster, configs: &[(&str, &str)]) -> Result<(), String> {
     let set = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let target = ConfigTarget { resource: ConfigResource::Cluster.into(), name: String::new() };
     let request = AlterConfigsRequest { target: Some(target), set, ..AlterConfigsRequest::default() };

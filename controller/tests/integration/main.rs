@@ -7,3 +7,4 @@ mod brokers;
 mod harness;
 mod levels;
 mod quorum;
+mod succession;

@@ -6,7 +6,7 @@ use vltava_controller::{ConfiguredVoter, ControllerSettings};
 use vltava_model::ClusterId;
 use vltava_proto::v1::*;
 
-use crate::harness::{Cluster, FakeBroker, settings, until};
+use crate::harness::{Cluster, FakeBroker, WithConfigs, settings, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_forms_fails_over_and_restarts_without_loss() {
@@ -91,7 +91,7 @@ async fn nothing_forms_until_all_voters_are_there() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_disk_does_not_vote_until_it_is_added_again() {
-    let mut cluster = Cluster::start(3, settings()).await;
+    let mut cluster = Cluster::start(3, settings().with_configs(&[("self.healing.mode", "advise")])).await;
     let _broker = FakeBroker::start(10, 1, cluster.addresses());
     cluster.create_topic("kept", 1).await;
     let active = cluster.active().await;

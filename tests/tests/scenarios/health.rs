@@ -23,7 +23,7 @@ fn commands(remedy: &str) -> Vec<Vec<String>> {
 
 #[test]
 fn a_voter_that_lost_its_disk_is_no_voter_until_its_remedy_was_run() {
-    let mut cluster = three("");
+    let mut cluster = three("self.healing.mode = \"advise\"");
     create(&cluster, TOPIC, 3, 3, &["min.insync.replicas=2"]);
     wait_in_sync(&cluster, TOPIC, 3, 3);
     // Until their first heartbeats, brokers have not agreed on the time, which is a warning.

@@ -1,5 +1,7 @@
 //! The controller quorum: voters that are lost, replaced, added and removed while records flow.
 
+mod succession;
+
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -44,7 +46,8 @@ fn five_controllers_lose_two_and_then_a_third() {
 #[test]
 fn a_controller_with_a_replaced_disk_votes_only_after_it_was_removed_and_added() {
     let nodes = vec![Role::Controller, Role::Controller, Role::Controller, Role::Broker];
-    let mut cluster = Cluster::with(ClusterOptions { nodes, ..ClusterOptions::default() });
+    let extra = "self.healing.mode = \"off\"".to_owned();
+    let mut cluster = Cluster::with(ClusterOptions { nodes, extra, ..ClusterOptions::default() });
     create(&cluster, TOPIC, 1, 1, &[]);
     let before = describe(&cluster).expect("the quorum is there");
     let active = cluster.controller();
