@@ -40,6 +40,7 @@ features! {
     SchemaValidation "schema id validation"
     Mirroring "mirroring"
     PubSub "publish and subscribe"
+    SelfHealing "self-healing"
 }
 
 pub type Features = BTreeSet<Feature>;

@@ -5,6 +5,7 @@
 //! `VLTAVA_PAIR='compaction + key order'` runs only the pairs whose names contain that text.
 
 mod follower;
+mod healing;
 mod manual;
 mod standby;
 mod table;
@@ -12,6 +13,7 @@ mod table;
 use std::sync::Arc;
 use std::time::Duration;
 
+use healing::{PairRebuild, SharedLoss};
 use rand::RngExt;
 use standby::{PairMirror, Standby};
 use table::{Attempt, REFUSALS, working_pairs};
@@ -45,12 +47,24 @@ fn every_pair_is_listed() {
 
 #[test]
 fn every_pair_works_or_is_refused() {
-    check_pairs(single, |pair| !has_follower_reads(pair));
+    check_pairs(single, |pair| !has_follower_reads(pair) && pair.second != Feature::SelfHealing);
 }
 
 #[test]
 fn every_feature_works_with_follower_reads() {
-    check_pairs(follower::start_cluster, has_follower_reads);
+    check_pairs(follower::start_cluster, |pair| {
+        has_follower_reads(pair) && pair.second != Feature::SelfHealing
+    });
+}
+
+#[test]
+fn every_feature_works_with_self_healing() {
+    // The pairs of a cluster wait for each other. One with follower reads needs the leaders to stay for longer.
+    let pairs = Pair::all().into_iter().filter(|pair| pair.second == Feature::SelfHealing);
+    let (alone, together): (Vec<_>, Vec<_>) = pairs.partition(|pair| has_follower_reads(*pair));
+    for pairs in together.chunks(CONCURRENT_PAIRS).chain([&alone[..]]) {
+        check_pairs(healing::start_cluster, |pair| pairs.contains(&pair));
+    }
 }
 
 fn single(config: &str) -> Cluster {
@@ -71,7 +85,7 @@ fn has_follower_reads(pair: Pair) -> bool {
     [pair.first, pair.second].contains(&Feature::FollowerReads)
 }
 
-fn check_pairs(start_cluster: fn(&str) -> Cluster, is_selected: fn(Pair) -> bool) {
+fn check_pairs(start_cluster: fn(&str) -> Cluster, is_selected: impl Fn(Pair) -> bool) {
     let (_store, config) = directory();
     let mut cluster = start_cluster(&format!(
         "{config}\nlog.cleaner.backoff.ms = 200\ntransaction.state.log.num.partitions = 1"
@@ -96,6 +110,7 @@ fn check_pairs(start_cluster: fn(&str) -> Cluster, is_selected: fn(Pair) -> bool
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be built");
     let permits = Arc::new(Semaphore::new(CONCURRENT_PAIRS));
     let mut checks = JoinSet::new();
+    let loss = SharedLoss::new();
     for pair in pairs {
         if [pair.first, pair.second].contains(&Feature::SchemaValidation) {
             assert_eq!(register(&cluster, 1, &format!("{}-value", topic_name(pair)), "job"), 1);
@@ -104,12 +119,14 @@ fn check_pairs(start_cluster: fn(&str) -> Cluster, is_selected: fn(Pair) -> bool
         let servers = cluster.servers();
         let follower_http = has_follower_reads(pair).then(|| cluster.node(follower::NODE).http);
         let mirror = standby.mirror_for(&cluster, pair);
+        let rebuild = loss.rebuild_for(&mut cluster, pair);
         let check = async move {
             let _permit = permits.acquire().await;
-            Box::pin(check_workload(servers, follower_http, mirror, seed, pair)).await
+            Box::pin(check_workload(servers, follower_http, mirror, rebuild, seed, pair)).await
         };
         checks.spawn_on(check, runtime.handle());
     }
+    runtime.block_on(loss.inject(&mut cluster));
     problems.extend(runtime.block_on(checks.join_all()).concat());
     assert!(problems.is_empty(), "{}", problems.join("\n\n"));
     cluster.assert_healthy();
@@ -135,6 +152,7 @@ async fn check_workload(
     servers: String,
     follower_http: Option<u16>,
     mirror: Option<PairMirror>,
+    rebuild: Option<PairRebuild>,
     seed: u64,
     pair: Pair,
 ) -> Vec<String> {
@@ -152,13 +170,14 @@ async fn check_workload(
         is_retained_until_consumed: true,
         // Without copies, a redrive has to read the store.
         has_record_copies: !features.contains(&Feature::Tiering),
+        has_faults: rebuild.is_some(),
         ..Setup::default()
     };
     let name = topic_name(pair);
     let harness = RealTimeHarness::new(&name);
     let run = Run::new(harness.clone(), Endpoints { grpc: servers, ..Endpoints::default() }, seed);
     let topic = CombinedTopic::new(run.in_rack(follower_http.map(|_| follower::RACK)), name.clone(), setup);
-    let replicas = if follower_http.is_some() { 2 } else { 1 };
+    let replicas = if follower_http.is_some() || rebuild.is_some() { 2 } else { 1 };
     match tokio::time::timeout(TIMEOUT, Box::pin(topic.create(replicas))).await {
         Ok(Ok(())) => {}
         failed => return vec![format!("{pair} cannot be set up: {failed:?}")],
@@ -180,6 +199,13 @@ async fn check_workload(
         {
             topic.note_follower_reads();
         }
+        if let Some(rebuild) = rebuild {
+            is_done &= wait_until(|| topic.exercised().contains(&pair.first)).await;
+            match Box::pin(rebuild.complete(&run.grpc_client())).await {
+                Ok(()) => topic.note_rebuild(),
+                Err(problem) => run.report(problem),
+            }
+        }
         is_done &= wait_until(|| !is_working || topic.exercised().is_superset(&features)).await;
         is_done &= wait_until(|| refusal.is_none_or(|it| topic.last_errors().contains(it.error))).await;
         if !is_done {
@@ -198,6 +224,9 @@ async fn check_workload(
         return vec![format!("the clients of {pair} do not end: {}", topic.last_errors())];
     }
     topic.finish(Instant::now() + TIMEOUT).await;
+    if !topic.is_fully_checked() {
+        run.report(format!("{pair} has no final state"));
+    }
     if let Some(mirror) = &mirror
         && let Err(problem) = Box::pin(mirror.promote_and_check(&topic)).await
     {

@@ -54,6 +54,7 @@ impl PairMirror {
         let options = match self.pair.first {
             Feature::Tiering => "--config remote.storage.enable=true --config local.retention.ms=500",
             Feature::FollowerReads => "--replication-factor 2",
+            _ if self.pair.second == Feature::SelfHealing => "--replication-factor 2",
             _ => "",
         };
         self.command(format!(

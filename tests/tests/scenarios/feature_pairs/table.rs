@@ -33,6 +33,9 @@ const WORKING: &[(Feature, &[Feature])] = &[
     (PubSub, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive, Schedules,
         Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete, FollowerReads, SchemaValidation,
         Mirroring]),
+    (SelfHealing, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive, Schedules,
+        Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete, FollowerReads, SchemaValidation,
+        Mirroring, PubSub]),
 ];
 
 pub struct Refusal {

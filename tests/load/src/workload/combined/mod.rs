@@ -114,6 +114,11 @@ impl CombinedTopic {
         self.history().has_follower_reads = true;
     }
 
+    /// The harness reports that replicas which self-healing has rebuilt now lead the topic.
+    pub fn note_rebuild(&self) {
+        self.history().operations.insert(Feature::SelfHealing, super::now_ms());
+    }
+
     /// Whether the final state was read, so that all rules were checked.
     pub fn is_fully_checked(&self) -> bool {
         self.history().end.is_some()

@@ -13,8 +13,11 @@ type Configs = Vec<(&'static str, String)>;
 
 /// Draws each feature with a probability of one half, for a run with faults.
 pub fn draw_setup(random: &mut StdRng, has_store: bool) -> Setup {
-    // Follower reads depend on the racks of the whole run.
-    let candidates = Feature::ALL.iter().copied().filter(|feature| *feature != Feature::FollowerReads);
+    // Follower reads and self-healing depend on the racks and faults of the whole run.
+    let candidates = Feature::ALL
+        .iter()
+        .copied()
+        .filter(|feature| !matches!(feature, Feature::FollowerReads | Feature::SelfHealing));
     // The simulation has no registry and no second cluster, and it has a separate workload for `PubSub`.
     let candidates = candidates.filter(|feature| {
         !matches!(feature, Feature::SchemaValidation | Feature::Mirroring | Feature::PubSub)
