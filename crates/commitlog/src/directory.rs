@@ -13,6 +13,7 @@
 //! | `<topic id>-<partition>/damaged` | a checkpoint that marks a damaged replica and describes the damage |
 //! | `<topic id>-<partition>.damaged/` | the files of a damaged replica that is being rebuilt |
 //! | `<topic id>-<partition>.deleted/` | a partition being deleted |
+//! | `<topic id>-<partition>.future/` | an unfinished copy from another log directory; a start removes it |
 //!
 //! Knows nothing of the files in a partition's directory.
 
@@ -44,6 +45,7 @@ const CLEAN_VERSION: u16 = 1;
 /// Some logs were not closed: the journal has what they lack. Earlier releases ignore a mark of this version.
 const CLEAN_BUT_OPEN_VERSION: u16 = 2;
 const DELETED: &str = ".deleted";
+const FUTURE: &str = ".future";
 const JOURNAL_ASIDE: &str = "journal.damaged";
 const DAMAGED: &str = "damaged";
 const DAMAGED_KIND: CheckpointKind = CheckpointKind(*b"DMGD");
@@ -52,7 +54,10 @@ const DAMAGED_VERSION: u16 = 1;
 /// Whether a name in a log directory is one that a broker gives (see the module's table). Others are left
 /// alone.
 pub fn is_own_name(name: &str) -> bool {
-    let partition = name.strip_suffix(DELETED).or(name.strip_suffix(quarantine::SUFFIX)).unwrap_or(name);
+    let partition = [DELETED, FUTURE, quarantine::SUFFIX]
+        .into_iter()
+        .find_map(|suffix| name.strip_suffix(suffix))
+        .unwrap_or(name);
     [LOCK, identity::META, CLEAN, JOURNAL, JOURNAL_ASIDE, RESERVE].contains(&name)
         || name.ends_with("-checkpoint")
         || parse_partition(partition).is_some()
@@ -105,7 +110,7 @@ impl LogDirectory {
         let mut quarantined = BTreeSet::new();
         for name in storage.list(path).map_err(disk("list"))? {
             quarantined.extend(name.strip_suffix(quarantine::SUFFIX).and_then(parse_partition));
-            if name.strip_suffix(DELETED).and_then(parse_partition).is_some() {
+            if name.strip_suffix(DELETED).or(name.strip_suffix(FUTURE)).and_then(parse_partition).is_some() {
                 remove_if_exists(&*storage, &path.join(name)).map_err(disk("finish a deletion in"))?;
             }
         }
@@ -201,6 +206,16 @@ impl LogDirectory {
 
     pub fn partition_path(&self, partition: TopicPartition) -> PathBuf {
         self.path.join(partition.to_string())
+    }
+
+    /// Where a partition is copied to while it moves here.
+    pub fn future_path(&self, partition: TopicPartition) -> PathBuf {
+        self.path.join(format!("{partition}{FUTURE}"))
+    }
+
+    /// Gives up an unfinished copy, if there is one.
+    pub fn abandon_future(&self, partition: TopicPartition) -> DeletedPartitions {
+        DeletedPartitions { storage: Arc::clone(&self.storage), paths: vec![self.future_path(partition)] }
     }
 
     /// Creates a partition's directory durably, unless it exists.

@@ -56,6 +56,22 @@ pub trait Storage: Send + Sync {
     ///
     /// The lock ends when the guard is dropped, or with the process.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn StorageLock>>>;
+
+    /// The size and usage of the file system that holds `dir`.
+    fn space(&self, _dir: &Path) -> io::Result<FileSystemSpace> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+/// The size and usage of a file system.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct FileSystemSpace {
+    /// Equal for all directories of one file system.
+    pub device: u64,
+    /// It may include space that is reserved for the superuser, which is neither used nor free.
+    pub total_bytes: u64,
+    pub used_bytes: u64,
+    pub free_bytes: u64,
 }
 
 pub trait StorageLock: Send + Sync {}

@@ -22,7 +22,7 @@ use rustix::io::Errno;
 
 use super::hang_detection::tracked;
 use super::reserve::failed_sync;
-use super::{Storage, StorageFile, StorageLock};
+use super::{FileSystemSpace, Storage, StorageFile, StorageLock};
 
 /// The maximum number of slices in one call: `IOV_MAX` of Linux.
 const SLICES_MAX: usize = 1024;
@@ -113,6 +113,16 @@ impl Storage for RealStorage {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         tracked(|| File::open(dir)?.sync_all().map_err(failed_sync))
+    }
+
+    fn space(&self, dir: &Path) -> io::Result<FileSystemSpace> {
+        let stat = rustix::fs::statvfs(dir)?;
+        Ok(FileSystemSpace {
+            device: fs::metadata(dir)?.dev(),
+            total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
+            used_bytes: stat.f_blocks.saturating_sub(stat.f_bfree).saturating_mul(stat.f_frsize),
+            free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
+        })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn StorageLock>>> {

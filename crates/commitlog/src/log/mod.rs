@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `log`, `append`, `truncate`, `retention` | the writer |
 //! | `compaction` | keeps the last record of each key |
+//! | `copy` | copies a log to another disk |
 //! | `reader`, `planned_read`, `tail` | reading |
 //! | `recovery`, `replay`, `scan` | opening |
 //! | `segment`, `check`, `index`, `index_cache`, `location` | files |
@@ -32,6 +33,7 @@ mod boundary;
 mod check;
 mod compaction;
 mod config;
+mod copy;
 mod damage;
 mod error;
 mod index;
@@ -69,6 +71,7 @@ pub use compaction::{
     DeliveryRule, DeliveryStatus, DirtyStats,
 };
 pub use config::{LogConfig, SegmentAge};
+pub use copy::{LogCopy, LogCopyError};
 pub use damage::Damage;
 pub use error::{AppendError, LogError, NewerFormat};
 pub use index_cache::IndexCache;

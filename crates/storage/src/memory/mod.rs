@@ -11,7 +11,7 @@ mod disk;
 mod rot;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -22,7 +22,11 @@ use disk::{Disk, FileChange, InodeId, Operation};
 pub use rot::Rot;
 
 use super::reserve::failed_sync;
-use super::{DetachedFile, Storage, StorageFile, StorageLock};
+use super::{DetachedFile, FileSystemSpace, Storage, StorageFile, StorageLock};
+
+/// The space of a directory that is in no volume.
+const UNLIMITED: FileSystemSpace =
+    FileSystemSpace { device: 0, total_bytes: 1 << 50, used_bytes: 0, free_bytes: 1 << 50 };
 
 /// A file system in memory. Clones share it.
 #[derive(Clone, Default)]
@@ -40,6 +44,7 @@ struct DiskState {
     recording: Option<Recording>,
     faults: Vec<Fault>,
     capacity: Option<u64>,
+    volumes: BTreeMap<PathBuf, MemoryVolume>,
     descriptors: Option<usize>,
     refuses_detaching: bool,
     /// How many files are open.
@@ -48,6 +53,11 @@ struct DiskState {
     paused: Vec<String>,
     blocked: usize,
     power: Power,
+}
+
+struct MemoryVolume {
+    total_bytes: u64,
+    foreign_bytes: u64,
 }
 
 /// All changes since some moment.
@@ -202,6 +212,12 @@ impl MemoryStorage {
     /// [`ErrorKind::StorageFull`].
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state().capacity = bytes;
+    }
+
+    /// Makes [`Storage::space`] report `dir` as a file system of its own, which holds the files below it and
+    /// `foreign_bytes` of other programs. Only [`Self::set_capacity`] makes writes fail.
+    pub fn set_volume(&self, dir: &Path, total_bytes: u64, foreign_bytes: u64) {
+        self.state().volumes.insert(dir.to_owned(), MemoryVolume { total_bytes, foreign_bytes });
     }
 
     /// Limits how many files may be open at once. A call that needs another descriptor, if only for a moment,
@@ -467,6 +483,17 @@ impl Storage for MemoryStorage {
         }
         state.apply(Operation::Sync { inode });
         Ok(())
+    }
+
+    fn space(&self, dir: &Path) -> io::Result<FileSystemSpace> {
+        let state = self.state();
+        let found = (1..).zip(&state.volumes).find(|(_, (root, _))| dir.starts_with(root));
+        let Some((device, (root, volume))) = found else { return Ok(UNLIMITED) };
+        let files = state.disk.files(state.disk.resolve(root)?, root);
+        let own_bytes: u64 = files.iter().map(|(_, inode)| state.disk.len(*inode)).sum();
+        let total_bytes = volume.total_bytes;
+        let used_bytes = own_bytes.saturating_add(volume.foreign_bytes).min(total_bytes);
+        Ok(FileSystemSpace { device, total_bytes, used_bytes, free_bytes: total_bytes - used_bytes })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn StorageLock>>> {

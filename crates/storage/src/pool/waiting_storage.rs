@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{FilePool, OnExhaustion, Pool};
-use crate::{Storage, StorageFile, StorageLock};
+use crate::{FileSystemSpace, Storage, StorageFile, StorageLock};
 
 /// See [`FilePool::storage`].
 pub(super) struct WaitingStorage(pub(super) FilePool);
@@ -54,6 +54,10 @@ impl Storage for WaitingStorage {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.wait(|storage| storage.sync_dir(dir))
+    }
+
+    fn space(&self, dir: &Path) -> io::Result<FileSystemSpace> {
+        self.wait(|storage| storage.space(dir))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn StorageLock>>> {

@@ -77,11 +77,12 @@ struct SegmentState {
     is_on_disk: bool,
     /// Its open files, while others are about to take their names. The index must then stay in memory.
     pinned: Vec<Arc<dyn StorageFile>>,
+    truncation_count: u64,
 }
 
 impl SegmentState {
     fn new(extent: Option<Extent>, index: Option<CachedIndex>, is_on_disk: bool) -> Self {
-        Self { extent, index, is_in_cache: false, is_on_disk, pinned: Vec::new() }
+        Self { extent, index, is_in_cache: false, is_on_disk, pinned: Vec::new(), truncation_count: 0 }
     }
 }
 
@@ -217,6 +218,11 @@ impl Segment {
     /// Whether it has files; an active segment without a batch may not.
     pub(crate) fn is_on_disk(&self) -> bool {
         self.read_state().is_on_disk
+    }
+
+    /// While this stays the same, the segment only grows.
+    pub(crate) fn truncation_count(&self) -> u64 {
+        self.read_state().truncation_count
     }
 
     /// Describes damage in one of this segment's files.

@@ -144,6 +144,7 @@ impl Segment {
         state.extent = Some(Extent { max_timestamp: is_empty.then_some(-1), ..kept });
         state.index = is_empty.then(|| CachedIndex::new(SparseIndex::default(), &self.location.index_cache));
         state.is_on_disk = true;
+        state.truncation_count += 1;
         Ok(end)
     }
 

@@ -488,3 +488,57 @@ fn a_boundary_is_the_last_offset_without_an_open_transaction() {
         }
     }
 }
+
+impl ModelHarness {
+    fn begin_copy(&mut self) -> LogCopy {
+        let staging = Path::new("/logs/future");
+        if self.storage.exists(staging).unwrap() {
+            self.storage.remove_dir_all(staging).unwrap();
+        }
+        self.storage.create_dir_all(staging).unwrap();
+        let context = LogContext { dir: "/logs/copy".into(), ..log_context(Arc::new(self.storage.clone())) };
+        LogCopy::new(self.log().reader(), context, staging.into())
+    }
+
+    /// Checks the finished copy, and continues with what a power cut leaves of it.
+    fn adopt(&mut self, copy: LogCopy) {
+        let source = self.log.take().unwrap();
+        let copy = copy.finish(&source, self.now_ms).unwrap();
+        assert_eq!((copy.epochs(), copy.first_unstable()), (source.epochs(), source.first_unstable()));
+        assert_eq!(copy.compaction_reach(), source.compaction_reach());
+        assert_eq!(copy.recovery_report(), &RecoveryReport::default(), "opening the copy reads no batches");
+        self.persisted = copy.recovery_point();
+        self.log = Some(copy);
+        self.check();
+        self.log = None;
+        self.storage = self.storage.crash(&mut self.rng, CrashMode::LoseUnsynced);
+        self.storage.remove_dir_all(Path::new(DIR)).unwrap();
+        self.storage.rename(Path::new("/logs/copy"), Path::new(DIR)).unwrap();
+        self.storage.sync_dir(Path::new("/logs")).unwrap();
+        self.open(false);
+        assert_eq!(self.log().log_end(), source.log_end());
+        self.sync();
+        self.check();
+    }
+}
+
+#[test]
+fn a_copy_follows_every_change_of_its_source() {
+    for seed in 0..40 {
+        let mut harness = ModelHarness::new(seed);
+        let mut copy = harness.begin_copy();
+        for _ in 0..150 {
+            harness.step();
+            if !copy.source().is_of_same_log(&harness.log().reader()) {
+                copy = harness.begin_copy();
+            }
+            for _ in 0..harness.rng.random_range(0..8) {
+                copy.step(300).unwrap();
+            }
+            if harness.rng.random_bool(0.08) {
+                harness.adopt(copy);
+                copy = harness.begin_copy();
+            }
+        }
+    }
+}
