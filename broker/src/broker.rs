@@ -18,13 +18,13 @@ use vltava_broker_core::quorum::reconcile::{FEED_QUEUE, Reconciler};
 use vltava_broker_core::quorum::session::{self, SessionControl};
 use vltava_broker_core::quorum::{damage, deleted_topics, isr, repair_sources};
 use vltava_broker_core::requests::disks::{self, Directory};
-use vltava_broker_core::scrubber;
 use vltava_broker_core::shard::command::Command;
 use vltava_broker_core::shard::handle::ShardHandle;
 use vltava_broker_core::shard::proposal::Proposals;
 use vltava_broker_core::shard::worker::Worker;
 use vltava_broker_core::shard::{MAINTENANCE_INTERVAL, Shards};
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_core::{directory_mover, disk_reports, scrubber};
 use vltava_broker_grpc::listener;
 use vltava_broker_grpc::log::LogService;
 use vltava_broker_kafka as kafka;
@@ -120,6 +120,8 @@ impl Broker {
         spawn(Box::pin(save_watermarks(state.clone())));
         spawn(Box::pin(clean_up_replicas(state.clone())));
         spawn(Box::pin(disks::watch(state.clone())));
+        spawn(Box::pin(disk_reports::run(state.clone())));
+        spawn(Box::pin(directory_mover::run(state.clone())));
         spawn(Box::pin(scrubber::run(state.clone())));
         for task in services.background_tasks() {
             spawn(task);
@@ -182,9 +184,21 @@ async fn report_directories(
         while let Ok(moved) = moves.try_recv() {
             pending.extend(moved);
         }
+        // A redundant report that arrived after a move would mark the replica as empty.
+        pending.retain(|partition| {
+            state
+                .image()
+                .partition(*partition)
+                .is_some_and(|it| it.directory_of(state.node_id) != state.directories.of(*partition))
+        });
+        if pending.is_empty() {
+            continue;
+        }
         let batch: Vec<_> = pending.iter().take(5_000).copied().collect();
         let assignments = batch.iter().filter_map(|partition| {
-            let directory = state.directories.of(*partition)?;
+            // The controller refuses the whole request if it names a failed directory.
+            let directory =
+                state.directories.of(*partition).filter(|id| state.directories.is_working(*id))?;
             Some(DirectoryAssignment {
                 topic_id: partition.topic.to_bytes().to_vec().into(),
                 partition: partition.partition.get(),
@@ -197,11 +211,16 @@ async fn report_directories(
             assignments: assignments.collect(),
         };
         let reported = match state.controller.controller().await {
-            Ok(mut controller) => controller.assign_directories(request).await.map(drop),
+            Ok(mut controller) => controller.assign_directories(request).await,
             Err(status) => Err(status),
         };
         match reported {
-            Ok(()) => {
+            Ok(response) => {
+                state
+                    .wait_for_metadata(vltava_model::MetadataOffset::new(
+                        response.into_inner().metadata_offset,
+                    ))
+                    .await;
                 for partition in batch {
                     pending.remove(&partition);
                 }
@@ -209,9 +228,6 @@ async fn report_directories(
             Err(status) => {
                 tracing::debug!(%status, "cannot report the replicas' directories to the controller yet");
                 tokio::time::sleep(Duration::from_millis(500)).await;
-                // A topic may have been deleted meanwhile.
-                let image = state.image();
-                pending.retain(|partition| image.partition(*partition).is_some());
             }
         }
     }

@@ -3,7 +3,7 @@
 //! All functions that are not `async` block. They are called from shard threads, at startup and at shutdown.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -22,16 +22,19 @@ mod deletion;
 mod durability;
 mod high_watermarks;
 mod last_appends;
+mod moves;
 mod open_log;
 mod partition_checkpoint;
 mod placement;
 mod recovery_points;
 mod replay;
 mod space;
+mod stale_copies;
 mod startup;
 mod synced_offsets;
 
 pub use damage::RecreateError;
+pub use deletion::DeletedFiles;
 pub use durability::Journaling;
 pub use open_log::OpenLogError;
 use partition_checkpoint::{CheckpointEntry, PartitionCheckpoint};
@@ -68,6 +71,8 @@ pub struct Directories {
     all: BTreeMap<DirectoryId, Directory>,
     configured: usize,
     placed: Mutex<Placement>,
+    /// The copies that were found at startup, other than the placed ones.
+    stale_copies: Mutex<BTreeSet<(DirectoryId, TopicPartition)>>,
     /// Also by directory, because a replica's former directory may still have its deletion in the journal.
     frames: Mutex<BTreeMap<(DirectoryId, TopicPartition), StoredFrames>>,
     /// The removed replicas whose last journal frame may be their deletion.
@@ -144,8 +149,8 @@ impl Directories {
         if let Some(known) = placed.of(partition) {
             return Some(known);
         }
+        let are_all_online = self.are_all_online();
         let failed = self.failed.borrow();
-        let are_all_online = failed.is_empty() && self.all.len() == self.configured;
         let chosen = match recorded {
             Some(recorded) if self.all.contains_key(&recorded) => {
                 (!failed.contains(&recorded)).then_some(recorded)?
@@ -157,6 +162,37 @@ impl Directories {
         };
         placed.insert(partition, chosen);
         Some(chosen)
+    }
+
+    fn are_all_online(&self) -> bool {
+        self.failed.borrow().is_empty() && self.all.len() == self.configured
+    }
+
+    pub fn is_working(&self, id: DirectoryId) -> bool {
+        self.all.contains_key(&id) && !self.has_failed(id)
+    }
+
+    /// Places a replica of a failed directory in the one where the controller rebuilds it. The metadata must list the
+    /// replica as emptied.
+    pub fn place_for_rebuild(&self, partition: TopicPartition, recorded: DirectoryId) {
+        let mut placed = lock(&self.placed);
+        if placed.of(partition).is_some_and(|id| self.has_failed(id)) && self.is_working(recorded) {
+            placed.insert(partition, recorded);
+        }
+    }
+
+    pub fn partitions_in(&self, id: DirectoryId) -> Vec<TopicPartition> {
+        lock(&self.placed).iter().filter(|(_, of)| *of == id).map(|(partition, _)| partition).collect()
+    }
+
+    /// The directory that was opened at `path`. A relative one also matches its absolute path.
+    pub fn with_path(&self, path: &Path) -> Option<DirectoryId> {
+        let matches = |own: &Path| own == path || std::path::absolute(own).is_ok_and(|own| own == path);
+        self.all.iter().find(|(_, directory)| matches(&directory.path)).map(|(id, _)| *id)
+    }
+
+    pub fn path(&self, id: DirectoryId) -> &Path {
+        &self.get(id).path
     }
 
     /// The disk and the folder of a partition's log, unless its directory has failed.

@@ -9,6 +9,8 @@
 //! | [`shard`] | the threads that own partitions |
 //! | [`damage_tracker`] | damaged replicas |
 //! | [`directories`] | log directories with their journals |
+//! | [`move_queue`], [`directory_mover`] | moves of replicas between log directories |
+//! | [`disk_reports`] | disk usage for self-healing |
 //! | [`replication`], [`replication_window`] | replication streams, and the limit of their bytes in flight |
 //! | [`controller_client`] | calls to the active controller |
 //! | [`quorum`] | the session with the active controller, the metadata follower, ISR changes |
@@ -32,8 +34,11 @@ pub mod connectivity;
 pub mod controller_client;
 pub mod damage_tracker;
 pub mod directories;
+pub mod directory_mover;
+pub mod disk_reports;
 pub mod links;
 pub mod metrics;
+pub mod move_queue;
 pub mod options;
 pub mod peers;
 pub mod quorum;

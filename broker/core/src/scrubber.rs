@@ -141,6 +141,10 @@ pub fn handle_read_error(
     reader: &LogReader,
     error: &ReadError,
 ) {
+    // The files of a log that has moved or was deleted are missing, but nothing is corrupted.
+    if !shared.is_read_by(reader) {
+        return;
+    }
     let image = state.image();
     let isr = image.partition(shared.partition()).map(|known| &known.isr[..]).unwrap_or_default();
     if can_be_replaced(isr, state.node_id) {

@@ -37,6 +37,7 @@ use crate::directories::{Directories, OpenError};
 use crate::links::Links;
 use crate::metrics::BrokerMetrics;
 use crate::metrics::topics::TopicMetrics;
+use crate::move_queue::MoveQueue;
 use crate::options::BrokerOptions;
 use crate::peers::Peers;
 use crate::registration::Registration;
@@ -94,6 +95,7 @@ vltava_model::send_and_sync! {
         /// The time for retention and timestamps.
         pub clock: Clock,
         pub directories: Arc<Directories>,
+        pub directory_moves: MoveQueue,
         /// For tiered topics, if the config file names one.
         pub remote: Option<Arc<RemoteStore>>,
         /// Set when a shutdown begins to close connections, which is then not their clients' fault.
@@ -158,6 +160,7 @@ impl BrokerState {
             shard_calls: Default::default(),
             clock: Clock::default(),
             directories,
+            directory_moves: MoveQueue::default(),
             is_stopping: AtomicBool::new(false),
             received: AtomicU64::new(0),
             active: watch::Sender::new(false),

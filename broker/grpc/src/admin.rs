@@ -158,6 +158,29 @@ impl Admin for AdminService {
         unary!(&self.state, request, admin::remove_voter)
     }
 
+    async fn describe_healing(
+        &self,
+        request: Request<DescribeHealingRequest>,
+    ) -> Result<Response<DescribeHealingResponse>, Status> {
+        unary!(&self.state, request, admin::describe_healing)
+    }
+
+    async fn approve_healing(
+        &self,
+        request: Request<ApproveHealingRequest>,
+    ) -> Result<Response<ApproveHealingResponse>, Status> {
+        unary!(&self.state, request, admin::approve_healing)
+    }
+
+    async fn alter_replica_log_dirs(
+        &self,
+        request: Request<AlterReplicaLogDirsRequest>,
+    ) -> Result<Response<AlterReplicaLogDirsResponse>, Status> {
+        let caller = crate::caller_of(&request);
+        let response = disks::move_replicas(&self.state, &caller, request).await;
+        response.map(Response::new).map_err(vltava_proto::status::from_refusal)
+    }
+
     async fn describe_log_dirs(
         &self,
         request: Request<DescribeLogDirsRequest>,

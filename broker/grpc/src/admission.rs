@@ -40,6 +40,7 @@ const ALWAYS_SERVED: &[&str] = &[
     // `vltava cluster health`
     "/vltava.v1.Admin/DescribeCluster",
     "/vltava.v1.Admin/DescribeConfigs",
+    "/vltava.v1.Admin/DescribeHealing",
     "/vltava.v1.Admin/DescribeLogDirs",
     "/vltava.v1.Admin/DescribeTopics",
     "/vltava.v1.Admin/ListReassignments",

@@ -1,22 +1,31 @@
-//! DescribeLogDirs: this broker's log directories, and those collected from the others.
+//! DescribeLogDirs and AlterReplicaLogDirs, for this broker's log directories and those of the others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
+use tonic::Request;
+use tonic::metadata::MetadataValue;
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
-use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, may};
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, log_dir_moves, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::{ErrorCode, NodeId, Refusal};
 use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::{
-    BrokerLogDirs, DescribeLogDirsRequest, DescribeLogDirsResponse, LogDir, LogDirReplica,
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, BrokerLogDirs, DescribeLogDirsRequest,
+    DescribeLogDirsResponse, LogDir, LogDirMoveResult, LogDirReplica,
 };
 
 /// How long to wait for one broker; the response is sent without its part.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The other broker measures each replica before it accepts a move.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// This header prevents a loop if a broker has taken over another's address.
+const FORWARDED: &str = "vltava-forwarded";
 
 /// Omits the replicas of topics that the caller may not describe.
 pub async fn describe(
@@ -36,6 +45,7 @@ pub async fn describe(
         let may_describe =
             |replica: &LogDirReplica| may(caller, Operation::Describe, &Resource::Topic(&replica.topic));
         directory.replicas.retain(may_describe);
+        directory.future_replicas.retain(may_describe);
     }
     Ok(DescribeLogDirsResponse { brokers })
 }
@@ -102,18 +112,62 @@ async fn describe_local(state: &Arc<BrokerState>, request: &DescribeLogDirsReque
         free_bytes: directory.free,
         min_free_bytes: state.options.min_free_bytes,
         replica_bytes: directory.replica_bytes,
-        replicas: directory
-            .replicas
-            .iter()
-            .map(|replica| LogDirReplica {
-                topic: replica.topic.to_string(),
-                partition: replica.partition.get(),
-                size_bytes: replica.bytes,
-                lag: replica.lag,
-                client_bytes_per_second: replica.client_bytes_per_second,
-                measured_seconds: Some(replica.measured_seconds),
-            })
-            .collect(),
+        replicas: directory.replicas.iter().map(replica_message).collect(),
+        future_replicas: directory.future_replicas.iter().map(replica_message).collect(),
     });
     BrokerLogDirs { broker_id: state.node_id.get(), log_dirs: log_dirs.collect(), error: None }
+}
+
+fn replica_message(replica: &disks::Replica) -> LogDirReplica {
+    LogDirReplica {
+        topic: replica.topic.to_string(),
+        partition: replica.partition.get(),
+        size_bytes: replica.bytes,
+        lag: replica.lag,
+        client_bytes_per_second: replica.client_bytes_per_second,
+        measured_seconds: Some(replica.measured_seconds),
+    }
+}
+
+/// Starts moves here, or forwards them to their broker.
+pub async fn move_replicas(
+    state: &Arc<BrokerState>,
+    caller: &Caller,
+    request: Request<AlterReplicaLogDirsRequest>,
+) -> Result<AlterReplicaLogDirsResponse, Refusal> {
+    authorise(caller, Operation::Alter, &Resource::Cluster)?;
+    let is_forwarded = request.metadata().contains_key(FORWARDED);
+    let request = request.into_inner();
+    let node = NodeId::new(request.broker_id);
+    if node == state.node_id {
+        // The client may have just created these partitions through another broker.
+        state.read_index.catch_up_once().await;
+        let results = log_dir_moves::start(state, caller, request.moves).await.into_iter();
+        let results = results
+            .map(|result| LogDirMoveResult { error: result.err().map(|error| Refusal::from(error).into()) });
+        return Ok(AlterReplicaLogDirsResponse { results: results.collect() });
+    }
+    let Some(registration) = state.image().broker(node).map(|broker| broker.state) else {
+        return Err(Refusal::new(
+            ErrorCode::BrokerIdNotRegistered,
+            format!("broker {node} is not registered"),
+        ));
+    };
+    if is_forwarded || registration == RegistrationState::Fenced {
+        return Err(Refusal::new(ErrorCode::BrokerNotAvailable, format!("broker {node} is not running")));
+    }
+    let mut forwarded = Request::new(request.clone());
+    forwarded.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
+    let call = async |channel| {
+        let mut admin = AdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        admin.alter_replica_log_dirs(forwarded).await
+    };
+    let response = state.peers.request(node, MOVE_TIMEOUT, call).await?;
+    // The other broker logs these as this one's changes.
+    for (requested, _) in
+        request.moves.iter().zip(&response.results).filter(|(_, result)| result.error.is_none())
+    {
+        log_dir_moves::audit(caller, node, requested);
+    }
+    Ok(response)
 }

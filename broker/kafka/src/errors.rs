@@ -5,6 +5,7 @@ use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Refusal};
 pub const NONE: i16 = 0;
 
 // Codes that only this protocol has. `ErrorCode` is exhaustive in released Rust clients, so it cannot get them.
+pub const REPLICA_NOT_AVAILABLE: i16 = 9;
 pub const LOG_DIR_NOT_FOUND: i16 = 57;
 pub const DELEGATION_TOKEN_AUTH_DISABLED: i16 = 61;
 pub const DELEGATION_TOKEN_REQUEST_NOT_ALLOWED: i16 = 64;

@@ -1,65 +1,61 @@
-//! AlterReplicaLogDirs. Replicas cannot move between a broker's log directories, so every move is refused.
+//! AlterReplicaLogDirs.
 
-use std::collections::BTreeSet;
-use std::path::Path;
-
-use vltava_broker_core::requests::disks::{self, Directory};
+use vltava_broker_core::requests::log_dir_moves::{self, LogDirMoveError};
 use vltava_broker_core::requests::{Operation, Resource, authorise};
 use vltava_kafka::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use vltava_kafka::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
 };
-use vltava_model::ErrorCode;
+use vltava_proto::v1::LogDirMove;
 
 use super::context::Context;
-use super::errors::{self, LOG_DIR_NOT_FOUND, NONE};
-use super::fields;
+use super::errors::{self, LOG_DIR_NOT_FOUND, NONE, REPLICA_NOT_AVAILABLE};
 
-/// Java clients raise the same exception for it as for an API that is not advertised. A replica that has yet
-/// to arrive gets it too: REPLICA_NOT_AVAILABLE would promise that the broker remembers the directory, and
-/// Kafka's reassignment tool would retry.
-const MOVE_REFUSED: i16 = ErrorCode::UnsupportedVersion.number();
+/// Each move gets a copy of its path and topic, so a request is converted in parts.
+const MOVES_PER_PART: usize = 256;
 
 pub async fn alter(context: &Context, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
-    let directories = match authorise(&context.caller, Operation::Alter, &Resource::Cluster) {
-        Ok(()) => {
-            let topics = request.dirs.iter().flat_map(|dir| &dir.topics);
-            let names: BTreeSet<String> = topics.map(|topic| topic.name.clone()).collect();
-            Ok(disks::describe_directories(context.state.clone(), move |name, _| names.contains(name)).await)
-        }
-        Err(refusal) => Err(errors::code(&refusal)),
-    };
+    let authorised = authorise(&context.caller, Operation::Alter, &Resource::Cluster);
+    if authorised.is_ok() {
+        // The client may have just reassigned these partitions through another broker.
+        context.state.read_index.catch_up_once().await;
+    }
     let mut results = Vec::new();
     for dir in request.dirs {
-        let target = directories.as_deref().map_err(|code| *code).and_then(|all| find(all, &dir.path));
         for topic in dir.topics {
-            let partitions = topic.partitions.iter().map(|&partition_index| {
-                let error_code = match target {
-                    Ok(target) if has_replica(target, &topic.name, partition_index) => NONE,
-                    Ok(_) => MOVE_REFUSED,
-                    Err(code) => code,
-                };
+            let codes = match &authorised {
+                Ok(()) => start(context, &dir.path, &topic.name, &topic.partitions).await,
+                Err(refusal) => vec![errors::code(refusal); topic.partitions.len()],
+            };
+            let partitions = topic.partitions.into_iter().zip(codes).map(|(partition_index, error_code)| {
                 AlterReplicaLogDirPartitionResult { partition_index, error_code }
             });
-            let partitions = partitions.collect();
-            results.push(AlterReplicaLogDirTopicResult { topic_name: topic.name, partitions });
+            results.push(AlterReplicaLogDirTopicResult {
+                topic_name: topic.name,
+                partitions: partitions.collect(),
+            });
         }
     }
     AlterReplicaLogDirsResponse { results, ..AlterReplicaLogDirsResponse::default() }
 }
 
-/// The online directory with this path, or Kafka's error code.
-fn find<'a>(directories: &'a [Directory], path: &str) -> Result<&'a Directory, i16> {
-    match directories.iter().find(|directory| Path::new(&directory.path) == Path::new(path)) {
-        None => Err(LOG_DIR_NOT_FOUND),
-        Some(directory) if directory.has_failed => Err(ErrorCode::KafkaStorageError.number()),
-        Some(directory) => Ok(directory),
+async fn start(context: &Context, path: &str, topic: &str, partitions: &[i32]) -> Vec<i16> {
+    let mut codes = Vec::new();
+    for part in partitions.chunks(MOVES_PER_PART) {
+        // A negative index becomes one that no topic has.
+        let moves = part.iter().map(|index| LogDirMove {
+            topic: topic.to_owned(),
+            partition: index.cast_unsigned(),
+            path: path.to_owned(),
+        });
+        let moves = moves.collect();
+        let results = log_dir_moves::start(&context.state, &context.caller, moves).await;
+        codes.extend(results.into_iter().map(|result| match result {
+            Ok(()) => NONE,
+            Err(LogDirMoveError::UnknownDirectory { .. }) => LOG_DIR_NOT_FOUND,
+            Err(LogDirMoveError::UnknownPartition | LogDirMoveError::NoReplica(_)) => REPLICA_NOT_AVAILABLE,
+            Err(error) => errors::code(&error.into()),
+        }));
     }
-}
-
-fn has_replica(directory: &Directory, topic: &str, index: i32) -> bool {
-    fields::partition(index).is_ok_and(|index| {
-        let replicas = &directory.replicas;
-        replicas.binary_search_by(|replica| (&*replica.topic, replica.partition).cmp(&(topic, index))).is_ok()
-    })
+    codes
 }

@@ -1,5 +1,7 @@
 //! DescribeQuorum: the controllers, presented as the single partition of Kafka's metadata log.
 
+use std::collections::BTreeSet;
+
 use vltava_broker_core::requests::admin;
 use vltava_kafka::messages::describe_quorum_request::DescribeQuorumRequest;
 use vltava_kafka::messages::describe_quorum_response::{
@@ -52,10 +54,13 @@ pub async fn describe(context: &Context, request: DescribeQuorumRequest) -> Desc
             .collect(),
         topic_name: topic.topic_name,
     });
+    // Node ids are map keys in Kafka, but a voter's replacement has the voter's id.
+    let mut seen = BTreeSet::new();
+    let replicas = quorum.voters.iter().chain(&quorum.observers).filter(|replica| seen.insert(replica.id));
     DescribeQuorumResponse {
         error_message: None,
         topics: topics.collect(),
-        nodes: quorum.voters.iter().chain(&quorum.observers).filter_map(node).collect(),
+        nodes: replicas.filter_map(node).collect(),
         ..DescribeQuorumResponse::default()
     }
 }

@@ -131,12 +131,13 @@ pub async fn log_dirs(context: &Context, request: DescribeLogDirsRequest) -> Des
     let is_cordoned = state.image().is_cordoned(state.node_id);
     let results = disks::describe_directories(state, is_selected).await.into_iter().map(|directory| {
         let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-        for replica in &directory.replicas {
+        let current = directory.replicas.iter().map(|replica| (replica, false));
+        for (replica, is_future_key) in current.chain(directory.future_replicas.iter().map(|it| (it, true))) {
             topics.entry(&replica.topic).or_default().push(DescribeLogDirsPartition {
                 partition_index: replica.partition.get() as i32,
                 partition_size: replica.bytes.map_or(-1, saturating_i64),
                 offset_lag: saturating_i64(replica.lag),
-                is_future_key: false,
+                is_future_key,
             });
         }
         DescribeLogDirsResult {

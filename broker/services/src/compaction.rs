@@ -204,14 +204,20 @@ impl Cleaner {
             tombstones_below: self.tombstones.removable_below(handle.partition()),
         };
         let (sender, made) = oneshot::channel();
+        let state = self.state.clone();
+        let directory = self.scope.directory;
         let callback = Box::new(move |log: &vltava_commitlog::log::Log| {
-            // The receiver is gone when the broker stops.
-            let _ = sender.send(log.compactor(stats.end, settings));
+            // A moved log has another cleaner, and a moving one would have to be copied again.
+            if state.directories.of(log.partition()) == Some(directory)
+                && !state.directory_moves.is_running(log.partition())
+            {
+                // The receiver is gone when the broker stops.
+                let _ = sender.send(log.compactor(stats.end, settings));
+            }
         });
         handle.send_waiting(Command::Inspect { partition: handle.partition(), callback }).await;
         let Ok(mut compactor) = made.await else { return };
         let directories = self.state.directories.clone();
-        let directory = self.scope.directory;
         compactor.limit_space(move || directories.spare_bytes(directory));
         if let Some(schedule) = schedule {
             compactor.remove_delivered(Delivered(schedule));
@@ -280,7 +286,8 @@ impl Cleaner {
             CompactError::Write(error) => {
                 tracing::error!(
                     partition = partition(), %error,
-                    "a write failed: its log directory goes offline. Check the disk, then restart the node"
+                    "a write failed: its log directory goes offline. Check the disk, and \
+                     see `vltava cluster health` for the repair"
                 );
                 self.state.directories.fail(self.scope.directory, &error.to_string());
             }

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests call these helpers")]
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -42,9 +43,14 @@ pub fn files(storage: &MemoryStorage) -> FilePool {
 
 /// Opens the log directory.
 pub fn open(storage: &MemoryStorage) -> Directories {
+    open_in(storage, &[DIR])
+}
+
+pub fn open_in(storage: &MemoryStorage, paths: &[&str]) -> Directories {
+    let paths: Vec<PathBuf> = paths.iter().map(PathBuf::from).collect();
     let input = OpenInput {
         files: files(storage),
-        paths: &[DIR.into()],
+        paths: &paths,
         node: ME,
         cluster: Some(ClusterId::new(5)),
         journal_file_bytes: 1 << 16,
@@ -99,7 +105,12 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
 
 /// The state of a broker that has just started. Needs a runtime.
 pub fn state(storage: &MemoryStorage) -> Arc<BrokerState> {
-    let directories = Arc::new(open(storage));
+    state_in(storage, &[DIR])
+}
+
+/// Like [`state`], with these log directories.
+pub fn state_in(storage: &MemoryStorage, paths: &[&str]) -> Arc<BrokerState> {
+    let directories = Arc::new(open_in(storage, paths));
     directories.replay_done();
     Arc::new(BrokerState::new(options(storage), directories).unwrap())
 }

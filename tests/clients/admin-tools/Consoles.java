@@ -48,8 +48,8 @@ import org.apache.kafka.common.errors.InvalidReplicaAssignmentException;
 import org.apache.kafka.common.errors.InvalidReplicationFactorException;
 import org.apache.kafka.common.errors.LogDirNotFoundException;
 import org.apache.kafka.common.errors.NoReassignmentInProgressException;
+import org.apache.kafka.common.errors.ReplicaNotAvailableException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
-import org.apache.kafka.common.errors.UnsupportedVersionException;
 import org.apache.kafka.common.quota.ClientQuotaAlteration;
 import org.apache.kafka.common.quota.ClientQuotaEntity;
 import org.apache.kafka.common.quota.ClientQuotaFilter;
@@ -277,8 +277,7 @@ public final class Consoles extends Suite {
         TopicPartitionReplica replica = new TopicPartitionReplica(SHOWN.topic(), 99, 4);
         String directory = ask("DescribeLogDirs", () -> admin.describeLogDirs(List.of(4)).allDescriptions()).get(4).keySet().iterator().next();
         refuses(LogDirNotFoundException.class, admin.alterReplicaLogDirs(Map.of(replica, "/")).all());
-        refuses(UnsupportedVersionException.class, admin.alterReplicaLogDirs(Map.of(replica, directory)).all());
-        missing.add("moves between log directories");
+        refuses(ReplicaNotAvailableException.class, admin.alterReplicaLogDirs(Map.of(replica, directory)).all());
     }
 
     private void akhq() throws Exception {

@@ -26,11 +26,11 @@ const SOME: u64 = 200;
 const STALL_MAX: Duration = Duration::from_secs(4);
 
 /// Files that even root can't write to, not even through open descriptors; undone when dropped.
-struct Immutable(PathBuf);
+pub struct Immutable(PathBuf);
 
 impl Immutable {
     /// `None` where the file system or the user can't do that.
-    fn make(path: &Path) -> Option<Self> {
+    pub fn make(path: &Path) -> Option<Self> {
         let made = Command::new("chattr").args(["-R", "+i"]).arg(path).output().ok()?;
         let immutable = Self(path.to_owned());
         made.status.success().then_some(immutable)

@@ -32,18 +32,26 @@ pub struct DeletedFiles {
 impl Directories {
     /// Durably deletes partitions with their frames and recovery points. Their disk space is not freed yet.
     pub fn delete(&self, partitions: &[TopicPartition]) -> DeletedFiles {
-        let mut placed: BTreeMap<DirectoryId, Vec<TopicPartition>> = BTreeMap::new();
-        for partition in partitions {
-            if let Some(id) = self.of(*partition) {
-                placed.entry(id).or_default().push(*partition);
-            }
+        let mut placed = lock(&self.placed);
+        let copies: Vec<_> = partitions.iter().filter_map(|of| Some((placed.remove(*of)?, *of))).collect();
+        drop(placed);
+        self.delete_copies(&copies)
+    }
+
+    /// Like [`Self::delete`], for copies that are not placed. A failed directory might hang, so it keeps them until
+    /// it returns at a later start.
+    pub fn delete_copies(&self, copies: &[(DirectoryId, TopicPartition)]) -> DeletedFiles {
+        let mut by_directory: BTreeMap<DirectoryId, Vec<TopicPartition>> = BTreeMap::new();
+        for (id, partition) in copies.iter().filter(|(id, _)| !self.has_failed(*id)) {
+            by_directory.entry(*id).or_default().push(*partition);
         }
-        for (id, partitions) in &placed {
+        for (id, partitions) in &by_directory {
             self.try_journal_deletion(partitions, *id);
             lock(&self.removed).extend(partitions.iter().map(|partition| (*id, *partition)));
-        }
-        for partition in partitions {
-            lock(&self.placed).remove(*partition);
+            let mut synced = lock(&self.get(*id).synced.ends);
+            for partition in partitions {
+                synced.remove(partition);
+            }
         }
         let delete = |(id, partitions): (DirectoryId, Vec<TopicPartition>)| {
             self.remove_recovery_points(id, &partitions);
@@ -52,7 +60,10 @@ impl Directories {
             self.handle_deletion_result(id, done);
             (id, deleted)
         };
-        DeletedFiles { by_directory: placed.into_iter().map(delete).collect(), freeing: self.freeing.clone() }
+        DeletedFiles {
+            by_directory: by_directory.into_iter().map(delete).collect(),
+            freeing: self.freeing.clone(),
+        }
     }
 
     /// Frees the disk space of deleted partitions. This is slow for many or large ones.
@@ -73,12 +84,14 @@ impl Directories {
                 let is_needed = image().partition(partition).is_some_and(|state| {
                     let has_room =
                         self.spare_bytes(id) > self.min_free_bytes.saturating_add(REBUILD_HEADROOM_BYTES);
-                    state.has_replica(node)
-                        && !state.isr.contains(&node)
-                        && (has_room || state.leader.is_none())
+                    // The controller may not know yet that the replica's directory has failed.
+                    let is_in_sync =
+                        state.isr.contains(&node) && self.of(partition).is_some_and(|id| self.is_working(id));
+                    let has_other_leader = state.leader.is_some_and(|leader| leader != node);
+                    state.has_replica(node) && !is_in_sync && (has_room || !has_other_leader)
                 });
                 if !is_needed {
-                    tracing::info!(%partition, "deleting the files of a corrupted replica");
+                    tracing::info!(%partition, "deleting the files of a corrupted replica or an old copy");
                     let deleted = lock(handle).delete_quarantined(partition);
                     self.handle_deletion_result(id, deleted.and_then(DeletedPartitions::free));
                 }
@@ -98,7 +111,7 @@ impl Directories {
         Arc::strong_count(&self.freeing) > 1
     }
 
-    fn handle_deletion_result(&self, id: DirectoryId, done: io::Result<()>) {
+    pub(super) fn handle_deletion_result(&self, id: DirectoryId, done: io::Result<()>) {
         let directory = self.get(id).path.display();
         match done {
             Ok(()) => {}
@@ -108,8 +121,8 @@ impl Directories {
             Err(error) => {
                 tracing::error!(
                     %directory, %error,
-                    "cannot delete a partition: its log directory goes offline. Check the disk, then restart \
-                     the node"
+                    "cannot delete a partition: its log directory goes offline. Check the disk, and \
+                     see `vltava cluster health` for the repair"
                 );
                 self.fail(id, &error.to_string());
             }

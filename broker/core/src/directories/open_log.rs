@@ -1,5 +1,7 @@
 //! Opens one partition's log, using its journal frames and its recovery point.
 
+use std::path::PathBuf;
+
 use vltava_commitlog::durability::{RecoveredBody, RecoveredFrame};
 use vltava_commitlog::log::{
     Log, LogConfig, LogContext, NewerFormat, RecoveryError, RecoveryInput, ScanMode,
@@ -70,6 +72,22 @@ impl Directories {
         opened
     }
 
+    pub(super) fn log_context(
+        &self,
+        dir: PathBuf,
+        partition: TopicPartition,
+        topic_name: &str,
+    ) -> LogContext {
+        LogContext {
+            files: self.files.clone(),
+            dir,
+            partition,
+            topic_name: topic_name.to_owned(),
+            tail_budget: self.tails.clone(),
+            index_cache: self.indexes.clone(),
+        }
+    }
+
     fn open_with(
         &self,
         id: DirectoryId,
@@ -87,14 +105,7 @@ impl Directories {
             return Err(OpenLogError::Damaged(what));
         }
         let dir = lock(&directory.handle).create_partition(partition)?;
-        let context = LogContext {
-            files: self.files.clone(),
-            dir,
-            partition,
-            topic_name: topic_name.to_owned(),
-            tail_budget: self.tails.clone(),
-            index_cache: self.indexes.clone(),
-        };
+        let context = self.log_context(dir, partition, topic_name);
         let input = RecoveryInput {
             recovery_point: directory.points.lock().of(partition),
             frames: frames.to_vec(),

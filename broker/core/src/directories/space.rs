@@ -2,10 +2,11 @@
 //! that lets deletions run on a full disk.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use vltava_model::{DirectoryId, TopicPartition};
+use vltava_storage::FileSystemSpace;
 use vltava_threads::lock;
 
 use super::{Directories, Directory};
@@ -27,16 +28,12 @@ pub struct Usage {
 }
 
 /// Free bytes on a directory's disk. If the query fails, the next write detects the broken disk.
-fn free_bytes(directory: &Path) -> u64 {
+fn free_bytes(directory: &Directory) -> u64 {
     query_free_bytes(directory).unwrap_or(u64::MAX)
 }
 
-fn query_free_bytes(directory: &Path) -> Option<u64> {
-    if vltava_threads::simulator().is_some() {
-        // A simulated disk is not part of the real file system.
-        return Some(u64::MAX);
-    }
-    rustix::fs::statvfs(directory).ok().map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize))
+fn query_free_bytes(directory: &Directory) -> Option<u64> {
+    directory.storage.space(&directory.path).ok().map(|space| space.free_bytes)
 }
 
 /// A journal does not grow while the spare space is unknown.
@@ -48,14 +45,24 @@ fn journal_limit(max_bytes: u64, journal_bytes: u64, spare_bytes: Option<u64>) -
 }
 
 impl Directories {
+    /// Queries one disk.
+    pub fn space(&self, id: DirectoryId) -> std::io::Result<FileSystemSpace> {
+        self.get(id).storage.space(self.path(id))
+    }
+
+    /// How many bytes may move to a directory without causing one of the [`Self::shortfalls`]. Queries the disk.
+    pub fn room_for_moves(&self, id: DirectoryId) -> u64 {
+        self.spare_bytes(id).saturating_sub(self.min_free_bytes)
+    }
+
     /// Queries the disks.
     pub fn usage(&self) -> Vec<(DirectoryId, Usage)> {
         let usage = |(id, directory): (&DirectoryId, &Directory)| {
-            let stat = rustix::fs::statvfs(&directory.path).ok();
+            let space = self.space(*id).unwrap_or_default();
             let usage = Usage {
                 path: directory.path.clone(),
-                total: stat.as_ref().map_or(0, |stat| stat.f_blocks.saturating_mul(stat.f_frsize)),
-                free: stat.as_ref().map_or(0, |stat| stat.f_bavail.saturating_mul(stat.f_frsize)),
+                total: space.total_bytes,
+                free: space.free_bytes,
                 has_failed: self.has_failed(*id),
             };
             (*id, usage)
@@ -70,7 +77,7 @@ impl Directories {
         let free = match *space {
             Some((measured_at, free)) if measured_at.elapsed() < FREE_SPACE_TTL => free,
             _ => {
-                let free = free_bytes(&directory.path);
+                let free = free_bytes(directory);
                 let before = space.replace((Instant::now(), free));
                 let has_changed = self.is_enough(free) != before.is_none_or(|(_, free)| self.is_enough(free));
                 if has_changed {
@@ -84,7 +91,7 @@ impl Directories {
 
     /// How many bytes can be written before appends are refused. Queries the disk.
     pub fn spare_bytes(&self, id: DirectoryId) -> u64 {
-        free_bytes(&self.get(id).path).saturating_sub(self.min_free_bytes.max(1))
+        free_bytes(self.get(id)).saturating_sub(self.min_free_bytes.max(1))
     }
 
     /// The working directories that have too little space to keep deleted topics, each with the bytes that it
@@ -92,7 +99,7 @@ impl Directories {
     /// Queries the disks.
     pub fn shortfalls(&self) -> BTreeMap<DirectoryId, u64> {
         let wanted = self.min_free_bytes.max(1).saturating_mul(2);
-        let lacks = |id: DirectoryId| (id, wanted.saturating_sub(free_bytes(&self.get(id).path)));
+        let lacks = |id: DirectoryId| (id, wanted.saturating_sub(free_bytes(self.get(id))));
         self.working().into_iter().map(lacks).filter(|(_, bytes)| *bytes > 0).collect()
     }
 
@@ -133,7 +140,7 @@ impl Directories {
     pub fn limit_journals(&self, max_bytes: u64) {
         for id in self.working() {
             let spare_bytes =
-                query_free_bytes(&self.get(id).path).map(|free| free.saturating_sub(self.min_free_bytes));
+                query_free_bytes(self.get(id)).map(|free| free.saturating_sub(self.min_free_bytes));
             // Not cloned, because a shutdown needs the only reference.
             if let Some(journal) = &*lock(&self.get(id).journal) {
                 journal.set_size_limit(journal_limit(max_bytes, journal.metrics().size_bytes, spare_bytes));
@@ -149,8 +156,8 @@ impl Directories {
             if let Err(error) = set_aside {
                 tracing::error!(
                     directory = %directory.path.display(), %error,
-                    "cannot restore the space reserve: the log directory goes offline. Check the disk, then \
-                     restart the node"
+                    "cannot restore the space reserve: the log directory goes offline. Check the disk, and \
+                     see `vltava cluster health` for the repair"
                 );
                 self.fail(*id, &error.to_string());
             }
@@ -171,6 +178,6 @@ mod tests {
 
     #[test]
     fn a_journal_keeps_its_size_if_the_disk_cannot_be_queried() {
-        assert_eq!(journal_limit(8 << 30, 2 << 30, query_free_bytes(Path::new(""))), 2 << 30);
+        assert_eq!(journal_limit(8 << 30, 2 << 30, None), 2 << 30);
     }
 }

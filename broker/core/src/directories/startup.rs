@@ -57,6 +57,7 @@ impl Directories {
             all: BTreeMap::new(),
             configured: input.paths.len(),
             placed: Mutex::default(),
+            stale_copies: Mutex::default(),
             frames: Mutex::default(),
             removed: Mutex::default(),
             failed,
@@ -139,7 +140,10 @@ impl Directories {
             LastShutdown::Clean(_) => BTreeSet::new(),
             _ => partitions.iter().copied().collect(),
         };
-        partitions.into_iter().for_each(|partition| placed.insert(partition, id));
+        for partition in partitions {
+            lock(&self.stale_copies).extend(placed.of(partition).map(|other| (other, partition)));
+            placed.insert(partition, id);
+        }
         drop(placed);
         lock(&self.frames).extend(frames.into_iter().map(|(partition, frames)| ((id, partition), frames)));
         let directory = Directory {

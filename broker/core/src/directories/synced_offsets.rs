@@ -32,7 +32,8 @@ impl JournalObserver for DirectoryObserver {
     fn failed(&self, error: &JournalError) {
         tracing::error!(
             directory = %self.directory, %error,
-            "the journal failed: the log directory is offline. Check the disk, then restart the node"
+            "the journal failed: the log directory is offline. Check the disk, and \
+             see `vltava cluster health` for the repair"
         );
         self.failed.send_if_modified(|failed| failed.insert(self.directory));
     }

@@ -19,6 +19,7 @@ use vltava_proto::v1::{MetadataRecord, MetadataSnapshot};
 
 use crate::configs;
 use crate::metrics::traffic::TopicTraffic;
+use crate::move_queue::{MoveOrigin, QueuedMove};
 use crate::options::FatalReason;
 use crate::shard::Shards;
 use crate::shard::command::{Assign, Command};
@@ -146,8 +147,9 @@ impl Reconciler {
 
     async fn follow(&mut self, delta: Delta) -> Result<(), ReconcileError> {
         if matches!(self.phase, ReconcilerPhase::Following) {
-            self.reconcile(&delta).await?;
+            let assigned = self.reconcile(&delta).await?;
             self.publish(&delta);
+            self.align_directories(assigned);
         }
         Ok(())
     }
@@ -158,18 +160,22 @@ impl Reconciler {
             return Ok(());
         }
         let all = Delta::between(Image::empty(), self.image.clone());
+        self.state.directories.choose_copies(&self.image, self.state.node_id);
         // Until every shard has opened its logs, the journal may have the only copy of their records.
-        self.reconcile(&all).await?;
+        let assigned = self.reconcile(&all).await?;
         self.state.directories.remove_strays(&self.image, self.state.node_id).await;
         self.state.apply_limits(&self.image);
         let state = self.state.clone();
+        let image = self.image.clone();
         let finishing = vltava_threads::offload_waiting(move || {
+            state.directories.remove_stale_copies(&image, state.node_id);
             // This comes first, or the journals would remove the files that the previous process has added.
             state.directories.limit_journals(state.limits().journal_bytes);
             state.directories.replay_done();
         });
         finishing.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         self.publish(&all);
+        self.align_directories(assigned);
         self.phase = ReconcilerPhase::Following;
         tracing::info!(
             metadata_offset = %self.image.offset(),
@@ -179,18 +185,30 @@ impl Reconciler {
         Ok(())
     }
 
-    async fn reconcile(&mut self, delta: &Delta) -> Result<(), ReconcileError> {
+    /// Returns the partitions that it has assigned to the shards.
+    async fn reconcile(&mut self, delta: &Delta) -> Result<Vec<TopicPartition>, ReconcileError> {
         let changes = delta.local_changes(self.state.node_id);
         self.remove(&changes).await?;
         let assigns = self.assigns(delta, &changes);
         let held: Vec<TopicPartition> = assigns.iter().map(|assign| assign.partition).collect();
         self.assign(assigns).await?;
+        Ok(held)
+    }
+
+    /// Starts remembered moves, and has unrecorded directories reported. The image must be published.
+    fn align_directories(&self, held: Vec<TopicPartition>) {
+        let moves = &self.state.directory_moves;
+        for partition in &held {
+            // This moves a new replica for which the controller had already chosen another directory.
+            if let Some(target) = moves.take_remembered(*partition) {
+                moves.request(*partition, QueuedMove::new(target, MoveOrigin::Administrator, 0));
+            }
+        }
         let unknown: Vec<_> = held.into_iter().filter(|of| self.has_directory_changed(*of)).collect();
         if !unknown.is_empty() {
             // The receiver lives as long as the broker.
             let _ = self.moved.send(unknown);
         }
-        Ok(())
     }
 
     fn has_directory_changed(&self, of: TopicPartition) -> bool {
@@ -206,6 +224,7 @@ impl Reconciler {
         let mut partitions = (*self.state.partitions()).clone();
         for partition in deleted.chain(closed) {
             partitions.remove(&partition);
+            self.state.directory_moves.cancel(partition);
             by_shard.entry(self.shards.index(partition)).or_default().push(partition);
         }
         if by_shard.is_empty() {
@@ -300,7 +319,13 @@ impl Reconciler {
         shared.tier().set_enabled(config.tiering.is_enabled());
         shared.set_restoring(config.is_restoring);
         let recorded = image.directory_of(self.state.node_id);
-        let directory = self.state.directories.place(partition, recorded);
+        let directories = &self.state.directories;
+        if let Some(recorded) = recorded.filter(|_| image.emptied.contains(&self.state.node_id)) {
+            directories.place_for_rebuild(partition, recorded);
+        }
+        let remembered =
+            || self.state.directory_moves.remembered(partition).filter(|id| directories.is_working(*id));
+        let directory = directories.place(partition, recorded.or_else(remembered));
         let topic_name = topic.name.clone();
         let tier = self.image.tiers().progress(partition);
         let mirrored = self.image.mirrors().topic(topic.id);

@@ -305,6 +305,32 @@ pub async fn list_reassignments(
     forward!(state, caller, request, admin::list_reassignments)
 }
 
+/// Shows the automatic repairs.
+///
+/// # Errors
+/// When no controller responds; `UNSUPPORTED_VERSION` if it is of an earlier release.
+pub async fn describe_healing(
+    state: &BrokerState,
+    caller: &Caller,
+    request: v1::DescribeHealingRequest,
+) -> Result<v1::DescribeHealingResponse, Refusal> {
+    authorise(caller, Operation::Describe, &Resource::Cluster)?;
+    forward!(state, caller, request, admin::describe_healing)
+}
+
+/// Starts the repairs that wait for a delay or an approval.
+///
+/// # Errors
+/// When nothing was changed, or the outcome is unknown.
+pub async fn approve_healing(
+    state: &BrokerState,
+    caller: &Caller,
+    request: v1::ApproveHealingRequest,
+) -> Result<v1::ApproveHealingResponse, Refusal> {
+    authorise(caller, Operation::Alter, &Resource::Cluster)?;
+    forward_and_wait!(state, caller, request, admin::approve_healing)
+}
+
 /// Sets and clears configs of one resource; all or nothing.
 ///
 /// # Errors

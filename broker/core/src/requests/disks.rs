@@ -1,13 +1,15 @@
 //! Disk usage of this broker's replicas, and free space.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_commitlog::log::LogReader;
-use vltava_model::{DirectoryId, PartitionIndex, Time};
+use vltava_model::{DirectoryId, PartitionIndex, Time, TopicPartition};
 
+use crate::move_queue::QueuedMove;
 use crate::shard::shared::PartitionShared;
 use crate::state::BrokerState;
 
@@ -32,6 +34,8 @@ pub struct Directory {
     pub replica_bytes: u64,
     /// Sorted by topic and partition.
     pub replicas: Vec<Replica>,
+    /// The unfinished copies of replicas that are moving here. Their lag is that behind the replica.
+    pub future_replicas: Vec<Replica>,
 }
 
 /// A replica in a log directory.
@@ -54,7 +58,10 @@ pub async fn describe_directories(
     state: Arc<BrokerState>,
     is_wanted: impl Fn(&str, PartitionIndex) -> bool + Send + 'static,
 ) -> Vec<Directory> {
-    collect(state, move |directory, partition, shared, reader| {
+    // These come first, so that a move that ends meanwhile does not look as if it had failed.
+    let mut futures = future_replicas(&state);
+    futures.retain(|(_, future)| is_wanted(&future.topic, future.partition));
+    let directories = collect(state, move |directory, partition, shared, reader| {
         let topic = shared.topic_name();
         if is_wanted(&topic, partition) {
             let bytes = reader.size_bytes().ok();
@@ -68,8 +75,43 @@ pub async fn describe_directories(
                 measured_seconds: shared.traffic().measured_for().as_secs(),
             });
         }
-    })
-    .await
+    });
+    let mut directories = directories.await;
+    for (target, future) in futures {
+        if let Some(directory) = directories.iter_mut().find(|directory| directory.id == target)
+            && directory
+                .replicas
+                .binary_search_by_key(&(&future.topic, future.partition), |it| (&it.topic, it.partition))
+                .is_err()
+        {
+            directory.future_replicas.push(future);
+        }
+    }
+    directories
+}
+
+/// The queued and running moves whose replicas are not in their target directories yet.
+pub fn unfinished_moves(state: &BrokerState) -> BTreeMap<TopicPartition, QueuedMove> {
+    let mut moves = state.directory_moves.all();
+    moves.retain(|partition, queued| state.directories.of(*partition).is_some_and(|id| id != queued.target));
+    moves
+}
+
+fn future_replicas(state: &BrokerState) -> Vec<(DirectoryId, Replica)> {
+    let futures = unfinished_moves(state).into_iter().filter_map(|(partition, queued)| {
+        let handle = state.partition(partition).filter(|handle| !handle.shared().is_deleted())?;
+        let shared = handle.shared();
+        let future = Replica {
+            topic: shared.topic_name(),
+            partition: partition.partition,
+            bytes: Some(queued.copied_bytes),
+            lag: shared.log_end().get().saturating_sub(queued.copied_to.max(shared.local_log_start()).get()),
+            client_bytes_per_second: 0,
+            measured_seconds: 0,
+        };
+        Some((queued.target, future))
+    });
+    futures.collect()
 }
 
 /// Describes this broker's log directories with the size of all replicas, but without a list of them. Monitors
@@ -127,6 +169,7 @@ fn empty_directories(state: &BrokerState) -> Vec<Directory> {
         free: usage.free,
         replica_bytes: 0,
         replicas: Vec::new(),
+        future_replicas: Vec::new(),
     });
     directories.collect()
 }

@@ -14,6 +14,7 @@
 //! | [`inspect`] | queries about a log that run on its shard |
 //! | [`backlog`] | the number and age of the records from an offset on |
 //! | [`disks`] | sizes of logs, free space |
+//! | [`log_dir_moves`] | moves between log directories |
 //! | [`admin`] | requests to the active controller |
 //! | [`access`] | access control lists, users and quotas |
 //! | [`item_results`] | requests with several items, of which the caller may be authorised for only some |
@@ -29,6 +30,7 @@ pub mod disks;
 pub mod import;
 pub mod inspect;
 pub mod item_results;
+pub mod log_dir_moves;
 pub mod markers;
 pub mod membership;
 pub mod offsets;

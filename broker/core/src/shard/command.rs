@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use vltava_commitlog::log::{CompactionResult, EpochRule, Log, LogReader};
+use vltava_commitlog::log::{CompactionResult, EpochRule, Log, LogCopy, LogCopyError, LogReader};
 use vltava_metadata::{LogCut, PartitionImage};
 use vltava_model::batch::{Batch, EndMarker};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
@@ -191,6 +191,15 @@ pub struct Assign {
     pub directory: Option<DirectoryId>,
 }
 
+/// The result of [`Command::PrepareSwap`].
+pub enum SwapOutcome {
+    /// Both copies are complete. The replica serves nothing until the metadata have a later leader epoch.
+    Paused(LeaderEpoch),
+    /// Too much is left to copy.
+    Behind(Box<LogCopy>),
+    Failed(LogCopyError),
+}
+
 pub enum Command {
     Produce(Box<Produce>),
     /// Several appends that take one place in the queue, so that a bulk copy does not crowd out clients.
@@ -289,6 +298,14 @@ pub enum Command {
         compacted: Box<CompactionResult>,
         /// Whether it was installed.
         reply: oneshot::Sender<bool>,
+    },
+    /// Finishes a replica's copy in another log directory, and pauses the replica.
+    PrepareSwap {
+        partition: TopicPartition,
+        target: DirectoryId,
+        copy: Box<LogCopy>,
+        /// Dropped if the replica is offline, or has another log by now.
+        reply: oneshot::Sender<SwapOutcome>,
     },
     /// A reader found damage, or data of a later release.
     Damaged {

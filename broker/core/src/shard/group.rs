@@ -125,11 +125,16 @@ impl JournalGroups {
 }
 
 /// Removes one partition's marks from the stashed completions, and returns their number; `None` if a group
-/// failed.
-pub fn take_marks(stash: &mut VecDeque<Completion>, partition: TopicPartition) -> Option<u32> {
+/// of its directory failed.
+pub fn take_marks(
+    stash: &mut VecDeque<Completion>,
+    directory: DirectoryId,
+    partition: TopicPartition,
+) -> Option<u32> {
     let mut taken = 0;
     for completion in stash {
         match completion {
+            Completion::Group { directory: other, .. } if *other != directory => {}
             Completion::Group { outcome: Ok(marks), .. } => {
                 let before = marks.len();
                 marks.retain(|mark| mark.partition != partition);
@@ -176,10 +181,11 @@ mod tests {
     fn completions_stashed_by_one_partition_are_found_by_the_next() {
         let group = |outcome| Completion::Group { directory: DirectoryId::new(1), outcome };
         let mut stash = VecDeque::from([group(Ok(vec![mark(1), mark(2)])), group(Ok(vec![mark(2)]))]);
-        assert_eq!(take_marks(&mut stash, of(1)), Some(1));
-        assert_eq!(take_marks(&mut stash, of(2)), Some(2));
-        assert_eq!(take_marks(&mut stash, of(2)), Some(0));
+        assert_eq!(take_marks(&mut stash, DirectoryId::new(1), of(1)), Some(1));
+        assert_eq!(take_marks(&mut stash, DirectoryId::new(1), of(2)), Some(2));
+        assert_eq!(take_marks(&mut stash, DirectoryId::new(1), of(2)), Some(0));
         stash.push_back(group(Err("the disk failed".to_owned())));
-        assert_eq!(take_marks(&mut stash, of(1)), None);
+        assert_eq!(take_marks(&mut stash, DirectoryId::new(1), of(1)), None);
+        assert_eq!(take_marks(&mut stash, DirectoryId::new(2), of(3)), Some(0), "another disk still works");
     }
 }

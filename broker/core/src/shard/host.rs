@@ -10,6 +10,7 @@ mod maintenance;
 mod marker_fence;
 mod mirror_guard;
 mod produce;
+mod swap;
 mod tiering;
 
 use std::collections::BTreeMap;
@@ -219,6 +220,10 @@ impl Host {
     /// The state machine's next timer.
     pub fn next_tick(&self) -> Option<Time> {
         self.machine.next_tick()
+    }
+
+    pub fn is_stopped(&self) -> bool {
+        self.machine.role() == ReplicaRole::Failed
     }
 
     fn is_leader(&self) -> bool {

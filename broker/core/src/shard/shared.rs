@@ -289,6 +289,11 @@ impl PartitionShared {
         self.moved.notified()
     }
 
+    /// Whether `reader` reads the log that is in service.
+    pub fn is_read_by(&self, reader: &LogReader) -> bool {
+        self.reader().is_some_and(|current| current.is_of_same_log(reader))
+    }
+
     /// Passes damage that a reader found to the shard. Missing or unreadable data counts as damage; other
     /// errors, such as too many open files, say nothing about the log.
     pub fn report_read_error(&self, reader: &LogReader, error: &ReadError) {

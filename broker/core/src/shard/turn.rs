@@ -250,15 +250,15 @@ impl Turn<'_> {
 
     /// Submits the pending groups and waits briefly for completions. Returns how many groups of `partition`
     /// became durable; `None` if its directory failed.
-    pub fn wait_for(&mut self, partition: TopicPartition) -> Option<u32> {
+    pub fn wait_for(&mut self, directory: DirectoryId, partition: TopicPartition) -> Option<u32> {
         self.groups.submit(&self.state.directories, &self.resources.done);
         // A wait for another partition may have stashed this one's completions.
-        match group::take_marks(&mut self.resources.stash, partition) {
+        match group::take_marks(&mut self.resources.stash, directory, partition) {
             Some(0) => {}
             found => return found,
         }
         let next = self.resources.completions.recv_timeout(RESUBMIT_DELAY);
         self.resources.stash.extend(next.ok().flatten());
-        group::take_marks(&mut self.resources.stash, partition)
+        group::take_marks(&mut self.resources.stash, directory, partition)
     }
 }

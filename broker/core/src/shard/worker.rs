@@ -3,6 +3,7 @@
 
 mod maintenance;
 mod open;
+mod swap;
 mod threads;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -21,6 +22,7 @@ use super::handle::ShardHandle;
 use super::host::{Host, Payload};
 use super::standby::ShardSender;
 use super::turn::{DeferredWork, RESUBMIT_DELAY, Turn, TurnResources};
+use crate::directories::DeletedFiles;
 use crate::shard::proposal::Proposals;
 use crate::state::BrokerState;
 
@@ -42,6 +44,7 @@ pub struct Worker {
     commands: Arc<Receiver<Command>>,
     resources: TurnResources,
     hosts: HashMap<TopicPartition, Host>,
+    paused: BTreeMap<TopicPartition, swap::PausedReplica>,
     /// The assignments of offline replicas: damaged ones, and those that wait for disk space.
     offline: BTreeMap<TopicPartition, Assign>,
     /// The offline replicas that wait for disk space.
@@ -103,6 +106,7 @@ impl Worker {
             commands: Arc::new(commands),
             resources,
             hosts: HashMap::new(),
+            paused: BTreeMap::new(),
             offline: BTreeMap::new(),
             awaiting_space: BTreeSet::new(),
             produced: BTreeMap::new(),
@@ -258,7 +262,8 @@ impl Worker {
                 tracing::error!(
                     partition,
                     reason,
-                    "a write failed: its log directory goes offline. Check the disk, then restart the node"
+                    "a write failed: its log directory goes offline. Check the disk, and \
+                     see `vltava cluster health` for the repair"
                 );
                 self.state.directories.fail(directory, &reason);
                 self.fail_directory(directory);
@@ -287,9 +292,14 @@ impl Worker {
 
     fn complete(&mut self, completion: Completion) {
         match completion {
-            Completion::Group { outcome: Ok(marks), .. } => {
+            Completion::Group { directory, outcome: Ok(marks) } => {
                 for mark in marks {
-                    self.with_host(mark.partition, |host, turn| host.durable(turn, mark));
+                    self.with_host(mark.partition, |host, turn| {
+                        // A replica that has left a failed directory did not wait for its journal.
+                        if host.directory() == directory {
+                            host.durable(turn, mark);
+                        }
+                    });
                 }
             }
             Completion::Group { directory, outcome: Err(reason) }
@@ -363,7 +373,10 @@ impl Worker {
                     let _ = request.reply.send(refusal);
                 }
             }
-            Command::Assign { partitions, done } => {
+            Command::Assign { mut partitions, done } => {
+                partitions.iter_mut().for_each(|assign| self.finish_swap(assign));
+                partitions.retain(|assign| !self.paused.contains_key(&assign.partition));
+                partitions.iter().for_each(|assign| self.abandon_failed_replica(assign));
                 self.create(&partitions);
                 for assign in partitions {
                     self.assign(assign);
@@ -396,6 +409,12 @@ impl Worker {
                 });
                 // The receiver is gone when the broker stops.
                 let _ = reply.send(is_installed);
+            }
+            Command::PrepareSwap { partition, target, copy, reply } => {
+                if let Some(outcome) = self.prepare_swap(partition, target, copy) {
+                    // The receiver is gone when the broker stops.
+                    let _ = reply.send(outcome);
+                }
             }
             Command::Damaged { partition, reader, cause, what } => {
                 if self.hosts.get(&partition).is_some_and(|host| host.is_read_by(&reader)) {
@@ -469,6 +488,14 @@ impl Worker {
     }
 
     fn remove(&mut self, partitions: &[TopicPartition]) {
+        partitions.iter().for_each(|partition| self.cancel_swap(*partition));
+        self.forget_replicas(partitions);
+        // A replica that was never opened, for damage or lack of space, still has files.
+        self.free_later(self.state.directories.delete(partitions));
+    }
+
+    /// Stops replicas, and drops their state in memory.
+    fn forget_replicas(&mut self, partitions: &[TopicPartition]) {
         for partition in partitions {
             self.with_host(*partition, |host, turn| {
                 host.stop(turn);
@@ -483,8 +510,9 @@ impl Worker {
             self.awaiting_space.remove(partition);
             self.state.damages.forget(*partition);
         }
-        // A replica that was never opened, for damage or a failed directory, still has files.
-        let remains = self.state.directories.delete(partitions);
+    }
+
+    fn free_later(&self, remains: DeletedFiles) {
         let state = self.state.clone();
         // Free the space on another thread: nobody waits for it, but all partitions wait for this thread.
         let freeing = vltava_threads::spawn("deletions", move || state.directories.free(remains));

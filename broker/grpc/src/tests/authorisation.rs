@@ -169,6 +169,13 @@ fn cluster_rows() -> Vec<Row> {
         row("Condition/DescribeBrokers", [cluster(Describe)], DescribeBrokersRequest::default()),
         row("Admin/ElectLeaders", [cluster(Alter)], ElectLeadersRequest::default()),
         row("Admin/ReassignPartitions", [cluster(Alter)], ReassignPartitionsRequest::default()),
+        row("Admin/DescribeHealing", [cluster(Describe)], DescribeHealingRequest::default()),
+        row("Admin/ApproveHealing", [cluster(Alter)], ApproveHealingRequest::default()),
+        row(
+            "Admin/AlterReplicaLogDirs",
+            [cluster(Alter)],
+            AlterReplicaLogDirsRequest { broker_id: 1, moves: Vec::new() },
+        ),
         row("Admin/ListReassignments", [cluster(Describe)], ListReassignmentsRequest::default()),
         row("Admin/DescribeConfigs", [orders(DescribeConfigs)], describe(topic())),
         row("Admin/DescribeConfigs", [workers(DescribeConfigs)], describe(group())),

@@ -265,9 +265,13 @@ impl Host {
 
     /// Waits until none of this partition's journal entries is in flight.
     pub fn settle(&mut self, turn: &mut Turn<'_>) {
+        // The failure of its last group may have been handled already, and then no completion follows.
+        if self.is_stopped() && turn.state.directories.has_failed(self.directory) {
+            return;
+        }
         vltava_storage::hang_detection::tracked(|| {
             while self.in_flight > 0 {
-                let Some(marks) = turn.wait_for(self.partition) else { return };
+                let Some(marks) = turn.wait_for(self.directory, self.partition) else { return };
                 self.in_flight -= marks;
             }
         });

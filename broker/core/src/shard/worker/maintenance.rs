@@ -149,6 +149,7 @@ impl Worker {
     /// Closes all logs, starting with those whose records are not journaled. The journaled ones are closed
     /// only as time allows, since a shutdown must not take longer than a crash and its recovery.
     pub(super) fn close(&mut self) {
+        self.leave_swaps_undecided();
         self.save_points();
         self.save_last_appends();
         let until = Instant::now() + CLOSE_BUDGET;

@@ -26,6 +26,7 @@ impl Worker {
         for assign in assigns.iter().filter(|assign| !assign.image.is_damaged(me)) {
             if let Some(directory) = assign.directory
                 && !self.hosts.contains_key(&assign.partition)
+                && !self.state.directories.has_failed(directory)
             {
                 new.entry(directory).or_default().push(assign.partition);
             }
@@ -38,8 +39,8 @@ impl Worker {
                 Err(error) => {
                     tracing::error!(
                         %error,
-                        "cannot create partitions: their log directory goes offline. Check the disk, then \
-                         restart the node"
+                        "cannot create partitions: their log directory goes offline. Check the disk, and \
+                         see `vltava cluster health` for the repair"
                     );
                     self.state.directories.fail(directory, &error.to_string());
                     self.fail_directory(directory);
@@ -62,8 +63,8 @@ impl Worker {
         let Some(directory) = assign.directory.filter(works) else {
             tracing::error!(
                 partition = assign.shared.name(),
-                "the replica stays offline because its log directory failed. Check the disk, then restart \
-                 the node"
+                "the replica stays offline because its log directory failed. Check the disk, and \
+                 see `vltava cluster health` for the repair"
             );
             return assign.shared.set_role(ReplicaRole::Offline);
         };
@@ -164,7 +165,8 @@ impl Worker {
             Err(OpenLogError::Io(error)) => {
                 tracing::error!(
                     partition = assign.shared.name(), %error,
-                    "cannot open the log: its directory goes offline. Check the disk, then restart the node"
+                    "cannot open the log: its directory goes offline. Check the disk, and \
+                     see `vltava cluster health` for the repair"
                 );
                 self.state.directories.fail(directory, &error.to_string());
                 self.fail_directory(directory);
@@ -313,8 +315,8 @@ impl Worker {
             Err(RecreateError::Io(error)) => {
                 tracing::error!(
                     partition = assign.shared.name(), %error,
-                    "cannot delete the corrupted replica: its directory goes offline. Check the disk, then \
-                     restart the node"
+                    "cannot delete the corrupted replica: its directory goes offline. Check the disk, and \
+                     see `vltava cluster health` for the repair"
                 );
                 self.state.directories.fail(directory, &error.to_string());
                 self.fail_directory(directory);

@@ -9,6 +9,7 @@ mod mirror_guard;
 mod produce;
 mod retention;
 mod standby;
+mod swaps;
 mod transactions;
 
 use rand::SeedableRng;
@@ -58,6 +59,8 @@ struct Follower {
     worker: Worker,
     config: TopicConfig,
     cuts: Vec<LogCut>,
+    /// The directory that the metadata name.
+    recorded: Option<DirectoryId>,
     epoch: u32,
     shared: Arc<PartitionShared>,
     // Kept alive, so that the worker does not see them closed.
@@ -90,6 +93,7 @@ impl Follower {
             worker,
             config: TopicConfig { flush_messages, ..TopicConfig::default() },
             cuts: Vec::new(),
+            recorded: None,
             epoch: 0,
             shared: Arc::new(PartitionShared::new(partition(), "t".into(), Box::new(|_, _, _, _| ()))),
             _proposed: proposed,
@@ -111,13 +115,14 @@ impl Follower {
         self.epoch = epoch;
         let image = PartitionImage {
             replicas: vec![LEADER, ME],
+            directories: vec![None, self.recorded],
             isr,
             leader: Some(leader),
             leader_epoch: LeaderEpoch::new(epoch),
             partition_epoch: PartitionEpoch::new(epoch),
             ..PartitionImage::default()
         };
-        let directory = self.worker.state.directories.place(partition(), None);
+        let directory = self.worker.state.directories.place(partition(), self.recorded);
         let assign = Assign {
             tier: None,
             cuts: self.cuts.clone(),
