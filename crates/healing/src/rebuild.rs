@@ -95,6 +95,9 @@ fn starts_in(round: &HealingRound, replica: OfflineReplica) -> Duration {
     let config = &round.input.config;
     match round.absences.get(replica.node) {
         Some(missing) if missing.is_approved => Duration::ZERO,
+        Some(missing) if is_unfinished_copy(round.partition(replica.of), replica.node) => {
+            config.broker_delay.min(config.directory_delay).saturating_sub(missing.elapsed)
+        }
         Some(missing) => config.broker_delay.saturating_sub(missing.elapsed),
         None => {
             let directory = round.partition(replica.of).directory_of(replica.node);
@@ -103,6 +106,12 @@ fn starts_in(round: &HealingRound, replica: OfflineReplica) -> Duration {
             (*since + config.directory_delay).saturating_sub(round.input.now)
         }
     }
+}
+
+/// Whether an automatic move was still filling this replica. Waiting for its broker would save little, and would
+/// prolong a repair that is due already.
+fn is_unfinished_copy(partition: &PartitionImage, node: NodeId) -> bool {
+    partition.repair.is_some() && partition.adding.contains(&node) && partition.emptied.contains(&node)
 }
 
 /// A rebuild in place gives the old copy up before the new one exists, although the directory may come back.
@@ -125,7 +134,7 @@ fn forecast(round: &HealingRound, replica: OfflineReplica) -> Result<(), RepairV
 fn check_move(round: &HealingRound, replica: OfflineReplica) -> Result<(), RepairVerdict> {
     let partition = round.partition(replica.of);
     let missing = round.absences.get(replica.node);
-    if missing.is_some_and(|it| it.is_in_maintenance) {
+    if missing.is_some_and(|it| it.is_in_maintenance) && !is_unfinished_copy(partition, replica.node) {
         Err(RepairVerdict::Maintenance)
     } else if partition.leader.is_none() {
         Err(RepairVerdict::NoLeader)

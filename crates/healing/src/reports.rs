@@ -112,12 +112,13 @@ impl ReportedDisk {
         self.directories[0]
     }
 
-    /// The space below a limit. A filling disk takes only rebuilds, because it would soon shed other replicas again.
+    /// The space below a limit. The relief of a filling disk starts at the low limit, so moves keep their distance
+    /// from that. It must remain a target, because receiving replicas makes any disk look as if it were filling.
     pub fn room(&self, limit: FillLimit, max_percent: u32) -> u64 {
-        if self.is_filling && limit == FillLimit::Low {
-            return 0;
-        }
-        self.limit(limit, max_percent).saturating_sub(self.used)
+        let margin = if self.is_filling && limit == FillLimit::Low { RELIEF_PERCENT } else { 0 };
+        self.limit(limit, max_percent)
+            .saturating_sub(self.size / 100 * u64::from(margin))
+            .saturating_sub(self.used)
     }
 
     /// The limit in bytes, for a value of `self.healing.disk.max.percent`.

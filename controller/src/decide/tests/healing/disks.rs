@@ -74,13 +74,14 @@ fn relief_stops_at_the_low_limit() {
 }
 
 #[test]
-fn a_filling_disk_is_relieved_early_and_is_no_target() {
+fn a_filling_disk_is_relieved_early_and_takes_less() {
     let mut it = HealedCluster::new("---", 1);
-    it.occupy(disk(3, 0), 50);
-    it.topic("t", &[&[1][..]; 16], 5);
+    it.occupy(disk(2, 0), 63);
+    it.occupy(disk(3, 0), 73);
+    it.topic("t", &[&[1][..]; 80], 1);
     it.filling = vec![disk(1, 0), disk(2, 0)];
     it.settle();
-    assert_eq!([it.used(1), it.used(2), it.used(3)], [75, 0, 55]);
+    assert_eq!([it.used(1), it.used(2), it.used(3)], [76, 65, 75]);
 }
 
 #[test]

@@ -178,3 +178,42 @@ fn without_capacity_nothing_changes_and_the_status_names_what_is_needed() {
     assert_needs(&mut it, "Add a disk");
     assert_eq!((it.used(5), it.cluster.image.replica_count(NodeId::new(3))), (70, 2));
 }
+
+/// cruise-control#664
+#[test]
+fn a_rebuild_does_not_wait_a_whole_delay_for_its_target() {
+    for is_drained in [false, true] {
+        let mut it = HealedCluster::new("------", 1);
+        let topic = it.topic("t", &[&[1, 2, 3]], 1);
+        it.lose(&[3]);
+        it.pass(DELAY);
+        let first = it.target(topic)[2];
+        if is_drained {
+            it.drain(first);
+        }
+        it.lose(&[first]);
+        it.pass(59);
+        assert_eq!(it.target(topic), [1, 2, first]);
+        it.pass(1);
+        assert!(![3, first].contains(&it.target(topic)[2]), "{:?}", it.plan);
+    }
+}
+
+#[test]
+fn a_cancelled_move_does_not_count_as_progress() {
+    let mut it = HealedCluster::new("----", 1);
+    it.set("self.healing.max.moves.per.broker", "1");
+    for name in ["a", "b", "c"] {
+        it.topic(name, &[&[1, 2, 3]], 1);
+    }
+    it.lose(&[3]);
+    it.pass(DELAY);
+    it.catch_up();
+    it.pass(10);
+    assert_eq!(it.plan.repairs[0].ends_in_ms, Some(20_000));
+    let moving = it.cluster.image.reassigning_partitions().next().unwrap();
+    let name = it.cluster.image.topic(moving.topic).unwrap().name.clone();
+    it.reassign(&name, None);
+    it.pass(1);
+    assert_eq!(it.plan.repairs[0].ends_in_ms, None);
+}
