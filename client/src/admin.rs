@@ -9,6 +9,7 @@ mod dead_letters;
 mod deleted_topics;
 mod diagnostics;
 mod groups;
+mod healing;
 mod mirrors;
 mod remote_store;
 mod retry;

@@ -11,7 +11,8 @@ use crate::{
     produce, quorum, quotas, rebalance, security, top, topics, transactions, upgrade, users,
 };
 use crate::{
-    aliases, backup, contexts, dead_letters, find, mirror, query, schemas, store, support_bundle, work,
+    aliases, backup, contexts, dead_letters, find, healing, mirror, query, schemas, store, support_bundle,
+    work,
 };
 
 const EXAMPLES: &str = "\
@@ -99,6 +100,8 @@ pub enum Command {
     Brokers(brokers::BrokersArgs),
     /// Balance leaders, replicas and disk usage across brokers
     Rebalance(rebalance::RebalanceArgs),
+    /// Show, approve and configure automatic repairs
+    Healing(healing::HealingArgs),
     /// Show and change the controller quorum
     Quorum(quorum::QuorumArgs),
     /// Describe and alter the configs of topics, groups, brokers and the cluster

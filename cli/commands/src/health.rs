@@ -13,6 +13,7 @@ use vltava_health::{ClusterSnapshot, Count, Health, Problem, State, named_nodes}
 use crate::client;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
+use crate::healing::repair_text;
 use crate::output;
 use crate::text::one_line;
 
@@ -182,6 +183,11 @@ fn table(health: &Health) -> String {
     }
     health.problems.iter().for_each(|problem| add(&mut text, "", problem));
     health.warnings.iter().for_each(|warning| add(&mut text, "Warning: ", warning));
+    if let Some(healing) = &health.healing {
+        for repair in healing.repairs.iter().filter(|repair| !healing.is_warning(repair)) {
+            text.push_str(&format!("\nSelf-healing ({}): {}", one_line(&healing.mode), repair_text(repair)));
+        }
+    }
     text
 }
 
@@ -228,6 +234,7 @@ mod tests {
             log_directories: count(4, 4),
             problems: Vec::new(),
             warnings: Vec::new(),
+            healing: None,
         }
     }
 

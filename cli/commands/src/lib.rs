@@ -31,6 +31,7 @@ mod files;
 mod find;
 mod global_flags;
 mod groups;
+mod healing;
 mod health;
 mod home;
 mod inspect;
@@ -171,6 +172,7 @@ fn dispatch(program: &Program, cli: Cli, context: &Context, on_wait: impl FnMut(
         }
         Command::Brokers(args) => (Response, exit_on_signal(brokers::run(args, context))),
         Command::Rebalance(args) => (Stream, cancel_on_signal(rebalance::run(args, context))),
+        Command::Healing(args) => (Response, exit_on_signal(healing::run(args, context))),
         Command::Quorum(args) => (Response, exit_on_signal(quorum::run(args, context))),
         Command::Configs(args) => (Response, exit_on_signal(configs::run(args, context))),
         // The password is read before the timeout begins.

@@ -8,7 +8,7 @@ use crate::exit::{CliError, CliResult};
 use crate::moves::plan::Plan;
 use crate::moves::planner_input::PlannerInput;
 use crate::moves::reassignments::Operation;
-use crate::moves::{self, MoveArgs, Mover};
+use crate::moves::{self, MoveArgs, MoveScope, Mover};
 
 /// Give each broker its share of leaders, replicas and bytes
 #[derive(Args, Debug)]
@@ -41,7 +41,7 @@ pub struct RebalanceArgs {
 
 pub async fn run(args: RebalanceArgs, context: &Context) -> CliResult {
     if args.cancel {
-        return cancel_all(context).await;
+        return cancel_all(context, MoveScope::Manual).await;
     }
     let goal = if args.leaders_only { Goal::Leaders } else { Goal::Balance };
     let mover = Mover::new(context, &args.moves, "vltava rebalance --cancel")?;
@@ -57,10 +57,10 @@ pub async fn run(args: RebalanceArgs, context: &Context) -> CliResult {
 
 /// Cancels all moves. A decommission is refused here: it has a command of its own, which also ends the cordon
 /// of the broker.
-pub async fn cancel_all(context: &Context) -> CliResult {
+pub async fn cancel_all(context: &Context, scope: MoveScope) -> CliResult {
     let input = PlannerInput::ask(context, &crate::client::admin(context)?).await?;
     match Operation::of(&input) {
-        Operation::Move => moves::cancel(context, |_| true).await?.print(context),
+        Operation::Move => moves::cancel(context, scope, |_| true).await?.print(context),
         decommission @ Operation::Decommission(broker) => {
             let message = format!(
                 "the reassignment in progress is the decommission of broker {broker}: `{}`",

@@ -2,19 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use vltava_proto::v1::{BrokerCondition, BrokerLogDirs, BrokerState, DescribeClusterResponse};
+use vltava_proto::v1::{BrokerCondition, BrokerLogDirs, BrokerState, DescribeClusterResponse, RepairKind};
 
-use super::{Count, Problem, quorum, size_text};
+use super::{ClusterSnapshot, Count, Problem, quorum, size_text};
 
 /// The kind of the problem that a log directory has too little space for records.
 pub(super) const FULL_DISK: &str = "full-disk";
 
-/// Adds the problems of brokers. `expired` are nodes whose certificate has expired; `replicas` is the largest
-/// number of replicas of a partition.
+/// Adds the problems of brokers. `expired` are nodes whose certificate has expired.
 pub(super) fn check(
     cluster: &DescribeClusterResponse,
     expired: &BTreeSet<u32>,
-    replicas: usize,
+    snapshot: &ClusterSnapshot,
     problems: &mut Vec<Problem>,
 ) -> Count {
     let mut healthy = 0;
@@ -29,7 +28,7 @@ pub(super) fn check(
             BrokerState::Fenced | BrokerState::Unspecified => {
                 let remedy = match expired.contains(&id) {
                     true => quorum::RENEW_CERTIFICATES.to_owned(),
-                    false => start_or_replace(id, cluster.brokers.len() > replicas),
+                    false => start_or_replace(id, cluster.brokers.len() > snapshot.replicas_max(), snapshot),
                 };
                 ("does not run, or has no session with the controllers", remedy)
             }
@@ -48,12 +47,18 @@ pub(super) fn with_expired_certificate(conditions: &[BrokerCondition]) -> impl I
 
 /// What to do about an unavailable broker. `has_spare` says whether the others are enough to take its
 /// replicas.
-fn start_or_replace(id: u32, has_spare: bool) -> String {
+fn start_or_replace(id: u32, has_spare: bool, snapshot: &ClusterSnapshot) -> String {
     let mut remedy = format!(
         "start it: `systemctl start vltava` on its machine, or see its log there; if it is running, check \
          its network; if the machine is lost, start another one with node.id = {id} and an empty disk"
     );
-    if has_spare {
+    if snapshot.is_repairing(RepairKind::LostBroker, id) {
+        remedy.push_str(", or let self-healing rebuild its replicas: `vltava healing status`");
+    } else if snapshot.is_evacuated(id) {
+        remedy.push_str(&format!(
+            ", or remove it, since its replicas have been rebuilt: `vltava brokers decommission {id}`"
+        ));
+    } else if has_spare {
         remedy.push_str(&format!(
             ", or give its replicas to other brokers: `vltava brokers decommission {id}`"
         ));
@@ -61,13 +66,14 @@ fn start_or_replace(id: u32, has_spare: bool) -> String {
     remedy
 }
 
-/// Adds the problems of log directories. A full one refuses requests if its broker is among `leaders`: the
+/// Adds the problems of log directories. A full one refuses requests if its broker leads a partition: the
 /// broker would have handed over its leaderships if other replicas could lead.
 pub(super) fn check_directories(
     brokers: &[BrokerLogDirs],
-    leaders: &BTreeSet<u32>,
+    snapshot: &ClusterSnapshot,
     problems: &mut Vec<Problem>,
 ) -> Count {
+    let leaders = snapshot.leaders();
     let (mut all, mut healthy) = (0, 0);
     for broker in brokers {
         let id = broker.broker_id;
@@ -77,8 +83,15 @@ pub(super) fn check_directories(
             let path = &directory.path;
             if directory.has_failed {
                 let what = format!("log directory {path} of broker {id} failed");
-                let remedy =
-                    "see the broker's log there; replace or repair the disk, then restart the broker";
+                let remedy = match snapshot.is_repairing(RepairKind::FailedDirectory, id) {
+                    true => {
+                        "self-healing rebuilds its replicas; to use the directory again, replace or repair the \
+                         disk, then restart the broker"
+                    }
+                    false => {
+                        "see the broker's log there; replace or repair the disk, then restart the broker"
+                    }
+                };
                 problems.push(Problem::new("failed-directory", what, remedy));
             } else if directory.free_bytes < directory.min_free_bytes.max(1) {
                 let (free, least) = (size_text(directory.free_bytes), size_text(directory.min_free_bytes));

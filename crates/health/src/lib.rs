@@ -14,12 +14,14 @@
 //! | `warnings` | what will become a problem |
 //! | [`stop`] | whether some nodes may stop now |
 //! | [`mirrors`] | how far mirrors are behind, and what stops them |
+//! | [`healing`] | which automatic repairs run or wait |
 //! | [`moves`] | which replicas are being reassigned |
 //! | [`overview`] | what is busy, lags or is running out |
 //! | [`permissions`], [`shell`] | what the user may see; the commands that remedies suggest |
 
 mod brokers;
 mod capacity;
+pub mod healing;
 mod links;
 pub mod mirrors;
 pub mod moves;
@@ -91,6 +93,8 @@ pub struct Health {
     pub problems: Vec<Problem>,
     /// What will become a problem.
     pub warnings: Vec<Problem>,
+    /// `None` if the active controller did not report it.
+    pub healing: Option<healing::HealingStatus>,
 }
 
 /// What a cluster's health means for clients.
@@ -174,20 +178,20 @@ impl Health {
         let mut problems = racks::outages(snapshot);
         let broker_racks = snapshot.broker_racks();
         let quorum = value_or_problem(&snapshot.quorum, "controllers", &mut problems).map(quorum::Quorum::of);
-        problems.extend(quorum.iter().flat_map(quorum::Quorum::problems));
+        problems.extend(quorum.iter().flat_map(|quorum| quorum.problems(snapshot.healing.as_ref())));
         let active_controller = quorum.as_ref().and_then(|quorum| quorum.leader);
         let mut others = Vec::new();
         let unavailable = snapshot.unavailable();
         let mut expired = quorum.as_ref().map(quorum::Quorum::with_expired_certificate).unwrap_or_default();
         expired.extend(brokers::with_expired_certificate(&snapshot.conditions));
         let brokers = value_or_problem(&snapshot.cluster, "brokers", &mut others)
-            .map(|cluster| brokers::check(cluster, &expired, snapshot.replicas_max(), &mut others));
+            .map(|cluster| brokers::check(cluster, &expired, snapshot, &mut others));
         let unreachable = links::unreachable(snapshot);
         others.extend(links::problems(&unreachable));
         let brokers = brokers.map(|it| Count { healthy: it.healthy.saturating_sub(unreachable.len()), ..it });
         let out_of_sync_remedy = links::out_of_sync_remedy(snapshot);
         let directories = value_or_problem(&snapshot.disks, "log directories", &mut others)
-            .map(|disks| brokers::check_directories(disks, &snapshot.leaders(), &mut others));
+            .map(|disks| brokers::check_directories(disks, snapshot, &mut others));
         let partitions = value_or_problem(&snapshot.topics, "partitions", &mut others).map(|topics| {
             partitions::Partitions::of(topics, &snapshot.moves, broker_racks.as_ref(), &unreachable)
         });
@@ -225,6 +229,7 @@ impl Health {
             log_directories: directories,
             problems,
             warnings: [warnings::warnings(snapshot), mirrors.warnings].concat(),
+            healing: snapshot.healing.clone(),
         }
     }
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use vltava_proto::v1::{AwaitedReplica, PartitionMetadata, Reassignment, ReplicaObstacle};
+use vltava_proto::v1::{AwaitedReplica, PartitionMetadata, Reassignment, RepairKind, ReplicaObstacle};
+
+use crate::healing::kind_name;
 
 /// Reassignments by topic and partition.
 #[derive(Debug, Default)]
@@ -18,6 +20,16 @@ pub fn obstacle(awaited: &AwaitedReplica) -> Option<String> {
         ReplicaObstacle::DirectoryFailed => Some(format!("a log directory of broker {broker} failed")),
         ReplicaObstacle::NoLeader => Some("there is no leader".to_owned()),
     }
+}
+
+/// Whether self-healing started it, even for a kind of repair that this release does not know.
+pub fn is_automatic(reassignment: &Reassignment) -> bool {
+    reassignment.repair != i32::from(RepairKind::Unspecified)
+}
+
+/// The kind of repair; `None` for a manual reassignment.
+pub fn repair_name(reassignment: &Reassignment) -> Option<&'static str> {
+    is_automatic(reassignment).then(|| kind_name(reassignment.repair()))
 }
 
 pub fn without(replicas: &[u32], others: &[u32]) -> Vec<u32> {

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use vltava_model::DirectoryId;
-use vltava_proto::v1::{DescribeQuorumResponse, QuorumReplica};
+use vltava_proto::v1::{DescribeQuorumResponse, QuorumReplica, RepairKind};
 
 use super::{Count, FaultTolerance, Problem};
+use crate::healing::HealingStatus;
 
 /// The kind of the problem that no controller is active.
 pub(super) const NO_LEADER: &str = "quorum";
@@ -104,9 +105,12 @@ impl Quorum {
     }
 
     /// The controllers that can't vote, then the lack of a leader.
-    pub fn problems(&self) -> Vec<Problem> {
-        let mut problems: Vec<Problem> =
-            self.voters.iter().filter_map(|voter| Some(voter.problem(voter.fault.as_ref()?))).collect();
+    pub fn problems(&self, healing: Option<&HealingStatus>) -> Vec<Problem> {
+        let mut problems: Vec<Problem> = self
+            .voters
+            .iter()
+            .filter_map(|voter| Some(voter.problem(voter.fault.as_ref()?, healing)))
+            .collect();
         if self.leader.is_none() && self.voters.is_empty() {
             problems.push(Problem::refusing(
                 NO_LEADER,
@@ -130,15 +134,20 @@ impl Quorum {
 }
 
 impl Voter {
-    fn problem(&self, fault: &VoterFault) -> Problem {
+    fn problem(&self, fault: &VoterFault, healing: Option<&HealingStatus>) -> Problem {
         let Self { id, address, directory, .. } = self;
         let (what, remedy) = match fault {
             VoterFault::Unreachable(why) => {
+                // A removed voter never regains its vote automatically.
+                let replace = match healing.is_some_and(HealingStatus::is_on) {
+                    true => format!("start another one with node.id = {id} and an empty disk, or "),
+                    false => String::new(),
+                };
                 let remedy = match is_expiry(why) {
                     true => RENEW_CERTIFICATES.to_owned(),
                     false => format!(
                         "start it: `systemctl start vltava` on its machine, or see its log there; if it is \
-                         running, check its network; if the machine is lost, remove it from the quorum: \
+                         running, check its network; if the machine is lost, {replace}remove it from the quorum: \
                          `vltava quorum remove {id}`"
                     ),
                 };
@@ -149,10 +158,13 @@ impl Voter {
                     "controller {id} at {address} can't vote: its disk was replaced, and the vote is that of the old one (directory id \
                      {directory}, now {new})"
                 ),
-                format!(
-                    "give its vote to the new disk: `vltava quorum remove {id} --directory-id {directory}`, then `vltava quorum add \
-                     {id}@{address}`"
-                ),
+                match healing.is_some_and(|it| it.is_repairing(RepairKind::EmptyVoter, *id)) {
+                    true => "wait for self-healing to restore its vote: `vltava healing status`".to_owned(),
+                    false => format!(
+                        "give its vote to the new disk: `vltava quorum remove {id} --directory-id {directory}`, \
+                         then `vltava quorum add {id}@{address}`"
+                    ),
+                },
             ),
             VoterFault::Behind(lag) => (
                 format!("controller {id} at {address} lacks {lag} entries of the metadata log"),
@@ -178,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_cluster_that_has_not_formed_asks_for_all_voters() {
-        let problems = Quorum::of(&DescribeQuorumResponse::default()).problems();
+        let problems = Quorum::of(&DescribeQuorumResponse::default()).problems(None);
         assert!(matches!(&problems[..], [it] if it.remedy.contains("all of its voters")), "{problems:?}");
     }
 }

@@ -1,17 +1,19 @@
 //! Collects everything that a cluster's health depends on.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use vltava_client::{Admin, ClientError, TopicSurvey};
 use vltava_model::access::AclOperation;
 use vltava_model::racks::BrokerRacks;
 use vltava_proto::v1::{
     BrokerCondition, BrokerLogDirs, BrokerState, ConfigResource, ConfigTarget, DescribeClusterResponse,
-    DescribeLogDirsRequest, DescribeQuorumResponse, PartitionMetadata, TopicDescription,
+    DescribeLogDirsRequest, DescribeQuorumResponse, PartitionMetadata, RepairKind, TopicDescription,
 };
 
+use crate::healing::HealingStatus;
 use crate::moves::Moves;
 use crate::permissions::{Decision, Resource};
 use crate::topology::broker_racks;
@@ -26,6 +28,9 @@ const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 const VOTERS: &str = "controller.quorum.voters";
 
+/// How much longer than the other responses the state of self-healing may take. No verdict depends on it.
+const HEALING_GRACE_PERIOD: Duration = Duration::from_millis(100);
+
 /// The responses of the cluster, or their errors.
 pub struct ClusterSnapshot {
     pub(super) quorum: Result<DescribeQuorumResponse, ClientError>,
@@ -36,6 +41,8 @@ pub struct ClusterSnapshot {
     pub(super) moves: Moves,
     /// Without brokers of release 0.2.0 and earlier, which do not report them.
     pub(super) conditions: Vec<BrokerCondition>,
+    /// `None` where the request failed, as with release 0.4.0 and earlier.
+    pub(super) healing: Option<HealingStatus>,
     pub(super) config: ConfigValues,
     /// The time of the snapshot, in milliseconds since 1970.
     pub(super) now_ms: i64,
@@ -64,6 +71,21 @@ impl Default for ConfigValues {
 
 impl ClusterSnapshot {
     pub async fn ask(admin: &Admin, survey: &TopicSurvey) -> Self {
+        let mut required = Box::pin(Self::ask_required(admin, survey));
+        let mut healing = pin!(async { admin.describe_healing().await.ok().map(HealingStatus::from) });
+        tokio::select! {
+            biased;
+            mut snapshot = &mut required => {
+                if snapshot.quorum.as_ref().is_ok_and(|quorum| quorum.leader_id.is_some()) {
+                    snapshot.healing = tokio::time::timeout(HEALING_GRACE_PERIOD, healing).await.ok().flatten();
+                }
+                snapshot
+            }
+            healing = &mut healing => Self { healing, ..required.await },
+        }
+    }
+
+    async fn ask_required(admin: &Admin, survey: &TopicSurvey) -> Self {
         let disks = DescribeLogDirsRequest { without_replicas: true, ..DescribeLogDirsRequest::default() };
         let (quorum, cluster, topics, disks, moves, conditions) = tokio::join!(
             admin.describe_quorum(),
@@ -82,6 +104,7 @@ impl ClusterSnapshot {
             disks,
             moves: moves.unwrap_or_default().into(),
             conditions: conditions.unwrap_or_default(),
+            healing: None,
             now_ms: i64::try_from(now.as_millis()).unwrap_or(i64::MAX),
         }
     }
@@ -102,6 +125,18 @@ impl ClusterSnapshot {
     /// `None` if the brokers could not be listed.
     pub(super) fn broker_racks(&self) -> Option<BrokerRacks> {
         self.cluster.as_ref().ok().map(|cluster| broker_racks(&cluster.brokers))
+    }
+
+    pub(super) fn is_repairing(&self, kind: RepairKind, node: u32) -> bool {
+        self.healing.as_ref().is_some_and(|healing| healing.is_repairing(kind, node))
+    }
+
+    /// Whether self-healing has rebuilt all of a broker's replicas elsewhere.
+    pub(super) fn is_evacuated(&self, broker: u32) -> bool {
+        let mut recent = self.healing.iter().flat_map(|healing| &healing.recent);
+        recent.any(|it| it.node == Some(broker) && it.complete)
+            && self.topics.is_ok()
+            && !self.partitions().any(|partition| partition.replicas.contains(&broker))
     }
 
     /// The largest number of replicas of a partition.

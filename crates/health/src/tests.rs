@@ -1,6 +1,7 @@
 //! Clusters as they are asked about, and what is said of them.
 
 mod gray_failures;
+mod healing;
 mod racks;
 
 use std::sync::Arc;
@@ -64,6 +65,7 @@ fn well() -> ClusterSnapshot {
         moves: Moves::default(),
         conditions: (1..=3).map(condition).collect(),
         config: ConfigValues { voters: [1, 2, 3].into(), ..ConfigValues::default() },
+        healing: None,
         now_ms: 1_000 * DAY_MS,
     }
 }
@@ -309,6 +311,7 @@ fn a_partition_on_its_way_is_well_as_long_as_it_has_as_many_replicas_in_sync_as_
             let at = topic(snapshot).partitions[0].metadata.as_mut().unwrap();
             (at.replicas, at.isr) = (replicas.to_vec(), isr.to_vec());
             snapshot.moves = Moves::from(vec![Reassignment {
+                repair: vltava_proto::v1::RepairKind::Unspecified.into(),
                 partition: Some(NamedPartition { topic: "t".into(), partition: 0 }),
                 replicas: replicas.to_vec(),
                 adding_replicas: vec![4, 5],

@@ -11,7 +11,8 @@ use vltava_proto::v1::{
 
 use super::snapshot::ConfigValues;
 use super::{ClusterSnapshot, Problem, brokers, named_nodes, quorum, size_text, some_of};
-use crate::moves::{Moves, obstacle};
+use crate::healing::HealingStatus;
+use crate::moves::{Moves, is_automatic, obstacle};
 use crate::shell::CommandLine;
 
 /// The feature that has the cluster's feature level.
@@ -54,6 +55,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(crate::racks::warnings(snapshot));
     warnings.extend(crate::links::slow_brokers(snapshot));
     warnings.extend(blocked_moves(&snapshot.moves));
+    warnings.extend(snapshot.healing.iter().flat_map(HealingStatus::warnings));
     warnings.extend(abandoned_groups(&snapshot.conditions));
     warnings.extend(unwritten_dead_letters(&snapshot.conditions));
     warnings.extend(expiring_dead_letters(&snapshot.conditions));
@@ -292,10 +294,10 @@ fn topics_without_spare_replica(brokers: usize, topics: &[TopicDescription], mov
     by_replicas.into_iter().map(warning).collect()
 }
 
-/// Moves that wait for something other than copying, grouped by the reason.
+/// Manual moves that wait for something other than copying, grouped by the reason.
 fn blocked_moves(moves: &Moves) -> Vec<Problem> {
     let mut waiting: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for of in moves.iter() {
+    for of in moves.iter().filter(|it| !is_automatic(it)) {
         let obstacles: BTreeSet<String> = of.awaited_replicas.iter().filter_map(obstacle).collect();
         let at = of.partition.as_ref().map(|at| format!("{}-{}", at.topic, at.partition)).unwrap_or_default();
         obstacles.into_iter().for_each(|why| waiting.entry(why).or_default().push(at.clone()));

@@ -50,6 +50,7 @@ mod scheduled_delivery;
 mod schema_tools;
 mod search;
 mod security;
+mod self_healing;
 mod share_consumers;
 mod share_groups;
 mod store_identity;

@@ -113,6 +113,7 @@ fn a_bundle_has_what_can_be_had_and_no_secret() {
         ("nodes/3/configs.properties", "\nnode.id=3\n"),
         ("nodes/3/status.json", env!("CARGO_PKG_VERSION")),
         ("topics.json", "\"name\": \"orders\""),
+        ("healing.json", "\"repairs\""),
         ("acls.json", "\"principal\""),
         ("quorum.json", "\"leader_id\": 1"),
     ] {

@@ -9,6 +9,7 @@ use clap::Args;
 use serde::Serialize;
 use tokio::time::Instant;
 use vltava_client::Admin;
+use vltava_health::moves::is_automatic;
 use vltava_model::configs::table::CORDONED_LOG_DIRS;
 use vltava_model::{ErrorCode, NodeId};
 use vltava_planner::Goal;
@@ -19,7 +20,7 @@ use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
 use crate::moves::plan::Plan;
 use crate::moves::planner_input::PlannerInput;
-use crate::moves::{self, Cancellation, MoveArgs, MoveReport, MoveSummary, Mover};
+use crate::moves::{self, Cancellation, MoveArgs, MoveReport, MoveScope, MoveSummary, Mover};
 use crate::{client, output};
 
 /// How long the controllers' decisions may take to reach all brokers.
@@ -91,19 +92,24 @@ pub async fn run(args: DecommissionArgs, context: &Context) -> CliResult {
         if !is_cordoned {
             cordon(&mover.admin, id, true).await?;
         }
-        if let Err(error) = mover.begin(&plan, input.reassignments.is_empty()).await {
+        if let Err(error) = mover.begin(&plan, !input.has_manual_moves()).await {
             if !is_cordoned && !mover.has_begun() {
                 cordon(&mover.admin, id, false).await?;
             }
             return Err(error);
         }
         is_cordoned = true;
-        if args.moves.no_wait {
-            let moved = mover.finish(&plan).await?;
-            return print(context, &DecommissionReport { id, moved, unregistered: false });
-        }
+        // The plan omits the replicas that an earlier run or self-healing is moving already.
         let mut job = plan.copy_job();
         job.0.extend(input.copy_job(is_ours).0);
+        mover.set_throttle().await?;
+        if args.moves.no_wait {
+            let moved = match input.reassignments.iter().any(|it| is_automatic(it) && is_ours(it)) {
+                true => mover.leave_running(&job),
+                false => mover.finish(&plan).await?,
+            };
+            return print(context, &DecommissionReport { id, moved, unregistered: false });
+        }
         let moved = mover.wait_until_moved(&job).await?;
         all = MoveSummary {
             partitions: all.partitions + moved.partitions,
@@ -156,7 +162,9 @@ async fn reload_cluster(mover: &Mover<'_>, id: u32) -> CliResult<PlannerInput> {
     let begun_at = Instant::now();
     loop {
         let input = mover.load_cluster().await?;
-        if is_empty(&input, id) {
+        // Self-healing may empty the broker although the decommission was cancelled.
+        let is_cancelled = input.broker(id).is_ok_and(|broker| !broker.is_cordoned);
+        if is_empty(&input, id) && !is_cancelled {
             return Ok(input);
         }
         if begun_at.elapsed() >= METADATA_TIMEOUT {
@@ -185,7 +193,8 @@ struct CancelReport {
 /// Ends the cordon first: by that, a `decommission` that still waits elsewhere notices the cancellation.
 async fn cancel(id: u32, context: &Context) -> CliResult {
     cordon(&client::admin(context)?, id, false).await?;
-    let cancellation = moves::cancel(context, |it| it.removing_replicas.contains(&id)).await?;
+    let cancellation =
+        moves::cancel(context, MoveScope::Manual, |it| it.removing_replicas.contains(&id)).await?;
     output::print(context.format, &CancelReport { id, cancellation }, |view| {
         let moves = match view.cancellation.cancelled {
             0 => String::new(),

@@ -1,7 +1,8 @@
-//! `vltava brokers`: lists, drains, decommissions and unregisters brokers.
+//! `vltava brokers`: lists, drains, decommissions and unregisters brokers, and moves replicas between their disks.
 
 mod decommission;
 mod drain;
+mod move_replica;
 mod show;
 mod unregister;
 
@@ -49,6 +50,8 @@ replica can.")]
     Drain(drain::DrainArgs),
     /// Move all replicas off a broker and remove it from the cluster
     Decommission(decommission::DecommissionArgs),
+    /// Move replicas to another log directory of their broker
+    MoveReplica(move_replica::MoveReplicaArgs),
     /// Remove the registration of an empty broker that is permanently gone
     Unregister(unregister::UnregisterArgs),
 }
@@ -56,7 +59,10 @@ replica can.")]
 impl BrokersArgs {
     /// Whether it may wait for copies of replicas, and not only for a response.
     pub const fn moves_replicas(&self) -> bool {
-        matches!(self.command, BrokersCommand::Drain(_) | BrokersCommand::Decommission(_))
+        matches!(
+            self.command,
+            BrokersCommand::Drain(_) | BrokersCommand::Decommission(_) | BrokersCommand::MoveReplica(_)
+        )
     }
 }
 
@@ -101,6 +107,7 @@ pub async fn run(args: BrokersArgs, context: &Context) -> CliResult {
         BrokersCommand::Describe { id } => show::describe(id, context).await,
         BrokersCommand::Drain(args) => drain::run(args, context).await,
         BrokersCommand::Decommission(args) => decommission::run(args, context).await,
+        BrokersCommand::MoveReplica(args) => move_replica::run(args, context).await,
         BrokersCommand::Unregister(args) => unregister::run(args, context).await,
     }
 }

@@ -1,13 +1,15 @@
 //! `vltava brokers list` and `describe`.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
-use vltava_proto::v1::{BrokerMetadata, BrokerState, LogDir, MetadataResponse, TopicMetadata};
+use vltava_proto::v1::{BrokerMetadata, BrokerState, LogDir, LogDirReplica, MetadataResponse, TopicMetadata};
 
 use crate::client;
 use crate::context::Context;
 use crate::disk_usage::{self, DiskUsage};
 use crate::exit::{CliError, CliResult, Failure};
-use crate::output::{self, Rows};
+use crate::output::{self, Rows, or_dash};
 
 #[derive(Serialize)]
 struct Brokers {
@@ -55,6 +57,10 @@ struct HostedReplica {
     partition: u32,
     leads: bool,
     in_sync: bool,
+    /// `None` if the broker did not report it.
+    directory: Option<String>,
+    /// The target of an unfinished move between log directories.
+    moving_to: Option<String>,
 }
 
 pub async fn list(context: &Context) -> CliResult {
@@ -104,6 +110,9 @@ pub async fn describe(id: u32, context: &Context) -> CliResult {
             format!("no broker {id} is registered; `vltava brokers list` shows them"),
         ));
     };
+    let directories = disks.broker(id).map(|broker| broker.log_dirs.as_slice()).unwrap_or_default();
+    let mut current = replica_paths(directories, |directory| &directory.replicas);
+    let mut future = replica_paths(directories, |directory| &directory.future_replicas);
     let mut partitions = Vec::new();
     for topic in &metadata.topics {
         let here = topic.partitions.iter().filter(|partition| partition.replicas.contains(&id));
@@ -112,6 +121,8 @@ pub async fn describe(id: u32, context: &Context) -> CliResult {
             partition: partition.partition,
             leads: partition.leader == Some(id),
             in_sync: partition.isr.contains(&id),
+            directory: current.remove(&(topic.name.as_str(), partition.partition)),
+            moving_to: future.remove(&(topic.name.as_str(), partition.partition)),
         }));
     }
     partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
@@ -133,16 +144,37 @@ pub async fn describe(id: u32, context: &Context) -> CliResult {
             let failed = if *failed { "  FAILED" } else { "" };
             text.push_str(&format!("  Directory: {path}  Logs: {logs}  Free: {free} of {disk}{failed}\n"));
         }
-        let mut rows = Rows::new(&["topic", "partition", "role", "in sync"]);
+        let headings = ["topic", "partition", "role", "in sync", "directory", "moving to"];
+        let columns = if directories.len() > 1 { headings.len() } else { headings.len() - 2 };
+        let mut rows = Rows::new(&headings[..columns]);
         for hosted in &view.partitions {
             let role = if hosted.leads { "leader" } else { "follower" };
             let in_sync = if hosted.in_sync { "yes" } else { "no" };
-            rows.add([&hosted.topic, hosted.partition.to_string().as_str(), role, in_sync]);
+            let cells = [
+                hosted.topic.clone(),
+                hosted.partition.to_string(),
+                role.to_owned(),
+                in_sync.to_owned(),
+                or_dash(hosted.directory.as_ref()),
+                or_dash(hosted.moving_to.as_ref()),
+            ];
+            rows.add(cells.into_iter().take(columns));
         }
         text.extend(rows.render().lines().map(|line| format!("  {line}\n")));
         text
     })?;
     end
+}
+
+/// The directory of each listed replica, by topic and partition.
+fn replica_paths(
+    directories: &[LogDir],
+    list: fn(&LogDir) -> &[LogDirReplica],
+) -> BTreeMap<(&str, u32), String> {
+    let paths = directories.iter().flat_map(|directory| {
+        list(directory).iter().map(|it| ((it.topic.as_str(), it.partition), directory.path.clone()))
+    });
+    paths.collect()
 }
 
 fn view(broker: BrokerMetadata, topics: &[TopicMetadata], disks: &DiskUsage) -> Broker {

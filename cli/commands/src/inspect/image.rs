@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use vltava_health::healing::kind_name;
 use vltava_metadata::{ConfigTarget, Image};
 use vltava_model::access::ScramCredential;
 
+use super::image_healing::HealingRecordView;
 use super::image_mirrors::MirrorsView;
 use super::image_tiers::TiersView;
 use crate::output::{Rows, numbers, or_dash};
@@ -31,6 +33,7 @@ pub struct ImageView {
     tiers: TiersView,
     #[serde(flatten)]
     mirrors: MirrorsView,
+    healing: HealingRecordView,
 }
 
 /// A SCRAM credential without its keys.
@@ -74,6 +77,8 @@ struct Partition {
     replicas: Vec<u32>,
     isr: Vec<u32>,
     elr: Vec<u32>,
+    repair: Option<&'static str>,
+    pinned_racks: bool,
 }
 
 #[derive(Serialize)]
@@ -115,6 +120,7 @@ impl From<&Image> for ImageView {
                 .collect(),
             tiers: image.into(),
             mirrors: image.into(),
+            healing: image.healing().into(),
         }
     }
 }
@@ -143,6 +149,8 @@ fn view_topic(topic: &vltava_metadata::TopicImage) -> Topic {
         replicas: ids(&partition.replicas),
         isr: ids(&partition.isr),
         elr: ids(&partition.elr),
+        repair: partition.repair.map(kind_name),
+        pinned_racks: partition.has_pinned_racks,
     });
     Topic { name: topic.name.to_string(), topic_id: topic.id.to_string(), partitions: partitions.collect() }
 }
@@ -201,7 +209,7 @@ impl ImageView {
             text.push('\n');
             text.push_str(&quotas::table(&self.quotas));
         }
-        text + &self.tiers.text() + &self.mirrors.text()
+        text + &self.tiers.text() + &self.mirrors.text() + &self.healing.text()
     }
 
     fn brokers_table(&self) -> String {
@@ -228,6 +236,8 @@ impl ImageView {
             "replicas",
             "isr",
             "elr",
+            "repair",
+            "pinned racks",
         ]);
         for topic in &self.topics {
             for partition in &topic.partitions {
@@ -240,6 +250,8 @@ impl ImageView {
                     numbers(&partition.replicas),
                     numbers(&partition.isr),
                     numbers(&partition.elr),
+                    or_dash(partition.repair),
+                    or_dash(partition.pinned_racks.then_some("yes")),
                 ]);
             }
         }
@@ -283,13 +295,14 @@ mod tests {
             Record::Tier(_) => "tiered_partitions",
             Record::Mirror(_) | Record::MirrorRemoved(_) => "mirrors",
             Record::MirroredTopic(_) => "mirrored_topics",
+            Record::Healing(_) => "healing",
             // Secrets are never printed.
             Record::LoginSecret(_) => return None,
         })
     }
 
     #[test]
-    fn tiers_and_mirrors_are_shown_as_text_and_json() {
+    fn tiers_mirrors_and_healing_are_shown_as_text_and_json() {
         let id = Bytes::from_static(&[0xab; 16]);
         let partition = v1::PartitionRecord {
             topic_id: id.clone(),
@@ -304,6 +317,8 @@ mod tests {
         let state = v1::MirrorState::Following.into();
         let mirrored =
             v1::MirroredTopicRecord { topic_id: id, mirror: "east".into(), state, ..Default::default() };
+        let absence = v1::BrokerAbsence { node_id: 4711, ..Default::default() };
+        let healing = v1::HealingRecord { absences: vec![absence], ..Default::default() };
         let first =
             [record::level(Level::HIGHEST), MetadataRecord { record: Some(Record::Partition(partition)) }];
         let mut image = Image::empty().replayed(MetadataOffset::new(0), &first).unwrap();
@@ -313,6 +328,7 @@ mod tests {
             (Record::Tier(tier), "742"),
             (Record::Mirror(mirror), "east"),
             (Record::MirroredTopic(mirrored), "following"),
+            (Record::Healing(healing), "4711"),
         ] {
             let field = field_of(&record).unwrap();
             image = image.replayed(image.offset(), &[MetadataRecord { record: Some(record) }]).unwrap();

@@ -3,6 +3,7 @@
 mod aborted;
 mod checkpoint;
 mod image;
+mod image_healing;
 mod image_mirrors;
 mod image_tiers;
 mod index;

@@ -243,6 +243,7 @@ fn kind(record: &MetadataRecord) -> &'static str {
         Some(Record::Mirror(_)) => "mirror",
         Some(Record::MirrorRemoved(_)) => "mirror removed",
         Some(Record::MirroredTopic(_)) => "mirrored topic",
+        Some(Record::Healing(_)) => "healing",
     }
 }
 

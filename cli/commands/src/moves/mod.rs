@@ -17,7 +17,7 @@
 //! | `interruption` | what an interrupted command prints |
 
 pub mod copy_progress;
-mod interruption;
+pub mod interruption;
 pub mod plan;
 pub mod plan_file;
 pub mod planner_input;
@@ -26,6 +26,7 @@ pub mod submit;
 pub mod throttle;
 pub mod watch;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -34,13 +35,14 @@ use indicatif::HumanDuration;
 use serde::Serialize;
 use tokio::time::Instant;
 use vltava_client::Admin;
+use vltava_health::moves::is_automatic;
 use vltava_node::config::parse_size;
 use vltava_proto::v1::{NamedPartition, PartitionReassignment, Reassignment, ReplicaAssignment};
 
 use self::copy_progress::{CopiedAmount, CopyJob, PartitionName};
 use self::interruption::InterruptionNotice;
 use self::plan::{PartitionChange, Plan, partitions};
-use self::planner_input::{PlannerInput, partition_name};
+use self::planner_input::{PlannerInput, new_assignment, old_assignment, partition_name};
 use self::submit::{SubmitOptions, elect, submit};
 use self::throttle::{TemporaryThrottle, Throttles};
 use crate::context::Context;
@@ -206,13 +208,16 @@ impl<'a> Mover<'a> {
             self.mention_reassignments(input);
             return Ok(MoveReport::Done(MoveSummary { done: true, ..MoveSummary::default() }));
         }
-        self.begin(&plan, input.reassignments.is_empty()).await?;
+        self.begin(&plan, !input.has_manual_moves()).await?;
         self.finish(&plan).await.map(MoveReport::Done)
     }
 
     /// With an empty plan, there may still be moves under way.
     fn mention_reassignments(&self, input: &PlannerInput) {
-        if !input.reassignments.is_empty() {
+        if let Some(repair) = reassignments::describe_automatic(input, |_| true) {
+            eprintln!("vltava: the plan assumes that {repair} completes: see `vltava healing status`");
+        }
+        if input.has_manual_moves() {
             eprintln!(
                 "vltava: {} is in progress\n  to wait for it: {}",
                 reassignments::describe(input),
@@ -305,7 +310,7 @@ impl<'a> Mover<'a> {
         let input = self.load_cluster().await?;
         let job = plan.copy_job();
         let (ours, others): (Vec<_>, Vec<_>) =
-            input.reassignments.iter().partition(|it| job.0.contains_key(&partition_name(it)));
+            input.manual_moves().partition(|it| job.0.contains_key(&partition_name(it)));
         if ours.is_empty() {
             self.remove_throttle().await?;
             self.notice.clear();
@@ -331,14 +336,19 @@ impl<'a> Mover<'a> {
             return self.elect_leaders(plan, Some(SETTLE_TIMEOUT)).await;
         }
         if self.flags.no_wait {
-            let CopiedAmount { partitions, bytes } = plan.copy_job().total();
-            eprint!("{}", self.next_commands);
-            self.notice.clear();
-            return Ok(MoveSummary { partitions, bytes, ..MoveSummary::default() });
+            return Ok(self.leave_running(&plan.copy_job()));
         }
         let moved = self.wait_until_moved(&plan.copy_job()).await?;
         self.verify(plan).await?;
         Ok(moved)
+    }
+
+    /// Ends the command without waiting for its copies.
+    pub fn leave_running(&mut self, job: &CopyJob) -> MoveSummary {
+        let CopiedAmount { partitions, bytes } = job.total();
+        eprint!("{}", self.next_commands);
+        self.notice.clear();
+        MoveSummary { partitions, bytes, ..MoveSummary::default() }
     }
 
     /// Completes a plan that copies nothing: elects the planned leaders, at most until `timeout`.
@@ -400,8 +410,9 @@ impl<'a> Mover<'a> {
         Ok(MoveSummary { partitions, bytes, seconds: self.begun_at.elapsed().as_secs_f64(), done: true })
     }
 
-    async fn set_throttle(&mut self) -> CliResult {
-        if let Some(rate) = self.flags.throttle {
+    /// Applies `--throttle`, unless that has been done.
+    pub async fn set_throttle(&mut self) -> CliResult {
+        if let Some(rate) = self.flags.throttle.filter(|_| self.throttle.is_none()) {
             self.throttle = Some(TemporaryThrottle::set(&self.admin, rate).await?);
         }
         Ok(())
@@ -414,12 +425,27 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
+    async fn automatic_moves(&self) -> CliResult<BTreeMap<PartitionName, Reassignment>> {
+        let moves = self.admin.list_reassignments(Vec::new()).await?;
+        Ok(moves.into_iter().filter(is_automatic).map(|it| (partition_name(&it), it)).collect())
+    }
+
     /// Checks that the partitions have the planned replicas. A move also ends when it is cancelled.
     async fn verify(&self, plan: &Plan) -> CliResult {
         let begun_at = Instant::now();
         loop {
             let metadata = client::metadata_with_failover(self.admin.client(), self.context).await?;
-            let misplaced = plan.misplaced(&metadata);
+            let mut misplaced = plan.misplaced(&metadata);
+            if !misplaced.is_empty() {
+                // Self-healing may be moving a partition whose leader the plan changed, or one that has arrived.
+                let repairs = self.automatic_moves().await?;
+                misplaced.retain(|planned| {
+                    let repair = repairs.get(&(planned.topic.clone(), planned.partition));
+                    repair.is_none_or(|it| {
+                        ![old_assignment(it), new_assignment(it)].contains(&planned.replicas)
+                    })
+                });
+            }
             let Some(first) = misplaced.first() else { return Ok(()) };
             // The broker that was asked may have older metadata than the controller.
             if begun_at.elapsed() >= SETTLE_TIMEOUT {
@@ -434,22 +460,47 @@ impl<'a> Mover<'a> {
 }
 
 /// # Errors
-/// When other moves are under way.
+/// When other manual moves are under way.
 pub fn one_at_a_time(input: &PlannerInput, is_ours: impl Fn(&Reassignment) -> bool) -> CliResult {
-    match input.reassignments.iter().all(is_ours) {
+    match input.manual_moves().all(is_ours) {
         true => Ok(()),
         false => Err(reassignments::refusal(input)),
+    }
+}
+
+/// Whether a command also applies to the moves of self-healing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MoveScope {
+    Manual,
+    All,
+}
+
+impl MoveScope {
+    pub fn includes(self, it: &Reassignment) -> bool {
+        self == Self::All || !is_automatic(it)
+    }
+
+    /// Tells the user about selected moves that are out of this scope.
+    pub fn mention_excluded(self, input: &PlannerInput, is_selected: impl Fn(&Reassignment) -> bool) {
+        if let Some(repair) =
+            reassignments::describe_automatic(input, |it| !self.includes(it) && is_selected(it))
+        {
+            eprintln!("vltava: {repair} continues: see `vltava healing status`");
+        }
     }
 }
 
 /// Cancels the selected moves. That takes effect at once, unless too few of the old replicas are in sync.
 pub async fn cancel(
     context: &Context,
+    scope: MoveScope,
     is_selected: impl Fn(&Reassignment) -> bool,
 ) -> CliResult<Cancellation> {
     let admin = client::admin(context)?.with_failover();
     let input = PlannerInput::ask(context, &admin).await?;
-    let selected: Vec<&Reassignment> = input.reassignments.iter().filter(|it| is_selected(it)).collect();
+    let selected: Vec<&Reassignment> =
+        input.reassignments.iter().filter(|it| scope.includes(it) && is_selected(it)).collect();
+    scope.mention_excluded(&input, is_selected);
     reassignments::cancel(&admin, &selected).await?;
     let job = CopyJob(selected.iter().map(|it| (partition_name(it), Vec::new())).collect());
     let back = tokio::time::timeout(SETTLE_TIMEOUT, watch::watch(context, &admin, &job)).await;

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use indicatif::HumanDuration;
 use serde::Serialize;
-use vltava_model::NodeId;
+use vltava_health::moves::is_automatic;
+use vltava_model::{NodeId, TopicPartition};
 use vltava_planner::{BrokerUsage, Goal, Move, plan};
 use vltava_proto::v1::{MetadataResponse, NamedPartition, TopicMetadata};
 
 use super::copy_progress::{CopyJob, throttled_time};
-use super::planner_input::PlannerInput;
+use super::planner_input::{PlannerInput, new_assignment, old_assignment, partition_name};
 use super::throttle::{self, Throttles};
 use crate::disk_usage;
 use crate::exit::CliResult;
@@ -86,7 +87,44 @@ impl Plan {
     pub fn of(input: &PlannerInput, goal: &Goal) -> CliResult<Self> {
         input.check_disks_for(goal)?;
         let moves = plan(&input.cluster_for(goal), goal).map_err(|impossible| input.refusal(&impossible))?;
-        Ok(Self::from_moves(input, &moves))
+        let mut plan = Self::from_moves(input, &moves);
+        match goal {
+            Goal::Exactly(targets) => plan.include_repairs(input, |of| targets.contains_key(&of)),
+            Goal::Within { topics, .. } => plan.include_repairs(input, |of| topics.contains(&of.topic)),
+            _ => {}
+        }
+        Ok(plan)
+    }
+
+    /// The planner assumes that automatic moves complete. Where the user has named the brokers, success must mean
+    /// that the replicas are there, so the plan includes those copies.
+    fn include_repairs(&mut self, input: &PlannerInput, is_named: impl Fn(TopicPartition) -> bool) {
+        let repairs: BTreeMap<_, _> = input
+            .reassignments
+            .iter()
+            .filter(|it| is_automatic(it))
+            .map(|it| (partition_name(it), it))
+            .collect();
+        let positions: BTreeMap<_, usize> =
+            self.partitions.iter().map(|it| (it.topic.clone(), it.partition)).zip(0..).collect();
+        for partition in input.cluster.partitions.iter().filter(|it| is_named(it.of)) {
+            let name = input.partition_name(partition.of);
+            let Some(repair) = repairs.get(&name) else { continue };
+            let position = positions.get(&name).copied().unwrap_or(self.partitions.len());
+            if position == self.partitions.len() {
+                self.partitions.push(PartitionChange {
+                    topic: name.0,
+                    partition: name.1,
+                    replicas: new_assignment(repair),
+                    replicas_before: Vec::new(),
+                    bytes_to_copy: 0,
+                });
+            }
+            let change = &mut self.partitions[position];
+            change.replicas_before = old_assignment(repair);
+            change.bytes_to_copy = partition.bytes * change.new_replicas().count() as u64;
+        }
+        self.bytes_to_copy = self.partitions.iter().map(|it| it.bytes_to_copy).sum();
     }
 
     fn from_moves(input: &PlannerInput, moves: &[Move]) -> Self {

@@ -41,7 +41,7 @@ pub fn goal(text: &str, input: &PlannerInput) -> CliResult<Goal> {
         let wrong = |why: &str| CliError::usage(format!("{topic}-{partition}: {why}"));
         if log_dirs.iter().any(|directory| directory != "any") {
             return Err(wrong(
-                "brokers choose the log directory themselves: write \"any\", or leave log_dirs out",
+                "write \"any\" or leave log_dirs out, and choose the directory with `vltava brokers move-replica`",
             ));
         }
         let brokers = brokers(&replicas).map_err(|why| wrong(&why))?;
@@ -72,7 +72,7 @@ pub fn brokers(replicas: &[u32]) -> Result<Vec<NodeId>, String> {
 mod tests {
     use vltava_model::TopicId;
     use vltava_planner::{Broker, Cluster, Partition, plan};
-    use vltava_proto::v1::{MetadataResponse, TopicMetadata};
+    use vltava_proto::v1::{MetadataResponse, NamedPartition, Reassignment, RepairKind, TopicMetadata};
 
     use super::super::plan::Plan;
     use super::*;
@@ -115,6 +115,22 @@ mod tests {
         let moves = plan(&input.cluster, &Goal::Balance).unwrap();
         assert!(!moves.is_empty());
         assert_eq!(read, Goal::Exactly(moves.iter().map(|it| (it.of, it.replicas.clone())).collect()));
+    }
+
+    #[test]
+    fn a_plan_waits_for_a_repair_that_already_has_its_target() {
+        let mut input = input();
+        input.reassignments.extend([0, 1].map(|partition| Reassignment {
+            partition: Some(NamedPartition { topic: "t".into(), partition }),
+            replicas: vec![1, 2],
+            adding_replicas: vec![1],
+            removing_replicas: vec![2],
+            repair: RepairKind::FullDisk.into(),
+            ..Reassignment::default()
+        }));
+        let text = r#"{"version": 1, "partitions": [{"topic": "t", "partition": 0, "replicas": [1]}]}"#;
+        let job = Plan::of(&input, &goal(text, &input).unwrap()).unwrap().copy_job();
+        assert_eq!(Vec::from_iter(job.0), [(("t".to_owned(), 0), vec![(1, 10)])]);
     }
 
     #[test]

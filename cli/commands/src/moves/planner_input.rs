@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::{Admin, TopicSurvey};
+use vltava_health::moves::is_automatic;
 use vltava_health::topology::Topology;
 use vltava_model::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicPartition};
 use vltava_planner::{Broker, Cluster, Goal, Obstacle, Partition, PlanError};
@@ -120,6 +121,15 @@ impl PlannerInput {
             ));
         }
         input
+    }
+
+    /// The moves that an administrator started. Those of self-healing never hold up a command.
+    pub fn manual_moves(&self) -> impl Iterator<Item = &Reassignment> {
+        self.reassignments.iter().filter(|it| !is_automatic(it))
+    }
+
+    pub fn has_manual_moves(&self) -> bool {
+        self.manual_moves().next().is_some()
     }
 
     /// The bytes that a broker has yet to copy for moves that are under way.

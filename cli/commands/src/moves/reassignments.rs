@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::Admin;
+use vltava_health::moves::is_automatic;
 use vltava_proto::v1::{PartitionReassignment, Reassignment};
 
 use super::plan::partitions;
@@ -26,8 +27,7 @@ impl Operation {
     pub fn of(input: &PlannerInput) -> Self {
         let cordoned =
             input.cluster.brokers.iter().filter(|broker| broker.is_cordoned).map(|broker| broker.node.get());
-        let leaves =
-            |broker: &u32| input.reassignments.iter().any(|it| it.removing_replicas.contains(broker));
+        let leaves = |broker: &u32| input.manual_moves().any(|it| it.removing_replicas.contains(broker));
         cordoned.into_iter().find(leaves).map_or(Self::Move, Self::Decommission)
     }
 
@@ -40,14 +40,24 @@ impl Operation {
     }
 }
 
+/// Describes the selected moves of self-healing, if there are any.
+pub fn describe_automatic(
+    input: &PlannerInput,
+    is_selected: impl Fn(&Reassignment) -> bool,
+) -> Option<String> {
+    let count = input.reassignments.iter().filter(|it| is_automatic(it) && is_selected(it)).count();
+    (count > 0).then(|| format!("the automatic repair of {}", partitions(count)))
+}
+
+/// Describes the manual moves.
 pub fn describe(input: &PlannerInput) -> String {
-    let count = partitions(input.reassignments.len());
+    let count = partitions(input.manual_moves().count());
     match Operation::of(input) {
         Operation::Decommission(broker) => format!("the decommission of broker {broker} ({count})"),
         Operation::Move => {
             let named: Vec<String> =
-                input.reassignments.iter().take(NAMES_MAX).flat_map(|it| &it.partition).map(name).collect();
-            let more = input.reassignments.len().saturating_sub(NAMES_MAX);
+                input.manual_moves().take(NAMES_MAX).flat_map(|it| &it.partition).map(name).collect();
+            let more = input.manual_moves().count().saturating_sub(NAMES_MAX);
             let more = if more == 0 { String::new() } else { format!(" and {more} more") };
             format!("a move of {count} ({}{more})", named.join(", "))
         }
@@ -89,7 +99,7 @@ pub fn count_obstacles<'a>(reassignments: impl Iterator<Item = &'a Reassignment>
 mod tests {
     use vltava_model::NodeId;
     use vltava_planner::Broker;
-    use vltava_proto::v1::{AwaitedReplica, NamedPartition, ReplicaObstacle};
+    use vltava_proto::v1::{AwaitedReplica, NamedPartition, RepairKind, ReplicaObstacle};
 
     use super::*;
 
@@ -131,6 +141,18 @@ mod tests {
         let error = refusal(&input).to_string();
         assert!(error.starts_with("the decommission of broker 3 (5 partitions) is in progress"), "{error}");
         assert!(error.ends_with("vltava brokers decommission 3 --cancel"), "{error}");
+    }
+
+    #[test]
+    fn automatic_moves_refuse_nothing_and_are_not_named_in_a_refusal() {
+        let mut input = PlannerInput::default();
+        input
+            .reassignments
+            .push(Reassignment { repair: RepairKind::LostBroker.into(), ..reassignment(0, &[]) });
+        crate::moves::one_at_a_time(&input, |_| false).unwrap();
+        input.reassignments.push(reassignment(1, &[]));
+        let error = crate::moves::one_at_a_time(&input, |_| false).unwrap_err().to_string();
+        assert!(error.starts_with("a move of 1 partition (t-1) is in progress"), "{error}");
     }
 
     #[test]

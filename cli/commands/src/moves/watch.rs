@@ -6,6 +6,7 @@ use std::time::Duration;
 use indicatif::HumanDuration;
 use tokio::time::Instant;
 use vltava_client::{Admin, ClientError};
+use vltava_health::moves::is_automatic;
 use vltava_proto::v1::{BrokerLogDirs, DescribeLogDirsRequest, Reassignment};
 
 use super::copy_progress::{CopiedAmount, CopyJob, CopyRate, MIN_WINDOW, PartitionName, time_for};
@@ -120,9 +121,20 @@ pub async fn watch(context: &Context, admin: &Admin, job: &CopyJob) -> CliResult
                 }
             }
         }
-        let pause = (watcher.begun_at.elapsed() / 4).clamp(MIN_PAUSE, MAX_PAUSE);
-        tokio::time::sleep(pause.max(requested_at.elapsed() * PAUSE_FACTOR)).await;
+        tokio::time::sleep(poll_interval(watcher.begun_at.elapsed(), requested_at.elapsed())).await;
     }
+}
+
+pub fn poll_interval(elapsed: Duration, request_time: Duration) -> Duration {
+    (elapsed / 4).clamp(MIN_PAUSE, MAX_PAUSE).max(request_time * PAUSE_FACTOR)
+}
+
+/// Self-healing may move a partition of the job for its own reasons. That counts only if it makes one of the job's
+/// copies.
+fn is_part_of(job: &CopyJob, it: &Reassignment) -> bool {
+    job.0.get(&partition_name(it)).is_some_and(|copies| {
+        !is_automatic(it) || copies.iter().any(|(broker, _)| it.adding_replicas.contains(broker))
+    })
 }
 
 struct MoveWatcher<'a> {
@@ -140,8 +152,7 @@ impl MoveWatcher<'_> {
     /// Updates the progress once. Returns whether all partitions have moved.
     async fn update(&mut self) -> Result<bool, ClientError> {
         let all = self.admin.list_reassignments(Vec::new()).await?;
-        let moves: Vec<&Reassignment> =
-            all.iter().filter(|it| self.job.0.contains_key(&partition_name(it))).collect();
+        let moves: Vec<&Reassignment> = all.iter().filter(|it| is_part_of(self.job, it)).collect();
         if moves.is_empty() {
             return Ok(true);
         }
@@ -195,7 +206,23 @@ fn progress_text(
 
 #[cfg(test)]
 mod tests {
+    use vltava_proto::v1::RepairKind;
+
     use super::*;
+
+    #[test]
+    fn an_automatic_move_is_awaited_only_if_it_makes_a_copy_of_the_job() {
+        let job = CopyJob([((String::new(), 0), vec![(2, 100)])].into());
+        for (repair, broker, is_awaited) in [
+            (RepairKind::Unspecified, 3, true),
+            (RepairKind::FullDisk, 3, false),
+            (RepairKind::LostBroker, 2, true),
+        ] {
+            let it =
+                Reassignment { repair: repair.into(), adding_replicas: vec![broker], ..Default::default() };
+            assert_eq!(is_part_of(&job, &it), is_awaited, "{repair:?}");
+        }
+    }
 
     #[test]
     fn progress_says_how_far_it_is_and_how_long_it_takes() {

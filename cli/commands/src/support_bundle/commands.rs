@@ -10,7 +10,8 @@ use super::bundle::Bundle;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
 use crate::{
-    acls, brokers, cluster, configs, groups, mirror, output, quorum, quotas, topics, transactions, users,
+    acls, brokers, cluster, configs, groups, healing, mirror, output, quorum, quotas, topics, transactions,
+    users,
 };
 
 /// Files, and the commands that print them. None of these prints a secret or a record.
@@ -54,8 +55,9 @@ pub async fn collect(context: &Context, limit: Duration) -> Bundle {
     let collecting =
         COMMANDS.iter().map(|(file, line)| collect_one(file, Box::pin(run(line, context)), context, limit));
     let mirrors = collect_one("mirrors.json", Box::pin(mirror::diagnostics::print(context)), context, limit);
-    let (parts, mirrors) = tokio::join!(join_all(collecting), mirrors);
-    parts.into_iter().chain([mirrors]).collect()
+    let repairs = collect_one("healing.json", Box::pin(healing::print_diagnostics(context)), context, limit);
+    let (parts, mirrors, repairs) = tokio::join!(join_all(collecting), mirrors, repairs);
+    parts.into_iter().chain([mirrors, repairs]).collect()
 }
 
 async fn collect_one(

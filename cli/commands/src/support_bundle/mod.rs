@@ -132,6 +132,7 @@ fn readme(version: &str, context: &Context, now: DateTime<Utc>, missing: &[Missi
 Lists have only the topics, groups and transactions that the user may describe.
 
 {}  mirrors.json                 the settings and last known status of each mirror
+  healing.json                 vltava healing status
   nodes/ID/status.json         version, clock, machine and readiness
   nodes/ID/metrics.txt         the page /metrics
   nodes/ID/configs.properties  the properties that it was started with, without secrets

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::exit::CliResult;
 use crate::moves::plan::Plan;
 use crate::moves::planner_input::partition_name;
-use crate::moves::{self, MoveArgs, MoveReport, Mover};
+use crate::moves::{self, MoveArgs, MoveReport, MoveScope, Mover};
 use crate::output::{self, Format};
 use crate::schedule_warnings;
 use crate::text;
@@ -73,7 +73,9 @@ struct AlterReport {
 
 pub async fn run(args: AlterArgs, context: &Context) -> CliResult {
     if args.cancel {
-        return moves::cancel(context, |it| partition_name(it).0 == args.name).await?.print(context);
+        return moves::cancel(context, MoveScope::Manual, |it| partition_name(it).0 == args.name)
+            .await?
+            .print(context);
     }
     let altered = alter(&args, &client::admin(context)?).await?;
     let Some(count) = args.replication_factor else {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::HumanDuration;
 use serde::Serialize;
+use vltava_health::moves::repair_name;
 use vltava_model::{NodeId, PartitionIndex, TopicPartition};
 use vltava_planner::Goal;
 use vltava_proto::v1::Reassignment;
@@ -17,7 +18,7 @@ use crate::moves::plan::{Plan, partitions};
 use crate::moves::planner_input::{PlannerInput, new_assignment, old_assignment, partition_name};
 use crate::moves::throttle::{self, Throttles};
 use crate::moves::watch::CopiedBytes;
-use crate::moves::{self, MoveArgs, Mover, plan_file, reassignments};
+use crate::moves::{self, MoveArgs, MoveScope, Mover, plan_file, reassignments};
 use crate::output::{self, Rows, grouped, numbers, or_dash};
 use crate::text::one_line;
 use crate::{disk_usage, files, rebalance};
@@ -74,11 +75,19 @@ pub struct ReassignArgs {
     #[arg(long, conflicts_with_all = ["dry_run", "no_wait", "throttle"])]
     cancel: bool,
 
+    /// With --cancel or --wait, include the moves of self-healing. A cancelled repair is only postponed
+    #[arg(long, conflicts_with_all = ["to", "file"])]
+    include_automatic: bool,
+
     #[command(flatten)]
     moves: MoveArgs,
 }
 
 impl ReassignArgs {
+    const fn scope(&self) -> MoveScope {
+        if self.include_automatic { MoveScope::All } else { MoveScope::Manual }
+    }
+
     /// Whether the flags select a move that is under way.
     fn selects(&self, it: &Reassignment) -> bool {
         let (topic, partition) = partition_name(it);
@@ -115,8 +124,8 @@ pub async fn run(args: ReassignArgs, context: &Context) -> CliResult {
     }
     if args.cancel {
         return match args.name {
-            None => rebalance::cancel_all(context).await,
-            Some(_) => moves::cancel(context, |it| args.selects(it)).await?.print(context),
+            None => rebalance::cancel_all(context, args.scope()).await,
+            Some(_) => moves::cancel(context, args.scope(), |it| args.selects(it)).await?.print(context),
         };
     }
     let mover = Mover::new(context, &args.moves, "vltava topics reassign --cancel")?;
@@ -156,6 +165,8 @@ struct ReassignmentView {
     bytes_to_copy: u64,
     /// What the move waits for, other than copying.
     waits_for: Vec<String>,
+    /// Why self-healing started it; `None` for a manual move.
+    repair: Option<&'static str>,
 }
 
 async fn list(args: &ReassignArgs, context: &Context) -> CliResult {
@@ -166,10 +177,12 @@ async fn list(args: &ReassignArgs, context: &Context) -> CliResult {
     }
     let mover = Mover::new(context, &args.moves, "vltava topics reassign --cancel")?;
     let input = mover.load_cluster().await?;
-    let job = input.copy_job(|it| args.selects(it));
     if args.wait {
+        args.scope().mention_excluded(&input, |it| args.selects(it));
+        let job = input.copy_job(|it| args.scope().includes(it) && args.selects(it));
         return mover.wait_for(&job).await?.print(context);
     }
+    let job = input.copy_job(|it| args.selects(it));
     let mut copied = CopiedBytes::default();
     copied.update(&mover.admin, &job, &job.0.keys().cloned().collect()).await?;
     let selected = input.reassignments.iter().filter(|it| job.0.contains_key(&partition_name(it)));
@@ -194,12 +207,15 @@ async fn list(args: &ReassignArgs, context: &Context) -> CliResult {
                 .sum(),
             bytes_to_copy: copies.iter().map(|(_, size)| size).sum(),
             waits_for: reassignments::obstacles(it).collect::<BTreeSet<_>>().into_iter().collect(),
+            repair: repair_name(it),
             topic: name.0,
             partition: name.1,
         }
     };
+    let manual = input.has_manual_moves().then(|| reassignments::describe(&input));
+    let operations = manual.into_iter().chain(reassignments::describe_automatic(&input, |_| true));
     let view = ReassignmentList {
-        description: reassignments::describe(&input),
+        description: Vec::from_iter(operations).join(" and "),
         throttle: throttles.text(),
         time_left,
         max_bytes_per_second: throttles.lowest().map(|(rate, _)| rate),
@@ -214,17 +230,22 @@ fn table(view: &ReassignmentList) -> String {
     }
     let throttle = view.throttle.as_ref().map(|text| format!(", {}", throttle::with_config_name(text)));
     let throttle = throttle.unwrap_or_default();
-    let mut rows = Rows::new(&["topic", "partition", "replicas", "copied", "size", "waits for"]);
+    // Scripts may take the rest of the line as "waits for", so manual moves alone get no further column.
+    let has_repairs = view.partitions.iter().any(|row| row.repair.is_some());
+    let mut headings = vec!["topic", "partition", "replicas", "copied", "size", "waits for"];
+    headings.extend(has_repairs.then_some("repair"));
+    let mut rows = Rows::new(&headings);
     for row in view.partitions.iter().take(ROWS_MAX) {
         let [copied, size] = [row.copied_bytes, Some(row.bytes_to_copy)].map(disk_usage::size_text);
-        rows.add([
+        let cells = [
             one_line(&row.topic),
             row.partition.to_string(),
             format!("{}->{}", numbers(&row.replicas_before), numbers(&row.replicas)),
             copied,
             size,
             or_dash(Some(row.waits_for.join("; ")).filter(|text| !text.is_empty())),
-        ]);
+        ];
+        rows.add(cells.into_iter().chain(has_repairs.then(|| or_dash(row.repair))));
     }
     let more = match view.partitions.len().checked_sub(ROWS_MAX + 1) {
         None => String::new(),
@@ -282,6 +303,7 @@ mod tests {
             replicas: vec![3, 2],
             copied_bytes: Some(1024),
             bytes_to_copy: 2048,
+            repair: None,
             waits_for: if partition == 1 { vec!["broker 3 is down".into()] } else { Vec::new() },
         };
         let view = |count: u32| ReassignmentList {
@@ -294,6 +316,9 @@ mod tests {
         assert_eq!(table(&view(0)), "No reassignment is in progress.\n");
         let estimated = ReassignmentList { time_left: Some(Duration::from_secs(240)), ..view(1) };
         assert!(table(&estimated).contains(", about 4 minutes left\n"));
+        let mut automatic = view(1);
+        automatic.partitions[0].repair = Some("lost-broker");
+        assert!(table(&automatic).ends_with("  lost-broker\n"));
         let text = table(&view(3000));
         assert!(
             text.starts_with("In progress: a move, at most 1MB/s (leader.replication.throttled.rate)\n"),
