@@ -180,3 +180,12 @@ export function sendRecord(topic, original) {
     }),
   };
 }
+
+/** @type {(broker: number) => ChangeForm} */
+export const approveRepair = (broker) => ({
+  kind: "approve-repair",
+  title: `Rebuild the replicas of broker ${broker}`,
+  action: "Approve",
+  fields: () => [],
+  request: () => ({ broker }),
+});

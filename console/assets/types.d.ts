@@ -172,6 +172,7 @@ interface Health {
   partitions: Count | null;
   log_directories: Count | null;
   moving_partitions: number;
+  healing: HealingData | null;
   problems: Problem[];
   warnings: Problem[];
 }
@@ -284,6 +285,7 @@ interface BrokerAbout extends BrokerRow { endpoints: { name: string; address: st
 interface ReplicaRow { topic: string; partition: number; role: string; not_in_sync: number; arriving: boolean; size_bytes: number | null }
 
 interface MoveRow {
+  repair: string | null;
   topic: string;
   partition: number;
   from: number[];
@@ -294,6 +296,20 @@ interface MoveRow {
   left_bytes: number | null;
 }
 interface MovesAbout { left_bytes: number; held_up: number }
+
+interface Repair {
+  kind: string;
+  node: number | null;
+  state: string;
+  needs_operator: boolean;
+  description: string;
+  replicas: number;
+  bytes: number | null;
+  starts_in_ms: number | null;
+  ends_in_ms: number | null;
+}
+interface EndedRepair { kind: string; node: number | null; complete: boolean; replicas: number; duration_ms: number; ended_at_ms: number | null }
+interface HealingData { mode: string; repairs: Repair[]; recent: EndedRepair[] }
 
 interface MirroredTopicRow {
   mirror: string; name: string; state: string; reason: string;

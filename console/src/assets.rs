@@ -46,6 +46,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/controllers.js",
     "pages/dead-letters.js",
     "pages/groups.js",
+    "pages/healing.js",
     "pages/index.js",
     "pages/mirrors.js",
     "pages/moves.js",

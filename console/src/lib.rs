@@ -8,7 +8,7 @@
 //! | `assets` | the pages themselves: HTML, CSS and JavaScript without a build step |
 //! | `query`, `list`, `response` | a request's parameters; filtered, sorted and paginated lists; data and errors as JSON |
 //! | `node`, `cluster` | the data for the head of every page |
-//! | `topics`, `deleted_topics`, `configs`, `groups`, `dead_letters`, `schemas`, `brokers`, `moves`, `mirrors`, `controllers`, `transactions` | the data of one page each |
+//! | `topics`, `deleted_topics`, `configs`, `groups`, `dead_letters`, `schemas`, `brokers`, `moves`, `healing`, `mirrors`, `controllers`, `transactions` | the data of one page each |
 //! | `activity` | the overview's data, and rates for the rows of lists |
 //! | `changes` | changes with their previews; the command lines that do the same |
 //! | `records` | the records of a topic, read from either end |
@@ -31,6 +31,7 @@ mod dead_letters;
 mod deleted_topics;
 mod disks;
 mod groups;
+mod healing;
 mod list;
 mod mirrors;
 mod moves;
@@ -126,6 +127,7 @@ pub fn router(options: Options) -> std::io::Result<Router> {
         .route("/api/mirrored-topics", get(mirrors::topics))
         .route("/api/mirrored-groups", get(mirrors::groups))
         .route("/api/moves", get(moves::list))
+        .route("/api/healing", get(healing::describe))
         .route("/api/controllers", get(controllers::list))
         .route("/api/transactions", get(transactions::list))
         .route("/api/transaction", get(transactions::describe))

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use vltava_health::moves::{obstacle, partition_of, without};
+use vltava_health::moves::{obstacle, partition_of, repair_name, without};
 use vltava_proto::v1::{AwaitedReplica, Reassignment};
 
 use crate::disks::Disks;
@@ -25,6 +25,8 @@ pub struct Move {
     size_bytes: Option<u64>,
     /// The bytes that the new replicas have yet to copy.
     left_bytes: Option<u64>,
+    /// Why self-healing started it; `None` for a manual move.
+    repair: Option<&'static str>,
 }
 
 /// A replica that the move waits for, since it is not in sync yet.
@@ -88,6 +90,7 @@ fn rows(reassignments: &[Reassignment], disks: &Disks) -> Vec<Move> {
             to: without(&it.replicas, &it.removing_replicas),
             obstacles: obstacles.into_iter().collect::<Vec<_>>().join(", "),
             left_bytes: size_bytes.map(left),
+            repair: repair_name(it),
             size_bytes,
             awaited,
         }
@@ -111,6 +114,7 @@ mod tests {
             adding_replicas: vec![3],
             removing_replicas: vec![1],
             awaited_replicas: vec![AwaitedReplica { broker_id: 3, obstacle: obstacle.into() }],
+            ..Reassignment::default()
         }
     }
 

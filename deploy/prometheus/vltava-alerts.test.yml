@@ -402,3 +402,30 @@ tests:
         expr: ALERTS
         exp_samples:
           - {labels: 'ALERTS{alertname="VltavaBackupOverdue", alertstate="firing", severity="warning", cluster="missed"}', value: 1}
+
+  - name: a blocked repair alerts across a controller failover, and advice or a delay does not
+    interval: 1m
+    input_series:
+      - {series: 'vltava_healing_repairs{instance="a", kind="lost-broker", state="needs-approval"}', values: "1x6 stale"}
+      - {series: 'vltava_healing_repairs{instance="b", kind="lost-broker", state="needs-approval"}', values: "_x7 1x13"}
+      - {series: 'vltava_healing_repairs{instance="b", kind="lost-broker", state="delayed"}', values: "1x20"}
+      - {series: 'vltava_healing_repairs{instance="b", kind="rack-spread", state="advised"}', values: "1x20"}
+      - {series: 'vltava_healing_repairs{instance="b", kind="full-disk", state="no-capacity"}', values: "0x20"}
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'ALERTS{alertstate="firing"}'}
+      - eval_time: 12m
+        expr: ALERTS
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaHealingBlocked", alertstate="firing", severity="warning", kind="lost-broker", state="needs-approval"}', value: 1}
+
+  - name: a running repair alerts only when its remaining bytes stop falling
+    interval: 1m
+    input_series:
+      - {series: 'vltava_healing_repairs{kind="full-disk", state="running"}', values: "1x180"}
+      - {series: 'vltava_healing_remaining_bytes{kind="full-disk"}', values: "1000-10x90 100x90"}
+    promql_expr_test:
+      - {eval_time: 110m, expr: 'ALERTS{alertstate="firing"}'}
+      - eval_time: 170m
+        expr: ALERTS
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaHealingStalled", alertstate="firing", severity="warning", kind="full-disk"}', value: 1}

@@ -61,6 +61,27 @@ groups:
             Find them with `vltava brokers list`, then start them or restore their network. If a machine is lost,
             `vltava brokers decommission` moves its replicas to other brokers.
 
+      - alert: VltavaHealingBlocked
+        expr: max by (cluster, kind, state) (vltava_healing_repairs{state!~"running|delayed|preparing|advised"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A {{ $labels.kind }} repair needs an operator: {{ $labels.state }}"
+          description: >-
+            `vltava healing status` shows the cause and the remedy. See docs/operating/self-healing.md.
+
+      - alert: VltavaHealingStalled
+        expr: >-
+          max by (cluster, kind) (vltava_healing_repairs{state="running"}) > 0
+          unless min by (cluster, kind) (delta(vltava_healing_remaining_bytes[30m])) < 0
+        for: 45m
+        labels: {severity: warning}
+        annotations:
+          summary: "A {{ $labels.kind }} repair is not catching up"
+          description: >-
+            A throttle may be lower than the producers' throughput. Check `vltava healing status`, and the throttles in
+            docs/operating/self-healing.md.
+
       - alert: VltavaMovesStall
         expr: >-
           max by (cluster) (vltava_controller_reassigned_partitions * vltava_controller_active) > 0

@@ -6,6 +6,7 @@ mod console_access;
 mod diagnostics;
 mod disk_metrics;
 mod file_access;
+mod healing_metrics;
 mod metrics;
 mod node;
 mod options;

@@ -7,6 +7,8 @@ use vltava_broker::BrokerHandle;
 use vltava_controller::ControllerHandle;
 use vltava_node::metrics::{MetricValue, Sample};
 
+use crate::healing_metrics;
+
 fn gauge(name: &'static str, help: &'static str, value: f64) -> Sample {
     Sample { name, help, value: MetricValue::Gauge(value) }
 }
@@ -15,7 +17,7 @@ pub fn controller(controller: &ControllerHandle) -> Vec<Sample> {
     let metrics = controller.metrics();
     let count = |name, help, count: usize| gauge(name, help, count as f64);
     let index = |index: Option<u64>| index.map_or(-1.0, |index| index as f64);
-    vec![
+    let mut samples = vec![
         gauge(
             "vltava_controller_active",
             "1 on the active controller, otherwise 0.",
@@ -63,7 +65,9 @@ pub fn controller(controller: &ControllerHandle) -> Vec<Sample> {
             "Partitions that are being reassigned.",
             metrics.reassigning_partitions,
         ),
-    ]
+    ];
+    samples.extend(healing_metrics::samples(controller.healing().as_ref()));
+    samples
 }
 
 pub fn broker(broker: &BrokerHandle) -> Vec<Sample> {

@@ -4,6 +4,7 @@ import { broker, brokerConfigs, brokers } from "./brokers.js";
 import { controllers } from "./controllers.js";
 import { deadLetter, deadLetters } from "./dead-letters.js";
 import { group, groups, members, readers } from "./groups.js";
+import { healing } from "./healing.js";
 import { mirroredGroups, mirroredTopics } from "./mirrors.js";
 import { moves } from "./moves.js";
 import { overview } from "./overview.js";
@@ -18,5 +19,5 @@ export const PAGES = {
   overview, topics, deleted, topic, records, search, readers, configs: topicConfigs, groups, group, members,
   "mirrored-topics": mirroredTopics, "mirrored-groups": mirroredGroups,
   "dead-letters": deadLetters, "dead-letter": deadLetter, schemas, subject,
-  brokers, broker, "broker-configs": brokerConfigs, moves, controllers, transactions, transaction,
+  brokers, broker, "broker-configs": brokerConfigs, moves, healing, controllers, transactions, transaction,
 };

@@ -25,6 +25,7 @@ export const moves = listPage(/** @type {List<MoveRow, MovesAbout>} */ ({
     { label: "To brokers", show: (row) => row.to.join(", ") },
     { name: "left_bytes", label: "Left to copy", show: (row) => bytes(row.left_bytes), number: true, wide: 2 },
     { name: "obstacles", label: "Waiting for", width: "long", show: (row) => (row.obstacles ? warned(row.obstacles, "warn") : progress(row)) },
+    { label: "Repair", show: (row) => row.repair ?? "manual", has: (row) => row.repair !== null, wide: 1 },
   ],
 }));
 

@@ -51,7 +51,9 @@ function verdict() {
   if (healthError && !cluster.isLost) return say("plain", "The cluster's availability is unknown.", healthError.message);
   if (!health) return say(null, "Checking cluster health…", "\u00a0");
   const moves = health.moving_partitions > 0 && [" ", h("a", { href: link("moves") }, `${count(health.moving_partitions, "partition")} being reassigned`)];
-  return say(levelOf(health), sentence(health.clients), [sentence(health.redundancy), health.racks && ` ${sentence(health.racks.summary)}`, moves]);
+  const repairs = health.healing?.repairs.length ?? 0;
+  const healing = repairs > 0 && [" ", h("a", { href: link("healing") }, `Self-healing: ${count(repairs, "repair")}`)];
+  return say(levelOf(health), sentence(health.clients), [sentence(health.redundancy), health.racks && ` ${sentence(health.racks.summary)}`, moves, healing]);
 }
 
 /** Causes come before their consequences, and warnings last. @param {Health} health */

@@ -8,10 +8,12 @@
 //! | `config` | sets or clears a config |
 //! | `offsets` | resets the offsets of a group |
 //! | `dead_letters` | redrives or discards dead letters |
+//! | `healing` | approves the repair of a missing broker |
 //! | `record`, `schema_encoding`, `schema_check` | sends a record; encodes it with a schema; warns if it lacks the schema of the topic's other records |
 
 mod config;
 mod dead_letters;
+mod healing;
 mod offsets;
 mod record;
 mod schema_check;
@@ -115,6 +117,7 @@ pub async fn handle(
         "config" => config::alter(&change, parse(&body)?).await,
         "offsets" => offsets::reset(&change, parse(&body)?).await,
         "dead-letters" => dead_letters::handle(&change, parse(&body)?).await,
+        "approve-repair" => healing::approve(&change, parse(&body)?).await,
         "record" => record::send(&change, parse(&body)?).await,
         _ => return Err(ApiError::InvalidRequest(format!("unknown action `{kind}`"))),
     };

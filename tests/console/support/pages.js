@@ -21,6 +21,7 @@ const allPages = ({ topic, group, transaction }) => [
   ["mirrored-topics", {}, /^\d+ topics?$/],
   ["mirrored-groups", {}, /^\d+ groups?$/],
   ["moves", {}, /^\d+ partitions?$/],
+  ["healing", {}, /^Mode$/],
   ["controllers", {}, /^\d+ controllers?$/],
   ["transactions", {}, /^\d+ transactional ids?$/],
   ...(transaction ? [["transaction", { name: transaction }, "Timeout"]] : []),
