@@ -429,3 +429,14 @@ tests:
         expr: ALERTS
         exp_samples:
           - {labels: 'ALERTS{alertname="VltavaHealingStalled", alertstate="firing", severity="warning", kind="full-disk"}', value: 1}
+
+  - name: a repair that never starts alerts, unless it is one that yields to others
+    interval: 1m
+    input_series:
+      - {series: 'vltava_healing_repairs{kind="full-disk", state="preparing"}', values: "1x60"}
+      - {series: 'vltava_healing_repairs{kind="rack-spread", state="preparing"}', values: "1x60"}
+    promql_expr_test:
+      - eval_time: 50m
+        expr: ALERTS
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaHealingStalled", alertstate="firing", severity="warning", kind="full-disk"}', value: 1}

@@ -72,15 +72,16 @@ groups:
 
       - alert: VltavaHealingStalled
         expr: >-
-          max by (cluster, kind) (vltava_healing_repairs{state="running"}) > 0
+          max by (cluster, kind) (vltava_healing_repairs{state="running"}
+          or vltava_healing_repairs{state="preparing", kind!~"rack-spread|empty-broker"}) > 0
           unless min by (cluster, kind) (delta(vltava_healing_remaining_bytes[30m])) < 0
         for: 45m
         labels: {severity: warning}
         annotations:
           summary: "A {{ $labels.kind }} repair is not catching up"
           description: >-
-            A throttle may be lower than the producers' throughput. Check `vltava healing status`, and the throttles in
-            docs/operating/self-healing.md.
+            It may wait for a lagging replica, or be throttled below the producers' throughput. See
+            `vltava healing status` and docs/operating/self-healing.md.
 
       - alert: VltavaMovesStall
         expr: >-
