@@ -210,8 +210,9 @@ impl<'a> Reassigner<'a> {
         }
         let mut reassigned = reassignment::towards(image, &target, |node| only_directory(view, node));
         // A cancellation, or a mere reordering as by a drain, does not choose the partition's brokers.
-        if wanted.target.is_some() && BTreeSet::from_iter(image.target()) != target.iter().copied().collect()
-        {
+        let has_other_brokers = BTreeSet::from_iter(image.target()) != target.iter().copied().collect();
+        let adopts_repair = image.repair.is_some() && image.target().eq(target.iter().copied());
+        if wanted.target.is_some() && (has_other_brokers || adopts_repair) {
             reassigned.repair = None;
             reassigned.has_pinned_racks = view.image.could_span_more_racks(&target, &self.available_racks);
         }

@@ -26,6 +26,9 @@ pub(crate) struct Absences {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MissingBroker {
     pub elapsed: Duration,
+    /// The part of `elapsed` during the current outage or maintenance. It is deducted at their end, because the
+    /// broker is then likely to be starting.
+    excused: Duration,
     pub is_approved: bool,
     /// It is drained, and nobody has declared it lost.
     pub is_in_maintenance: bool,
@@ -45,6 +48,11 @@ impl Absences {
             let stored = stored(image, node);
             let mut missing = match before.get(&node) {
                 _ if input.present.contains(&node) => MissingBroker::default(),
+                Some(known) if self.is_outage || known.is_in_maintenance => MissingBroker {
+                    elapsed: known.elapsed + passed,
+                    excused: known.excused + passed,
+                    ..*known
+                },
                 Some(known) => MissingBroker { elapsed: known.elapsed + passed, ..*known },
                 None => MissingBroker {
                     elapsed: Duration::from_millis(stored.elapsed_ms),
@@ -58,9 +66,17 @@ impl Absences {
         }
         self.is_outage = self.detect_outage(image);
         for (node, missing) in &mut self.brokers {
+            if !self.is_outage && !missing.is_in_maintenance {
+                missing.elapsed -= std::mem::take(&mut missing.excused);
+            } else if !before.contains_key(node) {
+                // A new controller cannot tell when the outage began.
+                missing.excused = missing.elapsed;
+            }
             let is_due =
                 missing.is_approved || (!self.is_outage && missing.elapsed >= input.config.broker_delay);
-            missing.is_evacuated |= is_due && image.replica_count(*node) == 0;
+            let is_leaderless = |of| image.partition(of).is_none_or(|it| it.leader.is_none());
+            missing.is_evacuated =
+                missing.is_evacuated || (is_due && image.partitions_on(*node).all(is_leaderless));
         }
     }
 
@@ -74,7 +90,7 @@ impl Absences {
             if missing.is_some_and(|it| it.is_evacuated) {
                 continue;
             }
-            needs_approval |= missing.is_some_and(|it| !it.is_approved);
+            needs_approval |= missing.is_some_and(|it| !it.is_approved && !it.is_in_maintenance);
             cluster.count(missing.is_some());
             if let Some(rack) = &broker.rack {
                 racks.entry(rack).or_default().count(missing.is_some());
@@ -91,6 +107,7 @@ impl Absences {
             let stored = stored(&input.image, *node);
             let elapsed = Duration::from_millis(stored.elapsed_ms);
             stored.is_evacuated != missing.is_evacuated
+                || missing.elapsed < elapsed
                 || (elapsed < delay && missing.elapsed >= delay.min(elapsed + delay / CHECKPOINTS_PER_DELAY))
         });
         let has_obsolete =

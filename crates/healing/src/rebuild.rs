@@ -164,12 +164,18 @@ fn move_away(round: &mut HealingRound, replica: OfflineReplica) -> Result<(), Re
     }
     round.size(of)?;
     let index = round.prepare_placer(of, FillLimit::High);
-    let to = round.placer.replacement(index, node).map_err(|obstacle| match obstacle {
-        Obstacle::TooFewBrokers { .. } => RepairVerdict::NoBroker,
-        Obstacle::TooFewRacks => RepairVerdict::NoRack,
-        _ if round.survey.open.iter().all(|node| round.ledger.has_report(*node)) => RepairVerdict::NoRoom,
-        _ => round.await_reports(),
-    })?;
+    let pinned = round.pinned_target(of, node, FillLimit::High);
+    let to =
+        pinned.map_or_else(|| round.placer.replacement(index, node), Ok).map_err(
+            |obstacle| match obstacle {
+                Obstacle::TooFewBrokers { .. } => RepairVerdict::NoBroker,
+                Obstacle::TooFewRacks => RepairVerdict::NoRack,
+                _ if round.survey.open.iter().all(|node| round.ledger.has_report(*node)) => {
+                    RepairVerdict::NoRoom
+                }
+                _ => round.await_reports(),
+            },
+        )?;
     let relocation = Relocation { from: node, to };
     if !round.spans_enough_racks(of, &target_after(partition, relocation)) {
         return Err(RepairVerdict::NoRack);

@@ -3,7 +3,8 @@
 //! Relief starts above the high limit and ends at the low one. It fills no target beyond the low limit and never
 //! narrows a partition's rack spread, so no repair has a reason to move a replica back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use vltava_model::{DirectoryId, NodeId, TopicPartition};
 use vltava_planner::Relocation;
@@ -16,11 +17,21 @@ use crate::status::{RepairCause, RepairVerdict, RepairWork};
 
 /// Replicas below this fraction of their disk stay, because moving them would not help.
 const NEGLIGIBLE_DIVISOR: u64 = 1_000_000;
+/// The wait before a failed or cancelled move between directories is repeated.
+const LOCAL_RETRY_DELAY: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
 pub(crate) struct DiskRelief {
     /// The disks on their way down to the low limit.
     relieving: BTreeSet<DirectoryId>,
+    /// The recent moves between directories that have not arrived.
+    attempts: BTreeMap<(NodeId, TopicPartition), LocalAttempt>,
+}
+
+#[derive(Debug)]
+struct LocalAttempt {
+    to: DirectoryId,
+    seen_at: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +45,22 @@ impl DiskRelief {
         let percent = round.input.config.disk_max_percent;
         let mut unfinished = std::mem::take(&mut self.relieving);
         unfinished.extend(sources_in_flight(round));
+        let now = round.input.now;
+        self.attempts.retain(|(node, of), attempt| {
+            round.is_on()
+                && round.reports.contains_key(node)
+                && now < attempt.seen_at + LOCAL_RETRY_DELAY
+                && round.image.partition(*of).is_some_and(|it| it.directory_of(*node) != Some(attempt.to))
+        });
+        replace_stalled_replicas(round);
         for (node, report) in round.reports {
+            self.attempts.extend(
+                report
+                    .moves
+                    .iter()
+                    .filter(|it| it.is_automatic)
+                    .map(|it| ((*node, it.of), LocalAttempt { to: it.to, seen_at: now })),
+            );
             for disk in report.disks.iter() {
                 let excess = disk.used.saturating_sub(disk.limit(FillLimit::Low, percent));
                 let is_urgent = disk.is_filling || disk.used > disk.limit(FillLimit::High, percent);
@@ -43,21 +69,68 @@ impl DiskRelief {
                 }
                 round.tally.full_disks.entry(*node).or_default().push(disk.path.clone());
                 let cause = RepairCause::new(RepairKind::FullDisk, *node);
-                let mut shedding = Shedding { cause, node: *node, disk, excess, example: None };
+                let mut shedding =
+                    Shedding { cause, node: *node, disk, excess, example: None, attempts: &self.attempts };
                 let result = shedding.plan(round);
-                if round.is_on() && result != Err(RepairVerdict::NoRoom) {
+                let is_stuck = matches!(result, Err(RepairVerdict::NoRoom | RepairVerdict::NothingToMove));
+                if round.is_on() && !is_stuck {
                     self.relieving.insert(disk.id());
                 }
                 // A disk that is stuck between the limits needs nobody's attention.
                 if let Err(verdict) = result
-                    && (is_urgent || verdict != RepairVerdict::NoRoom)
+                    && (is_urgent || !is_stuck)
                 {
                     let work = RepairWork { cause, of: shedding.example, bytes: Some(shedding.excess) };
                     round.tally.add(work, verdict);
                 }
             }
         }
+        for (node, moves) in &round.plan.local_moves {
+            self.attempts
+                .extend(moves.iter().map(|it| ((*node, it.of), LocalAttempt { to: it.to, seen_at: now })));
+        }
     }
+}
+
+/// A move completes only when all replicas that stay are in sync. Unless it also replaces the stalled ones, two
+/// full disks would wait for each other.
+fn replace_stalled_replicas(round: &mut HealingRound) {
+    for of in round.image.reassigning_partitions() {
+        let partition = round.partition(of);
+        let is_running =
+            partition.repair.is_some() && partition.leader.is_some() && leaving(partition).next().is_some();
+        if !is_running || round.claimed.contains(&of) {
+            continue;
+        }
+        let mut staying = partition.target().filter(|node| !partition.adding.contains(node));
+        if let Some(from) = staying.find(|node| round.is_stalled(partition, *node)) {
+            let permission = if round.absences.is_outage { Err(RepairVerdict::Outage) } else { Ok(()) };
+            let verdict =
+                move_to_other_broker(round, of, from, permission).err().unwrap_or(round.unobstructed());
+            round.tally.add(round.work(RepairCause::new(RepairKind::FullDisk, from), of), verdict);
+        }
+    }
+}
+
+/// A lack of room is reported ahead of a missing `permission`, because only an operator can end it.
+fn move_to_other_broker(
+    round: &mut HealingRound,
+    of: TopicPartition,
+    from: NodeId,
+    permission: Result<(), RepairVerdict>,
+) -> Result<(), RepairVerdict> {
+    round.size(of)?;
+    let index = round.prepare_placer(of, FillLimit::Low);
+    let pinned = round.pinned_target(of, from, FillLimit::Low);
+    let to = pinned.or_else(|| round.placer.alternative(index, from)).ok_or(RepairVerdict::NoRoom)?;
+    permission?;
+    round.relocate(
+        RepairCause::new(RepairKind::FullDisk, from),
+        index,
+        Relocation { from, to },
+        FillLimit::Low,
+    );
+    Ok(())
 }
 
 /// A new controller learns from these which disks its predecessor was relieving.
@@ -85,6 +158,7 @@ struct Shedding<'a> {
     excess: u64,
     /// A partition that is held back by something other than a lack of room.
     example: Option<TopicPartition>,
+    attempts: &'a BTreeMap<(NodeId, TopicPartition), LocalAttempt>,
 }
 
 impl Shedding<'_> {
@@ -122,7 +196,11 @@ impl Shedding<'_> {
                 }
             }
         }
-        if self.excess == 0 { Ok(()) } else { Err(obstacle) }
+        match self.excess {
+            0 => Ok(()),
+            _ if self.candidates(round).is_empty() => Err(RepairVerdict::NothingToMove),
+            _ => Err(obstacle),
+        }
     }
 
     /// The replicas that are worth moving and that nothing else moves, sorted by size.
@@ -133,8 +211,9 @@ impl Shedding<'_> {
         let mut candidates: Vec<SizedReplica> = replicas.collect();
         candidates.retain(|SizedReplica { bytes, of }| {
             let partition = round.image.topic(of.topic).and_then(|topic| topic.partition(of.partition));
-            let directory =
-                partition.filter(|it| !it.is_reassigning()).and_then(|it| it.directory_of(self.node));
+            let directory = partition
+                .filter(|it| !it.adding.contains(&self.node) && !it.removing.contains(&self.node))
+                .and_then(|it| it.directory_of(self.node));
             *bytes > self.disk.size / NEGLIGIBLE_DIVISOR
                 && directory.is_some_and(|id| self.disk.directories.contains(&id))
                 && !moving.contains(of)
@@ -152,6 +231,9 @@ impl Shedding<'_> {
 
     fn move_locally(&self, round: &mut HealingRound, replica: SizedReplica) -> Result<(), RepairVerdict> {
         let of = replica.of;
+        if self.attempts.contains_key(&(self.node, of)) {
+            return Err(RepairVerdict::LocalMoveEnded);
+        }
         // A replica that has fallen behind grows to the size of the others.
         let bytes = replica.bytes.max(round.ledger.size(of).unwrap_or(0));
         let to = round.ledger.reserve(self.node, bytes, FillLimit::Low).ok_or(RepairVerdict::NoRoom)?;
@@ -164,11 +246,7 @@ impl Shedding<'_> {
     }
 
     fn move_away(&self, round: &mut HealingRound, replica: SizedReplica) -> Result<(), RepairVerdict> {
-        round.size(replica.of)?;
-        let index = round.prepare_placer(replica.of, FillLimit::Low);
-        let to = round.placer.alternative(index, self.node).ok_or(RepairVerdict::NoRoom)?;
-        round.check_optional_move(replica.of, Some(self.node))?;
-        round.relocate(self.cause, index, Relocation { from: self.node, to }, FillLimit::Low);
-        Ok(())
+        let permission = round.check_optional_move(replica.of, Some(self.node));
+        move_to_other_broker(round, replica.of, self.node, permission)
     }
 }

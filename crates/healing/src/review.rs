@@ -49,7 +49,7 @@ fn review_reassignment(round: &mut HealingRound, of: TopicPartition, kind: Repai
     copying.retain(|node| partition.adding.contains(node) && !partition.isr.contains(node));
     let withdrawal = withdrawal(round, of, kind, &copying);
     for (position, node) in leaving(partition).enumerate() {
-        let own_kind = fault(round.image, partition, node).filter(|_| is_rebuild(kind));
+        let own_kind = reason_to_rebuild(round, partition, node).filter(|_| is_rebuild(kind));
         let cause = RepairCause::new(own_kind.unwrap_or(kind), node);
         if withdrawal.is_some() {
             round.tally.withdrawn.insert(cause);
@@ -67,6 +67,10 @@ fn review_reassignment(round: &mut HealingRound, of: TopicPartition, kind: Repai
     if let Some(action) = withdrawal {
         round.push_step(of, action);
     }
+}
+
+fn reason_to_rebuild(round: &HealingRound, partition: &PartitionImage, node: NodeId) -> Option<RepairKind> {
+    fault(round.image, partition, node).or(round.is_stalled(partition, node).then_some(RepairKind::FullDisk))
 }
 
 /// Counts a replica on `node` that is catching up.
@@ -91,9 +95,12 @@ fn withdrawal(
     if !round.is_on() || copying.iter().any(|node| is_overfull(round, partition, *node)) {
         return Some(RepairAction::Cancel);
     }
+    // A cordoned broker that returns is probably being decommissioned.
     let staying = leaving(partition).find(|node| {
         round.absences.get(*node).is_some_and(|missing| missing.is_in_maintenance)
-            || (is_rebuild(kind) && fault(round.image, partition, *node).is_none())
+            || (is_rebuild(kind)
+                && reason_to_rebuild(round, partition, *node).is_none()
+                && !round.image.is_cordoned(*node))
     })?;
     // A replacement that is in sync stays, and so do those of other lost replicas.
     let unneeded =

@@ -75,10 +75,24 @@ impl<'a> HealingRound<'a> {
                 || (partition.removing.contains(&node) && fault(self.image, partition, node).is_none()))
     }
 
+    /// Whether a replica is out of sync on a disk that needs relief, so that it may never catch up.
+    pub fn is_stalled(&self, partition: &PartitionImage, node: NodeId) -> bool {
+        let mut disks = self.reports.get(&node).into_iter().flat_map(|report| report.disks.iter());
+        !partition.isr.contains(&node)
+            && disks.any(|disk| {
+                partition.directory_of(node).is_some_and(|id| disk.directories.contains(&id))
+                    && disk.used > disk.limit(FillLimit::High, self.input.config.disk_max_percent)
+            })
+    }
+
     /// Checks a move that restores no redundancy. It could not complete unless all replicas that stay are in sync.
+    /// Relief, which names the broker `from`, does not wait for stalled replicas, because it moves them too.
     pub fn check_optional_move(&self, of: TopicPartition, from: Option<NodeId>) -> Result<(), RepairVerdict> {
         let partition = self.partition(of);
-        let is_ready = |node: &NodeId| partition.isr.contains(node) || Some(*node) == from;
+        let is_ready = |node: &NodeId| {
+            partition.isr.contains(node)
+                || from.is_some_and(|from| from == *node || self.is_stalled(partition, *node))
+        };
         if self.absences.is_outage {
             Err(RepairVerdict::Outage)
         } else if self.input.postponed.contains(&of) {
@@ -103,6 +117,16 @@ impl<'a> HealingRound<'a> {
         found.expect("the planner knows every live partition once sizes are reported")
     }
 
+    /// For a pinned partition, the broker with the most room in the rack of `from`, if the replica fits there.
+    pub fn pinned_target(&self, of: TopicPartition, from: NodeId, limit: FillLimit) -> Option<NodeId> {
+        let partition = Some(self.partition(of)).filter(|it| it.has_pinned_racks)?;
+        let candidates = self.survey.open.iter().copied().filter(|node| {
+            self.is_candidate(partition, *node) && self.image.rack_of(*node) == self.image.rack_of(from)
+        });
+        let best = candidates.max_by_key(|node| self.ledger.room(*node, limit))?;
+        (self.ledger.room(best, limit) >= self.ledger.size(of)?).then_some(best)
+    }
+
     /// Whether a copy to `node` starts in this round.
     pub fn try_start(&mut self, node: NodeId, bytes: u64) -> bool {
         let starts = self.is_on() && self.ledger.has_slot(node);
@@ -122,7 +146,8 @@ impl<'a> HealingRound<'a> {
         if self.claimed.insert(of) && self.try_start(relocation.to, bytes) {
             let target = target_after(self.partition(of), relocation);
             let directories = BTreeMap::from([(relocation.to, directory)]);
-            self.push_step(of, RepairAction::Reassign { kind: cause.kind, target, directories });
+            let kind = self.partition(of).repair.map_or(cause.kind, |running| running.min(cause.kind));
+            self.push_step(of, RepairAction::Reassign { kind, target, directories });
         }
     }
 

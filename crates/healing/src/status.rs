@@ -34,10 +34,12 @@ pub(crate) enum RepairVerdict {
     NoBroker,
     NoRack,
     NoRoom,
+    NothingToMove,
     NoLeader,
     StillEligible,
     ManualMove,
     Cancelled,
+    LocalMoveEnded,
 }
 
 impl RepairVerdict {
@@ -48,9 +50,9 @@ impl RepairVerdict {
             Self::Advised => RepairState::Advised,
             Self::Outage => RepairState::NeedsApproval,
             Self::Maintenance => RepairState::Maintenance,
-            Self::NoBroker | Self::NoRack | Self::NoRoom => RepairState::NoCapacity,
+            Self::NoBroker | Self::NoRack | Self::NoRoom | Self::NothingToMove => RepairState::NoCapacity,
             Self::NoLeader | Self::StillEligible => RepairState::Unsafe,
-            Self::ManualMove | Self::Cancelled => RepairState::Overridden,
+            Self::ManualMove | Self::Cancelled | Self::LocalMoveEnded => RepairState::Overridden,
         }
     }
 
@@ -86,6 +88,11 @@ impl RepairVerdict {
                 or a broker, or shorten retention."
                     .into()
             }
+            Self::NothingToMove => {
+                "Moving its replicas cannot free enough space. Remove other programs' files, \
+                purge deleted topics with `vltava topics purge`, or enlarge the disk."
+                    .into()
+            }
             Self::NoLeader => format!(
                 "Partitions without a leader, such as {example}, keep their replicas, which may have the only \
                  copy. Bring one of them back: `vltava cluster health` lists them."
@@ -97,6 +104,10 @@ impl RepairVerdict {
             Self::ManualMove => format!(
                 "A manual reassignment of {example} takes precedence, and waits for this replica. Redirect or \
                  cancel it with `vltava topics reassign`."
+            ),
+            Self::LocalMoveEnded => format!(
+                "The move of {example} to another log directory was cancelled or failed: see the broker's log. \
+                 It is retried after ten minutes, or with `vltava brokers move-replica`."
             ),
             Self::Cancelled => format!(
                 "An administrator cancelled the move of {example}. It resumes after \

@@ -207,7 +207,8 @@ impl VoterSuccession {
             SuccessionObstacle::FormerVoter => (
                 RepairState::Unsafe,
                 format!(
-                    "Controller {node} runs with directory {new}, which was replaced or removed. {commands}"
+                    "Controller {node} runs with directory {new}, which was replaced or removed. Stop it, and \
+                     start it with its current metadata directory or an empty one."
                 ),
             ),
             SuccessionObstacle::RemovedByAdministrator => (

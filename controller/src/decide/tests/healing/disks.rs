@@ -105,3 +105,51 @@ fn a_copy_whose_target_fills_up_goes_elsewhere() {
     it.pass(1);
     assert_eq!(it.target(topic), [1, 2, 5]);
 }
+
+#[test]
+fn a_replica_on_a_full_disk_holds_up_no_other_repair() {
+    for is_second_lost in [false, true] {
+        let mut it = HealedCluster::new("-----", 1);
+        it.topic("t", &[&[1, 2, 3][..]; 6], 10);
+        for node in [2, 3] {
+            it.occupy(disk(node, 0), 40);
+            it.cluster.fence(node);
+        }
+        it.unfence(2);
+        if !is_second_lost {
+            it.unfence(3);
+        }
+        it.settle();
+        assert_eq!((it.states(), it.moving()), (vec![], 0));
+        assert!(it.used(2) <= 75 && it.used(3) <= 75);
+        assert!(it.cluster.image.partitions().all(|(_, partition)| partition.isr.len() == 3));
+    }
+}
+
+#[test]
+fn a_failed_move_between_directories_is_reported_and_retried_later() {
+    let mut it = HealedCluster::new("-", 2);
+    it.occupy(disk(1, 0), 50);
+    it.topic("t", &[&[1], &[1]], 20);
+    let mut fail_after = |seconds| {
+        it.pass(seconds);
+        (Vec::from_iter(it.local_moves.remove(&1).unwrap().iter().map(|it| it.partition)), it.states())
+    };
+    assert_eq!(fail_after(0), (vec![0], vec![Running]));
+    assert_eq!(fail_after(0), (vec![1], vec![Running]));
+    assert_eq!(fail_after(599), (vec![], vec![Overridden]));
+    assert_eq!(fail_after(1), (vec![0], vec![Running]));
+}
+
+#[test]
+fn relief_continues_during_maintenance_and_names_what_it_cannot_move() {
+    let mut it = HealedCluster::new("----", 1);
+    let topic = it.topic("t", &[&[1]], 5);
+    it.drain(3);
+    it.drain(4);
+    it.lose(&[3, 4]);
+    it.occupy(disk(1, 0), 90);
+    it.settle();
+    assert_eq!((it.target(topic), it.states()), (vec![2], vec![NoCapacity]));
+    assert!(it.plan.repairs[0].description.contains("other programs' files"));
+}

@@ -217,3 +217,56 @@ fn a_cancelled_move_does_not_count_as_progress() {
     it.pass(1);
     assert_eq!(it.plan.repairs[0].ends_in_ms, None);
 }
+
+/// cruise-control#1137
+#[test]
+fn the_end_of_an_outage_leaves_time_for_the_last_broker_to_start() {
+    for has_failovers in [false, true] {
+        let mut it = HealedCluster::new("-----", 1);
+        it.topic("t", &[&[1, 2, 5], &[1, 2, 4]], 1);
+        it.lose(&[4, 5]);
+        it.pass(2 * DELAY);
+        if has_failovers {
+            it.fail_over();
+        }
+        it.unfence(4);
+        it.pass(0);
+        if has_failovers {
+            it.fail_over();
+        }
+        it.pass(DELAY - 1);
+        // A short restart of another broker postpones the repair only by its duration.
+        it.lose(&[3]);
+        it.pass(5);
+        it.unfence(3);
+        it.pass(0);
+        assert_eq!(it.moving(), 0);
+        it.pass(1);
+        assert_eq!(it.moving(), 1);
+    }
+}
+
+#[test]
+fn a_partition_that_cannot_be_rebuilt_does_not_make_the_next_loss_an_outage() {
+    let mut it = HealedCluster::new("-----", 1);
+    it.topic("scratch", &[&[5]], 1);
+    let topic = it.topic("t", &[&[1, 2, 4]], 1);
+    for node in [5, 4] {
+        it.lose(&[node]);
+        it.settle();
+    }
+    assert_eq!(it.target(topic), [1, 2, 3]);
+}
+
+#[test]
+fn a_pinned_partition_is_rebuilt_in_its_rack_if_possible() {
+    let mut it = HealedCluster::new("abcaa", 1);
+    it.occupy(disk(3, 0), 10);
+    it.occupy(disk(5, 0), 10);
+    let topic = it.topic("t", &[&[1, 4]], 1);
+    for (lost, target) in [(4, [1, 5]), (5, [1, 2])] {
+        it.lose(&[lost]);
+        it.settle();
+        assert_eq!(it.target(topic), target);
+    }
+}

@@ -230,12 +230,15 @@ impl HealedCluster {
         self.usage(NodeId::new(node), disk(node, 0)).used_bytes / PERCENT
     }
 
-    /// Brings all working replicas in sync.
+    /// Brings all working replicas in sync, except on full disks.
     pub fn catch_up(&mut self) {
         let image = self.cluster.image.clone();
         for (of, partition) in image.partitions() {
             let mut isr = partition.replicas.clone();
-            isr.retain(|node| self.cluster.view().may_lead(*node, partition));
+            isr.retain(|node| {
+                self.cluster.view().may_lead(*node, partition)
+                    && (partition.isr.contains(node) || self.used(node.get()) < 100)
+            });
             if partition.leader.is_some() && isr.len() > partition.isr.len() {
                 self.expand_isr(of, partition, &raw(&isr));
             }

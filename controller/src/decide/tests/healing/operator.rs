@@ -116,3 +116,15 @@ fn decisions_overtake_a_plan() {
         assert_eq!((it.plan.steps.len(), it.steps), (1, 0));
     }
 }
+
+#[test]
+fn an_administrator_adopts_a_repair_by_requesting_its_target() {
+    let mut it = HealedCluster::new("----", 1);
+    let topic = it.topic("t", &[&[1, 2, 3]], 1);
+    it.lose(&[3]);
+    it.pass(DELAY);
+    it.reassign("t", Some(&[1, 2, 4]));
+    it.unfence(3);
+    it.pass(0);
+    assert_eq!((it.target(topic), it.cluster.partition(topic, 0).repair), (vec![1, 2, 4], None));
+}
