@@ -15,6 +15,8 @@
 //! | `pubsub` | quotas, schema id validation and partial failures of forwarded records |
 //! | `rebuilds` | the throttle for replicas that catch up outside the ISR |
 //! | `moves` | reassignments while nodes are killed |
+//! | `directory_moves` | replicas that move or are rebuilt in another log directory of their broker |
+//! | `self_healing` | outages that need an approval, returning brokers, and full disks |
 //! | `command_failover` | long commands that lose their server |
 //! | `compatibility` | behaviour and names of earlier releases |
 //! | `kafka_setups` | Kafka's data directories, variables and cluster ids |
@@ -99,6 +101,7 @@ mod dead_letter_topics;
 mod dead_letters;
 mod deleted_topics;
 mod descriptors;
+mod directory_moves;
 mod disaster_recovery;
 mod discovery;
 mod disks;
@@ -152,6 +155,7 @@ mod schema_tools;
 mod search;
 mod search_figures;
 mod security;
+mod self_healing;
 mod serving;
 mod share_consumers;
 mod share_figures;
