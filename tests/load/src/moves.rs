@@ -5,7 +5,9 @@
 //! to nodes and to this client. The harness looks up the final replicas and passes them to
 //! [`ExpectedReplicas::find_mismatch`].
 
+mod directories;
 mod expected_replicas;
+mod takeover;
 
 use std::time::Duration;
 
@@ -24,8 +26,10 @@ use vltava_proto::v1::{
 
 use crate::Run;
 use crate::workload::pause;
+pub use directories::move_between_directories;
 pub use expected_replicas::ExpectedReplicas;
 use expected_replicas::{Expectation, RequestOutcome};
+pub use takeover::take_over_a_repair;
 
 #[derive(Clone, Copy, Debug)]
 pub struct MoveOptions {

@@ -5,11 +5,11 @@ use crate::search::Search;
 
 pub const HELP: &str = "\
 vltava-sim --seed S [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1] [--zones 0|1]
-           [--mirror 0|1] [--pubsub 0|1] [--varied 0|1] [--short 0|1] [--trace]
+           [--mirror 0|1] [--pubsub 0|1] [--varied 0|1] [--short 0|1] [--healing 0|1] [--trace]
                                               runs one seed
 vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1]
            [--zones 0|1] [--mirror 0|1] [--pubsub 0|1] [--varied 0|1] [--short 0|1] [--limit S]
-           [--branches 0|1]
+           [--healing 0|1] [--branches 0|1]
                                               runs many, each in a process of its own
 
   --seed S      the seed; everything follows from it
@@ -28,6 +28,8 @@ vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers
   --varied 0|1  whether the nodes' layout, sizes and thresholds are drawn from the seed, with the faults
                 and clients that recorded seeds lack; by default 1, or 0 with --queues
   --short 0|1   whether one workload runs for a few seconds, instead of all (0)
+  --healing 0|1 whether the cluster has to repair itself without an operator, under one workload; by
+                default in every eleventh seed, or 0 with any option from --queues to --varied
   --trace       print every event
   --seeds N     how many seeds
   --from S      the first of them (1)
@@ -58,6 +60,7 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
         has_mirror: None,
         has_pubsub: None,
         is_varied: None,
+        is_healing: None,
         is_short: false,
         trace: false,
     };
@@ -109,6 +112,10 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
                 plan.is_varied = Some(number != 0);
                 search.run_args.extend([arg, value]);
             }
+            "--healing" => {
+                plan.is_healing = Some(number != 0);
+                search.run_args.extend([arg, value]);
+            }
             "--short" => {
                 plan.is_short = number != 0;
                 search.run_args.extend([arg, value]);
@@ -123,6 +130,18 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
     }
     if plan.is_combined == Some(true) && plan.has_queues.is_some() {
         return Err("--combined 1 replaces the workload that --queues selects: omit one of them".to_owned());
+    }
+    let selections = [
+        plan.has_queues,
+        plan.has_tiers,
+        plan.is_combined,
+        plan.has_zones,
+        plan.has_mirror,
+        plan.has_pubsub,
+        plan.is_varied,
+    ];
+    if selections.iter().any(Option::is_some) {
+        plan.is_healing.get_or_insert(false);
     }
     if plan.is_short {
         if plan.has_queues.or(plan.is_combined).is_some() || plan.is_varied == Some(false) {

@@ -2,6 +2,7 @@
 //!
 //! It outlives processes: each start gets a new handle, and earlier handles fail after the crash.
 
+use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +10,9 @@ use std::time::Duration;
 
 use rand::RngExt;
 use vltava_storage::hang_detection::tracked;
-use vltava_storage::{CrashMode, DetachedFile, Fault, MemoryStorage, Rot, Storage, StorageFile, StorageLock};
+use vltava_storage::{
+    CrashMode, DetachedFile, Fault, FileSystemSpace, MemoryStorage, Rot, Storage, StorageFile, StorageLock,
+};
 use vltava_threads::simulator;
 
 use crate::clock::Millis;
@@ -20,6 +23,9 @@ use crate::trace;
 
 /// How often a read misses the page cache. A fetch reads three times, so about half of all fetches do.
 const EVICTED_PERMILLE: u64 = 200;
+
+/// The size of each log directory's file system in a run without an operator. No workload fills it within an hour.
+pub const VOLUME_BYTES: u64 = 1 << 30;
 
 /// Depends on the seed and on the current faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,6 +66,8 @@ struct DiskState {
     sync_latency: SyncLatency,
     hanging: HangingCalls,
     injected: DiskFaults,
+    /// How much of each log directory's file system other programs use.
+    foreign_percent: BTreeMap<&'static str, u64>,
     random: Random,
     /// Decides which reads miss the page cache.
     evictions: Random,
@@ -79,10 +87,17 @@ impl SimDisk {
             sync_latency,
             hanging: HangingCalls::Nothing,
             injected: DiskFaults::default(),
+            foreign_percent: BTreeMap::new(),
             random,
             evictions: random::stream(seed, &format!("page cache {}", host.0)),
         };
-        Self(Arc::new(DiskHandle { host, memory: MemoryStorage::new(), state: Arc::new(Mutex::new(state)) }))
+        let disk = Self(Arc::new(DiskHandle {
+            host,
+            memory: MemoryStorage::new(),
+            state: Arc::new(Mutex::new(state)),
+        }));
+        disk.apply_volumes();
+        disk
     }
 
     /// The disk as a restart finds it after a crash. From now on this handle and its open files fail.
@@ -101,6 +116,7 @@ impl SimDisk {
     fn with_contents(&self, memory: MemoryStorage) -> Self {
         let disk = Self(Arc::new(DiskHandle { host: self.0.host, memory, state: self.0.state.clone() }));
         disk.apply_faults();
+        disk.apply_volumes();
         disk
     }
 
@@ -147,6 +163,27 @@ impl SimDisk {
     pub fn has_faults(&self) -> bool {
         let injected = &self.state().injected;
         !injected.faults.is_empty() || injected.capacity.is_some()
+    }
+
+    /// Whether a fault applies to the files in this directory.
+    pub fn is_failing(&self, dir: &Path) -> bool {
+        self.state().injected.faults.iter().any(|fault| dir.starts_with(&fault.path))
+    }
+
+    pub fn fill(&self, log_dir: &'static str, percent: u64) {
+        self.state().foreign_percent.insert(log_dir, percent);
+        self.apply_volumes();
+    }
+
+    pub fn is_filled(&self, dir: &Path) -> bool {
+        self.state().foreign_percent.iter().any(|(log_dir, percent)| *percent > 0 && dir.starts_with(log_dir))
+    }
+
+    fn apply_volumes(&self) {
+        for dir in settings::get().log_dirs.iter().filter(|_| crate::healing::is_enabled()) {
+            let percent = self.state().foreign_percent.get(dir).copied().unwrap_or(0);
+            self.0.memory.set_volume(Path::new(dir), VOLUME_BYTES, VOLUME_BYTES / 100 * percent);
+        }
     }
 
     fn apply_faults(&self) {
@@ -270,6 +307,10 @@ impl Storage for SimDisk {
         let result = self.check_writable().and_then(|()| self.0.memory.sync_dir(dir));
         self.note("sync", &dir.to_string_lossy(), 1, &result);
         result
+    }
+
+    fn space(&self, dir: &Path) -> io::Result<FileSystemSpace> {
+        self.0.memory.space(dir)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn StorageLock>>> {

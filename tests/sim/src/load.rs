@@ -120,6 +120,7 @@ pub struct LoadOptions {
     pub has_tiers: bool,
     pub has_mirror: bool,
     pub has_pubsub: bool,
+    pub has_directory_moves: bool,
     /// Topics that combine features replace all other workloads, except for moves.
     pub is_combined: bool,
     /// The workload of a short run.
@@ -393,6 +394,12 @@ impl Load {
                     let client = run.grpc_client();
                     moves::move_replicas(run, client, options, expected).await;
                 });
+            }
+            if options.has_directory_moves {
+                load.spawn(moves::move_between_directories(run.clone(), settings::get().log_dirs));
+            }
+            if crate::healing::has_overrides() {
+                load.spawn(moves::take_over_a_repair(run.clone()));
             }
             if options.is_combined {
                 for topic in &load.combined {

@@ -124,6 +124,10 @@ impl Machine {
         matches!(self.role, Role::Broker(node) if programs::controller_nodes().contains(&node))
     }
 
+    pub fn is_controller(&self) -> bool {
+        matches!(self.role, Role::Controller(_)) || self.is_combined()
+    }
+
     /// Whether its process runs and is not paused.
     pub fn is_up(&self) -> bool {
         matches!(self.state, MachineState::Up(_))

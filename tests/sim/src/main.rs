@@ -8,6 +8,7 @@ mod coverage;
 mod disk;
 mod entropy;
 mod faults;
+mod healing;
 mod host;
 mod idle;
 mod invariants;

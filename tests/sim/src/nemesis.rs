@@ -10,7 +10,9 @@ use vltava_history::event::{At, FaultBegins, FaultRef};
 use vltava_model::NodeId;
 
 use crate::clock::{self, Millis};
-use crate::faults::{self, DamageTracker, Fault, FaultContext, FaultKind, KINDS, Operator, Tier, ZONE_KINDS};
+use crate::faults::{
+    self, DamageTracker, Fault, FaultContext, FaultKind, HEALING_KINDS, KINDS, Operator, Tier, ZONE_KINDS,
+};
 use crate::host::HostId;
 use crate::load::Load;
 use crate::machine::Role;
@@ -30,6 +32,8 @@ pub struct NemesisOptions {
     pub bias: Bias,
     /// Whether half of the faults come from [`ZONE_KINDS`].
     pub has_zone_faults: bool,
+    /// Whether two thirds of the faults come from [`HEALING_KINDS`].
+    pub has_healing_faults: bool,
 }
 
 /// Which brokers most faults hit. The number selects a partition, modulo their count.
@@ -67,6 +71,7 @@ impl NemesisOptions {
             kinds: kinds & allowed,
             bias: biases[random.random_range(0..biases.len())],
             has_zone_faults: false,
+            has_healing_faults: false,
         }
     }
 
@@ -122,6 +127,16 @@ impl NemesisOptions {
         // A partition that loses its only replica in a required rack would never accept records again.
         let excluded = if zones.has_min_racks() { bit(faults::BROKER_LEAVES) } else { 0 };
         Self { kinds: self.kinds & !excluded, has_zone_faults: true, ..self }
+    }
+
+    /// Faults last longer and are further apart, so that delays expire and repairs complete between some of them.
+    pub fn without_operator(self) -> Self {
+        Self {
+            interval_max: (3 * self.interval_max).min(9_000),
+            duration_max: 20_000,
+            has_healing_faults: true,
+            ..self.without(&faults::LOSE_REPLICAS).without(&faults::LOSE_METADATA)
+        }
     }
 
     pub fn only_clocks(self) -> Self {
@@ -191,7 +206,9 @@ impl Nemesis {
         }
         self.schedule_next_fault();
         let enabled = |(bit, kind)| (self.options.kinds >> bit & 1 == 1).then_some(kind);
-        let kinds: Vec<&FaultKind> = if self.options.has_zone_faults && self.random.random_bool(0.5) {
+        let kinds: Vec<&FaultKind> = if self.options.has_healing_faults && self.random.random_ratio(2, 3) {
+            HEALING_KINDS.iter().collect()
+        } else if self.options.has_zone_faults && self.random.random_bool(0.5) {
             ZONE_KINDS.iter().collect()
         } else {
             KINDS.iter().enumerate().filter_map(enabled).collect()
@@ -207,6 +224,7 @@ impl Nemesis {
     pub fn repair_disks(&mut self, world: &mut World) {
         if clock::now() >= self.next_repair_at {
             self.next_repair_at = clock::now() + REPAIR_INTERVAL;
+            self.operator.compare_configs(world.invariants.newest());
             faults::repair_disks(&mut self.context(world, 0));
         }
     }

@@ -18,6 +18,7 @@ use vltava_storage::FilePool;
 use vltava_threads::simulator;
 use vltava_transport::{Dialer, Listener};
 
+use crate::healing;
 use crate::host::{self, HostId, Program};
 use crate::machine::{Machine, ProcessHandles, Role};
 use crate::net::SimListener;
@@ -166,9 +167,11 @@ fn start_controller(
                 records_between_snapshots: 50,
                 entries_kept: 25,
                 decisions: decide::Settings {
-                    file: [DELETED_TOPIC_RETENTION]
-                        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                        .into(),
+                    file: healing::configs()
+                        .into_iter()
+                        .chain([DELETED_TOPIC_RETENTION].map(|(name, value)| (name, value.to_owned())))
+                        .map(|(name, value)| (name.to_owned(), value))
+                        .collect(),
                     ..decide::Settings::default()
                 },
                 ..ControllerSettings::default()
@@ -320,7 +323,7 @@ fn run_broker(
         };
         let mut handle =
             Broker::start(options, listener).map_err(|error| format!("the broker did not start: {error}"))?;
-        if settings.log_dirs.len() > 1 {
+        if settings.log_dirs.len() > 1 && !healing::is_enabled() {
             tokio::spawn(restart_after_directory_failure(host, handle.state().clone()));
         }
         handle.serve_kafka(kafka_listener_access, kafka_listener);

@@ -1,6 +1,7 @@
 //! One run: the cluster forms, clients work under faults, everything is healed and read, and the result is
 //! checked.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -10,6 +11,7 @@ use vltava_model::TopicPartition;
 
 use crate::clock::{self, Millis};
 use crate::faults::Tier;
+use crate::healing;
 use crate::invariants::{ClientWatermarks, Invariants, LogAgreement};
 use crate::load::{Load, LoadOptions, Moves, Workload};
 use crate::nemesis::{Nemesis, NemesisOptions};
@@ -39,6 +41,10 @@ const MIRROR_ODDS: u32 = 5;
 
 /// The multiples of this also publish and subscribe. A random draw would change some of the recorded seeds.
 const PUBSUB_SEED_INTERVAL: u64 = 5;
+
+/// The seeds with this remainder run without an operator. No recorded seed has it.
+const HEALING_SEED_REMAINDER: u64 = 5;
+const HEALING_SEED_INTERVAL: u64 = 11;
 
 /// How often the logs of all replicas are compared.
 const COMPARE_INTERVAL: Millis = 20_000;
@@ -77,6 +83,8 @@ pub struct Plan {
     pub has_pubsub: Option<bool>,
     /// Whether the nodes' settings are drawn, with the faults and clients that recorded seeds lack.
     pub is_varied: Option<bool>,
+    /// Whether the cluster has no operator; by default the seed decides.
+    pub is_healing: Option<bool>,
     /// Whether one workload runs for a few seconds.
     pub is_short: bool,
     /// Whether every event is printed.
@@ -91,7 +99,15 @@ pub struct Outcome {
 }
 
 /// Can be called only once in a process.
-pub fn run(plan: Plan) -> Outcome {
+pub fn run(mut plan: Plan) -> Outcome {
+    let is_healing = plan.is_healing.unwrap_or(plan.seed % HEALING_SEED_INTERVAL == HEALING_SEED_REMAINDER);
+    let healing = is_healing.then(|| healing::enable(plan.seed, plan.is_short));
+    if let Some(healing) = healing {
+        plan.duration.get_or_insert(healing.duration);
+        plan.has_zones.get_or_insert_with(|| random::stream(plan.seed, "zones").random_ratio(1, 3));
+        // Most of the time passes in delays, so one workload keeps the run cheap.
+        plan.is_short = !*plan.is_combined.get_or_insert(false) && plan.has_queues.is_none();
+    }
     let mut random = random::stream(plan.seed, "plan");
     // Short runs find most bugs, but some need long ones: see tests/sim/README.md.
     let longest = if random.random_ratio(1, LONG_RUN_ODDS) { 180_000 } else { 40_000 };
@@ -105,9 +121,9 @@ pub fn run(plan: Plan) -> Outcome {
     let admin_pause_max = Duration::from_millis(random.random_range(2_000..=20_000));
     let delivery_timeout = Duration::from_millis(random.random_range(10_000..=40_000));
     let fault_options = short.map_or_else(|| NemesisOptions::draw(&mut random), |short| short.faults);
-    let has_only_clock_faults = random.random_ratio(1, ONLY_CLOCKS_ODDS) && !plan.is_short;
+    let has_only_clock_faults = random.random_ratio(1, ONLY_CLOCKS_ODDS) && !plan.is_short && !is_healing;
     let fault_options = if has_only_clock_faults { fault_options.only_clocks() } else { fault_options };
-    let moves = Moves::draw(plan.seed).filter(|_| !has_only_clock_faults && !plan.is_short);
+    let moves = Moves::draw(plan.seed).filter(|_| !has_only_clock_faults && !plan.is_short && !is_healing);
     let fault_options =
         moves.map_or(fault_options, |moves| fault_options.tolerable_with(moves.options.replicas_min));
     // Tombstones are kept for replicas that are offline, but not for disks that are rolled back.
@@ -144,12 +160,16 @@ pub fn run(plan: Plan) -> Outcome {
     }
     let fault_options = fault_options.for_settings();
     let zones = has_zones.then(|| crate::zones::enable(plan.seed, moves.is_some()));
-    let brokers =
-        zones.map(|zones| zones.brokers).or(moves.map(|moves| moves.brokers)).unwrap_or(programs::BROKERS);
+    let brokers = zones
+        .map(|zones| zones.brokers)
+        .or(moves.map(|moves| moves.brokers))
+        .or(healing.map(|run| run.brokers))
+        .unwrap_or(programs::BROKERS);
     let fault_options = match zones {
         Some(zones) if !has_only_clock_faults => fault_options.with_zones(zones),
         _ => fault_options,
     };
+    let fault_options = if is_healing { fault_options.without_operator() } else { fault_options };
     let options = LoadOptions {
         topics,
         partitions,
@@ -161,6 +181,7 @@ pub fn run(plan: Plan) -> Outcome {
         has_tiers,
         has_mirror,
         has_pubsub,
+        has_directory_moves: healing::has_manual_directory_moves() && !has_only_clock_faults,
         is_combined,
         only: None,
     };
@@ -213,6 +234,10 @@ pub fn run(plan: Plan) -> Outcome {
     if let Some(zones) = zones {
         verdict = format!("{verdict}; {zones:?}; {} records read from followers", load.run.follower_reads());
     }
+    if let Some(healing) = healing {
+        verdict = format!("{verdict}; {healing:?}; {} voter changes", world.invariants.voters.change_count());
+    }
+    verdict = format!("{verdict}; replicas {:?}", world.invariants.repairs.counts);
     let unexplained = world.exits.iter().filter(|exit| exit.causes.is_empty());
     outcome.problems.extend(unexplained.map(|exit| {
         format!("{} exited at {} ms, and no fault explains it: {}", exit.host, exit.at, exit.reason)
@@ -301,6 +326,7 @@ fn run_phases(
     let read_timeout = RECOVERY_TIMEOUT + crate::tiers::read_time();
     world.run_on("a1", load.final_reader(2 * read_timeout));
     step_until(world, nemesis, 3 * read_timeout, ended, |_, _| "the final read does not end".to_owned())?;
+    await_self_healing(world, nemesis)?;
     step_until(
         world,
         nemesis,
@@ -343,6 +369,24 @@ fn run_phases(
     }
 }
 
+/// Waits until nothing has needed a repair for longer than the delay, so that late moves are checked too.
+fn await_self_healing(world: &mut World, nemesis: &mut Nemesis) -> Result<(), String> {
+    if !healing::is_enabled() {
+        return Ok(());
+    }
+    let pending_at = Cell::new(clock::now());
+    let is_settled = |world: &World, _: &Nemesis| {
+        if !healing::pending_repairs(world).is_empty() {
+            pending_at.set(clock::now());
+        }
+        clock::now() > pending_at.get() + healing::BROKER_DELAY + IDLE_TIME
+    };
+    step_until(world, nemesis, 2 * RECOVERY_TIMEOUT, is_settled, |world, _| {
+        let pending = healing::pending_repairs(world);
+        format!("the cluster does not heal: {pending:?}; its plan: {}", healing::describe_plan(world))
+    })
+}
+
 fn await_repairs(world: &mut World, nemesis: &mut Nemesis, tier: Tier) -> Result<(), String> {
     step_until(
         world,
@@ -358,13 +402,22 @@ fn await_repairs(world: &mut World, nemesis: &mut Nemesis, tier: Tier) -> Result
     )
 }
 
-/// Partitions with a replica that is out of sync, other than on a lost broker.
+/// Partitions with a replica that is out of sync, other than on a lost broker or, without an operator, a lost disk.
 fn out_of_sync(world: &World) -> Vec<String> {
     let newest = world.invariants.newest();
     let gone = world.gone();
     let has_lagging_replica = |partition: &TopicPartition| {
         let Some(known) = newest.partition(*partition) else { return false };
-        known.replicas.iter().any(|node| !known.isr.contains(node) && !gone.contains(node))
+        let has_lost_disk = |node| {
+            healing::is_enabled()
+                && newest
+                    .broker(node)
+                    .is_some_and(|broker| !broker.serves_directory(known.directory_of(node)))
+        };
+        known
+            .replicas
+            .iter()
+            .any(|node| !known.isr.contains(node) && !gone.contains(node) && !has_lost_disk(*node))
     };
     newest
         .stored_partitions()

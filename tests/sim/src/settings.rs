@@ -66,10 +66,12 @@ pub fn vary(seed: u64, has_zones: bool, is_short: bool) {
     // A new file must hold a frame for each batch that a follower receives in one turn.
     let journal_first_bytes = if is_short { 64 << 10 } else { 256 << 10 };
     Threshold::JournalFirstSize.set(journal_first_bytes);
+    let is_healing = crate::healing::is_enabled();
+    let log_dir_counts = if is_healing { [1, 1, 2, 2, 2, 3] } else { [1, 1, 1, 1, 2, 3] };
     SETTINGS.get_or_init(|| Settings {
         has_combined_nodes: random.random_ratio(1, 3) && !has_zones,
-        log_dirs: &LOG_DIRS[..pick(random, &[1, 1, 1, 1, 2, 3])],
-        has_relaxed_topics: random.random_ratio(1, 8) && !has_zones,
+        log_dirs: &LOG_DIRS[..pick(random, &log_dir_counts)],
+        has_relaxed_topics: random.random_ratio(1, 8) && !has_zones && !is_healing,
         shards: pick(random, &[1, 1, 2, 3]),
         shard_queue: pick(random, &[16, 256]),
         open_files: pick(random, &[8, 32, 1_000]),

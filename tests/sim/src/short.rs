@@ -44,7 +44,7 @@ impl ShortRun {
             workload: if has_pubsub { Workload::PubSub } else { workload },
             duration: random.random_range(4_000..12_000),
             faults: NemesisOptions::draw_few(random, fault),
-            partitions: random.random_range(1..=2),
+            partitions: random.random_range(if crate::healing::is_enabled() { 2..=4 } else { 1..=2 }),
             pause_max: Duration::from_millis(random.random_range(100..=800)),
         }
     }

@@ -37,7 +37,9 @@ pub fn enable(seed: u64, has_moves: bool) -> Zones {
     let mut random = random::stream(seed, "zone layout");
     // The random targets of moves would violate `min.insync.racks`.
     let broker_racks = if !has_moves && random.random_bool(0.5) { 2 } else { 3 };
-    let brokers_per_rack = if has_moves || broker_racks == 2 { 2 } else { random.random_range(1..=2) };
+    let needs_spare_brokers = has_moves || crate::healing::is_enabled();
+    let brokers_per_rack =
+        if needs_spare_brokers || broker_racks == 2 { 2 } else { random.random_range(1..=2) };
     let delay_max = [2, 15, 50][random.random_range(0..3)];
     let delays = RACKS.map(|_| random.random_range(1..=delay_max));
     *ZONES.get_or_init(|| Zones { brokers: broker_racks as u32 * brokers_per_rack, broker_racks, delays })
@@ -45,6 +47,10 @@ pub fn enable(seed: u64, has_moves: bool) -> Zones {
 
 pub fn is_enabled() -> bool {
     ZONES.get().is_some()
+}
+
+pub fn has_min_racks() -> bool {
+    ZONES.get().is_some_and(Zones::has_min_racks)
 }
 
 pub fn node_rack(role: Role) -> Option<&'static str> {

@@ -45,6 +45,16 @@ impl ExpectedReplicas {
             .then(|| format!("{topic}-{partition} has the replicas {replicas:?}, expected {expectation:?}"))
     }
 
+    /// Self-healing may have moved replicas off this broker, so their partitions' targets are requested again.
+    pub fn note_full_disk(&self, broker: u32) {
+        for expectation in self.lock().values_mut() {
+            expectation.is_uncertain |= expectation.target().contains(&broker)
+                || expectation.origins.iter().any(|origin| origin.contains(&broker))
+                // The cancelled move may have been an automatic one, away from a target that is not recorded.
+                || expectation.goal == Goal::Origin;
+        }
+    }
+
     /// How many partitions were moved.
     pub fn count(&self) -> usize {
         self.lock().len()

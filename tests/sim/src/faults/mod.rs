@@ -16,12 +16,14 @@ mod pause;
 mod quorum;
 mod segment_loss;
 mod termination;
+mod unattended;
 mod zones;
 
 use rand::RngExt;
 use vltava_storage::CrashMode;
 
 use crate::clock::Millis;
+use crate::healing::{BROKER_DELAY, DIRECTORY_DELAY};
 use crate::host::HostId;
 use crate::machine::{Machine, Role};
 use crate::random::Random;
@@ -69,6 +71,11 @@ const fn long_kind(name: &'static str, make: fn() -> Box<dyn Fault>) -> FaultKin
     FaultKind { name, make, duration_min: 2_500 }
 }
 
+/// A fault that ends around the start of its automatic repair, or after it.
+const fn overdue_kind(name: &'static str, make: fn() -> Box<dyn Fault>) -> FaultKind {
+    FaultKind { name, make, duration_min: BROKER_DELAY + 1_000 }
+}
+
 /// The fault that must have no effect on the cluster.
 pub const CLOCK_STEP: &str = "clock step";
 
@@ -81,6 +88,8 @@ pub const ROLLED_BACK: &str = "broker rolled back";
 /// The faults after which a broker lacks replicas that it had: others must have copies.
 pub const LOSE_REPLICAS: [&str; 6] =
     [BROKER_WIPED, ROLLED_BACK, BROKER_BIT_FLIPS, READ_ERRORS, BROKER_LEAVES, SEGMENT_LOST];
+
+pub const LOSE_METADATA: [&str; 2] = [CONTROLLER_REPLACED, CONTROLLER_BIT_FLIPS];
 
 pub const LOSE_UNSYNCED_DATA: [&str; 4] = [POWER_CUT, BLACKOUT, HALF_OPEN, DISK_ERRORS];
 
@@ -96,6 +105,8 @@ const HALF_OPEN: &str = "half-open connections";
 const DISK_ERRORS: &str = "disk errors";
 const BROKER_WIPED: &str = "broker wiped";
 const BROKER_BIT_FLIPS: &str = "broker's bit flips";
+const CONTROLLER_REPLACED: &str = "controller replaced";
+const CONTROLLER_BIT_FLIPS: &str = "controller's bit flips";
 const READ_ERRORS: &str = "read errors";
 
 /// At most 32, since a run enables them by the bits of a `u32`.
@@ -117,9 +128,9 @@ pub const KINDS: &[FaultKind] = &[
     kind("full disk", || Box::new(disk::Full::default())),
     kind(BROKER_WIPED, || Box::new(disk_loss::WipeBroker)),
     kind(ROLLED_BACK, || Box::new(disk_loss::RollBack::default())),
-    kind("controller replaced", || Box::new(disk_loss::ReplaceController)),
+    kind(CONTROLLER_REPLACED, || Box::new(disk_loss::ReplaceController)),
     kind(BROKER_BIT_FLIPS, || Box::new(bit_flip::BitFlip::new(damage::Tier::Brokers))),
-    kind("controller's bit flips", || Box::new(bit_flip::BitFlip::new(damage::Tier::Controllers))),
+    kind(CONTROLLER_BIT_FLIPS, || Box::new(bit_flip::BitFlip::new(damage::Tier::Controllers))),
     kind("vote taken", || Box::new(quorum::RemoveVoter::default())),
     kind(READ_ERRORS, || Box::new(disk::Unreadable::default())),
     kind(BROKER_LEAVES, || Box::new(broker_loss::LoseBroker)),
@@ -139,6 +150,41 @@ pub const ZONE_KINDS: &[FaultKind] = &[
     long_kind("cut between zones", || Box::new(zones::NodeCut::new(zones::CutScope::ZonePair))),
     long_kind("isolated broker", || Box::new(zones::NodeCut::new(zones::CutScope::Broker))),
     long_kind("cut between brokers", || Box::new(zones::NodeCut::new(zones::CutScope::Replication))),
+];
+
+const MACHINE_LOST: FaultKind = kind("machine lost", || Box::new(unattended::MachineLoss));
+const MACHINE_EMPTIED: FaultKind = kind("machine emptied", || Box::new(unattended::EmptyMachine));
+const DIRECTORY_FAILED: FaultKind = FaultKind {
+    name: "failed directory",
+    make: || Box::new(unattended::DirectoryFailure::default()),
+    duration_min: DIRECTORY_DELAY,
+};
+
+/// The additional faults of runs without an operator. Losses often find no target, so they are listed twice.
+pub const HEALING_KINDS: &[FaultKind] = &[
+    MACHINE_LOST,
+    MACHINE_LOST,
+    MACHINE_EMPTIED,
+    MACHINE_EMPTIED,
+    DIRECTORY_FAILED,
+    DIRECTORY_FAILED,
+    overdue_kind("former disk", || Box::new(unattended::FormerDisk::default())),
+    overdue_kind("filling disk", || Box::new(unattended::FillingDisk::default())),
+    overdue_kind("flapping broker", || Box::new(unattended::FlappingBroker::default())),
+    overdue_kind("maintenance", || Box::new(unattended::BrokerMaintenance::default())),
+    overdue_kind("long absence", || {
+        Box::new(termination::Terminate::new(termination::TerminationKind::Kill))
+    }),
+    overdue_kind("long zone loss", || Box::new(zones::ZoneLoss)),
+    overdue_kind("healing not on", || Box::new(unattended::TemporaryConfig::MODE)),
+    overdue_kind("throttle", || Box::new(unattended::TemporaryConfig::THROTTLE)),
+    FaultKind {
+        name: "late return",
+        make: || Box::new(unattended::LateReturn::new()),
+        duration_min: 2 * unattended::LateReturn::DOWNTIME,
+    },
+    kind("controller failover", || Box::new(unattended::ControllerFailover)),
+    kind(CLOCK_STEP, || Box::new(clock::ClockStep)),
 ];
 
 pub struct FaultContext<'a> {

@@ -1,15 +1,17 @@
-//! The operator: does what `vltava quorum remove`, `vltava quorum add` and `vltava brokers unregister` do,
-//! and retries until it succeeds.
+//! The operator: does what `vltava quorum remove`, `vltava quorum add`, `vltava brokers unregister` and
+//! `vltava configs alter` do, and retries until it succeeds.
 //!
 //! It uses the client library, over the simulated network.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_client::{Admin, Client, ClientError};
+use vltava_metadata::{ConfigTarget, Image};
 use vltava_model::{DirectoryId, ErrorCode};
-use vltava_proto::v1::RemoveVoterRequest;
+use vltava_proto::v1::{self, AlterConfigsRequest, RemoveVoterRequest};
 
 use crate::host::Program;
 use crate::programs;
@@ -35,7 +37,7 @@ enum Goal {
 
 #[derive(Clone, Debug)]
 pub struct Task {
-    node: u32,
+    pub node: u32,
     goal: Arc<Mutex<Goal>>,
     /// When the node's removal from the voters was last requested.
     removal_requested_at: Arc<Mutex<Option<Instant>>>,
@@ -62,13 +64,43 @@ impl Task {
     }
 }
 
+#[derive(Default)]
+struct WantedConfigs {
+    values: BTreeMap<(ConfigTarget, &'static str), &'static str>,
+    /// For the values that the cluster lacks.
+    requests: Vec<AlterConfigsRequest>,
+}
+
 /// Clones share the tasks.
 #[derive(Clone, Default)]
 pub struct Operator {
     tasks: Arc<Mutex<Vec<Task>>>,
+    configs: Arc<Mutex<WantedConfigs>>,
 }
 
 impl Operator {
+    /// Sets a config, and sets it again if a delayed request overwrites it.
+    pub fn configure(&self, target: ConfigTarget, name: &'static str, value: &'static str) {
+        self.configs().values.insert((target, name), value);
+    }
+
+    pub fn compare_configs(&self, image: &Image) {
+        let WantedConfigs { values, requests } = &mut *self.configs();
+        requests.clear();
+        for ((target, name), value) in values {
+            if image.configs().value(target, name) != Some(*value) {
+                let set = [((*name).to_owned(), (*value).to_owned())].into();
+                let (resource, name) = target.to_proto();
+                let target = Some(v1::ConfigTarget { resource: resource.into(), name });
+                requests.push(AlterConfigsRequest { target, set, ..AlterConfigsRequest::default() });
+            }
+        }
+    }
+
+    fn configs(&self) -> MutexGuard<'_, WantedConfigs> {
+        self.configs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Makes a controller that lost its directory a voter with its new one.
     pub fn replace(&self, node: u32, lost: Option<DirectoryId>) -> Task {
         self.add_task(node, Goal::Voter { not: lost })
@@ -104,6 +136,12 @@ impl Operator {
             let admin = Admin::new(client);
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
+                let requests = operator.configs().requests.clone();
+                for request in requests {
+                    if let Err(error) = admin.alter_configs(request).await {
+                        tracing::debug!(%error, "will retry");
+                    }
+                }
                 operator.tasks().retain(|task| !task.is_done());
                 let tasks = operator.tasks().clone();
                 for task in tasks {
@@ -160,7 +198,8 @@ async fn step_towards(admin: &Admin, node: u32, goal: Goal) -> Result<bool, Clie
         // The change must be complete, which only the rejection of another one shows.
         Some(_) => match admin.add_voter(node, &programs::controller_address(node)).await {
             Err(error) if error.code() == ErrorCode::DuplicateVoter => Ok(true),
-            added => added.map(|_| false),
+            // After an automatic swap, the redundant request succeeds.
+            added => added.map(|_| lost.is_some()),
         },
         None => admin.add_voter(node, &programs::controller_address(node)).await.map(|_| false),
     }

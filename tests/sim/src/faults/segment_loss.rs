@@ -31,7 +31,12 @@ impl Fault for SegmentLoss {
         partitions.shuffle(context.random);
         let segments_min = context.random.random_range(1..=2);
         let (partition, segments) = partitions.into_iter().find_map(|partition| {
-            let mut segments = replica_files::segments(machine.disk.contents(), partition, ..);
+            let mut segments = replica_files::segments(
+                machine.disk.contents(),
+                machine.handles().broker.as_ref()?,
+                partition,
+                ..,
+            );
             segments.retain(|segment| !segment.bytes.is_empty());
             (segments.len() >= segments_min).then_some((partition, segments))
         })?;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use vltava_broker_core::shard::shared::{PartitionShared, ReplicaRole};
+use vltava_broker_core::state::BrokerState;
 use vltava_history::replicas::compare_records;
 use vltava_metadata::Image;
 use vltava_model::batch::{Batch, BatchHeader};
@@ -86,7 +87,7 @@ fn collect_replicas(
         if matches!(*shared.role(), ReplicaRole::Offline) || cuts::pending(newest, shared).is_some() {
             continue;
         }
-        let replica = Replica::read(broker.node_id, shared, disk).map_err(|problem| {
+        let replica = Replica::read(broker, shared, disk).map_err(|problem| {
             format!("readable batches: {partition} on broker {}: {problem}", broker.node_id)
         })?;
         replicas.entry(partition).or_default().push(replica);
@@ -99,7 +100,7 @@ pub fn lacks_batches(machine: &Machine, partition: TopicPartition) -> bool {
     let handles = machine.handles();
     let Some(broker) = &handles.broker else { return false };
     broker.partitions().get(&partition).is_some_and(|handle| {
-        let replica = Replica::read(broker.node_id, handle.shared(), machine.disk.contents());
+        let replica = Replica::read(broker, handle.shared(), machine.disk.contents());
         matches!(*handle.shared().role(), ReplicaRole::Offline)
             || replica.and_then(|replica| replica.check_contiguous(Agreement::Whole)).is_err()
     })
@@ -107,16 +108,16 @@ pub fn lacks_batches(machine: &Machine, partition: TopicPartition) -> bool {
 
 impl Replica {
     /// Reads the batches below the log end. The process has exposed nothing beyond it.
-    fn read(node: NodeId, shared: &PartitionShared, disk: &MemoryStorage) -> Result<Self, Violation> {
+    fn read(broker: &BrokerState, shared: &PartitionShared, disk: &MemoryStorage) -> Result<Self, Violation> {
         let mut replica = Self {
-            node,
+            node: broker.node_id,
             log_start: shared.local_log_start(),
             high_watermark: shared.high_watermark(),
             log_end: shared.log_end(),
             batches: Vec::new(),
             stored: Vec::new(),
         };
-        for SegmentFile { path, bytes } in replica_files::segments(disk, shared.partition(), ..) {
+        for SegmentFile { path, bytes } in replica_files::segments(disk, broker, shared.partition(), ..) {
             replica.read_batches(bytes).map_err(|problem| format!("{}: {problem}", path.display()))?;
         }
         Ok(replica)

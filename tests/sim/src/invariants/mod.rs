@@ -4,6 +4,7 @@
 //! After each step of a machine, changes in its process's published state are compared with all earlier
 //! observations. The checks never change or delay daemons, and know nothing of the run's faults.
 
+mod cancellations;
 mod clocks;
 mod cuts;
 mod follower_reads;
@@ -13,9 +14,11 @@ mod moves;
 mod partitions;
 mod quorum;
 mod registrations;
+mod repairs;
 mod replicas;
 mod reported_ends;
 mod topics;
+mod voters;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,7 +31,8 @@ use vltava_model::{BrokerEpoch, NodeId, Offset, TopicPartition};
 
 use crate::host::HostId;
 use crate::machine::{ExitCause, Machine, Role};
-use crate::scheduler;
+use crate::{clock, healing, scheduler};
+use cancellations::CancellationRules;
 pub use clocks::SteadyState;
 use follower_reads::FollowerReads;
 use images::Images;
@@ -36,13 +40,20 @@ pub use logs::{Agreement as LogAgreement, lacks_batches};
 use partitions::Partitions;
 use quorum::Quorum;
 use registrations::Registrations;
+use repairs::RepairRules;
 use replicas::Replicas;
 use reported_ends::ReportedEnds;
 use topics::Topics;
+use voters::VoterRules;
 
 pub type Violation = String;
 
 type CheckResult = Result<(), Violation>;
+
+/// Fails with the first rule whose condition is true.
+fn first_broken<const N: usize>(rules: [(&'static str, bool); N]) -> Result<(), &'static str> {
+    rules.into_iter().try_for_each(|(rule, is_broken)| if is_broken { Err(rule) } else { Ok(()) })
+}
 
 /// One start of the process on a machine.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -92,6 +103,10 @@ pub struct Invariants {
     registrations: Registrations,
     topics: Topics,
     replicas: Replicas,
+    pub repairs: RepairRules,
+    /// Checked only in runs without an operator.
+    pub voters: VoterRules,
+    cancellations: CancellationRules,
     /// Only in runs with zones.
     follower_reads: Option<FollowerReads>,
     /// By [`Fingerprint::slot`]: what was observed last.
@@ -163,6 +178,9 @@ impl Invariants {
             topics: Topics::default(),
             follower_reads: crate::zones::is_enabled().then(|| FollowerReads::new(client_watermarks.clone())),
             replicas: Replicas::new(client_watermarks),
+            repairs: RepairRules::of_run(),
+            voters: VoterRules::default(),
+            cancellations: CancellationRules::default(),
             last: Vec::new(),
         }
     }
@@ -174,6 +192,13 @@ impl Invariants {
         if let Some(controller) = &handles.controller {
             let view = controller.quorum();
             let image = controller.published().image();
+            if healing::is_enabled() {
+                self.voters.observe(controller.directory_id(), repairs::is_healing_on(&image), clock::now());
+                self.voters.check(&controller.voter_sets(), clock::now())?;
+                if !machine.allowed_exits().contains(&ExitCause::DiskHangs) {
+                    self.cancellations.check(machine.id, view, &image, clock::now())?;
+                }
+            }
             let fingerprint = Fingerprint {
                 process,
                 image: ImageId(image.clone()),
@@ -282,6 +307,10 @@ impl Invariants {
             self.registrations.check_delta(&delta)?;
             if Arc::ptr_eq(after, self.images.newest()) {
                 self.replicas.check_delta(&delta)?;
+            }
+            // An image that is observed late would repeat a part of the history.
+            if Arc::ptr_eq(&new_image.image, self.images.newest()) {
+                self.repairs.check_delta(&delta, clock::now())?;
             }
         }
         self.topics.check_image(&new_image.image)

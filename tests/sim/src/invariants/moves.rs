@@ -37,22 +37,24 @@ pub fn check_moves_completed(
         let Some(node) = machine.handles().broker.as_ref().map(|broker| broker.node_id) else {
             return Ok(());
         };
-        settings::get().log_dirs.iter().try_for_each(|dir| {
-            let names = machine.disk.contents().list(Path::new(dir)).map_err(|error| error.to_string())?;
-            check_no_strays(image, node, &names)
-        })
+        let mut names = Vec::new();
+        for dir in settings::get().log_dirs.iter().map(Path::new).filter(|dir| !machine.disk.is_failing(dir))
+        {
+            names.extend(machine.disk.contents().list(dir).map_err(|error| error.to_string())?);
+        }
+        check_no_strays(image, node, &names)
     })
 }
 
-/// `names` are the entries of a broker's log directory.
+/// `names` are the entries of a broker's working log directories, which together have each replica at most once.
 fn check_no_strays(image: &Image, node: NodeId, names: &[String]) -> CheckResult {
-    let assigned: BTreeSet<String> =
+    let mut assigned: BTreeSet<String> =
         image.partitions_on(node).map(|topic_partition| topic_partition.to_string()).collect();
     let is_replica = |name: &&String| {
         let id = name.split_once('-').map_or("", |(id, _)| id);
         id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())
     };
-    match names.iter().filter(is_replica).find(|name| !assigned.contains(*name)) {
+    match names.iter().filter(is_replica).find(|name| !assigned.remove(*name)) {
         Some(stray) => Err(format!("deleted replicas: broker {node} still has {stray}")),
         None => Ok(()),
     }
@@ -83,5 +85,7 @@ mod tests {
         holds(1, topic_partition.to_string()).unwrap();
         assert!(holds(2, topic_partition.to_string()).unwrap_err().contains("deleted replicas"));
         assert!(holds(1, format!("{topic_partition}.deleted")).is_err(), "it is only half deleted");
+        let twice = vec![topic_partition.to_string(); 2];
+        assert!(check_no_strays(&image, NodeId::new(1), &twice).is_err(), "two directories have it");
     }
 }

@@ -181,7 +181,12 @@ impl Replicas {
                 if before.is_none_or(|before| {
                     before.view.role != view.role || before.view.log_start != view.log_start
                 }) {
-                    let base = replica_files::first_batch(machine.disk.contents(), partition, view.log_start);
+                    let base = replica_files::first_batch(
+                        machine.disk.contents(),
+                        broker,
+                        partition,
+                        view.log_start,
+                    );
                     self.first_batches.insert((partition, base));
                 }
                 if image.is_some_and(|image| image.leader_epoch == epoch) {

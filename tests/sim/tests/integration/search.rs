@@ -53,6 +53,12 @@ fn short_seeds_pass() {
 
 #[test]
 #[ignore = "slow; see .ci/test-tiers"]
+fn seeds_without_an_operator_pass() {
+    assert_seeds_pass("--short 1 --healing 1");
+}
+
+#[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn a_search_that_misses_a_marked_branch_fails() {
     let args = "--seeds 1 --short 1 --seconds 0 --branches 1".split(' ');
     let output = Command::new(env!("CARGO_BIN_EXE_vltava-sim")).args(args).output().unwrap();
