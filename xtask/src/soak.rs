@@ -18,7 +18,7 @@ checks. A failure does not end the search; the commands that repeat the failures
   --from SEED   the first seed (default: random)
   --jobs N      concurrent simulations (default: one for each CPU)";
 
-const CHAOS_MODES: [&str; 10] = [
+const CHAOS_MODES: [&str; 12] = [
     "--bit-flips",
     "--backups",
     "--clients --combined --extra-faults --network proxy",
@@ -29,6 +29,8 @@ const CHAOS_MODES: [&str; 10] = [
     "--zones --zone-delay-ms 0",
     "--clients java,franz-go --extra-faults --rate 1000",
     "--combined --extra-faults",
+    "--no-operator --combined",
+    "--no-operator --zones --zone-delay-ms 0",
 ];
 const CHAOS_MINUTES_MIN: f64 = 0.5;
 const CHAOS_MINUTES_MAX: f64 = 5.0;
@@ -203,7 +205,7 @@ mod tests {
     use super::*;
 
     fn parse(line: &str) -> Result<Search, String> {
-        Search::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>(), 100, 2)
+        Search::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>(), 120, 2)
     }
 
     #[test]
@@ -215,11 +217,11 @@ mod tests {
             rounds.push(round.args);
         }
         let expected = [
-            "--from 100 --seeds 16 --jobs 2",
-            "--seed 116 --minutes 2.5 --quiet --bit-flips",
-            "--from 117 --seeds 16 --jobs 2",
-            "--from 133 --seeds 16 --jobs 2",
-            "--seed 149 --minutes 0.5 --quiet --backups",
+            "--from 120 --seeds 16 --jobs 2",
+            "--seed 136 --minutes 2.5 --quiet --bit-flips",
+            "--from 137 --seeds 16 --jobs 2",
+            "--from 153 --seeds 16 --jobs 2",
+            "--seed 169 --minutes 0.5 --quiet --backups",
         ];
         assert_eq!(rounds, expected);
     }

@@ -10,7 +10,7 @@ use clap::{Parser, ValueEnum};
 use crate::clients::Library;
 use crate::cluster::Role;
 use crate::disk::DiskKind;
-use crate::faults::{CLIENT_PROXY_FAULT, EXTRA_FAULTS, PROXY_FAULTS, ZONE_FAULTS};
+use crate::faults::{CLIENT_PROXY_FAULT, EXTRA_FAULTS, HEALING_FAULTS, PROXY_FAULTS, ZONE_FAULTS};
 use crate::plan::PlanOptions;
 
 /// How nodes are connected.
@@ -37,6 +37,7 @@ Examples:
   cargo xtask chaos --secured                       with TLS, logins and ACLs
   cargo xtask chaos --tiers                         with tiered storage
   cargo xtask chaos --zones                         in three zones, with follower reads
+  cargo xtask chaos --no-operator                   the cluster has to repair itself
   cargo xtask chaos --backups                       with backups and restores
   cargo xtask chaos --clients --combined --extra-faults --network proxy
   cargo xtask chaos --seed 7 --plan                 only print the plan of faults";
@@ -83,6 +84,9 @@ pub struct Args {
     /// Do not move replicas between brokers
     #[arg(long)]
     pub no_moves: bool,
+    /// Lose brokers and voters, and leave all repairs and moves to the cluster, with short delays
+    #[arg(long)]
+    pub no_operator: bool,
     /// With TLS, logins and access control lists on all listeners
     #[arg(long)]
     pub secured: bool,
@@ -156,6 +160,9 @@ impl Args {
         if self.bit_flips {
             also.push("bit-flip".to_owned());
         }
+        if self.no_operator {
+            also.extend(HEALING_FAULTS.map(str::to_owned));
+        }
         if self.zones {
             also.extend(ZONE_FAULTS.map(str::to_owned));
         }
@@ -193,6 +200,12 @@ impl Args {
         if self.combined {
             // The last nodes to stop have no quorum, and wait this long for one.
             needed.push("controlled.shutdown.timeout.ms=5000");
+        }
+        if self.no_operator {
+            // Rebalancing refills the machines that replace lost brokers.
+            needed.extend(["self.healing.broker.delay.ms=8000", "self.healing.rebalance.enable=true"]);
+            // Plain directories are as full as the machine's disk.
+            needed.push("self.healing.disk.max.percent=99");
         }
         if !self.clients.is_empty() {
             // Faults that pick a partition should mostly hit one that is in use.
@@ -242,6 +255,9 @@ impl Args {
         }
         if self.no_moves {
             line.push_str(" --no-moves");
+        }
+        if self.no_operator {
+            line.push_str(" --no-operator");
         }
         if self.secured {
             line.push_str(" --secured");

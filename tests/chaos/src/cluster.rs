@@ -20,6 +20,8 @@ pub struct Node {
     pub id: u32,
     pub role: Role,
     pub disk: Disk,
+    /// A lost node cannot be started.
+    pub is_lost: bool,
     is_paused: bool,
 }
 
@@ -97,7 +99,7 @@ impl Cluster {
         let mut nodes = Vec::new();
         for (id, &role) in (1..).zip(&options.roles) {
             let disk = create_disk(dir, id, options.disks)?;
-            nodes.push(Node { id, role, disk, is_paused: false });
+            nodes.push(Node { id, role, disk, is_lost: false, is_paused: false });
         }
         let store = match &options.s3_server {
             Some(program) => Some(RemoteStore::s3(program, &dir.join("store"), &backend.clients_host())?),
@@ -208,9 +210,9 @@ impl Cluster {
         Servers { grpc: advertised(|of| of.grpc.1), kafka: advertised(|of| of.kafka.1) }
     }
 
-    /// Does nothing if the node is running.
+    /// Does nothing if the node is running or lost.
     pub fn start(&mut self, id: u32) -> Fallible<()> {
-        if self.is_running(id) {
+        if self.is_running(id) || self.node(id).is_lost {
             return Ok(());
         }
         let mut command = self.net.backend().command(id, &self.options.binary);

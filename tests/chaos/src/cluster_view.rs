@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use vltava_client::{Admin, Client, ClientError, ClientOptions, Security};
 use vltava_model::{PartitionIndex, TopicId};
-use vltava_proto::v1::{DescribeQuorumResponse, RemoveVoterRequest};
+use vltava_proto::v1::{DescribeHealingResponse, DescribeQuorumResponse, RemoveVoterRequest};
 
 /// For a whole query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -115,6 +115,10 @@ impl ClusterView {
 
     pub fn quorum(&self) -> Result<DescribeQuorumResponse, String> {
         self.query(QUERY_TIMEOUT, self.admin.describe_quorum())
+    }
+
+    pub fn healing(&self) -> Result<DescribeHealingResponse, String> {
+        self.query(QUERY_TIMEOUT, self.admin.describe_healing())
     }
 
     /// The active controller; `None` also if the query fails.

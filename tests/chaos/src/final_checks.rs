@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use vltava_history::replicas;
 use vltava_load::moves::ExpectedReplicas;
+use vltava_proto::v1::{Repair, RepairState};
 
 use crate::Fallible;
 use crate::cluster::Role;
 use crate::cluster_view::PartitionView;
 use crate::faults::{DataLoss, Testbed};
-use crate::load::{Load, LoadOptions, Moves, Topic, UNTRIMMED_TOPIC, read_everything};
+use crate::load::{Load, LoadOptions, Topic, UNTRIMMED_TOPIC, read_everything};
 use crate::run_log::RunLog;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -60,7 +61,7 @@ fn unready_nodes(testbed: &Testbed) -> Vec<String> {
 }
 
 /// The conditions for a full recovery that are not met yet.
-fn unmet_conditions(testbed: &mut Testbed, load: &Load, healed_at: vltava_history::At) -> Vec<String> {
+fn unmet_conditions(testbed: &Testbed, load: &Load, healed_at: vltava_history::At) -> Vec<String> {
     let mut unmet = unready_nodes(testbed);
     match testbed.view.quorum() {
         Ok(quorum) => {
@@ -84,7 +85,18 @@ fn unmet_conditions(testbed: &mut Testbed, load: &Load, healed_at: vltava_histor
         }
         Err(error) => unmet.push(format!("the metadata request failed: {error}")),
     }
-    testbed.check_repairs();
+    match testbed.view.healing() {
+        Ok(plan) => {
+            // With an operator, the delays are longer than the run.
+            let is_due = |repair: &Repair| match repair.state() {
+                RepairState::Running => true,
+                RepairState::Delayed | RepairState::Preparing => !testbed.has_operator,
+                _ => false,
+            };
+            unmet.extend(plan.repairs.into_iter().filter(is_due).map(|repair| repair.description));
+        }
+        Err(error) => unmet.push(format!("self-healing can't be described: {error}")),
+    }
     // A flipped bit that no node has read need not be repaired.
     let open = testbed.data_losses.iter().filter(|loss| !matches!(loss, DataLoss::FlippedBit { .. }));
     unmet.extend(open.map(|loss| format!("not repaired: {loss:?}")));
@@ -105,12 +117,16 @@ pub fn wait_recovered(
 ) -> Fallible<Option<Duration>> {
     let began = Instant::now();
     let healed_at = run_log.now();
-    load.moves.iter().for_each(Moves::end);
+    if let Some(moves) = &load.moves {
+        testbed.filled_disks.iter().for_each(|node| moves.expected_replicas.note_full_disk(*node));
+        moves.end();
+    }
     let mut log_at = began + LOG_INTERVAL;
     loop {
         let exits = testbed.cluster.exits()?;
         testbed.record_exits(exits);
         std::mem::take(&mut testbed.unexpected_exits).iter().for_each(|exit| run_log.violation(exit));
+        testbed.check_repairs()?;
         let unmet = unmet_conditions(testbed, load, healed_at);
         if unmet.is_empty() {
             run_log.log(&format!("recovered {:.1?} after the last fault", began.elapsed()));

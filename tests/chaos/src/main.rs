@@ -290,7 +290,7 @@ impl Run<'_> {
         }
         let servers = cluster.servers();
         let view = ClusterView::new(self.runtime.handle().clone(), &servers.grpc, cluster.administrator()?)?;
-        let mut testbed = Testbed::new(cluster, view);
+        let mut testbed = Testbed::new(cluster, view, !self.args.no_operator);
         let outcome = self.run_load_and_faults(&mut testbed, servers, plan, history);
         testbed.is_over.store(true, Ordering::SeqCst);
         if !matches!(outcome, Ok(RunOutcome::Passed | RunOutcome::Interrupted)) {
@@ -315,7 +315,7 @@ impl Run<'_> {
             servers,
             security: testbed.cluster.create_client_user()?,
             administrator: testbed.cluster.administrator()?,
-            moved_within: (!self.args.no_moves).then_some(timeout),
+            moved_within: (!self.args.no_moves && !self.args.no_operator).then_some(timeout),
             rate: self.args.rate,
             partitions: self.args.partitions,
             has_tiers: self.args.tiers,

@@ -91,7 +91,7 @@ impl<'a> Nemesis<'a> {
         }
         if self.repairs_checked_at.elapsed() > REPAIR_CHECK_INTERVAL {
             let before = self.testbed.data_losses.len();
-            self.testbed.check_repairs();
+            self.testbed.check_repairs()?;
             if self.testbed.data_losses.len() < before {
                 self.run_log.log("lost data has been repaired");
             }

@@ -49,6 +49,7 @@ fn inject_errors(testbed: &mut Testbed, node: u32, rng: &mut StdRng) -> String {
 fn fill(testbed: &mut Testbed, node: u32, rng: &mut StdRng) -> String {
     let left = rng.random_range(0..2 << 20);
     testbed.may_exit.insert(node, "its disk was full".to_owned());
+    testbed.filled_disks.insert(node);
     let disk = &testbed.cluster.node(node).disk;
     let capacity = disk.used() + left;
     disk.update_faults(|faults| faults.capacity = Some(capacity));

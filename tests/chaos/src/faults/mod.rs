@@ -112,6 +112,9 @@ pub const CLIENT_PROXY_FAULT: &str = "late-client-data";
 /// The kinds that `--zones` adds.
 pub const ZONE_FAULTS: [&str; 4] = ["zone-loss", "isolate-zone", "cut-zones", "isolate-broker"];
 
+/// The kinds that `--no-operator` adds.
+pub const HEALING_FAULTS: [&str; 3] = ["lose-broker", "empty-voter", "long-absence"];
+
 pub const KINDS: &[FaultKind] = &[
     kind("kill", 14, (10, 6_000), || Box::new(Kill::new(KillTarget::AnyNode))),
     kind("kill-leader", 14, (10, 6_000), || Box::new(Kill::new(KillTarget::Leader))),
@@ -162,6 +165,9 @@ pub const KINDS: &[FaultKind] = &[
     on_demand(kind("late-client-data", 8, (3_000, 12_000), || {
         Box::new(LateDataFault(Traffic::KafkaClients))
     })),
+    on_demand(kind("lose-broker", 25, (10, 20), || Box::new(replace::BrokerLoss))),
+    on_demand(kind("empty-voter", 15, (10, 3_000), || Box::new(replace::ReplaceController::default()))),
+    on_demand(kind("long-absence", 10, (6_000, 14_000), || Box::new(Kill::new(KillTarget::Leader)))),
 ];
 
 /// Data that a node has lost and the cluster has not yet restored. The guarantees cover one such loss per
@@ -177,6 +183,8 @@ pub enum DataLoss {
     /// A bit on a broker's disk was flipped. Until that is detected and repaired, no broker may lose other
     /// data.
     FlippedBit { node: u32, flipped_bit: FlippedBit },
+    /// A broker stays away until no partition has a replica on it.
+    Machine { node: u32 },
     /// Files of a replica were lost or truncated.
     Files(DamagedReplica),
     /// A controller's disk, and with it its vote, is lost.
@@ -191,6 +199,10 @@ pub enum DataLoss {
 pub struct Testbed {
     pub cluster: Cluster,
     pub view: ClusterView,
+    /// Whether commands repair what faults have destroyed.
+    pub has_operator: bool,
+    /// Nodes whose disks have been full, which makes self-healing move replicas.
+    pub filled_disks: BTreeSet<u32>,
     /// Nodes whose process a fault has reserved, with the fault's name.
     claimed: BTreeMap<u32, &'static str>,
     /// Nodes that may exit by themselves, with the reason.
@@ -212,10 +224,12 @@ pub struct Testbed {
 const CLAIMED_MAX: [(Role, usize); 2] = [(Role::Controller, 1), (Role::Broker, 2)];
 
 impl Testbed {
-    pub fn new(cluster: Cluster, view: ClusterView) -> Self {
+    pub fn new(cluster: Cluster, view: ClusterView, has_operator: bool) -> Self {
         Self {
             cluster,
             view,
+            has_operator,
+            filled_disks: BTreeSet::new(),
             claimed: BTreeMap::new(),
             may_exit: BTreeMap::new(),
             data_losses: Vec::new(),
@@ -241,9 +255,10 @@ impl Testbed {
 
     pub fn has_data_loss(&self, role: Role) -> bool {
         self.data_losses.iter().any(|loss| match loss {
-            DataLoss::Broker { .. } | DataLoss::FlippedBit { .. } | DataLoss::Files(_) => {
-                role == Role::Broker
-            }
+            DataLoss::Broker { .. }
+            | DataLoss::FlippedBit { .. }
+            | DataLoss::Files(_)
+            | DataLoss::Machine { .. } => role == Role::Broker,
             DataLoss::Controller { .. } => role == Role::Controller,
         })
     }
@@ -298,14 +313,20 @@ impl Testbed {
         pick(&leaders, rng).cloned()
     }
 
-    /// Forgets the data losses that the cluster has repaired.
-    pub fn check_repairs(&mut self) {
+    /// Forgets the data losses that the cluster has repaired, and replaces the lost brokers among them.
+    pub fn check_repairs(&mut self) -> Fallible<()> {
         if self.data_losses.is_empty() {
-            return;
+            return Ok(());
         }
         let partitions = self.view.partitions();
         let quorum = self.view.quorum();
+        let mut evacuated = None;
         self.data_losses.retain_mut(|loss| match loss {
+            DataLoss::Machine { node } => {
+                let is_rebuilt = |it: &PartitionView| it.is_fully_replicated() && !it.replicas.contains(node);
+                evacuated = partitions.as_ref().is_ok_and(|all| all.iter().all(is_rebuilt)).then_some(*node);
+                evacuated.is_none()
+            }
             DataLoss::Broker { node, has_left_isr } => {
                 let Ok(partitions) = &partitions else { return true };
                 *has_left_isr |=
@@ -331,6 +352,10 @@ impl Testbed {
                 !(is_replaced.load(Ordering::SeqCst) && is_caught_up)
             }
         });
+        let Some(node) = evacuated else { return Ok(()) };
+        self.cluster.node_mut(node).is_lost = false;
+        self.release(node);
+        self.cluster.start(node)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Disk replacement: a broker restarts empty, a controller rejoins as a new voter.
+//! Disk replacement: a broker restarts empty or is lost, a controller rejoins as a new voter.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,6 +9,7 @@ use rand::rngs::StdRng;
 use super::{DataLoss, Fallible, Fault, Injection, Testbed};
 use crate::cluster::Role;
 use crate::cluster_view::ClusterView;
+use crate::disk::pick;
 
 /// A broker's disk is replaced by an empty one.
 #[derive(Default)]
@@ -48,7 +49,7 @@ impl Fault for WipeBroker {
 }
 
 /// A controller's disk is replaced; then the old voter is removed and the new one added, as an operator
-/// would.
+/// would. The cluster may be faster, and without an operator it has to do both itself.
 #[derive(Default)]
 pub struct ReplaceController {
     node: Option<(u32, Vec<u8>)>,
@@ -97,9 +98,10 @@ impl Fault for ReplaceController {
         let address = testbed.cluster.net.addresses(node).controller.1;
         let view = testbed.view.clone();
         let is_over = testbed.is_over.clone();
+        let has_operator = testbed.has_operator;
         std::thread::spawn(move || {
             while !is_over.load(Ordering::SeqCst) && !is_replaced.load(Ordering::SeqCst) {
-                match replace_voter(&view, node, &old, &address) {
+                match replace_voter(&view, node, &old, &address, has_operator) {
                     Ok(done) => is_replaced.store(done, Ordering::SeqCst),
                     // Fails while there is no active controller: retry.
                     Err(_) => std::thread::sleep(RETRY_INTERVAL),
@@ -112,12 +114,49 @@ impl Fault for ReplaceController {
 
 /// Takes the next step of `vltava quorum remove` and `vltava quorum add`; returns whether the voter is
 /// replaced.
-fn replace_voter(view: &ClusterView, node: u32, old: &[u8], address: &str) -> Result<bool, String> {
+fn replace_voter(
+    view: &ClusterView,
+    node: u32,
+    old: &[u8],
+    address: &str,
+    has_operator: bool,
+) -> Result<bool, String> {
     let quorum = view.quorum()?;
-    let voter = quorum.voters.iter().find(|voter| voter.id == node);
-    match voter {
-        Some(voter) if voter.directory_id == old => view.remove_voter(node, old).map(|()| false),
-        Some(_) => Ok(true),
+    // During a swap, both directories vote.
+    let has_old_voter = quorum.voters.iter().any(|voter| voter.directory_id == old);
+    match quorum.voters.iter().find(|voter| voter.id == node) {
+        Some(_) if !has_old_voter => Ok(true),
+        _ if !has_operator => Err("the cluster has not replaced the voter yet".to_owned()),
+        Some(_) => view.remove_voter(node, old).map(|()| false),
         None => view.add_voter(node, address).map(|()| false),
+    }
+}
+
+/// A broker is lost with its disk. An empty machine takes its id only after the cluster has rebuilt its replicas.
+pub struct BrokerLoss;
+
+impl Fault for BrokerLoss {
+    fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>> {
+        let Ok(partitions) = testbed.view.partitions() else { return Ok(None) };
+        let brokers = testbed.cluster.ids(Role::Broker).len();
+        let can_rebuild = partitions.iter().all(|it| it.isr.len() > 1 && it.replicas.len() < brokers);
+        if testbed.has_operator || testbed.has_data_loss(Role::Broker) || !can_rebuild {
+            return Ok(None);
+        }
+        let mut nodes = testbed.free_nodes(Some(Role::Broker));
+        nodes.retain(|node| testbed.cluster.node(*node).role == Role::Broker);
+        let Some(node) = pick(&nodes, rng).and_then(|node| testbed.claim_node(*node, "loss")) else {
+            return Ok(None);
+        };
+        testbed.cluster.kill(node)?;
+        testbed.cluster.node_mut(node).disk.wipe()?;
+        testbed.cluster.node_mut(node).is_lost = true;
+        testbed.data_losses.push(DataLoss::Machine { node });
+        let replicas = partitions.iter().filter(|it| it.replicas.contains(&node)).count();
+        Ok(Some(Injection::new(vec![node], format!("{replicas} replicas lost"))))
+    }
+
+    fn heal(&mut self, _: &mut Testbed, _: &mut StdRng) -> Fallible<()> {
+        Ok(())
     }
 }
