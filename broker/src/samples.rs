@@ -45,7 +45,7 @@ pub fn all(services: &Services, shards: &Shards) -> Vec<Sample> {
     ));
     let depth: usize = shards.iter().map(ShardHandle::depth).sum();
     samples.push(Sample::gauge("vltava_broker_shard_queue", "Commands waiting for a shard.", depth as f64));
-    let failed = state.failed_directories().len() as f64;
+    let failed = (state.failed_directories().len() + state.directories.unusable().len()) as f64;
     samples.push(Sample::gauge("vltava_broker_failed_directories", "Failed log directories.", failed));
     samples.push(Sample::gauge(
         "vltava_broker_damaged_replicas",

@@ -69,7 +69,8 @@ struct Directory {
 
 pub struct Directories {
     all: BTreeMap<DirectoryId, Directory>,
-    configured: usize,
+    /// The configured directories that could not be opened, so that their ids are unknown.
+    unusable: Vec<PathBuf>,
     placed: Mutex<Placement>,
     /// The copies that were found at startup, other than the placed ones.
     stale_copies: Mutex<BTreeSet<(DirectoryId, TopicPartition)>>,
@@ -120,6 +121,11 @@ impl Directories {
         self.failed.borrow().iter().copied().collect()
     }
 
+    /// Directories that had already failed at the start.
+    pub fn unusable(&self) -> &[PathBuf] {
+        &self.unusable
+    }
+
     pub fn has_failed(&self, id: DirectoryId) -> bool {
         self.failed.borrow().contains(&id)
     }
@@ -165,7 +171,7 @@ impl Directories {
     }
 
     fn are_all_online(&self) -> bool {
-        self.failed.borrow().is_empty() && self.all.len() == self.configured
+        self.failed.borrow().is_empty() && self.unusable.is_empty()
     }
 
     pub fn is_working(&self, id: DirectoryId) -> bool {

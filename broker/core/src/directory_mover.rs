@@ -117,7 +117,6 @@ impl MoveAttempt<'_> {
             partition = self.handle.shared().name(), to = %self.state.directories.path(self.target).display(), %reason,
             "cannot move the replica: it stays in its log directory. Check both disks, then request the move again"
         );
-        self.state.directory_moves.postpone_automatic(self.partition);
         self.state.directory_moves.end(self.partition, self.target);
     }
 

@@ -2,18 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
-use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::Instant;
 use vltava_model::{DirectoryId, Offset, TopicPartition};
 use vltava_threads::lock;
 
 /// The most directories that are remembered for replicas that have yet to arrive.
 const REMEMBERED_MAX: usize = 20_000;
-
-/// Keeps self-healing from repeating a failed or cancelled move over and over.
-const AUTOMATIC_RETRY_DELAY: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MoveOrigin {
@@ -49,32 +44,17 @@ struct MoveQueueState {
     moves: BTreeMap<TopicPartition, QueuedMove>,
     running: BTreeSet<TopicPartition>,
     remembered: BTreeMap<TopicPartition, DirectoryId>,
-    postponed_at: BTreeMap<TopicPartition, Instant>,
-}
-
-impl MoveQueueState {
-    fn accepts(&self, partition: TopicPartition, origin: MoveOrigin) -> bool {
-        let is_postponed =
-            self.postponed_at.get(&partition).is_some_and(|at| at.elapsed() < AUTOMATIC_RETRY_DELAY);
-        origin == MoveOrigin::Administrator || !(is_postponed || self.moves.contains_key(&partition))
-    }
 }
 
 impl MoveQueue {
     /// Only an administrator replaces an unfinished move. A repeated request keeps its progress.
     pub fn request(&self, partition: TopicPartition, requested: QueuedMove) {
         let mut state = lock(&self.state);
-        if !state.accepts(partition, requested.origin) {
+        if requested.origin == MoveOrigin::SelfHealing && state.moves.contains_key(&partition) {
             return;
         }
         let same = state.moves.get(&partition).copied().filter(|known| known.target == requested.target);
-        let replaced = state
-            .moves
-            .insert(partition, QueuedMove { origin: requested.origin, ..same.unwrap_or(requested) });
-        drop(state);
-        if replaced.is_some_and(|replaced| replaced.origin != requested.origin) {
-            self.postpone_automatic(partition);
-        }
+        state.moves.insert(partition, QueuedMove { origin: requested.origin, ..same.unwrap_or(requested) });
         self.changed.send_replace(());
     }
 
@@ -139,13 +119,6 @@ impl MoveQueue {
         }
     }
 
-    /// Ignores self-healing's requests for this replica for a while.
-    pub fn postpone_automatic(&self, partition: TopicPartition) {
-        let mut state = lock(&self.state);
-        state.postponed_at.retain(|_, at| at.elapsed() < AUTOMATIC_RETRY_DELAY);
-        state.postponed_at.insert(partition, Instant::now());
-    }
-
     /// Remembers the directory for a replica that has yet to arrive. At the limit, another one is forgotten.
     pub fn remember(&self, partition: TopicPartition, directory: DirectoryId) {
         let remembered = &mut lock(&self.state).remembered;
@@ -178,8 +151,8 @@ mod tests {
         TopicPartition::new(TopicId::new(7), PartitionIndex::new(index))
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn self_healing_yields_to_an_administrator() {
+    #[test]
+    fn self_healing_yields_to_an_administrator() {
         let queue = MoveQueue::default();
         let request = |target, origin| {
             queue.request(partition(0), QueuedMove::new(target, origin, 1));
@@ -191,8 +164,6 @@ mod tests {
         queue.end(partition(0), ONE);
         assert_eq!(request(ONE, SelfHealing), Some(OTHER));
         queue.end(partition(0), OTHER);
-        assert_eq!(request(ONE, SelfHealing), None);
-        tokio::time::advance(AUTOMATIC_RETRY_DELAY).await;
         assert_eq!(request(ONE, SelfHealing), Some(ONE));
         queue.cancel_automatic();
         assert_eq!(queue.claim(), None);

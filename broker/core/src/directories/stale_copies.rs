@@ -35,7 +35,8 @@ impl Directories {
         let stale = std::mem::take(&mut *lock(&self.stale_copies));
         let (kept, obsolete): (Vec<_>, Vec<_>) = stale.into_iter().partition(|(_, partition)| {
             image.partition(*partition).is_some_and(|state| {
-                state.has_replica(node) && state.leader.is_none_or(|leader| leader == node)
+                state.has_replica(node)
+                    && (state.emptied.contains(&node) || state.leader.is_none_or(|leader| leader == node))
             })
         });
         for (id, partition) in kept {

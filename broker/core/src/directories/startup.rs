@@ -55,7 +55,7 @@ impl Directories {
         let (failed, _) = watch::channel(BTreeSet::new());
         let mut directories = Self {
             all: BTreeMap::new(),
-            configured: input.paths.len(),
+            unusable: Vec::new(),
             placed: Mutex::default(),
             stale_copies: Mutex::default(),
             frames: Mutex::default(),
@@ -80,6 +80,7 @@ impl Directories {
                              permissions and its disk, then restart the node"
                         );
                         refused.push(error.to_string());
+                        directories.unusable.push(path.clone());
                     }
                     added => added?,
                 },
@@ -90,6 +91,7 @@ impl Directories {
                          permissions and its disk, then restart the node"
                     );
                     refused.push(error.to_string());
+                    directories.unusable.push(path.clone());
                 }
                 Err(error) => return Err(error.into()),
             }

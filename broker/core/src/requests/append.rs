@@ -308,6 +308,9 @@ async fn prepare(
             (Some(end.epoch), AppendOrigin::Client { joined_at: Some(end.offset) })
         }
         Some(Membership::Offsets(end)) => (Some(end.epoch), AppendOrigin::Groups { joined_at: end.offset }),
+        Some(Membership::NotLeader) => {
+            return Err(target::explain(state, handle.partition(), ErrorCode::NotLeaderOrFollower).into());
+        }
         Some(Membership::Unverified) | None => {
             (append.expected_epoch, AppendOrigin::Client { joined_at: None })
         }

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use vltava_commitlog::log::LogReader;
 use vltava_model::{DirectoryId, PartitionIndex, Time, TopicPartition};
 
+use crate::directories::Usage;
 use crate::move_queue::QueuedMove;
 use crate::shard::shared::PartitionShared;
 use crate::state::BrokerState;
@@ -161,7 +162,11 @@ async fn collect(
 
 /// Blocks.
 fn empty_directories(state: &BrokerState) -> Vec<Directory> {
-    let directories = state.directories.usage().into_iter().map(|(id, usage)| Directory {
+    let unusable =
+        state.directories.unusable().iter().map(|path| {
+            (DirectoryId::new(0), Usage { path: path.clone(), total: 0, free: 0, has_failed: true })
+        });
+    let directories = state.directories.usage().into_iter().chain(unusable).map(|(id, usage)| Directory {
         id,
         path: usage.path.display().to_string(),
         has_failed: usage.has_failed,
@@ -208,11 +213,21 @@ pub fn filling(state: &BrokerState) -> Vec<(PathBuf, Duration)> {
 
 #[cfg(test)]
 mod tests {
-    use vltava_storage::MemoryStorage;
+    use vltava_storage::{Fault, FaultPoint, MemoryStorage};
 
     use super::*;
     use crate::shard::command::Command;
     use crate::testing;
+
+    #[tokio::test]
+    async fn a_directory_that_cannot_be_opened_is_listed_as_failed() {
+        let storage = MemoryStorage::new();
+        let error = std::io::ErrorKind::Other;
+        storage.inject(Fault { at: FaultPoint::Name, path: "/two".into(), after: 0, times: u64::MAX, error });
+        let found = empty_directories(&testing::state_in(&storage, &["/one", "/two"]));
+        let found: Vec<_> = found.iter().map(|it| (it.path.as_str(), it.has_failed)).collect();
+        assert_eq!(found, [("/one", false), ("/two", true)]);
+    }
 
     #[tokio::test]
     async fn a_leader_reports_recent_client_throughput() {

@@ -21,6 +21,8 @@ use crate::state::verified_partitions::LogEnd;
 pub enum Membership {
     /// Not verified: a batch is accepted only if the transaction is already open here.
     Unverified,
+    /// Not verified, because the replica did not lead. The batch must be retried, even if it leads by now.
+    NotLeader,
     /// Confirmed by a request that was sent at this log end.
     Confirmed(LogEnd),
     /// The same, for offsets that the group coordinator writes: they have no sequence numbers of their own.

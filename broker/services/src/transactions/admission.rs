@@ -32,7 +32,7 @@ pub async fn admit(
     let state = &coordinators.state;
     check_level(state)?;
     let verified = &state.verified_partitions;
-    let mut memberships = vec![Membership::Unverified; partitions.len()];
+    let mut memberships = vec![Membership::NotLeader; partitions.len()];
     let mut remaining: Vec<usize> = (0..partitions.len()).collect();
     // A producer continues as soon as its last transaction is decided, and the coordinator lets it once the
     // markers are written. If a marker was written since the verification began, the log would reject the

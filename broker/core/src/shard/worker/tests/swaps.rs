@@ -94,6 +94,11 @@ fn restart(storage: &MemoryStorage, recorded: DirectoryId, emptied: &[NodeId]) -
     directories.remove_stale_copies(&image, ME);
     assert_eq!(folders(storage, ""), PATHS.map(|path| Path::new(path) == directories.path(recorded)));
     assert_eq!((folders(storage, ".future"), log.log_start()), ([false; 2], Offset::ZERO));
+    assert_eq!(
+        folders(storage, ".damaged"),
+        [!emptied.is_empty(), false],
+        "only a rebuild keeps the old copy"
+    );
     log.log_end().get()
 }
 
