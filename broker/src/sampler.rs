@@ -1,4 +1,4 @@
-//! Reads the broker's counters at the end of each step, and records them as rates.
+//! Reads the broker's counters at the end of each step, and records them as rates. Also expires client metrics.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -23,6 +23,7 @@ pub async fn run(services: Services) {
         let now = Instant::now();
         let sample = sample(&services, now - std::mem::replace(&mut sampled_at, now));
         state.metrics.rates().record(step, sample);
+        state.client_metrics.expire(&state.open_connections);
     }
 }
 

@@ -75,6 +75,7 @@ pub fn all(services: &Services, shards: &Shards) -> Vec<Sample> {
     samples.extend(connections::samples(&state.connection_limits));
     samples.extend(journal_samples(state));
     samples.extend(memory_samples(state));
+    samples.extend(state.client_metrics.samples(state.limits().telemetry_series as usize));
     samples
 }
 

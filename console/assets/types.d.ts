@@ -354,3 +354,9 @@ interface SearchData extends FeedData {
   searched_offsets: number;
   remarks: string[];
 }
+
+interface ClientRow {
+  client_id: string; principal: string; host: string; port: number; broker: number;
+  metric_count: number | null; pushed_ms_ago: number | null; software: string | null; instance_id: string | null;
+}
+interface MetricRow { name: string; labels: string; value: number }

@@ -42,6 +42,7 @@ const FILES: &[(&str, &str)] = files![
     "record-tools.js",
     "route.js",
     "pages/brokers.js",
+    "pages/clients.js",
     "pages/configs.js",
     "pages/controllers.js",
     "pages/dead-letters.js",

@@ -93,6 +93,7 @@ impl Owner {
                 ConfigSource::Cluster => "cluster",
                 ConfigSource::File => "file",
                 ConfigSource::Group => "group",
+                ConfigSource::ClientMetrics => "client-metrics",
             },
             own: entry.source() == own,
             name: entry.name,

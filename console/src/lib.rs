@@ -8,7 +8,7 @@
 //! | `assets` | the pages themselves: HTML, CSS and JavaScript without a build step |
 //! | `query`, `list`, `response` | a request's parameters; filtered, sorted and paginated lists; data and errors as JSON |
 //! | `node`, `cluster` | the data for the head of every page |
-//! | `topics`, `deleted_topics`, `configs`, `groups`, `dead_letters`, `schemas`, `brokers`, `moves`, `healing`, `mirrors`, `controllers`, `transactions` | the data of one page each |
+//! | `topics`, `deleted_topics`, `configs`, `groups`, `dead_letters`, `schemas`, `brokers`, `clients`, `moves`, `healing`, `mirrors`, `controllers`, `transactions` | the data of one page each |
 //! | `activity` | the overview's data, and rates for the rows of lists |
 //! | `changes` | changes with their previews; the command lines that do the same |
 //! | `records` | the records of a topic, read from either end |
@@ -24,6 +24,7 @@ mod assets;
 mod brokers;
 mod cache;
 mod changes;
+mod clients;
 mod cluster;
 mod configs;
 mod controllers;
@@ -124,6 +125,8 @@ pub fn router(options: Options) -> std::io::Result<Router> {
         .route("/api/subject", get(schemas::describe))
         .route("/api/brokers", get(brokers::list))
         .route("/api/broker", get(brokers::describe))
+        .route("/api/clients", get(clients::list))
+        .route("/api/client", get(clients::metrics))
         .route("/api/mirrored-topics", get(mirrors::topics))
         .route("/api/mirrored-groups", get(mirrors::groups))
         .route("/api/moves", get(moves::list))

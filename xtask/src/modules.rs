@@ -19,6 +19,7 @@ const LAYERS: &[&[&str]] = &[
     &[
         "admission",
         "channel",
+        "client_metrics",
         "clock",
         "cluster_time",
         "configs",

@@ -21,11 +21,13 @@
 //! | [`shard_calls`] | detection of shards that wait for a hanging disk |
 //! | [`configs`], [`options`], [`metrics`] | effective configs, start options, metrics |
 //! | [`connections`], [`request_memory`] | the limits on client connections and on the memory for their requests |
+//! | [`client_metrics`] | the metrics that Kafka's clients push |
 //! | [`channel`], [`wake_set`] | gRPC channels to other brokers, wake-ups of waiting tasks |
 //! | [`remote_store`], [`tier_state`] | the object store, and each partition's state in it |
 
 pub mod admission;
 pub mod channel;
+pub mod client_metrics;
 pub mod clock;
 pub mod cluster_time;
 pub mod configs;

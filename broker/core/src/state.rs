@@ -29,6 +29,7 @@ use vltava_transport::{ConnectionLimits, OpenConnections, WindowBudget};
 
 use crate::admission::{Admission, AdmissionPhase};
 use crate::channel::RequestWindows;
+use crate::client_metrics::ClientMetrics;
 use crate::clock::Clock;
 use crate::controller_client::contact::ControllerContact;
 use crate::controller_client::{ControllerChannel, ProducerIds, ReadIndex};
@@ -87,6 +88,7 @@ vltava_model::send_and_sync! {
         /// Producer ids to assign.
         pub producer_ids: Arc<ProducerIds>,
         pub metrics: BrokerMetrics,
+        pub client_metrics: ClientMetrics,
         /// Client traffic by topic.
         pub topics: TopicMetrics,
         pub damages: DamageTracker,
@@ -155,6 +157,7 @@ impl BrokerState {
             consumed: ArcSwap::default(),
             schemas: SchemaCache::default(),
             metrics: BrokerMetrics::default(),
+            client_metrics: ClientMetrics::default(),
             topics: TopicMetrics::new(options.topic_metrics_max),
             damages: DamageTracker::default(),
             shard_calls: Default::default(),

@@ -23,10 +23,17 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn describe(
     state: &Arc<BrokerState>,
     caller: &Caller,
-    request: DescribeConfigsRequest,
+    mut request: DescribeConfigsRequest,
 ) -> Result<DescribeConfigsResponse, Refusal> {
     let image = state.image();
     state.check_current(&image)?;
+    let resource = v1::ConfigResource::ClientMetrics.into();
+    if request.targets == [v1::ConfigTarget { resource, name: String::new() }] {
+        authorise(caller, Operation::DescribeConfigs, &Resource::Cluster)?;
+        let subscriptions = image.configs().subscriptions();
+        request.targets =
+            subscriptions.map(|target| v1::ConfigTarget { resource, name: target.to_proto().1 }).collect();
+    }
     let mut targets = Vec::with_capacity(request.targets.len());
     let mut remote: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
     for requested in request.targets {
@@ -73,7 +80,7 @@ fn resolve(image: &Image, caller: &Caller, requested: &v1::ConfigTarget) -> Resu
         .map_err(|fault| Refusal::new(ErrorCode::InvalidRequest, fault.to_string()))?;
     let resource = match &target {
         ConfigTarget::Topic(name) => Resource::Topic(name),
-        ConfigTarget::Broker(_) | ConfigTarget::Cluster => Resource::Cluster,
+        ConfigTarget::Broker(_) | ConfigTarget::Cluster | ConfigTarget::ClientMetrics(_) => Resource::Cluster,
         ConfigTarget::Group(id) => Resource::Group(id),
     };
     authorise(caller, Operation::DescribeConfigs, &resource)?;

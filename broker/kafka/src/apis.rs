@@ -61,6 +61,8 @@ macro_rules! with_apis {
             ListTransactions => transactions::list,
             ConsumerGroupHeartbeat => consumers::heartbeat,
             ConsumerGroupDescribe => consumers::describe,
+            GetTelemetrySubscriptions => telemetry::subscriptions,
+            PushTelemetry => telemetry::push,
             ListConfigResources => configs::list_resources,
             DescribeTopicPartitions => metadata::partitions,
             ShareGroupHeartbeat => share::members::heartbeat,
@@ -80,8 +82,6 @@ macro_rules! with_apis {
 macro_rules! unsupported_request {
     () => {
         Request::UpdateFeatures(_)
-            | Request::GetTelemetrySubscriptions(_)
-            | Request::PushTelemetry(_)
             | Request::AddRaftVoter(_)
             | Request::RemoveRaftVoter(_)
             | Request::InitializeShareGroupState(_)

@@ -1,4 +1,4 @@
-//! Describes and alters the configs of topics, brokers and groups, under Kafka's names.
+//! Describes and alters the configs of topics, brokers, groups and client metrics, under Kafka's names.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,10 +30,9 @@ use super::{errors, fields, loggers};
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
-const GROUP: i8 = 32;
-const CONFIGURABLE_TYPES: [i8; 4] = [TOPIC, BROKER, BROKER_LOGGER, GROUP];
-/// A resource type that has no configs here.
 const CLIENT_METRICS: i8 = 16;
+const GROUP: i8 = 32;
+const CONFIGURABLE_TYPES: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
 /// The longest list to append or subtract, in bytes: each item is compared with all others.
 const LIST_BYTES_MAX: usize = 1000;
@@ -46,6 +45,7 @@ pub fn source(source: ConfigSource) -> i8 {
         ConfigSource::Cluster => 3,
         ConfigSource::File => 4,
         ConfigSource::Default => 5,
+        ConfigSource::ClientMetrics => 7,
         ConfigSource::Group => 8,
     }
 }
@@ -95,6 +95,10 @@ fn resource(kind: i8, name: &str) -> Result<ConfigTarget, Refusal> {
             let id = name.parse().map_err(|_| invalid(format!("'{name}' is not a broker id")))?;
             Ok(ConfigTarget::Broker(NodeId::new(id)))
         }
+        CLIENT_METRICS if name.is_empty() => {
+            Err(invalid("the subscription name must not be empty".to_owned()))
+        }
+        CLIENT_METRICS => Ok(ConfigTarget::ClientMetrics(name.into())),
         GROUP if name.is_empty() => Err(invalid("the group id must not be empty".to_owned())),
         GROUP => Ok(ConfigTarget::Group(name.into())),
         BROKER_LOGGER => {
@@ -118,7 +122,9 @@ fn check_visible(context: &Context, target: &ConfigTarget) -> Result<(), Refusal
             target::topic(&context.state, &image, caller, operation, TopicRef::named(name)).map(drop)
         }
         ConfigTarget::Group(id) => authorise(caller, operation, &Resource::Group(id)),
-        ConfigTarget::Broker(_) | ConfigTarget::Cluster => authorise(caller, operation, &Resource::Cluster),
+        ConfigTarget::Broker(_) | ConfigTarget::Cluster | ConfigTarget::ClientMetrics(_) => {
+            authorise(caller, operation, &Resource::Cluster)
+        }
     }
 }
 
@@ -354,15 +360,13 @@ pub async fn list_resources(
         let error_code = errors::code(&refusal);
         return ListConfigResourcesResponse { error_code, ..ListConfigResourcesResponse::default() };
     }
-    // Version 0 asks only for client metrics resources, of which there are none.
+    // Version 0 asks only for client metrics resources.
     let requested = match request.resource_types {
-        _ if context.version == 0 => vec![],
+        _ if context.version == 0 => vec![CLIENT_METRICS],
         types if types.is_empty() => CONFIGURABLE_TYPES.to_vec(),
         types => types,
     };
-    if let Some(unknown) =
-        requested.iter().find(|kind| !CONFIGURABLE_TYPES.contains(*kind) && **kind != CLIENT_METRICS)
-    {
+    if let Some(unknown) = requested.iter().find(|kind| !CONFIGURABLE_TYPES.contains(*kind)) {
         tracing::debug!(resource = unknown, "a Kafka client asks for resources of an unknown type");
         let error_code = ErrorCode::UnsupportedVersion.number();
         return ListConfigResourcesResponse { error_code, ..ListConfigResourcesResponse::default() };
@@ -383,11 +387,20 @@ pub async fn list_resources(
             resource_type,
         }));
     }
+    if requested.contains(&CLIENT_METRICS) {
+        config_resources.extend(image.configs().subscriptions().map(|target| ConfigResource {
+            resource_name: target.to_proto().1,
+            resource_type: CLIENT_METRICS,
+        }));
+    }
     if requested.contains(&GROUP) {
         // Only groups that have a config set.
         let groups = image.configs().targets().filter_map(|target| match target {
             ConfigTarget::Group(id) => Some(id),
-            ConfigTarget::Topic(_) | ConfigTarget::Broker(_) | ConfigTarget::Cluster => None,
+            ConfigTarget::Topic(_)
+            | ConfigTarget::Broker(_)
+            | ConfigTarget::Cluster
+            | ConfigTarget::ClientMetrics(_) => None,
         });
         let may_see = |id: &&Arc<str>| may(&context.caller, Operation::DescribeConfigs, &Resource::Group(id));
         config_resources.extend(

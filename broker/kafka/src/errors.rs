@@ -11,6 +11,8 @@ pub const DELEGATION_TOKEN_AUTH_DISABLED: i16 = 61;
 pub const DELEGATION_TOKEN_REQUEST_NOT_ALLOWED: i16 = 64;
 pub const DELEGATION_TOKEN_AUTHORIZATION_FAILED: i16 = 65;
 pub const INVALID_PRINCIPAL_TYPE: i16 = 67;
+pub const UNKNOWN_SUBSCRIPTION_ID: i16 = 117;
+pub const TELEMETRY_TOO_LARGE: i16 = 118;
 
 /// The Kafka error code of a refusal.
 ///

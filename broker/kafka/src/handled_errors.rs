@@ -70,6 +70,9 @@ fn retriable_errors(key: ApiKey, depth: usize) -> RetriableErrors {
             &[UnknownTopicOrPartition, NotLeaderOrFollower, RequestTimedOut, KafkaStorageError],
             NotLeaderOrFollower,
         ),
+        ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry => {
+            (&[ThrottlingQuotaExceeded], ThrottlingQuotaExceeded)
+        }
         ApiKey::DescribeProducers => (&[UnknownTopicOrPartition, NotLeaderOrFollower], NotLeaderOrFollower),
         ApiKey::WriteTxnMarkers => {
             (&[UnknownTopicOrPartition, NotLeaderOrFollower, BrokerNotAvailable], NotLeaderOrFollower)

@@ -116,6 +116,8 @@ pub fn are_known(image: &Image, caller: &Caller, request: &Request) -> bool {
         | Request::ListTransactions(_)
         | Request::ConsumerGroupHeartbeat(_)
         | Request::ConsumerGroupDescribe(_)
+        | Request::GetTelemetrySubscriptions(_)
+        | Request::PushTelemetry(_)
         | Request::ListConfigResources(_)
         | Request::ShareGroupHeartbeat(_)
         | Request::ShareGroupDescribe(_)

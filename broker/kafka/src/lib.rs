@@ -61,6 +61,7 @@ pub mod request;
 pub mod response_writer;
 pub mod server;
 pub mod share;
+pub mod telemetry;
 #[cfg(test)]
 mod tests;
 pub mod throttle;

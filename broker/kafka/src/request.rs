@@ -50,7 +50,7 @@ pub enum RequestError {
 /// Checks the API key and length before the body is read, so that a rejected request takes no memory.
 pub fn key(number: i16, length: usize) -> Result<ApiKey, RequestError> {
     let key = ApiKey::from_number(number).ok_or(DecodeError::UnknownApi(number))?;
-    if key != ApiKey::Produce && length > NON_PRODUCE_BYTES_MAX {
+    if !has_opaque_payload(key) && length > NON_PRODUCE_BYTES_MAX {
         return Err(RequestError::TooLong { name: key.name(), length });
     }
     Ok(key)
@@ -94,5 +94,10 @@ pub fn decode(
 
 /// The most memory that a request of this length takes, in bytes; records are not copied.
 pub fn memory(key: ApiKey, length: usize) -> usize {
-    if key == ApiKey::Produce { length } else { length * DECODED_SIZE_FACTOR }
+    if has_opaque_payload(key) { length } else { length * DECODED_SIZE_FACTOR }
+}
+
+/// Whether most of the request is a payload that decoding does not copy, and whose size the handler checks.
+fn has_opaque_payload(key: ApiKey) -> bool {
+    matches!(key, ApiKey::Produce | ApiKey::PushTelemetry)
 }

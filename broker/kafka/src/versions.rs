@@ -39,6 +39,9 @@ const SHARE_APIS: [ApiKey; 7] = [
     ApiKey::DeleteShareGroupOffsets,
 ];
 
+/// Advertised only while a subscription exists, so that the clients of other clusters send no extra requests.
+const TELEMETRY_APIS: [ApiKey; 2] = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
+
 /// Clients from this version on can read a supported feature whose lowest level is 0.
 const KNOWS_LEVEL_0: i16 = 4;
 
@@ -87,13 +90,20 @@ pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersio
     if let Err(code) = check(&request, context.version, state.cluster_id(), state.node_id) {
         return ApiVersionsResponse { error_code: code.number(), ..ApiVersionsResponse::default() };
     }
+    if let Some(connection) = &context.caller.open_connection
+        && !request.client_software_name.is_empty()
+    {
+        connection.set_software(&request.client_software_name, &request.client_software_version);
+    }
     let image = context.state.image();
+    let has_subscriptions = image.configs().subscriptions().next().is_some();
     let supported =
         features(image.level()).filter(|(_, min, _)| *min > 0 || context.version >= KNOWS_LEVEL_0);
     ApiVersionsResponse {
         error_code: NONE,
         api_keys: apis(image.level())
             .filter(|key| *key != ApiKey::VltavaExport || mirror_export::is_advertised_to(&context.caller))
+            .filter(|key| has_subscriptions || !TELEMETRY_APIS.contains(key))
             .map(advertised)
             .collect(),
         supported_features: supported
@@ -235,6 +245,8 @@ mod tests {
 66 ListTransactions 0-2
 68 ConsumerGroupHeartbeat 0-1
 69 ConsumerGroupDescribe 0-1
+71 GetTelemetrySubscriptions 0-0
+72 PushTelemetry 0-0
 74 ListConfigResources 0-1
 75 DescribeTopicPartitions 0-0
 76 ShareGroupHeartbeat 1-1

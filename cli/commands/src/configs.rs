@@ -1,4 +1,4 @@
-//! `vltava configs`: shows and changes configs of topics, consumer groups, single brokers, and all brokers.
+//! `vltava configs`: shows and changes configs of topics, groups, brokers, the cluster and client metrics.
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -9,7 +9,7 @@ use vltava_proto::v1::{
 
 use crate::client::{self, FirstError};
 use crate::context::Context;
-use crate::exit::CliResult;
+use crate::exit::{CliError, CliResult};
 use crate::output::{self, Rows};
 use crate::schedule_warnings;
 use crate::text;
@@ -36,6 +36,7 @@ Examples:
   vltava configs describe --broker 1              dynamic and config file settings
   vltava configs describe --broker 1 --all        all effective values
   vltava configs describe --group billing --all   session timeout and heartbeat interval of its members
+  vltava configs describe --client-metrics        all subscriptions to client metrics
   vltava configs describe --cluster")]
     Describe {
         #[command(flatten)]
@@ -48,6 +49,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   vltava configs alter --topic orders --add-config retention.ms=7d --delete-config segment.bytes
+  vltava configs alter --client-metrics all --add-config 'metrics=*' --add-config interval.ms=30s
   vltava configs alter --cluster --add-config min.insync.replicas=2")]
     #[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["add_config", "delete_config"]))]
     Alter {
@@ -80,6 +82,9 @@ struct Target {
     /// The configs of all brokers
     #[arg(long)]
     cluster: bool,
+    /// A subscription to client metrics; without a name, `describe` shows all
+    #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "")]
+    client_metrics: Option<String>,
 }
 
 impl From<Target> for ConfigTarget {
@@ -88,7 +93,10 @@ impl From<Target> for ConfigTarget {
             (Some(name), _, _) => (ConfigResource::Topic, name),
             (None, Some(id), _) => (ConfigResource::Group, id),
             (None, None, Some(id)) => (ConfigResource::Broker, id.to_string()),
-            (None, None, None) => (ConfigResource::Cluster, String::new()),
+            (None, None, None) => match target.client_metrics {
+                Some(name) => (ConfigResource::ClientMetrics, name),
+                None => (ConfigResource::Cluster, String::new()),
+            },
         };
         Self { resource: resource.into(), name }
     }
@@ -123,6 +131,19 @@ struct AlterReport {
 pub async fn run(args: ConfigsArgs, context: &Context) -> CliResult {
     let admin = client::admin(context)?;
     match args.command {
+        ConfigsCommand::Describe { target, all } if target.client_metrics.as_deref() == Some("") => {
+            let mut subscriptions = Vec::new();
+            for description in admin.describe_configs(vec![target.into()]).await? {
+                if let Some(detail) = &description.error {
+                    return Err(client::resource_error(detail));
+                }
+                subscriptions.push(view(description, all));
+            }
+            output::print(context.format, &subscriptions, |views| subscriptions_table(views))
+        }
+        ConfigsCommand::Alter { target, .. } if target.client_metrics.as_deref() == Some("") => {
+            Err(CliError::usage("name the subscription: --client-metrics NAME"))
+        }
         ConfigsCommand::Describe { target, all } => {
             let mut errors = FirstError::default();
             for description in admin.describe_configs(vec![target.into()]).await? {
@@ -185,6 +206,7 @@ fn is_set_for(source: ConfigSource, resource: ConfigResource) -> bool {
     match resource {
         ConfigResource::Topic => source == ConfigSource::Topic,
         ConfigResource::Group => source == ConfigSource::Group,
+        ConfigResource::ClientMetrics => source == ConfigSource::ClientMetrics,
         ConfigResource::Broker => source != ConfigSource::Default,
         ConfigResource::Cluster | ConfigResource::Unspecified => source == ConfigSource::Cluster,
     }
@@ -198,6 +220,7 @@ fn source(source: ConfigSource) -> &'static str {
         ConfigSource::Cluster => "cluster",
         ConfigSource::File => "file",
         ConfigSource::Group => "group",
+        ConfigSource::ClientMetrics => "client-metrics",
     }
 }
 
@@ -205,6 +228,7 @@ fn resource(target: &ConfigTarget) -> &'static str {
     match target.resource() {
         ConfigResource::Topic => "topic",
         ConfigResource::Group => "group",
+        ConfigResource::ClientMetrics => "client-metrics",
         ConfigResource::Broker => "broker",
         ConfigResource::Cluster | ConfigResource::Unspecified => "cluster",
     }
@@ -212,6 +236,19 @@ fn resource(target: &ConfigTarget) -> &'static str {
 
 fn full_name(resource: &str, name: &str) -> String {
     format!("{resource} {name}").trim_end().to_owned()
+}
+
+fn subscriptions_table(subscriptions: &[Configs]) -> String {
+    if subscriptions.is_empty() {
+        return "There are no subscriptions to client metrics.\n".to_owned();
+    }
+    let mut rows = Rows::new(&["subscription", "name", "value"]);
+    for subscription in subscriptions {
+        for config in &subscription.configs {
+            rows.add([&subscription.name, &config.name, &config.value]);
+        }
+    }
+    rows.render()
 }
 
 fn table(view: &Configs) -> String {

@@ -6,7 +6,10 @@ use std::net::{IpAddr, SocketAddr};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use vltava_health::duration_text;
-use vltava_proto::v1::{ClientConnection, ConnectionFilter, ListConnectionsRequest, ListConnectionsResponse};
+use vltava_proto::v1::{
+    ClientConnection, ClientMetric, ClientTelemetry, ConnectionFilter, ListConnectionsRequest,
+    ListConnectionsResponse,
+};
 
 use crate::context::Context;
 use crate::disk_usage::size_text;
@@ -33,6 +36,7 @@ enum ConnectionsCommand {
 Examples:
   vltava connections list
   vltava connections list --user alice --broker 2
+  vltava connections list --client-id billing --metrics
   vltava connections list --output json | jq -r '.connections[].host' | sort | uniq -c
 
 For gRPC clients, the user agent is shown as the client ID. `vltava top --show clients` shows throughput.")]
@@ -43,6 +47,10 @@ For gRPC clients, the user agent is shown as the client ID. `vltava top --show c
         /// Include inter-broker connections
         #[arg(long)]
         with_brokers: bool,
+
+        /// Show the metrics that each client has pushed
+        #[arg(long)]
+        metrics: bool,
     },
     /// Close the client connections that match all filters
     #[command(after_help = "\
@@ -111,6 +119,26 @@ struct Connection {
     age_ms: u64,
     received_bytes: u64,
     sent_bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    telemetry: Option<TelemetryView>,
+}
+
+#[derive(Serialize)]
+struct TelemetryView {
+    instance_id: String,
+    software: String,
+    age_ms: u64,
+    /// With those that are not listed.
+    metric_count: u32,
+    metrics: Vec<MetricView>,
+}
+
+#[derive(Serialize)]
+struct MetricView {
+    name: String,
+    labels: String,
+    value: f64,
+    is_counter: bool,
 }
 
 fn client_address(text: &str) -> Result<(IpAddr, Option<u16>), String> {
@@ -135,10 +163,19 @@ impl From<FilterArgs> for ConnectionFilter {
 
 pub async fn run(args: ConnectionsArgs, context: &Context) -> CliResult {
     match args.command {
-        ConnectionsCommand::List { filter, with_brokers } => {
-            let request = ListConnectionsRequest { here: false, filter: Some(filter.into()), with_brokers };
+        ConnectionsCommand::List { filter, with_brokers, metrics } => {
+            let request = ListConnectionsRequest {
+                here: false,
+                filter: Some(filter.into()),
+                with_brokers,
+                with_metrics: metrics,
+            };
             let found = Connections::from(client::admin(context)?.list_connections(request).await?);
-            output::print(context.format, &found, Connections::table)?;
+            output::print(
+                context.format,
+                &found,
+                if metrics { Connections::metrics_text } else { Connections::table },
+            )?;
             if let Some(note) = found.missing_note() {
                 eprintln!("vltava: {note}");
             }
@@ -220,19 +257,40 @@ impl From<ClientConnection> for Connection {
             age_ms: connection.age_ms,
             received_bytes: connection.received_bytes,
             sent_bytes: connection.sent_bytes,
+            telemetry: connection.telemetry.map(TelemetryView::from),
         }
+    }
+}
+
+impl From<ClientTelemetry> for TelemetryView {
+    fn from(
+        ClientTelemetry { instance_id, software, age_ms, metric_count, metrics }: ClientTelemetry,
+    ) -> Self {
+        let metrics = metrics.into_iter().map(|ClientMetric { name, labels, value, is_counter }| {
+            MetricView { name, labels, value, is_counter }
+        });
+        Self { instance_id, software, age_ms, metric_count, metrics: metrics.collect() }
+    }
+}
+
+impl Connection {
+    fn address(&self) -> String {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 }
 
 impl Connections {
     fn table(&self) -> String {
-        let mut rows =
-            Rows::new(&["address", "user", "client", "broker", "listener", "received", "sent", "open for"]);
+        let has_metrics = self.connections.iter().any(|it| it.telemetry.is_some());
+        let mut columns =
+            vec!["address", "user", "client", "broker", "listener", "received", "sent", "open for"];
+        columns.extend(has_metrics.then_some("metrics"));
+        let mut rows = Rows::new(&columns);
         let text = |text: &str| if text.is_empty() { "-".to_owned() } else { one_line(text) };
         for it in &self.connections {
-            let host = if it.host.contains(':') { format!("[{}]", it.host) } else { it.host.clone() };
-            rows.add([
-                format!("{host}:{}", it.port),
+            let cells = [
+                it.address(),
                 text(user_name(&it.principal)),
                 text(&it.client_id),
                 it.broker.to_string(),
@@ -240,12 +298,47 @@ impl Connections {
                 size_text(Some(it.received_bytes)),
                 size_text(Some(it.sent_bytes)),
                 duration_text(it.age_ms / 1000),
-            ]);
+                it.telemetry.as_ref().map_or_else(|| "-".to_owned(), |it| it.metric_count.to_string()),
+            ];
+            rows.add(cells.into_iter().take(columns.len()));
         }
         match self.count.saturating_sub(self.connections.len() as u64) {
             0 => rows.render(),
             more => format!("{}and {} more that have carried less\n", rows.render(), grouped(more)),
         }
+    }
+
+    /// A heading and a table for each connection that has metrics.
+    fn metrics_text(&self) -> String {
+        let mut sections = Vec::new();
+        for it in &self.connections {
+            let Some(telemetry) = &it.telemetry else { continue };
+            let heading = format!(
+                "{} ({}) at {}, instance {}, pushed to broker {} {} ago",
+                it.client_id,
+                telemetry.software,
+                it.address(),
+                telemetry.instance_id,
+                it.broker,
+                duration_text(telemetry.age_ms / 1000)
+            );
+            let mut rows = Rows::new(&["metric", "value", "labels"]);
+            for metric in &telemetry.metrics {
+                let value = format!("{:.3}", metric.value);
+                let value = value.trim_end_matches('0').trim_end_matches('.');
+                rows.add([one_line(&metric.name), value.to_owned(), one_line(&metric.labels)]);
+            }
+            let note = match (telemetry.metric_count as usize).saturating_sub(telemetry.metrics.len()) {
+                0 => String::new(),
+                more => format!("and {more} more: select fewer clients, or get Describe on their topics\n"),
+            };
+            sections.push(format!("{}\n{}{note}", one_line(&heading), rows.render()));
+        }
+        if sections.is_empty() {
+            return "No such client has pushed metrics. `vltava configs describe --client-metrics` shows the \
+                    subscriptions.\n".to_owned();
+        }
+        sections.join("\n")
     }
 
     fn missing_note(&self) -> Option<String> {

@@ -9,7 +9,7 @@ import { withQuery } from "../route.js";
 import { configsPage } from "./configs.js";
 
 /** @returns {Tab[]} */
-export const brokersTabs = () => [["brokers", "Brokers"], ["moves", "Reassignments"], ["healing", "Healing"]];
+export const brokersTabs = () => [["brokers", "Brokers"], ["moves", "Reassignments"], ["healing", "Healing"], ["clients", "Clients"]];
 
 /** @type {Omit<Frame, "title">} */
 const BROKER = {

@@ -1,6 +1,7 @@
 // All pages, by their names in addresses.
 
 import { broker, brokerConfigs, brokers } from "./brokers.js";
+import { client, clients } from "./clients.js";
 import { controllers } from "./controllers.js";
 import { deadLetter, deadLetters } from "./dead-letters.js";
 import { group, groups, members, readers } from "./groups.js";
@@ -19,5 +20,5 @@ export const PAGES = {
   overview, topics, deleted, topic, records, search, readers, configs: topicConfigs, groups, group, members,
   "mirrored-topics": mirroredTopics, "mirrored-groups": mirroredGroups,
   "dead-letters": deadLetters, "dead-letter": deadLetter, schemas, subject,
-  brokers, broker, "broker-configs": brokerConfigs, moves, healing, controllers, transactions, transaction,
+  brokers, broker, "broker-configs": brokerConfigs, moves, healing, clients, client, controllers, transactions, transaction,
 };

@@ -162,6 +162,7 @@ impl ChangeCollector {
             ConfigTarget::Broker(node) => format!("broker {node}"),
             ConfigTarget::Cluster => CLUSTER.to_owned(),
             ConfigTarget::Group(id) => format!("group {id}"),
+            ConfigTarget::ClientMetrics(name) => format!("client-metrics {name}"),
         };
         let shown = |value: Option<&str>| match value {
             None => "(default)".to_owned(),

@@ -115,6 +115,7 @@ fn entries(image: &Image, target: &ConfigTarget) -> Vec<ConfigEntry> {
         ConfigTarget::Broker(_) => ConfigSource::Broker,
         ConfigTarget::Cluster => ConfigSource::Cluster,
         ConfigTarget::Group(_) => ConfigSource::Group,
+        ConfigTarget::ClientMetrics(_) => ConfigSource::ClientMetrics,
     };
     let entry = |(name, value): (&str, &str)| ConfigEntry {
         name: name.to_owned(),

@@ -29,7 +29,7 @@ pub use hyper::Method as WebMethod;
 pub use lazy_service::LazyService;
 pub use listen::{Accept, Incoming, Listener};
 pub use messages::{MessageSplitBody, WithRequests, WithResponses};
-pub use open_connections::{ClientIdentity, OpenConnection, OpenConnections, RecordBytes};
+pub use open_connections::{ClientIdentity, ClientSoftware, OpenConnection, OpenConnections, RecordBytes};
 pub use preface_deadline::PrefaceDeadline;
 pub use response_guards::{GuardedBody, ResponseGuards, WithResponseGuards};
 pub use tls::{

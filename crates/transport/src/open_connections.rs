@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Poll, Waker};
 
 use atomic_waker::AtomicWaker;
@@ -30,12 +30,15 @@ struct ConnectionTable {
 /// What is known of one connection. It may outlive the socket.
 #[derive(Debug)]
 pub struct OpenConnection {
+    /// Unique in its list, and higher for later connections.
+    pub number: u64,
     pub listener: Arc<str>,
     /// `None` on a network without addresses.
     pub address: Option<SocketAddr>,
     pub is_encrypted: bool,
     pub opened_at: Instant,
     identity: Mutex<ClientIdentity>,
+    software: OnceLock<ClientSoftware>,
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
     produced_bytes: AtomicU64,
@@ -53,6 +56,13 @@ pub struct ClientIdentity {
     pub is_broker: bool,
 }
 
+/// The library of a Kafka client, as it names itself.
+#[derive(Clone, Default, Debug)]
+pub struct ClientSoftware {
+    pub name: String,
+    pub version: String,
+}
+
 /// Bytes of records that a client has written and read, as quotas count them.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct RecordBytes {
@@ -63,18 +73,22 @@ pub struct RecordBytes {
 /// Keeps a connection in the list until it is dropped.
 pub(crate) struct Listing {
     list: OpenConnections,
-    number: u64,
     pub connection: Arc<OpenConnection>,
 }
 
 impl OpenConnections {
     pub(crate) fn add(&self, listener: Arc<str>, address: Option<SocketAddr>, is_encrypted: bool) -> Listing {
+        let mut table = self.lock();
+        table.last_number += 1;
+        let number = table.last_number;
         let connection = Arc::new(OpenConnection {
+            number,
             listener,
             address,
             is_encrypted,
             opened_at: Instant::now(),
             identity: Mutex::default(),
+            software: OnceLock::new(),
             received_bytes: AtomicU64::new(0),
             sent_bytes: AtomicU64::new(0),
             produced_bytes: AtomicU64::new(0),
@@ -82,11 +96,12 @@ impl OpenConnections {
             must_close: AtomicBool::new(false),
             task: AtomicWaker::new(),
         });
-        let mut table = self.lock();
-        table.last_number += 1;
-        let number = table.last_number;
         table.open.insert(number, connection.clone());
-        Listing { list: self.clone(), number, connection }
+        Listing { list: self.clone(), connection }
+    }
+
+    pub fn contains(&self, number: u64) -> bool {
+        self.lock().open.contains_key(&number)
     }
 
     /// The oldest first.
@@ -118,7 +133,7 @@ impl Drop for Listing {
         // The waker would keep the memory of the task.
         self.connection.task.take();
         let mut table = self.list.lock();
-        table.open.remove(&self.number);
+        table.open.remove(&self.connection.number);
         if self.connection.has_usage() && table.closed.len() < CLOSED_MAX {
             table.closed.push(self.connection.clone());
         }
@@ -133,6 +148,18 @@ impl OpenConnection {
         if (&*known.principal, &*known.client_id, known.is_broker) != (principal, client_id, is_broker) {
             *known = ClientIdentity { principal: principal.into(), client_id: client_id.into(), is_broker };
         }
+    }
+
+    /// Only the first call has an effect.
+    pub fn set_software(&self, name: &str, version: &str) {
+        self.software.get_or_init(|| ClientSoftware {
+            name: format!("{name:.CLIENT_ID_BYTES_MAX$}"),
+            version: format!("{version:.CLIENT_ID_BYTES_MAX$}"),
+        });
+    }
+
+    pub fn software(&self) -> Option<&ClientSoftware> {
+        self.software.get()
     }
 
     pub fn identity(&self) -> ClientIdentity {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
-use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::{ErrorCode, NodeId, Refusal};
@@ -21,12 +21,15 @@ use vltava_transport::{ClientIdentity, OpenConnection};
 /// Connections of one broker in a response.
 const LISTED_MAX: usize = 10_000;
 
+/// The client metrics of all brokers in a response.
+const METRICS_BYTES_MAX: usize = 24 << 20;
+
 /// A user waits for the response; a broker that takes longer is reported as missing.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Action {
-    List { with_brokers: bool },
+    List { with_brokers: bool, with_metrics: bool },
     Close,
 }
 
@@ -36,8 +39,15 @@ pub async fn list(
     request: ListConnectionsRequest,
 ) -> Result<ListConnectionsResponse, Refusal> {
     authorise(caller, Operation::Describe, &Resource::Cluster)?;
-    let action = Action::List { with_brokers: request.with_brokers };
-    run(state, caller, action, &request.filter.unwrap_or_default(), request.here).await
+    let action = Action::List { with_brokers: request.with_brokers, with_metrics: request.with_metrics };
+    let mut response = run(state, caller, action, &request.filter.unwrap_or_default(), request.here).await?;
+    for telemetry in response.connections.iter_mut().filter_map(|it| it.telemetry.as_mut()) {
+        telemetry.metrics.retain(|metric| {
+            let mut topics = metric.labels.split(',').filter_map(|label| label.strip_prefix("topic="));
+            topics.all(|topic| may(caller, Operation::Describe, &Resource::Topic(topic)))
+        });
+    }
+    Ok(response)
 }
 
 pub async fn close(
@@ -108,8 +118,15 @@ async fn run_remote(
     let call = async |channel| {
         let mut broker = ActivityClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         match action {
-            Action::List { with_brokers } => {
-                broker.list_connections(ListConnectionsRequest { here: true, filter, with_brokers }).await
+            Action::List { with_brokers, with_metrics } => {
+                broker
+                    .list_connections(ListConnectionsRequest {
+                        here: true,
+                        filter,
+                        with_brokers,
+                        with_metrics,
+                    })
+                    .await
             }
             Action::Close => broker.close_connections(CloseConnectionsRequest { here: true, filter }).await,
         }
@@ -129,7 +146,7 @@ fn run_local(
         let identity = connection.identity();
         let is_own = caller.open_connection.as_ref().is_some_and(|own| Arc::ptr_eq(own, &connection));
         let is_wanted = match action {
-            Action::List { with_brokers } => with_brokers || !identity.is_broker,
+            Action::List { with_brokers, .. } => with_brokers || !identity.is_broker,
             Action::Close => !identity.is_broker && !is_own,
         };
         if is_wanted && matches(filter, host, &connection, &identity) {
@@ -145,7 +162,13 @@ fn run_local(
     }
     found.sort_by_key(|(bytes, ..)| Reverse(*bytes));
     let listed = found.iter().take(LISTED_MAX);
-    let connections = listed.map(|(_, connection, identity)| describe(state.node_id, connection, identity));
+    let mut room_bytes = match action {
+        Action::List { with_metrics: true, .. } if filter.broker_id.is_some() => METRICS_BYTES_MAX,
+        Action::List { with_metrics: true, .. } => METRICS_BYTES_MAX / state.image().brokers().count().max(1),
+        Action::List { .. } | Action::Close => 0,
+    };
+    let connections =
+        listed.map(|(_, connection, identity)| describe(state, connection, identity, &mut room_bytes));
     ListConnectionsResponse { connections: connections.collect(), count, missing_brokers: Vec::new() }
 }
 
@@ -163,9 +186,14 @@ fn matches(
         && filter.port.is_none_or(|port| connection.address.is_some_and(|it| u32::from(it.port()) == port))
 }
 
-fn describe(node: NodeId, connection: &OpenConnection, identity: &ClientIdentity) -> ClientConnection {
+fn describe(
+    state: &BrokerState,
+    connection: &OpenConnection,
+    identity: &ClientIdentity,
+    room_bytes: &mut usize,
+) -> ClientConnection {
     ClientConnection {
-        broker_id: node.get(),
+        broker_id: state.node_id.get(),
         listener: connection.listener.to_string(),
         client: Some(ClientName {
             principal: identity.principal.to_string(),
@@ -178,6 +206,7 @@ fn describe(node: NodeId, connection: &OpenConnection, identity: &ClientIdentity
         age_ms: u64::try_from(connection.opened_at.elapsed().as_millis()).unwrap_or(u64::MAX),
         received_bytes: connection.received_bytes(),
         sent_bytes: connection.sent_bytes(),
+        telemetry: state.client_metrics.describe(connection.number, room_bytes),
     }
 }
 

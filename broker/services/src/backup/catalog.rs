@@ -110,7 +110,7 @@ fn cluster_settings(image: &Image, caller: &Caller, with_passwords: bool) -> Res
     }
     for target in image.configs().targets() {
         match target {
-            ConfigTarget::Cluster => {}
+            ConfigTarget::Cluster | ConfigTarget::ClientMetrics(_) => {}
             ConfigTarget::Group(id) => authorise(caller, Operation::DescribeConfigs, &Resource::Group(id))?,
             ConfigTarget::Topic(_) | ConfigTarget::Broker(_) => continue,
         }

@@ -266,6 +266,7 @@ fn target_name(target: &ConfigTarget) -> String {
         ConfigTarget::Broker(node) => format!("broker {node}"),
         ConfigTarget::Cluster => "cluster".into(),
         ConfigTarget::Group(id) => format!("group {id}"),
+        ConfigTarget::ClientMetrics(name) => format!("client-metrics {name}"),
     }
 }
 

@@ -45,7 +45,7 @@ async fn describe(admin: &Admin, row: &RowId, overview: &Overview) -> Result<Str
 }
 
 async fn connections(admin: &Admin, filter: ConnectionFilter) -> Result<String, ClientError> {
-    let request = ListConnectionsRequest { here: false, filter: Some(filter), with_brokers: false };
+    let request = ListConnectionsRequest { filter: Some(filter), ..Default::default() };
     Ok(connections_text(admin.list_connections(request).await?))
 }
 

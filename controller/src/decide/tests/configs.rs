@@ -178,6 +178,22 @@ fn groups_have_configs_of_their_own_once_the_upgrade_is_final() {
 }
 
 #[test]
+fn subscriptions_to_client_metrics_need_their_level_and_are_limited() {
+    let subscribe = |name: &str| request(ConfigResource::ClientMetrics, name, &[("metrics", "*")], &[]);
+    assert_eq!(code(&Cluster::at(Level::MIRRORS), &subscribe("all")), ErrorCode::UnsupportedVersion);
+    let mut cluster = Cluster::at(Level::CLIENT_METRICS);
+    for name in ["", "a\nb", &"s".repeat(256)] {
+        assert_eq!(code(&cluster, &subscribe(name)), ErrorCode::InvalidRequest);
+    }
+    for number in 0..100 {
+        let decision = alter_configs::decide(&cluster.view(), &subscribe(&number.to_string())).unwrap();
+        cluster.commit(decision);
+    }
+    assert_eq!(code(&cluster, &subscribe("more")), ErrorCode::InvalidConfig);
+    assert!(alter_configs::decide(&cluster.view(), &subscribe("7")).is_ok());
+}
+
+#[test]
 fn logs_are_compacted_only_where_every_node_can_read_them() {
     for (level, expected) in [(Level::FIRST, Some(ErrorCode::InvalidConfig)), (Level::COMPACTION, None)] {
         let mut cluster = Cluster::at(level);

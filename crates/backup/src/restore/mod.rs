@@ -234,11 +234,13 @@ pub async fn restore(
     report.notes.extend(targets.iter().filter_map(|target| disk_note(target, &defaults)));
 
     missing.set_configs(job, admin, ConfigResource::Cluster, true).await?;
+    missing.set_configs(job, admin, ConfigResource::ClientMetrics, true).await?;
     topics::validate(job, admin, &mut targets, &defaults.restored).await?;
     if !options.is_dry_run {
         // Before any topic opens, so that its records can be decoded.
         schemas::merge(job, admin, saved_schemas, false).await?;
         missing.set_configs(job, admin, ConfigResource::Cluster, false).await?;
+        missing.set_configs(job, admin, ConfigResource::ClientMetrics, false).await?;
         topics::create(job, admin, &mut targets).await?;
         // First, so that members who join meanwhile find their positions.
         groups::import(job, admin, &groups::positions(&saved_groups, &rewind, &targets).groups).await?;

@@ -173,11 +173,14 @@ async fn missing_configs(
             .pop()
             .unwrap_or_default();
         BackupError::check(present.error)?;
-        let own = if target.resource() == ConfigResource::Group {
-            ConfigSource::Group
-        } else {
-            ConfigSource::Cluster
+        let own = match target.resource() {
+            ConfigResource::Group => ConfigSource::Group,
+            _ => ConfigSource::Cluster,
         };
+        // A mix of two subscriptions with the same name would select what neither does.
+        if present.entries.iter().any(|entry| entry.source() == ConfigSource::ClientMetrics) {
+            set.clear();
+        }
         set.retain(|name, _| {
             present.entries.iter().all(|entry| entry.name != *name || entry.source() != own)
         });

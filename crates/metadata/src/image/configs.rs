@@ -18,6 +18,8 @@ pub enum ConfigTarget {
     Broker(NodeId),
     /// All brokers.
     Cluster,
+    /// A subscription to client metrics, by name.
+    ClientMetrics(Arc<str>),
     /// A consumer group, by its id.
     Group(Arc<str>),
 }
@@ -35,6 +37,10 @@ impl ConfigTarget {
                 .map_err(|_| RecordError::Malformed("broker id")),
             ConfigResource::Cluster if name.is_empty() => Ok(Self::Cluster),
             ConfigResource::Cluster => Err(RecordError::Malformed("name of the cluster's configs")),
+            ConfigResource::ClientMetrics if name.is_empty() => {
+                Err(RecordError::Malformed("subscription name"))
+            }
+            ConfigResource::ClientMetrics => Ok(Self::ClientMetrics(name.into())),
             ConfigResource::Group if name.is_empty() => Err(RecordError::Malformed("group id")),
             ConfigResource::Group => Ok(Self::Group(name.into())),
         }
@@ -46,6 +52,7 @@ impl ConfigTarget {
             Self::Topic(name) => (ConfigResource::Topic, name.to_string()),
             Self::Broker(node) => (ConfigResource::Broker, node.to_string()),
             Self::Cluster => (ConfigResource::Cluster, String::new()),
+            Self::ClientMetrics(name) => (ConfigResource::ClientMetrics, name.to_string()),
             Self::Group(id) => (ConfigResource::Group, id.to_string()),
         }
     }
@@ -80,6 +87,21 @@ impl ConfigsImage {
     /// All targets that have a value.
     pub fn targets(&self) -> impl Iterator<Item = &ConfigTarget> {
         self.by_target.keys()
+    }
+
+    /// The subscriptions to client metrics, by name.
+    pub fn subscriptions(&self) -> impl Iterator<Item = &ConfigTarget> {
+        let targets =
+            self.by_target.range(ConfigTarget::ClientMetrics(Arc::default())..).map(|(target, _)| target);
+        targets.take_while(|target| matches!(target, ConfigTarget::ClientMetrics(_)))
+    }
+
+    pub fn has_same_subscriptions(&self, other: &Self) -> bool {
+        self.by_target.ptr_eq(&other.by_target)
+            || self
+                .subscriptions()
+                .chain(other.subscriptions())
+                .all(|target| self.has_same_values(other, target))
     }
 
     /// Whether anything was set on a group.

@@ -171,6 +171,10 @@ impl Image {
             Record::Config(record) => {
                 let target = ConfigTarget::from_record(record)?;
                 let level = self.level();
+                if matches!(target, ConfigTarget::ClientMetrics(_)) && level < Level::CLIENT_METRICS {
+                    let what = "a subscription to client metrics";
+                    return Err(RecordError::TooEarly { what, needs: Level::CLIENT_METRICS, level });
+                }
                 if matches!(target, ConfigTarget::Group(_)) && level < Level::GROUP_CONFIGS {
                     let what = "a group's config";
                     let needs = Level::GROUP_CONFIGS;

@@ -77,7 +77,7 @@ impl Compression {
     }
 
     /// Appends `records`, compressed, to `out`.
-    pub(super) fn compress(self, records: &[u8], out: &mut Vec<u8>) {
+    pub fn compress(self, records: &[u8], out: &mut Vec<u8>) {
         let written = match self {
             Self::None => out.write_all(records),
             Self::Gzip => compress_gzip(records, out),
@@ -86,6 +86,14 @@ impl Compression {
             Self::Zstd => compress_zstd(records, out),
         };
         written.expect("writing to memory does not fail, and a codec takes any bytes");
+    }
+
+    /// Decompresses untrusted data that is not part of a batch.
+    ///
+    /// # Errors
+    /// [`BatchError::DecompressedTooLarge`] beyond `limit` bytes, and [`BatchError::Decompress`].
+    pub fn decompress_within(self, data: &[u8], limit: usize) -> Result<Vec<u8>, BatchError> {
+        Ok(self.decompress(data, limit)?.bytes)
     }
 
     /// Decompresses `data` to at most `limit` bytes.

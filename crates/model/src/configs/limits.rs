@@ -33,6 +33,12 @@ pub struct BrokerLimits {
     pub connections_per_address: u32,
     /// `max.incremental.fetch.session.cache.slots`; `None` follows the number of connections.
     pub fetch_sessions: Option<u64>,
+    /// `telemetry.max.bytes`.
+    pub telemetry_push_bytes: u32,
+    /// `telemetry.memory.max.bytes`.
+    pub telemetry_memory_bytes: u32,
+    /// `telemetry.series.max`.
+    pub telemetry_series: u32,
 }
 
 impl BrokerLimits {
@@ -58,6 +64,9 @@ impl BrokerLimits {
             connections: layers.count(&table::MAX_CONNECTIONS)?,
             connections_per_address: layers.count(&table::MAX_CONNECTIONS_PER_IP)?,
             fetch_sessions: layers.limit(&table::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS)?,
+            telemetry_push_bytes: layers.count(&table::TELEMETRY_MAX_BYTES)?,
+            telemetry_memory_bytes: layers.count(&table::TELEMETRY_MEMORY_MAX_BYTES)?,
+            telemetry_series: layers.count(&table::TELEMETRY_SERIES_MAX)?,
         })
     }
 }

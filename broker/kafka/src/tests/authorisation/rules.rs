@@ -636,6 +636,8 @@ fn cluster_rules() -> Vec<Rule> {
     });
     vec![
         rule(0, message!(api_versions_request::ApiVersionsRequest {}), []),
+        rule(0, message!(get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest {}), []),
+        rule(0, message!(push_telemetry_request::PushTelemetryRequest {}), []),
         rule(1, message!(sasl_handshake_request::SaslHandshakeRequest {}), []),
         rule(2, message!(sasl_authenticate_request::SaslAuthenticateRequest {}), []),
         rule(1, message!(describe_cluster_request::DescribeClusterRequest {}), []),
