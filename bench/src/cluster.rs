@@ -30,6 +30,7 @@ struct Node {
     grpc: u16,
     controller: u16,
     http: u16,
+    kafka: Option<u16>,
 }
 
 /// Its processes are killed when it is dropped.
@@ -49,17 +50,35 @@ impl Cluster {
 
     /// Like [`Self::start`], with a role for all nodes and additional lines for their config files.
     pub fn start_with(site: &Site, count: u32, role: Role, settings: &str) -> Fallible<Self> {
-        let mut cluster = Self::prepare(site, count, role, settings)?;
-        (1..=count).try_for_each(|id| cluster.spawn(id))?;
-        (1..=count).try_for_each(|id| cluster.wait_ready(id))?;
-        Ok(cluster)
+        Self::prepare(site, count, role, settings)?.start_all()
+    }
+
+    /// Like [`Self::start`], with Kafka listeners.
+    pub fn start_with_kafka(site: &Site, count: u32) -> Fallible<Self> {
+        Self::configure(site, count, Role::Both, "", true)?.start_all()
+    }
+
+    fn start_all(mut self) -> Fallible<Self> {
+        self.ids().into_iter().try_for_each(|id| self.spawn(id))?;
+        self.ids().into_iter().try_for_each(|id| self.wait_ready(id))?;
+        Ok(self)
     }
 
     /// Writes the config files, and starts nothing.
     pub fn prepare(site: &Site, count: u32, role: Role, settings: &str) -> Fallible<Self> {
+        Self::configure(site, count, role, settings, false)
+    }
+
+    fn configure(site: &Site, count: u32, role: Role, settings: &str, has_kafka: bool) -> Fallible<Self> {
         let mut nodes = Vec::new();
         for id in 1..=count {
-            nodes.push(Node { id, grpc: free_port(), controller: free_port(), http: free_port() });
+            nodes.push(Node {
+                id,
+                grpc: free_port(),
+                controller: free_port(),
+                http: free_port(),
+                kafka: has_kafka.then(free_port),
+            });
         }
         let dir = tempfile::Builder::new().prefix("vltava-bench-").tempdir_in(&site.dir)?;
         let processes = Processes::new(dir.path(), POLL_INTERVAL);
@@ -67,6 +86,7 @@ impl Cluster {
             let data = dir.path().join(format!("node{}", node.id));
             let mut ports = vec![("HTTP", node.http), ("CONTROLLER", node.controller)];
             ports.extend((role != Role::Controller).then_some(("GRPC", node.grpc)));
+            ports.extend(node.kafka.map(|port| ("KAFKA", port)));
             let config = NodeConfig {
                 id: node.id,
                 role,
@@ -96,6 +116,10 @@ impl Cluster {
     /// If there is no such node.
     pub fn grpc_address(&self, id: u32) -> String {
         format!("127.0.0.1:{}", self.nodes[id as usize - 1].grpc)
+    }
+
+    pub fn kafka_ports(&self) -> Vec<u16> {
+        self.nodes.iter().filter_map(|node| node.kafka).collect()
     }
 
     pub fn controller_addresses(&self) -> Vec<String> {

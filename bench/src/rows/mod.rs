@@ -12,6 +12,7 @@ mod moves;
 mod produce;
 mod pubsub;
 mod scale;
+mod telemetry;
 
 use tokio::runtime::Runtime;
 
@@ -66,6 +67,7 @@ pub const ALL: &[RowSpec] = &[
     spec("pubsub-latency", "One record in flight through a follower", pubsub::publish::latency),
     spec("pubsub-idle", "Memory per idle subscriber", pubsub::idle::memory),
     spec("producers", "50 producers instead of one at the same rate", contention::producers),
+    spec("telemetry", "Produce while 1,000 clients push their metrics", telemetry::throughput),
     spec("catch-up", "A follower catches up beside a load", contention::catch_up),
     spec("moves-beside", "Producers beside partitions that move", moves::beside),
     spec("moves-alone", "How fast partitions move", moves::alone),

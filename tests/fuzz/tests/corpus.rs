@@ -85,6 +85,7 @@ replays!(
     schemas_avro,
     schemas_json,
     schemas_protobuf,
+    telemetry,
     transactions,
     wal
 );

@@ -18,6 +18,7 @@
 //! | `directory_moves` | replicas that move or are rebuilt in another log directory of their broker |
 //! | `self_healing` | outages that need an approval, returning brokers, and full disks |
 //! | `command_failover` | long commands that lose their server |
+//! | `client_metrics` | invalid telemetry, its limits and permissions, and subscriptions in backups |
 //! | `compatibility` | behaviour and names of earlier releases |
 //! | `kafka_setups` | Kafka's data directories, variables and cluster ids |
 //! | `tiered_groups` | lag and share fetches of groups that read from the remote store |
@@ -89,6 +90,7 @@ mod affected_clients;
 mod backup_consistency;
 mod backup_omissions;
 mod backups;
+mod client_metrics;
 mod clocks;
 mod command_failover;
 mod commands;

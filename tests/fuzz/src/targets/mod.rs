@@ -24,6 +24,8 @@ mod schedules;
 #[cfg(feature = "cluster")]
 mod schemas;
 #[cfg(feature = "cluster")]
+mod telemetry;
+#[cfg(feature = "cluster")]
 mod transactions;
 #[cfg(feature = "cluster")]
 mod wal;
@@ -153,6 +155,14 @@ pub const TARGETS: &[Target] = &[
         seeds: schemas::protobuf_seeds,
         fixture_bytes: schemas::OUTPUT_BYTES,
         growth: BUFFER_GROWTH,
+    },
+    #[cfg(feature = "cluster")]
+    Target {
+        name: "telemetry",
+        run: telemetry::run,
+        seeds: telemetry::seeds,
+        fixture_bytes: 0,
+        growth: PROTOBUF_GROWTH,
     },
     #[cfg(feature = "cluster")]
     Target {
