@@ -326,7 +326,7 @@ impl Connections {
             for metric in &telemetry.metrics {
                 let value = format!("{:.3}", metric.value);
                 let value = value.trim_end_matches('0').trim_end_matches('.');
-                rows.add([one_line(&metric.name), value.to_owned(), one_line(&metric.labels)]);
+                rows.add([metric.name.as_str(), value, &metric.labels]);
             }
             let note = match (telemetry.metric_count as usize).saturating_sub(telemetry.metrics.len()) {
                 0 => String::new(),

@@ -106,11 +106,10 @@ fn metrics_of_a_topic_and_subscriptions_need_permissions() {
         0
     );
     let run = |line: &str| cluster.cli(&line.split(' ').collect::<Vec<_>>());
-    run("acls add --allow-principal User:alice --operation describe --topic secret").ok();
+    run("acls add --allow alice --operation describe --topic secret").ok();
     let table = run("connections list --metrics").ok();
     assert!(table.contains("public") && !table.contains("secret") && table.contains("and 1 more"), "{table}");
-    run("acls add --allow-principal User:ANONYMOUS --operation cluster-action --operation alter --cluster")
-        .ok();
+    run("acls add --allow ANONYMOUS --operation cluster-action --operation alter --cluster").ok();
     for line in
         ["configs describe --client-metrics", "configs alter --client-metrics apps --delete-config metrics"]
     {
