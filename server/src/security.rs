@@ -10,9 +10,10 @@ use vltava_access::{
     Resource, TokenSettings, authorise,
 };
 use vltava_controller::FirstUser;
+use vltava_kerberos::{Acceptor, KerberosError};
 use vltava_model::ErrorCode;
 use vltava_model::access::{ScramCredential, ScramMechanism};
-use vltava_node::config::{Config, ListenerName, PasswordUser, SecurityConfig};
+use vltava_node::config::{Config, KerberosConfig, ListenerName, PasswordUser, SecurityConfig};
 use vltava_node::http::{AccessCheck, AccessDenial, Peer};
 use vltava_security::acls;
 use vltava_security::principal::Principal;
@@ -39,6 +40,8 @@ pub enum SecurityError {
          refused: issue them all again as version 3, which `openssl x509 -req` does if it is given extensions by -extfile"
     )]
     Version1(ListenerName),
+    #[error("GSSAPI on {0}: {1}")]
+    Kerberos(ListenerName, KerberosError),
     #[error("the console: {0}")]
     Console(#[from] vltava_client::SecurityError),
     #[error("`sasl.oauthbearer.jwks.endpoint.url`: {0}")]
@@ -55,6 +58,7 @@ pub struct Security {
     settings: AccessSettings,
     first_user: Option<FirstUser>,
     users: BTreeMap<ListenerName, ConfiguredUsers>,
+    acceptors: BTreeMap<ListenerName, Arc<Acceptor>>,
     pub certificates: Certificates,
     /// In addition to the warnings of the config file.
     pub warnings: Vec<String>,
@@ -68,7 +72,7 @@ impl Security {
         Ok(security)
     }
 
-    /// Reads certificates and hashes the configured passwords, which blocks.
+    /// Reads certificates and keytabs, and hashes the configured passwords, which blocks.
     pub fn open(config: &Config) -> Result<Self, SecurityError> {
         let security = config.security.clone();
         let certificates = Certificates::open(&security)?;
@@ -101,6 +105,7 @@ impl Security {
             .map(|(name, listener)| Ok((name.clone(), hash_users(&listener.users)?)));
         Ok(Self {
             users: users.collect::<Result<_, ScramCredentialError>>()?,
+            acceptors: open_acceptors(&security)?,
             settings: settings(&security)?,
             first_user: first_user.map(hash_first_user).transpose()?,
             certificates,
@@ -125,6 +130,7 @@ impl Security {
             listener: name.as_str().into(),
             mechanisms: listener.map(|listener| listener.mechanisms.clone()).unwrap_or_default(),
             users: self.users.get(name).cloned().unwrap_or_default(),
+            kerberos: self.acceptors.get(name).cloned(),
             names: listener.map(|listener| listener.names.clone()).unwrap_or_default(),
             access: access.clone(),
         }
@@ -205,6 +211,17 @@ async fn authorise_metrics(
         // The node has no metadata yet.
         _ => AccessDenial::Unavailable,
     })
+}
+
+fn open_acceptors(config: &SecurityConfig) -> Result<BTreeMap<ListenerName, Arc<Acceptor>>, SecurityError> {
+    let mut acceptors = BTreeMap::new();
+    for (name, listener) in &config.listeners {
+        let Some(KerberosConfig { keytab, principal, rules }) = listener.kerberos.clone() else { continue };
+        let acceptor = Acceptor::open(keytab, principal, rules)
+            .map_err(|error| SecurityError::Kerberos(name.clone(), error))?;
+        acceptors.insert(name.clone(), Arc::new(acceptor));
+    }
+    Ok(acceptors)
 }
 
 fn settings(config: &SecurityConfig) -> Result<AccessSettings, InvalidKeySource> {

@@ -25,14 +25,19 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("crates/schemas", &["transport", "model"]),
     ("crates/registry", &[]),
     ("crates/security", &["model"]),
+    ("crates/kerberos", &["security", "threads"]),
     ("crates/client-config", &["transport", "model"]),
-    ("crates/kafka-client", &["client-config", "kafka", "security", "threads", "transport", "model"]),
+    (
+        "crates/kafka-client",
+        &["client-config", "kafka", "kerberos", "security", "threads", "transport", "model"],
+    ),
+    ("crates/telemetry", &["proto", "model"]),
     ("crates/planner", &["model"]),
     ("crates/healing", &["planner", "metadata", "proto", "model"]),
-    ("crates/access", &["security", "metadata", "threads", "transport", "model"]),
+    ("crates/access", &["kerberos", "security", "metadata", "threads", "transport", "model"]),
     (
         "controller",
-        &[
+        &["telemetry",
             "healing",
             "access",
             "security",
@@ -100,6 +105,7 @@ const GRAPH: &[(&str, &[&str])] = &[
         &[
             "registry-api",
             "console",
+            "kerberos",
             "schemas",
             "client",
             "broker",
@@ -127,7 +133,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("tests/load", &["history", "client", "kafka", "security", "transport", "proto", "model"]),
     (
         "tests/fuzz",
-        &[
+        &["telemetry",
             "history",
             "broker-grpc",
             "broker-services",
@@ -149,7 +155,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ),
     (
         "tests",
-        &[
+        &["telemetry",
             "kafka-client",
             "transport",
             "cluster",
@@ -168,7 +174,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "model",
         ],
     ),
-    ("bench", &["cluster", "client", "metadata", "partition", "commitlog", "proto", "storage", "model"]),
+    ("bench", &["telemetry", "kafka", "cluster", "client", "metadata", "partition", "commitlog", "proto", "storage", "model"]),
     ("tests/chaos", &["tests", "cluster", "load", "history", "client", "proto", "model"]),
     ("tests/chaos/clock", &[]),
     (
@@ -199,7 +205,7 @@ const GRAPH: &[(&str, &[&str])] = &[
 ];
 
 /// What every crate of the broker may depend on, in addition to its entry in the graph.
-const BELOW_BROKER: &[&str] = &[
+const BELOW_BROKER: &[&str] = &["telemetry",
     "access",
     "registry",
     "kafka",

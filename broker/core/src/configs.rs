@@ -14,6 +14,7 @@ use vltava_node::config::{
     EffectiveProperty, Origin, Property, PropertyKind, kafka_property_advice, properties,
 };
 use vltava_proto::v1::{ConfigEntry, ConfigSource};
+use vltava_telemetry::subscription;
 
 use crate::options::BrokerOptions;
 use crate::options::groups;
@@ -100,6 +101,13 @@ pub fn limits(image: &Image, options: &BrokerOptions) -> BrokerLimits {
     limits
 }
 
+/// This broker's `sasl.kerberos.principal.to.local.rules`.
+pub fn kerberos_rules(image: &Image, options: &BrokerOptions) -> String {
+    let key = &configs::table::KERBEROS_PRINCIPAL_RULES;
+    let layers = layers(image, options, &ConfigTarget::Broker(options.node_id), key);
+    layers.into_iter().find_map(|layer| layer.value).unwrap_or_default()
+}
+
 /// The config of a share group, or the defaults if a later release recorded a value that this one cannot parse.
 pub fn share_group(image: &Image, options: &BrokerOptions, group: &str) -> ShareConfig {
     let target = ConfigTarget::Group(group.into());
@@ -146,6 +154,9 @@ pub fn effective(image: &Image, options: &BrokerOptions, target: &ConfigTarget) 
         ConfigTarget::Broker(_) => (ConfigScope::Broker, configs::on_brokers()),
         ConfigTarget::Cluster => (ConfigScope::Cluster, configs::all(ConfigScope::Cluster)),
         ConfigTarget::Group(_) => (ConfigScope::Group, configs::all(ConfigScope::Group)),
+        ConfigTarget::ClientMetrics(_) => {
+            (ConfigScope::Cluster, subscription::KEYS.map(|key| (key.name(), key)).into())
+        }
     };
     // Topic configs that Kafka has removed are shown only where they are set.
     let is_shown = |(name, key): &(&str, &'static ConfigKey)| {
@@ -201,6 +212,11 @@ fn layers(
         ConfigTarget::Broker(node) => Some(*node),
         ConfigTarget::Topic(_) => Some(options.node_id),
         ConfigTarget::Cluster => None,
+        ConfigTarget::ClientMetrics(_) => {
+            add(name, set(target, name), ConfigSource::ClientMetrics);
+            add(name, Some(key.default.to_owned()), ConfigSource::Default);
+            return layers;
+        }
         ConfigTarget::Group(_) => {
             add(key.cluster_name, set(target, key.cluster_name), ConfigSource::Group);
             layers.extend(group_defaults(options, key));
@@ -248,7 +264,15 @@ pub fn check_allowed<'a>(
     set: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> Result<(), Refusal> {
     let (min, max) = &options.groups.allowed;
+    let standbys_max = options.groups.settings.streams.standby_replicas_max;
     for (name, value) in set {
+        if name == configs::streams::NUM_STANDBY_REPLICAS.cluster_name
+            && value.trim().parse().is_ok_and(|count: usize| count > standbys_max)
+        {
+            let message =
+                format!("{name} is at most {standbys_max} here: see group.streams.max.standby.replicas");
+            return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+        }
         let Ok(value_ms) = value.trim().parse().map(Duration::from_millis) else { continue };
         let (Some(min), Some(max)) = (groups::config(min, name), groups::config(max, name)) else {
             continue;
@@ -293,14 +317,17 @@ pub fn check_changeable<'a>(names: impl IntoIterator<Item = &'a String>) -> Resu
         {
             continue;
         }
-        let property = properties().iter().find(|property| property.name == name.as_str());
-        if property.is_some_and(|property| !matches!(property.kind, PropertyKind::Shared(_))) {
+        let property = properties().iter().find(|property| {
+            let is_for_listener = property.per_listener && name.starts_with("listener.name.");
+            property.name == name.as_str() || (is_for_listener && name.ends_with(property.name))
+        });
+        if property.is_some() {
             let message = format!(
                 "{name} can't be changed while a node runs: set it in the node's config file and start the node again"
             );
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
-        if let Some(advice) = kafka_property_advice(name).filter(|_| property.is_none()) {
+        if let Some(advice) = kafka_property_advice(name) {
             let message = format!("there is no config {name}: {advice}");
             return Err(Refusal::new(ErrorCode::InvalidConfig, message));
         }

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 use vltava_access::{Caller, ListenerAccess};
+use vltava_broker_core::configs;
 use vltava_kafka::messages::api_versions_response::ApiVersionsResponse;
 use vltava_kafka::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use vltava_kafka::messages::sasl_authenticate_response::SaslAuthenticateResponse;
@@ -23,7 +24,7 @@ use vltava_kafka::messages::sasl_handshake_response::SaslHandshakeResponse;
 use vltava_kafka::{ApiKey, Request};
 use vltava_model::ErrorCode;
 use vltava_security::principal::{Principal, UnmappedName};
-use vltava_security::sasl::{ExchangeStep, LoginFailure};
+use vltava_security::sasl::{Exchange, ExchangeStep, Mechanism};
 use vltava_transport::Connection;
 
 use super::context::{Context, Reply};
@@ -38,8 +39,11 @@ use super::versions;
 /// For the handshake and the login together.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest request before a login, in bytes: tokens have up to 32 KiB.
+/// The longest request before a login, in bytes: tokens have up to 32 KiB, and Kerberos tickets 48,000.
 const LOGIN_REQUEST_MAX: usize = 64 * 1024;
+
+/// The first byte of a Kerberos client's first token. No API key begins with it.
+const GSSAPI_TOKEN_TAG: u8 = 0x60;
 
 /// Delays the response to a failed login, and so the next attempt.
 pub const FAILED_LOGIN_DELAY: Duration = Duration::from_millis(100);
@@ -164,12 +168,25 @@ async fn log_in(
     loop {
         let length = frames::read_length(connection, LOGIN_REQUEST_MAX).await?;
         let length = length.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
-        let (buffers, next) = if login.uses_raw_tokens() {
-            let mut message = vec![0; length];
-            connection.read_exact(&mut message).await?;
-            handle_raw_token(&mut login, listener_access, caller.host, message.into()).await
-        } else {
+        let (buffers, next) = 'message: {
+            if login.uses_raw_tokens() {
+                let mut message = vec![0; length];
+                connection.read_exact(&mut message).await?;
+                break 'message handle_raw_token(&mut login, listener_access, caller.host, message.into())
+                    .await;
+            }
             let number = frames::read_key(connection, length).await?;
+            // Kerberos clients such as Sarama skip the handshake.
+            if number.to_be_bytes()[0] == GSSAPI_TOKEN_TAG {
+                let message = frames::read_rest(connection, number, length).await?;
+                let begin = |mechanism| begin(server, listener_access, mechanism);
+                break 'message match login.handshake(Mechanism::Gssapi.name(), 0, begin).1 {
+                    LoginAction::Continue => {
+                        handle_raw_token(&mut login, listener_access, caller.host, message).await
+                    }
+                    refusal => (None, refusal),
+                };
+            }
             let key = request::key(number, length)?;
             if !is_login_api(key) {
                 return Err(AuthenticationError::LoginRequired(key.name()));
@@ -206,6 +223,16 @@ async fn log_in(
                 return Err(AuthenticationError::Refused(cause));
             }
         }
+    }
+}
+
+fn begin(server: &KafkaServer, listener_access: &ListenerAccess, mechanism: Mechanism) -> Exchange {
+    let state = &server.services.state;
+    match (mechanism, &listener_access.kerberos) {
+        (Mechanism::Gssapi, Some(acceptor)) => {
+            acceptor.clone().begin(&configs::kerberos_rules(&state.image(), &state.options))
+        }
+        _ => listener_access.access.begin(mechanism),
     }
 }
 
@@ -246,7 +273,7 @@ pub async fn handle_login_request(
             )
         }
         Request::SaslHandshake(request) => {
-            let begin = |mechanism| listener_access.access.begin(mechanism);
+            let begin = |mechanism| begin(&context.server, listener_access, mechanism);
             let (mut response, next) = login.handshake(&request.mechanism, context.version, begin);
             (Some(context.reply(&mut response)), next)
         }
@@ -268,6 +295,10 @@ async fn handle_raw_token(
     message: Bytes,
 ) -> (Option<Vec<Bytes>>, LoginAction) {
     let (response, next) = step(login, listener_access, host, message).await;
+    if let LoginAction::Accept(LoginSession { mechanism: Mechanism::Gssapi, .. }) = next {
+        // The client would take even an empty token for the response to its first request.
+        return (None, next);
+    }
     let buffers = response.filter(|response| response.error_code == NONE).map(|response| {
         let length = u32::try_from(response.auth_bytes.len()).unwrap_or(u32::MAX);
         vec![Bytes::copy_from_slice(&length.to_be_bytes()), response.auth_bytes]
@@ -291,9 +322,11 @@ async fn step(
         ExchangeStep::Done { name, .. } => listener_access.audit_login(host, mechanism, Ok(name)),
         ExchangeStep::Refused(refusal) => listener_access.audit_login(host, mechanism, Err(refusal)),
     }
-    if let ExchangeStep::Refused(busy @ LoginFailure::Busy) = step {
+    if let ExchangeStep::Refused(failure) = &step
+        && failure.is_retriable()
+    {
         // Clients retry after a broken connection, but give up permanently after a refusal.
-        return (None, LoginAction::Refuse(busy.to_string()));
+        return (None, LoginAction::Refuse(failure.to_string()));
     }
     let (response, next) = login.apply_step(step, Instant::now());
     (Some(response), next)

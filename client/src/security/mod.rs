@@ -148,6 +148,9 @@ impl Security {
             Some(Sasl::Password { user, password, .. }) => security.with_password(&user, &password),
             // Vltava's brokers have no use for SASL extensions.
             Some(Sasl::Token { file, .. }) => security.with(Credentials::token_file(file)?),
+            Some(Sasl::Kerberos { .. }) => Err(SecurityError::Unusable(
+                "gRPC has no Kerberos (GSSAPI): use a client certificate, a password or a token".into(),
+            )),
             None => Ok(security),
         }
     }

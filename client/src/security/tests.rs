@@ -62,9 +62,9 @@ fn errors_have_a_line_number_and_a_remedy() {
         ("security.protocol=SSL\nssl.keystore.key=a", 2, "ssl.keystore.certificate.chain"),
         ("security.protocol=SSL\nssl.endpoint.identification.algorithm=no", 2, "https"),
         ("security.protocol=SASL_PLAINTEXT", 1, "sasl.jaas.config"),
-        ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=GSSAPI", 2, "SCRAM-SHA-512"),
+        ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=NTLM", 2, "SCRAM-SHA-512"),
         (
-            "security.protocol=SASL_PLAINTEXT\nsasl.jaas.config=a.Krb5LoginModule required;",
+            "security.protocol=SASL_PLAINTEXT\nsasl.jaas.config=a.IAMLoginModule required;",
             2,
             "PlainLoginModule",
         ),
@@ -76,6 +76,8 @@ fn errors_have_a_line_number_and_a_remedy() {
     }
     let missing = read("security.protocol=SSL\nssl.truststore.location=ca.pem").unwrap_err();
     assert!(missing.contains("/nowhere/ca.pem"), "relative to the file: {missing}");
+    let kerberos = read("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=GSSAPI").unwrap_err();
+    assert!(kerberos.contains("gRPC has no Kerberos"), "{kerberos}");
     let token = read("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER").unwrap_err();
     assert!(token.contains("file:///"), "{token}");
 }

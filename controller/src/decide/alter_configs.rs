@@ -11,6 +11,8 @@ use vltava_metadata::{ConfigTarget, PartitionImage, TopicImage, record};
 use vltava_model::configs::{self, ClusterConfig, ConfigScope, TopicConfig, table};
 use vltava_model::{ErrorCode, Level, NodeId};
 use vltava_proto::v1::{AlterConfigsRequest, AlterConfigsResponse, ConfigResource, MetadataRecord};
+use vltava_security::principal::KerberosRules;
+use vltava_telemetry::subscription::{NAME_BYTES_MAX, SUBSCRIPTIONS_MAX, Subscription};
 
 use super::topic_rules::TopicRules;
 use super::{
@@ -54,15 +56,23 @@ fn alter(
     view: &View,
     request: &AlterConfigsRequest,
     target: ConfigTarget,
-    scope: ConfigScope,
+    scope: Option<ConfigScope>,
 ) -> Result<Vec<MetadataRecord>, Refusal> {
     let mut changes: BTreeMap<&str, Option<&str>> = BTreeMap::new();
     for (name, value) in &request.set {
-        check_value(view, scope, name, value)?;
+        match scope {
+            Some(scope) => check_value(view, scope, name, value)?,
+            None => Subscription::default().set(name, Some(value))?,
+        }
         changes.insert(name, Some(value.trim()));
     }
     for name in &request.clear {
-        configs::find(scope, name).map_err(|error| invalid(error.to_string()))?;
+        match scope {
+            Some(scope) => {
+                configs::find(scope, name).map(drop).map_err(|error| invalid(error.to_string()))?
+            }
+            None => Subscription::default().set(name, None)?,
+        }
         if changes.insert(name, None).is_some_and(|set| set.is_some()) {
             let what = format!("config {name} is both set and cleared");
             return Err(Refusal::new(ErrorCode::InvalidRequest, what));
@@ -184,6 +194,9 @@ pub(super) fn check_value(view: &View, scope: ConfigScope, name: &str, value: &s
         return Err(invalid(format!("the value of {name} is longer than {max_bytes} bytes")));
     }
     let value = value.trim();
+    if is_name_of(&table::KERBEROS_PRINCIPAL_RULES, name) {
+        value.parse::<KerberosRules>().map_err(|error| invalid(format!("{name}: {error}")))?;
+    }
     let is_unreadable = |gated: &GatedConfig| {
         is_name_of(gated.key, name)
             && view.image.level() < gated.level
@@ -193,6 +206,7 @@ pub(super) fn check_value(view: &View, scope: ConfigScope, name: &str, value: &s
     // Release 0.4.0 reads only plain fractions.
     let has_exponent = key.kind == configs::ConfigKind::Ratio && value.contains(['e', 'E']);
     if GATED_CONFIGS.iter().any(is_unreadable)
+        || (name.starts_with("sasl.kerberos.") && view.image.level() < Level::KERBEROS_CONFIGS)
         || ((is_limit || has_exponent) && view.image.level() < Level::DYNAMIC_LIMITS)
     {
         let value = if value.is_empty() { "an empty value" } else { value };
@@ -217,6 +231,10 @@ struct GatedConfig {
 
 const fn gated(key: &'static configs::ConfigKey, level: Level) -> GatedConfig {
     GatedConfig { key, level, is_readable: |key, value| value == key.default }
+}
+
+const fn streams_config(key: &'static configs::ConfigKey) -> GatedConfig {
+    GatedConfig { key, level: Level::STREAMS_GROUPS, is_readable: |_, _| false }
 }
 
 /// The largest `max.message.bytes` before [`Level::MESSAGES_OF_ANY_SIZE`].
@@ -252,6 +270,11 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     gated(&table::FOLLOWER_REBUILD_THROTTLED_RATE, Level::DYNAMIC_LIMITS),
     gated(&vltava_model::configs::share::ACQUIRE_POLICY, Level::ACQUIRE_POLICY),
     gated(&vltava_model::configs::share::DEAD_LETTER_MAX_ROUNDS, Level::DEAD_LETTER_ROUNDS),
+    streams_config(&configs::streams::SESSION_TIMEOUT_MS),
+    streams_config(&configs::streams::HEARTBEAT_INTERVAL_MS),
+    streams_config(&configs::streams::ASSIGNMENT_INTERVAL_MS),
+    streams_config(&configs::streams::INITIAL_REBALANCE_DELAY_MS),
+    streams_config(&configs::streams::NUM_STANDBY_REPLICAS),
     GatedConfig {
         key: &table::SELF_HEALING_MODE,
         level: Level::SELF_HEALING,
@@ -278,7 +301,12 @@ fn invalid(what: String) -> Refusal {
     Refusal::new(ErrorCode::InvalidConfig, what)
 }
 
-fn read_target(view: &View, resource: i32, name: &str) -> Result<(ConfigTarget, ConfigScope), Refusal> {
+/// A subscription to client metrics has no scope: its configs are defined in `vltava_telemetry`.
+fn read_target(
+    view: &View,
+    resource: i32,
+    name: &str,
+) -> Result<(ConfigTarget, Option<ConfigScope>), Refusal> {
     let target = ConfigTarget::from_proto(resource, name)
         .map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))?;
     match &target {
@@ -294,9 +322,9 @@ fn read_target(view: &View, resource: i32, name: &str) -> Result<(ConfigTarget, 
                 format!("broker {node} is not registered: start it once before setting its configs"),
             ))
         }
-        ConfigTarget::Topic(_) => Ok((target, ConfigScope::Topic)),
-        ConfigTarget::Broker(_) => Ok((target, ConfigScope::Broker)),
-        ConfigTarget::Cluster => Ok((target, ConfigScope::Cluster)),
+        ConfigTarget::Topic(_) => Ok((target, Some(ConfigScope::Topic))),
+        ConfigTarget::Broker(_) => Ok((target, Some(ConfigScope::Broker))),
+        ConfigTarget::Cluster => Ok((target, Some(ConfigScope::Cluster))),
         ConfigTarget::Group(_) if view.image.level() < Level::GROUP_CONFIGS => Err(Refusal::new(
             ErrorCode::UnsupportedVersion,
             "group configs are not available until the upgrade is finalized: run `vltava upgrade finalize`",
@@ -306,8 +334,29 @@ fn read_target(view: &View, resource: i32, name: &str) -> Result<(ConfigTarget, 
             format!("a group id can have at most {MAX_GROUP_BYTES} bytes"),
         )),
         // Only its coordinator knows whether the group exists, and it may be created later.
-        ConfigTarget::Group(_) => Ok((target, ConfigScope::Group)),
+        ConfigTarget::Group(_) => Ok((target, Some(ConfigScope::Group))),
+        ConfigTarget::ClientMetrics(_) => check_subscription(view, &target, name).map(|()| (target, None)),
     }
+}
+
+fn check_subscription(view: &View, target: &ConfigTarget, name: &str) -> Result<(), Refusal> {
+    if view.image.level() < Level::CLIENT_METRICS {
+        let what =
+            "client metrics are not available until the upgrade is finalized: run `vltava upgrade finalize`";
+        return Err(Refusal::new(ErrorCode::UnsupportedVersion, what));
+    }
+    if name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
+        let what = format!(
+            "a subscription's name can have at most {NAME_BYTES_MAX} bytes, and no control characters"
+        );
+        return Err(Refusal::new(ErrorCode::InvalidRequest, what));
+    }
+    if view.image.configs().subscriptions().filter(|other| *other != target).count() >= SUBSCRIPTIONS_MAX {
+        return Err(invalid(format!(
+            "a cluster can have at most {SUBSCRIPTIONS_MAX} subscriptions: delete one first"
+        )));
+    }
+    Ok(())
 }
 
 /// All records, in order: partition changes that must precede the configs, the configs, and partition changes
@@ -325,7 +374,7 @@ fn records_for(
         _ if !affects_elections => Vec::new(),
         ConfigTarget::Topic(name) => view.image.topic_named(name).into_iter().collect(),
         ConfigTarget::Cluster => view.image.stored_topics().collect(),
-        ConfigTarget::Broker(_) | ConfigTarget::Group(_) => Vec::new(),
+        ConfigTarget::Broker(_) | ConfigTarget::Group(_) | ConfigTarget::ClientMetrics(_) => Vec::new(),
     };
     let mut first = Vec::new();
     let mut then = Vec::new();

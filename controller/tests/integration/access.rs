@@ -20,8 +20,9 @@ use vltava_model::access::{Acl, PatternType, Permission, ResourceType, ScramMech
 use vltava_proto::codec::SizedCodec;
 use vltava_proto::status::detail_of;
 use vltava_proto::v1::access_client::AccessClient;
+use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::controller_client::ControllerClient;
-use vltava_proto::v1::{CreateAclsRequest, DescribeUsersRequest, IdentifyRequest};
+use vltava_proto::v1::{AlterConfigsRequest, CreateAclsRequest, DescribeUsersRequest, IdentifyRequest};
 use vltava_security::acls;
 use vltava_security::principal::Principal;
 use vltava_security::sasl::{Mechanism, scram};
@@ -188,6 +189,10 @@ async fn every_method_checks_its_permission() {
             (may(allowed) && removed.is_none_or(|removed| !may(removed))).then_some(())
         })
         .await;
+        let clear = vec!["sasl.kerberos.principal.to.local.rules".to_owned()];
+        let request = AlterConfigsRequest { clear, ..AlterConfigsRequest::default() };
+        let response = AdminClient::new(channel.clone()).alter_configs(request).await.map(drop);
+        assert!(is_refused(&response), "{allowed} alone changes the Kerberos rules: {response:?}");
         for (method, needed) in &needs {
             let response = call(&channel, method, None).await;
             assert_eq!(is_refused(&response), !may(*needed), "{method} with {allowed}: {response:?}");

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
+use vltava_kerberos::Acceptor;
 use vltava_security::principal::{MappingRules, Principal, UnmappedName};
 use vltava_security::sasl::{LoginFailure, Mechanism};
 
@@ -16,6 +17,8 @@ pub struct ListenerAccess {
     pub mechanisms: Vec<Mechanism>,
     /// The users that this listener accepts in addition to those of the cluster.
     pub users: ConfiguredUsers,
+    /// Set on a Kafka listener with GSSAPI.
+    pub kerberos: Option<Arc<Acceptor>>,
     /// Maps the names in certificates to users.
     pub names: MappingRules,
     /// The rules for all clients of this listener.
@@ -30,6 +33,7 @@ impl ListenerAccess {
             listener: listener.into(),
             mechanisms,
             users: ConfiguredUsers::default(),
+            kerberos: None,
             names,
             access: Access::open(),
         }

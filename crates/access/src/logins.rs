@@ -2,7 +2,7 @@
 //!
 //! Checking a plain password takes some milliseconds of a processor, and anybody can cause it. So at most
 //! half of the processors do that, and correct passwords are remembered. SCRAM and tokens take little time on
-//! the server, and are checked on the runtime's workers.
+//! the server, and are checked on the runtime's workers. Kerberos reads files, and shares the passwords' limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

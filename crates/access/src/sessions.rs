@@ -45,7 +45,7 @@ impl Session {
 impl Access {
     /// The session of a user who has just logged in; `None` for logins without a password, such as by token.
     pub fn session(&self, user: &str, mechanism: Mechanism) -> Option<Session> {
-        if mechanism == Mechanism::OAuthBearer {
+        if matches!(mechanism, Mechanism::OAuthBearer | Mechanism::Gssapi) {
             return None;
         }
         let mut users = self.sessions.lock();

@@ -14,6 +14,21 @@ pub struct LoginModule {
     pub options: BTreeMap<String, String>,
 }
 
+pub const KERBEROS_MODULE: &str = "Krb5LoginModule";
+
+impl LoginModule {
+    /// The keytab's path, unless `useKeyTab` turns it off.
+    pub fn keytab(&self) -> Option<&str> {
+        let is_used = self.options.get("useKeyTab").is_none_or(|value| value.eq_ignore_ascii_case("true"));
+        self.options.get("keyTab").filter(|_| is_used).map(|name| kerberos_path(name))
+    }
+}
+
+/// The name of a keytab or a ticket cache may begin with its type.
+pub(crate) fn kerberos_path(name: &str) -> &str {
+    name.strip_prefix("FILE:").or(name.strip_prefix("file:")).unwrap_or(name)
+}
+
 /// JAAS control flags. With a single module they all mean the same.
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 

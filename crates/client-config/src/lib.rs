@@ -44,6 +44,13 @@ pub enum Sasl {
         /// The SASL extensions, without the prefix `extension_`.
         extensions: BTreeMap<String, String>,
     },
+    /// Without a keytab, the tickets come from `ticket_cache` or the default cache.
+    Kerberos {
+        service: String,
+        principal: Option<String>,
+        keytab: Option<PathBuf>,
+        ticket_cache: Option<PathBuf>,
+    },
 }
 
 /// Reads a properties file, or a text file that one names. Blocks.

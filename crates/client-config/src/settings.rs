@@ -21,6 +21,9 @@ const USER: &str = "sasl.username";
 const PASSWORD: &str = "sasl.password";
 const TOKEN: &str = "sasl.oauthbearer.token.endpoint.url";
 const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
+const SERVICE: &str = "sasl.kerberos.service.name";
+const PRINCIPAL: &str = "sasl.kerberos.principal";
+const KEYTAB: &str = "sasl.kerberos.keytab";
 const AUTHORITIES_FILE: &str = "ssl.ca.location";
 const KEY_FILE: &str = "ssl.key.location";
 const CHAIN_FILE: &str = "ssl.certificate.location";
@@ -65,6 +68,7 @@ const IGNORED: &[&str] = &[
     "ssl.secure.random.implementation",
     "ssl.trustmanager.algorithm",
     "sasl.client.callback.handler.class",
+    // Except for the three that GSSAPI reads. In particular, `sasl.kerberos.kinit.cmd` is never run.
     "sasl.kerberos.",
     "sasl.login.",
     "sasl.oauthbearer.",
@@ -138,7 +142,8 @@ fn check_name(property: &Property) -> Result<(), InvalidProperty> {
 
 /// Rejects a path or a user name that has run into the next line's secret, because later errors quote such values.
 fn check_line_break(Property { line, name, value }: &Property) -> Result<(), InvalidProperty> {
-    let is_quoted = name.ends_with(".location") || [USER, TOKEN].contains(&name.as_str());
+    let is_quoted =
+        name.ends_with(".location") || [USER, TOKEN, SERVICE, PRINCIPAL, KEYTAB].contains(&name.as_str());
     let mut secrets = STORE_PASSWORDS.iter().chain(&[PASSWORD, JAAS, KEY]);
     let is_assigned =
         |secret: &str| value.split(secret).skip(1).any(|rest| rest.starts_with(['=', ':', ' ']));
@@ -292,24 +297,26 @@ impl Settings<'_> {
             None => None,
         };
         let module_mechanism = match module.as_ref().map(|module| module.name.as_str()) {
+            None if self.get(USER).is_none() && self.get(SERVICE).or(self.get(KEYTAB)).is_some() => "GSSAPI",
+            Some(jaas::KERBEROS_MODULE) => "GSSAPI",
             None | Some("PlainLoginModule" | "ScramLoginModule") => "PLAIN",
             Some("OAuthBearerLoginModule") => "OAUTHBEARER",
             Some(_) => {
-                let why =
-                    "the supported modules are PlainLoginModule, ScramLoginModule and OAuthBearerLoginModule";
+                let why = "the supported modules are PlainLoginModule, ScramLoginModule, OAuthBearerLoginModule and Krb5LoginModule";
                 return Err(self.invalid(JAAS, why));
             }
         };
         let name = if self.get(MECHANISM).is_some() { MECHANISM } else { "sasl.mechanisms" };
         let scram = match self.get(name).unwrap_or(module_mechanism) {
             "OAUTHBEARER" => return self.token(module.as_ref()),
+            "GSSAPI" => return self.kerberos(module.as_ref()),
             "PLAIN" => None,
             "SCRAM-SHA-256" => Some(ScramMechanism::Sha256),
             "SCRAM-SHA-512" => Some(ScramMechanism::Sha512),
             _ => {
                 return Err(self.unsupported(
                     name,
-                    "the supported mechanisms are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER",
+                    "the supported mechanisms are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI",
                 ));
             }
         };
@@ -325,6 +332,43 @@ impl Settings<'_> {
                 Err(self.invalid(PROTOCOL, why))
             }
         }
+    }
+
+    fn kerberos(&self, module: Option<&jaas::LoginModule>) -> Result<Sasl, InvalidProperty> {
+        // A mistake must not silently select the identity in the default ticket cache.
+        for Property { name, line, .. } in self.properties.values() {
+            let meant = nearest(name, [SERVICE, PRINCIPAL, KEYTAB, "sasl.kerberos.kinit.cmd"]);
+            if let Some(meant) = meant.filter(|meant| *meant != name.as_str()) {
+                return Err(InvalidProperty(format!(
+                    "line {line}: there is no property of this name; did you mean `{meant}`?"
+                )));
+            }
+        }
+        let option = |name: &str| module.and_then(|module| module.options.get(name)).map(String::as_str);
+        let keytab = module.and_then(jaas::LoginModule::keytab).or(self.get(KEYTAB));
+        let has_credentials =
+            keytab.is_some() || option("useTicketCache").is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        if module.is_some_and(|module| module.name != jaas::KERBEROS_MODULE || !has_credentials) {
+            return Err(
+                self.invalid(JAAS, "GSSAPI needs a Krb5LoginModule with keyTab=\"…\" or useTicketCache=true")
+            );
+        }
+        let principal = option("principal").or(self.get(PRINCIPAL));
+        if keytab.is_some() && principal.is_none() {
+            return Err(
+                self.invalid(if module.is_some() { JAAS } else { KEYTAB }, "a keytab needs a principal")
+            );
+        }
+        if option("serviceName").zip(self.get(SERVICE)).is_some_and(|(one, other)| one != other) {
+            return Err(self.invalid(SERVICE, format!("it differs from serviceName in {JAAS}")));
+        }
+        let resolve = |name: &str| self.base.join(jaas::kerberos_path(name));
+        Ok(Sasl::Kerberos {
+            service: option("serviceName").or(self.get(SERVICE)).unwrap_or("kafka").to_owned(),
+            principal: principal.map(str::to_owned),
+            keytab: keytab.map(resolve),
+            ticket_cache: option("ticketCache").map(resolve),
+        })
     }
 
     fn token(&self, module: Option<&jaas::LoginModule>) -> Result<Sasl, InvalidProperty> {
@@ -394,6 +438,28 @@ mod tests {
             let sasl = read_security(&text, Path::new("")).unwrap().sasl;
             let expected = BTreeMap::from([("cluster".into(), "a".into()), ("pool".into(), "b".into())]);
             assert!(matches!(sasl, Some(Sasl::Token { extensions, .. }) if extensions == expected), "{line}");
+        }
+    }
+
+    #[test]
+    fn kerberos_is_read_in_both_clients_forms() {
+        let read = |lines: &str| read_security(&format!("{PROTOCOL}=SASL_SSL\n{lines}"), Path::new("/etc"));
+        for lines in [
+            "sasl.jaas.config=a.Krb5LoginModule required useKeyTab=true keyTab='FILE:k' principal='m@R';",
+            "sasl.kerberos.keytab=k\nsasl.kerberos.principal=m@R\nsasl.kerberos.kinit.cmd=false",
+        ] {
+            let Some(Sasl::Kerberos { service, principal, keytab, .. }) = read(lines).unwrap().sasl else {
+                panic!("{lines}");
+            };
+            assert_eq!((&*service, principal, keytab), ("kafka", Some("m@R".into()), Some("/etc/k".into())));
+        }
+        for (lines, expected) in [
+            ("sasl.kerberos.keytab=k", "needs a principal"),
+            ("sasl.mechanism=GSSAPI\nsasl.kerberos.keytap=k", "did you mean `sasl.kerberos.keytab`"),
+            ("sasl.jaas.config=Krb5LoginModule required useKeyTab=false keyTab=k;", "useTicketCache=true"),
+        ] {
+            let error = read(lines).map(drop).unwrap_err().to_string();
+            assert!(error.contains(expected), "{lines}: {error}");
         }
     }
 

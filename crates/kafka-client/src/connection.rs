@@ -130,6 +130,10 @@ impl Connection {
         &self.address
     }
 
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.request_timeout
+    }
+
     /// False after a failed or cancelled call, and shortly before the SASL session ends.
     pub fn is_usable(&self) -> bool {
         !self.has_pending_response && self.reconnect_at.is_none_or(|time| Instant::now() < time)

@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use vltava_client_config::{Sasl, SecuritySettings, read_properties, read_security, read_text};
+use vltava_kerberos::Initiator;
 use vltava_security::sasl::Login;
 use vltava_threads::{joined, offload};
 use vltava_transport::{ClientTls, ClientTlsOptions, Dialer};
 
 use crate::Error;
+use crate::sasl::Credentials;
 
 const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -27,7 +29,7 @@ enum Location {
 
 pub(crate) struct ConnectionSettings {
     pub dialer: Dialer,
-    pub login: Option<Login>,
+    pub login: Option<Credentials>,
     pub request_timeout: Duration,
 }
 
@@ -145,7 +147,7 @@ impl PropertiesFile {
     }
 
     /// May block, like [`Self::tls_options`].
-    pub(crate) fn credentials(&self) -> Result<Option<Login>, Error> {
+    pub(crate) fn credentials(&self) -> Result<Option<Credentials>, Error> {
         self.security()?.sasl.map(|sasl| self.login(sasl)).transpose()
     }
 
@@ -184,7 +186,7 @@ impl PropertiesFile {
         })
     }
 
-    fn login(&self, sasl: Sasl) -> Result<Login, Error> {
+    fn login(&self, sasl: Sasl) -> Result<Credentials, Error> {
         let login = match sasl {
             // PLAIN sends the password itself, so it is never chosen by default.
             Sasl::Password { .. } if self.mechanism().is_none() => {
@@ -197,12 +199,15 @@ impl PropertiesFile {
                 Login::scram(mechanism, &user, &password)
             }
             Sasl::Password { scram: None, user, password } => Login::plain(&user, &password),
+            Sasl::Kerberos { service, principal, keytab, ticket_cache } => {
+                return Ok(Credentials::Kerberos(Initiator { service, principal, keytab, ticket_cache }));
+            }
             Sasl::Token { file, extensions } => {
                 let token = read_text(&file).map_err(|error| invalid(&file, error))?;
                 Login::token_with_extensions(token.trim(), extensions)
             }
         };
-        login.map_err(|error| invalid(&self.path, error))
+        login.map(Credentials::Secret).map_err(|error| invalid(&self.path, error))
     }
 }
 

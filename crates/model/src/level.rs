@@ -88,6 +88,8 @@ impl Level {
     pub const TRANSACTION_RETRIES: Self = Self(5);
     /// An enforced `validateFields` in `_schemas`, and the configs of `RegistryConfig`: earlier releases ignore them.
     pub const SCHEMA_GOVERNANCE: Self = Self(5);
+    /// Streams groups and their configs: earlier releases would ignore their records.
+    pub const STREAMS_GROUPS: Self = Self(5);
     /// A leader epoch that rises by more than one.
     pub const EPOCH_JUMPS: Self = Self(5);
     /// `errors.deadletterqueue.max.rounds`: brokers of earlier releases would ignore it.
@@ -106,6 +108,10 @@ impl Level {
     pub const SELF_HEALING: Self = Self(5);
     /// Moves between log directories: earlier releases could not recover from a crash during one.
     pub const DIRECTORY_MOVES: Self = Self(5);
+    /// Subscriptions to client metrics: earlier releases could not read such metadata.
+    pub const CLIENT_METRICS: Self = Self(5);
+    /// Dynamic values of `sasl.kerberos.*`, which earlier releases do not know.
+    pub const KERBEROS_CONFIGS: Self = Self(5);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

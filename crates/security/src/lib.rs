@@ -5,7 +5,7 @@
 //! |---|---|
 //! | [`principal`] | a user's identity, from a login or a certificate |
 //! | [`acls`] | decisions by access control lists, with the entry that decided |
-//! | [`sasl`] | logins: PLAIN, SCRAM, OAUTHBEARER, each as an exchange of messages |
+//! | [`sasl`] | logins: PLAIN, SCRAM, OAUTHBEARER, GSSAPI, each as an exchange of messages |
 //! | [`quotas`] | rates that are measured and limited, for users, client ids and addresses |
 
 pub mod acls;

@@ -6,6 +6,7 @@
 //! | [`exchange`] | the server's side of any login |
 //! | [`client`] | the client's side |
 //! | [`scram`] | SCRAM (RFC 5802, RFC 7677): messages, keys, and the credential that is made of a password |
+//! | [`gssapi`] | the server's side of GSSAPI (RFC 4752), without Kerberos itself |
 //! | [`passwords`] | checks of plain passwords, and credentials for users that do not exist |
 //! | [`token`] | checks of OAuth 2 tokens, which are JWTs (RFC 7519) |
 //! | [`jwks`] | the keys that tokens are signed with (RFC 7517) |
@@ -25,6 +26,7 @@ mod bearer;
 pub mod client;
 pub mod exchange;
 mod gs2;
+pub mod gssapi;
 pub mod jwks;
 pub mod mechanism;
 mod password_cache;

@@ -5,6 +5,7 @@
 
 mod activity;
 mod backups;
+mod client_metrics;
 mod compaction;
 mod configs;
 mod console;
@@ -24,6 +25,7 @@ mod isolation;
 mod kafka;
 mod kafka_clients;
 mod kafka_setup;
+mod kerberos;
 mod kills;
 mod lag;
 mod manual;
@@ -54,6 +56,7 @@ mod self_healing;
 mod share_consumers;
 mod share_groups;
 mod store_identity;
+mod streams_groups;
 mod subscribers;
 mod support_bundle;
 mod tiered_storage;

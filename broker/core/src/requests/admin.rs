@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vltava_model::configs::table::DELIVER_TO;
+use vltava_model::configs::table::{DELIVER_TO, KERBEROS_PRINCIPAL_RULES};
 use vltava_model::{ErrorCode, MetadataOffset, Refusal, TopicId};
 use vltava_proto::status;
 use vltava_proto::v1::{self, ConfigResource};
@@ -347,7 +347,14 @@ pub async fn alter_configs(
     };
     authorise(caller, Operation::AlterConfigs, &resource)?;
     match resource {
-        Resource::Cluster => check_changeable(request.set.keys().chain(&request.clear))?,
+        Resource::Cluster => {
+            let names = request.set.keys().chain(&request.clear);
+            // These rules can make any Kerberos client a super user.
+            if names.clone().any(|name| name == KERBEROS_PRINCIPAL_RULES.name()) {
+                authorise(caller, Operation::Alter, &resource)?;
+            }
+            check_changeable(names)?;
+        }
         Resource::Group(_) => check_allowed(&state.options, &request.set)?,
         Resource::Topic(_) => {
             authorise_target(caller, &request.set)?;

@@ -86,6 +86,10 @@ pub static BROKER_KEYS: &[&ConfigKey] = &[
     &broker("log.roll.jitter.ms", integer(0, LONG), "0"),
     &broker("num.recovery.threads.per.data.dir", integer(1, INT), "2"),
     &broker("num.replica.fetchers", integer(1, INT), "1"),
+    &broker("sasl.kerberos.kinit.cmd", ConfigKind::Text, "/usr/bin/kinit"),
+    &broker("sasl.kerberos.min.time.before.relogin", integer(0, LONG), "60000"),
+    &broker("sasl.kerberos.ticket.renew.jitter", ConfigKind::Ratio, "0.05"),
+    &broker("sasl.kerberos.ticket.renew.window.factor", ConfigKind::Ratio, "0.8"),
 ];
 
 /// Prefixes of unsupported configs, with the reason why they can be omitted.

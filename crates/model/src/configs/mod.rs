@@ -19,6 +19,7 @@ mod registry;
 mod restore_source;
 mod schema_validation;
 pub mod share;
+pub mod streams;
 pub mod table;
 mod tiering;
 mod topic;
@@ -369,12 +370,19 @@ fn keys(scope: ConfigScope) -> impl Iterator<Item = &'static ConfigKey> {
         table::RACK_KEYS,
         table::COPY_KEYS,
         table::LIMIT_KEYS,
+        table::KERBEROS_KEYS,
         table::BROKER_KEYS,
         kafka::BROKER_KEYS,
     ];
-    static CLUSTER_TABLES: &[&[&ConfigKey]] =
-        &[table::KEYS, table::RACK_KEYS, table::COPY_KEYS, table::LIMIT_KEYS, kafka::BROKER_KEYS];
-    static GROUP_TABLES: &[&[&ConfigKey]] = &[table::GROUP_KEYS, share::KEYS];
+    static CLUSTER_TABLES: &[&[&ConfigKey]] = &[
+        table::KEYS,
+        table::RACK_KEYS,
+        table::COPY_KEYS,
+        table::LIMIT_KEYS,
+        table::KERBEROS_KEYS,
+        kafka::BROKER_KEYS,
+    ];
+    static GROUP_TABLES: &[&[&ConfigKey]] = &[table::GROUP_KEYS, share::KEYS, streams::KEYS];
     let tables = match scope {
         ConfigScope::Topic => TOPIC_TABLES,
         ConfigScope::Broker => BROKER_TABLES,
@@ -405,7 +413,10 @@ pub fn on_brokers() -> Vec<(&'static str, &'static ConfigKey)> {
 
 /// The configs whose default a node's config file can set, sorted by their names there.
 pub fn in_files() -> Vec<(&'static str, &'static ConfigKey)> {
-    named(table::KEYS.iter().chain(table::LIMIT_KEYS).copied(), ConfigScope::Cluster)
+    named(
+        table::KEYS.iter().chain(table::LIMIT_KEYS).chain(table::KERBEROS_KEYS).copied(),
+        ConfigScope::Cluster,
+    )
 }
 
 /// The config of that name.

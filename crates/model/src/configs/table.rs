@@ -387,6 +387,26 @@ keys! {
         AUTOMATIC, "-1", "20000",
         "The maximum number of fetch sessions on a broker. With -1, there is one for every ten connections \
          that the broker can accept, and at least Kafka's default of 1,000.");
+    TELEMETRY_MAX_BYTES = broker("telemetry.max.bytes", integer(1, INT), "1048576", "2MiB",
+        "The maximum size of one push of client metrics, both before and after decompression.");
+    TELEMETRY_MEMORY_MAX_BYTES = broker("telemetry.memory.max.bytes", integer(0, INT), "67108864", "256MiB",
+        "The memory for the latest metrics of all clients of a broker. Pushes that do not fit are refused. \
+         Kafka has no such config.");
+    TELEMETRY_SERIES_MAX = broker("telemetry.series.max", integer(0, 1_000_000), "10000", "50000",
+        "The maximum number of series of client metrics on a broker's `/metrics` page. Kafka has no such \
+         config.");
+}
+
+keys! {
+    /// The Kerberos configs of brokers. They are dynamic, and a node's config file can give each a default.
+    KERBEROS_KEYS:
+    KERBEROS_PRINCIPAL_RULES = broker("sasl.kerberos.principal.to.local.rules", ConfigKind::Text, "DEFAULT",
+        "RULE:[1:$1@$0](.*@EXAMPLE.COM)s/@.*//L,DEFAULT",
+        "Rules that map a Kerberos principal to a user name. The first matching rule applies, and a client that \
+         matches none is rejected. DEFAULT uses the first component of a principal in the default realm.");
+    KERBEROS_SERVICE_NAME = ConfigKey { has_effect: false, ..broker("sasl.kerberos.service.name", ConfigKind::Text,
+        "kafka", "kafka",
+        "Has no effect: a listener's service name is the first component of its principal.") };
 }
 
 keys! {

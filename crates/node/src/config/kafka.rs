@@ -26,8 +26,7 @@ const USERS: Replacement = Nothing(
     "users are not part of the configuration: `vltava users create` adds them while the cluster runs",
 );
 const CLIENTS: Replacement = Nothing("it is a client property");
-const NO_KERBEROS: Replacement =
-    Nothing("there is no Kerberos: `sasl.enabled.mechanisms` lists the authentication mechanisms");
+const NO_TICKETS: Replacement = Nothing("a listener needs only its keytab, and has no tickets to renew");
 const NO_DELEGATION: Replacement =
     Nothing("there are no delegation tokens: give programs users of their own, or tokens by OAUTHBEARER");
 const NO_CLASSES: Replacement = Nothing("no Java classes are loaded");
@@ -35,7 +34,9 @@ const NO_SHARE_COORDINATOR: Replacement =
     Nothing("the state of share groups is stored in `__consumer_offsets`");
 const NO_SHARE_LIMITS: Replacement =
     Nothing("a share group's configs take every value that Kafka can be set to allow");
-const NO_STREAMS_GROUPS: Replacement = Nothing("there are no streams groups yet");
+const NO_STREAMS_LIMITS: Replacement = Nothing("the configs of a streams group have fixed ranges");
+const STICKY_TASKS: Replacement =
+    Nothing("streams groups use the sticky assignor, without warm-up tasks, rack tags or plugins");
 const NO_TWO_PHASES: Replacement = Nothing("two-phase commit with an external coordinator is not supported");
 const NO_PLUGINS: Replacement =
     Nothing("tiered storage needs no plugins and no topic of metadata, only `remote.log.storage.url`");
@@ -100,7 +101,11 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
     ("sasl.mechanism.inter.broker.protocol", BY_CERTIFICATES),
     ("sasl.mechanism.controller.protocol", BY_CERTIFICATES),
     ("sasl.jaas.config", USERS),
-    ("sasl.kerberos.*", NO_KERBEROS),
+    ("sasl.kerberos.keytab", Property("gssapi.sasl.jaas.config")),
+    ("sasl.kerberos.principal", Property("gssapi.sasl.jaas.config")),
+    ("sasl.kerberos.kinit.cmd", NO_TICKETS),
+    ("sasl.kerberos.min.time.before.relogin", NO_TICKETS),
+    ("sasl.kerberos.ticket.*", NO_TICKETS),
     ("sasl.client.callback.handler.class", NO_CLASSES),
     ("sasl.server.callback.handler.class", NO_CLASSES),
     ("sasl.login.class", NO_CLASSES),
@@ -131,7 +136,9 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
     ("group.share.min.*", NO_SHARE_LIMITS),
     ("group.share.max.*", NO_SHARE_LIMITS),
     ("group.share.*", AUTOMATIC),
-    ("group.streams.*", NO_STREAMS_GROUPS),
+    ("group.streams.min.*", NO_STREAMS_LIMITS),
+    ("group.streams.max.*", NO_STREAMS_LIMITS),
+    ("group.streams.*", STICKY_TASKS),
     ("share.coordinator.*", NO_SHARE_COORDINATOR),
     ("transaction.two.phase.commit.enable", NO_TWO_PHASES),
     ("transaction.*", AUTOMATIC),
@@ -194,7 +201,6 @@ const UNSUPPORTED_VALUES: &[(&str, &str)] = &[
         "JCEKS",
         "convert it: `keytool -importkeystore -srckeystore STORE -destkeystore store.p12 -deststoretype PKCS12`",
     ),
-    ("GSSAPI", "there is no Kerberos: write SCRAM-SHA-512, PLAIN or OAUTHBEARER"),
     ("SASL_PLAINTEXT", "nodes authenticate to each other with certificates, not SASL: write SSL"),
     ("SASL_SSL", "nodes authenticate to each other with certificates, not SASL: write SSL"),
     ("kafka.security.authorizer.AclAuthorizer", "write StandardAuthorizer"),

@@ -60,7 +60,7 @@ pub use kafka::kafka_property_advice;
 pub use property::{Fallback, Property, PropertyGroup, PropertyKind};
 pub use reference::reference_markdown;
 pub use schema_registry::SchemaRegistryConfig;
-pub use security::{ListenerSecurity, PasswordUser, SecurityConfig, TokensConfig};
+pub use security::{KerberosConfig, ListenerSecurity, PasswordUser, SecurityConfig, TokensConfig};
 pub use source::Setting;
 pub use table::properties;
 pub use tiering::TieringConfig;

@@ -132,6 +132,10 @@ fn missing_authentication(config: &Config, variable: &RawVariable<'_>) -> Option
         "server.callback.handler.class" if !variable.text.trim().starts_with("org.apache.kafka.") => {
             Some("a custom check of credentials")
         }
+        "kerberos.principal.to.local.rules" => listeners
+            .iter()
+            .any(|listener| listener.kerberos.is_some())
+            .then_some("its rules for Kerberos principals"),
         "enabled.mechanisms" => {
             let requested = variable.text.to_ascii_uppercase();
             let mut enabled = listeners.iter().flat_map(|listener| &listener.mechanisms);

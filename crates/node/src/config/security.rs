@@ -4,6 +4,7 @@
 //! between nodes. Keys and certificates are not opened here, because their files may change while the node
 //! runs.
 
+mod kerberos;
 mod listener;
 mod nodes;
 #[cfg(test)]
@@ -21,6 +22,7 @@ use vltava_security::sasl::{MAX_NAME, MAX_PASSWORD};
 use vltava_transport::{ClientAuth, ClientTlsOptions, Pem};
 use zeroize::Zeroizing;
 
+pub use self::kerberos::KerberosConfig;
 pub use self::listener::ListenerSecurity;
 use super::address::{ListenerName, Listeners, SecurityProtocol};
 use super::build::ConfigBuilder;

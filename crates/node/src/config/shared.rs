@@ -1,7 +1,9 @@
 //! Properties that can also be changed while the cluster runs: the configs of `vltava_model::configs`, by
 //! their names on brokers. The file sets their defaults; `vltava configs alter` has precedence.
 
+use vltava_model::configs::table::KERBEROS_PRINCIPAL_RULES;
 use vltava_model::configs::{self, ConfigKey, ConfigKind, ConfigValue};
+use vltava_security::principal::KerberosRules;
 
 use super::error::ValueError;
 use super::property::{Fallback, Property, PropertyGroup, PropertyKind, Value};
@@ -16,7 +18,7 @@ pub(super) fn properties() -> impl Iterator<Item = Property> {
         group: group(name, key),
         doc: key.doc,
         example: key.example,
-        per_listener: false,
+        per_listener: *key == KERBEROS_PRINCIPAL_RULES,
     })
 }
 
@@ -55,6 +57,9 @@ pub(super) fn check(key: &'static ConfigKey, setting: &Setting) -> Result<Value,
         }
         _ => return Err(mismatch(key, setting)),
     };
+    if *key == KERBEROS_PRINCIPAL_RULES {
+        text.parse::<KerberosRules>().map_err(|error| ValueError::new(error.to_string(), ""))?;
+    }
     match key.parse(&text) {
         Ok(ConfigValue::Integer(value)) => Ok(Value::Integer(value)),
         Ok(ConfigValue::NoLimit) => Ok(Value::Integer(-1)),
@@ -108,7 +113,8 @@ fn group(name: &str, key: &ConfigKey) -> PropertyGroup {
     match name.split('.').next() {
         _ if key.topic_name.is_some() => PropertyGroup::Topics,
         Some("log") if configs::table::LIMIT_KEYS.contains(&key) => PropertyGroup::Storage,
-        Some("max" | "producer") => PropertyGroup::Limits,
+        Some("max" | "producer" | "telemetry") => PropertyGroup::Limits,
+        Some("sasl") => PropertyGroup::Security,
         Some("broker") => PropertyGroup::Brokers,
         Some("replica") => PropertyGroup::Replication,
         Some("leader") => PropertyGroup::Controllers,

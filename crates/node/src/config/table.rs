@@ -22,7 +22,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Property> {
 }
 
 /// As `Mechanism::ALL` has them.
-const MECHANISMS: &[&str] = &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
+const MECHANISMS: &[&str] = &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI"];
 
 const HOUR_MS: i64 = 3_600_000;
 const GIB: i64 = 1 << 30;
@@ -149,7 +149,9 @@ const PROPERTIES: &[Property] = &[
     of_listeners("ssl.plaintext.enable", PropertyKind::Boolean, Value("false"), "false",
         "Whether GRPC and CONTROLLER accept plaintext connections as well as TLS, while you enable TLS on a running cluster. See `security.inter.broker.protocol`. Other listeners use only their per-listener value."),
     of_listeners("sasl.enabled.mechanisms", PropertyKind::Words(MECHANISMS), Value("[\"SCRAM-SHA-512\", \"SCRAM-SHA-256\", \"PLAIN\"]"), "[\"SCRAM-SHA-512\", \"OAUTHBEARER\"]",
-        "The authentication mechanisms of SASL_PLAINTEXT and SASL_SSL listeners. SCRAM and PLAIN use the accounts from `vltava users create`; OAUTHBEARER uses tokens from an identity provider. `/metrics` accepts passwords if PLAIN is enabled, and tokens if OAUTHBEARER is."),
+        "The authentication mechanisms of SASL_PLAINTEXT and SASL_SSL listeners. SCRAM and PLAIN use the accounts from `vltava users create`; OAUTHBEARER uses tokens from an identity provider; GSSAPI uses Kerberos, on Kafka listeners only. `/metrics` accepts passwords if PLAIN is enabled, and tokens if OAUTHBEARER is."),
+    of_listeners("gssapi.sasl.jaas.config", PropertyKind::Secret, Words("none"), "\"Krb5LoginModule required keyTab='kafka.keytab' principal='kafka/node1.example.com@EXAMPLE.COM';\"",
+        "The keytab and the Kerberos principal of listeners with GSSAPI. The keytab is read for each authentication. A relative path is resolved against the config file's directory."),
     of_listeners("sasl.server.users", PropertyKind::Users, Words("none"), "[\"alice:change-me\"]",
         "Up to 1,000 users that this node accepts with PLAIN and SCRAM, like those of a JAAS file in Kafka. They are not stored in the cluster, so `vltava users` does not list them, and a change needs a restart. If the cluster has a user of the same name, PLAIN checks this password, and SCRAM the stored one."),
     property("sasl.oauthbearer.jwks.endpoint.url", Security, PropertyKind::Text, Words("none: tokens are refused"), "\"https://id.example.com/keys\"",
@@ -287,6 +289,20 @@ const PROPERTIES: &[Property] = &[
         "The maximum number of members in a share group."),
     property("group.share.max.share.sessions", Groups, integer(1, 100_000), Value("2000"), "10000",
         "The maximum number of share group members that can fetch from this broker concurrently."),
+    property("group.streams.session.timeout.ms", Groups, millis(1_000, 3_600_000), Value("45000"), "\"10s\"",
+        "The time without a heartbeat after which a streams group member loses its tasks. The group config `streams.session.timeout.ms` overrides it."),
+    property("group.streams.heartbeat.interval.ms", Groups, millis(100, 3_600_000), Value("5000"), "\"5s\"",
+        "The maximum heartbeat interval of streams group members. The group config `streams.heartbeat.interval.ms` overrides it."),
+    property("group.streams.assignment.interval.ms", Groups, millis(0, 3_600_000), Value("1000"), "\"1s\"",
+        "The longest wait after one assignment of a streams group before the next. The group config `streams.assignment.interval.ms` overrides it."),
+    property("group.streams.initial.rebalance.delay.ms", Groups, millis(0, 3_600_000), Value("3000"), "\"10s\"",
+        "The delay before the first assignment of an empty streams group. The group config `streams.initial.rebalance.delay.ms` overrides it."),
+    property("group.streams.num.standby.replicas", Groups, integer(0, 10), Value("0"), "1",
+        "The number of standby copies of each stateful task. The group config `streams.num.standby.replicas` overrides it."),
+    property("group.streams.max.standby.replicas", Groups, integer(0, 10), Value("2"), "3",
+        "The most standby replicas that can be set for a streams group."),
+    property("group.streams.max.size", Groups, integer(1, i32::MAX as i64), Value("2147483647"), "1000",
+        "The maximum number of members in a streams group."),
     property("offset.metadata.max.bytes", Groups, integer(0, 1 << 20), Value("4096"), "4096",
         "The maximum length of the metadata stored with a committed offset."),
     property("offsets.retention.minutes", Groups, integer(1, i32::MAX as i64), Value("10080"), "43200",

@@ -11,9 +11,9 @@ use thiserror::Error;
 use super::pattern::Pattern;
 
 /// The maximum number of rules, because each may take some memory.
-const RULES_MAX: usize = 100;
+pub(super) const RULES_MAX: usize = 100;
 /// The maximum length of names before and after the mapping, in bytes.
-const NAME_MAX: usize = 4096;
+pub(super) const NAME_MAX: usize = 4096;
 
 /// The value of `ssl.principal.mapping.rules`.
 #[derive(Clone, Debug)]
@@ -27,6 +27,11 @@ pub enum RulesError {
         "`{0}` is not a valid rule: write DEFAULT, or RULE:pattern/replacement/ and an L or a U if wanted"
     )]
     Form(String),
+    #[error(
+        "`{0}` is not a valid rule: write DEFAULT or RULE:[n:format](filter)s/pattern/replacement/, with $0 to $n \
+         in the format"
+    )]
+    KerberosForm(String),
     /// The pattern is invalid, or has another meaning in Java.
     #[error("the pattern `{pattern}` can't be used: {reason}")]
     Pattern { pattern: String, reason: String },
@@ -56,15 +61,25 @@ enum Rule {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Case {
+pub(super) enum Case {
     Kept,
     Lower,
     Upper,
 }
 
+impl Case {
+    pub(super) fn apply(self, name: String) -> String {
+        match self {
+            Self::Kept => name,
+            Self::Lower => name.to_lowercase(),
+            Self::Upper => name.to_uppercase(),
+        }
+    }
+}
+
 /// A piece of a replacement.
 #[derive(Clone, Copy, Debug)]
-enum ReplacementPart {
+pub(super) enum ReplacementPart {
     Text(char),
     Group(usize),
 }
@@ -89,12 +104,7 @@ impl MappingRules {
             match rule {
                 Rule::Default => return Ok(distinguished.to_owned()),
                 Rule::Replace { pattern, replacement, case } if pattern.whole.is_match(distinguished) => {
-                    let name = replace(pattern, replacement, distinguished)?;
-                    return Ok(match case {
-                        Case::Kept => name,
-                        Case::Lower => name.to_lowercase(),
-                        Case::Upper => name.to_uppercase(),
-                    });
+                    return Ok(case.apply(replace(pattern, replacement, distinguished, true)?));
                 }
                 Rule::Replace { .. } => {}
             }
@@ -103,8 +113,13 @@ impl MappingRules {
     }
 }
 
-/// Replaces every match like Java's `replaceAll`: an empty match may directly follow another match.
-fn replace(pattern: &Pattern, replacement: &[ReplacementPart], text: &str) -> Result<String, UnmappedName> {
+/// Works like Java's `replaceAll` or `replaceFirst`: an empty match may directly follow another match.
+pub(super) fn replace(
+    pattern: &Pattern,
+    replacement: &[ReplacementPart],
+    text: &str,
+    is_global: bool,
+) -> Result<String, UnmappedName> {
     let mut name = String::new();
     let mut copied = 0;
     let mut start = 0;
@@ -124,6 +139,7 @@ fn replace(pattern: &Pattern, replacement: &[ReplacementPart], text: &str) -> Re
         }
         copied = found.end();
         start = match text[copied..].chars().next() {
+            _ if !is_global => break,
             Some(next) if found.is_empty() => copied + next.len_utf8(),
             None if found.is_empty() => break,
             _ => copied,
@@ -199,7 +215,7 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
 /// Reads a replacement for a pattern with this number of groups.
 ///
 /// `$12` is group 12, or group 1 followed by a 2 if there are fewer. `$3` is literal if there are only two.
-fn read_replacement(text: &str, groups: usize) -> Result<Vec<ReplacementPart>, &'static str> {
+pub(super) fn read_replacement(text: &str, groups: usize) -> Result<Vec<ReplacementPart>, &'static str> {
     let mut parts = Vec::new();
     let mut rest = text.chars().peekable();
     while let Some(next) = rest.next() {

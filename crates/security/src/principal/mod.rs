@@ -4,8 +4,10 @@
 //! | module | holds |
 //! |---|---|
 //! | `mapping` | `ssl.principal.mapping.rules`: the user's name in a certificate |
+//! | `kerberos_rules` | `sasl.kerberos.principal.to.local.rules`: the user's name in a Kerberos principal |
 //! | `pattern` | the part of Java's regular expressions that such rules may use |
 
+mod kerberos_rules;
 mod mapping;
 mod pattern;
 
@@ -16,6 +18,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+pub use kerberos_rules::KerberosRules;
 pub use mapping::{MappingRules, RulesError, UnmappedName};
 
 /// A type and a name, such as `User:alice`.

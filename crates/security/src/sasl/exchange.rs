@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use vltava_model::access::{ScramCredential, ScramMechanism};
 
+use super::gssapi::{self, GssapiState, GssapiStep, TicketVerifier};
 use super::plain::Plain;
 use super::scram::server::{AwaitingProof, challenge};
 use super::token::{TokenError, TokenVerifier};
@@ -46,6 +47,7 @@ enum ExchangeState {
     Bearer,
     /// The client was told that its token is refused, and has to acknowledge that.
     BearerRefused(LoginFailure),
+    Gssapi(GssapiState),
 }
 
 /// The result of a message from the client.
@@ -85,6 +87,8 @@ pub enum LoginFailure {
     NoTokens,
     #[error("token refused: {0}")]
     Token(#[from] TokenError),
+    #[error("Kerberos: {reason}")]
+    Kerberos { reason: String, is_retriable: bool },
     /// The server does not know its users yet, or is checking too many passwords. The client may try again
     /// later.
     #[error("the server was temporarily unable to verify the credentials")]
@@ -92,6 +96,11 @@ pub enum LoginFailure {
 }
 
 impl LoginFailure {
+    /// Whether the same credentials may be accepted later.
+    pub fn is_retriable(&self) -> bool {
+        matches!(self, Self::Busy | Self::Kerberos { is_retriable: true, .. })
+    }
+
     /// Whether a token could not be verified for lack of a key: the issuer's keys may have changed.
     pub fn lacks_key(&self) -> bool {
         matches!(self, Self::NoTokens | Self::Token(TokenError::UnknownKey { .. }))
@@ -107,13 +116,27 @@ impl ExchangeStep {
 }
 
 impl Exchange {
-    /// Begins a login. Only SCRAM uses the nonce.
+    /// Begins a login. Only SCRAM uses the nonce. GSSAPI can only succeed through [`Self::gssapi`].
     pub fn begin(mechanism: Mechanism, nonce: Nonce) -> Self {
         Self(match mechanism {
             Mechanism::Plain => ExchangeState::Plain,
             Mechanism::Scram(mechanism) => ExchangeState::ScramFirst(mechanism, nonce),
             Mechanism::OAuthBearer => ExchangeState::Bearer,
+            Mechanism::Gssapi => ExchangeState::Gssapi(GssapiState::Ticket(Box::new(|_| {
+                Err(LoginFailure::Kerberos {
+                    reason: "the listener has no keytab".into(),
+                    is_retriable: false,
+                })
+            }))),
         })
+    }
+
+    pub fn gssapi(verifier: TicketVerifier) -> Self {
+        Self(ExchangeState::Gssapi(GssapiState::Ticket(verifier)))
+    }
+
+    fn is_gssapi(&self) -> bool {
+        matches!(self.0, ExchangeState::Gssapi(_))
     }
 
     pub fn is_plain(&self) -> bool {
@@ -127,9 +150,10 @@ impl Exchange {
     }
 
     /// Whether the message takes milliseconds of a processor, and should not be processed on a runtime's
-    /// worker: it has a plain password that is not remembered (see [`PasswordVerifier::check`]).
+    /// worker: it has a plain password that is not remembered (see [`PasswordVerifier::check`]), or is for
+    /// the Kerberos library, which reads files.
     pub fn is_slow<U: Users>(&self, message: &[u8], server: &ServerContext<'_, U>) -> bool {
-        let ExchangeState::Plain = self.0 else { return false };
+        let ExchangeState::Plain = self.0 else { return self.is_gssapi() };
         let remembers =
             |plain: Plain<'_>| server.passwords.remembers(server.users, plain.name, plain.password);
         Plain::parse(message).is_ok_and(|plain| !remembers(plain))
@@ -137,7 +161,8 @@ impl Exchange {
 
     /// Processes a message from the client.
     pub fn step<U: Users>(self, message: &[u8], server: &ServerContext<'_, U>) -> ExchangeStep {
-        if message.len() > MAX_MESSAGE {
+        let max = if self.is_gssapi() { gssapi::MAX_MESSAGE } else { MAX_MESSAGE };
+        if message.len() > max {
             return ExchangeStep::Refused(LoginFailure::TooLong(message.len()));
         }
         self.advance(message, server).unwrap_or_else(ExchangeStep::Refused)
@@ -177,6 +202,14 @@ impl Exchange {
                 },
             }),
             ExchangeState::BearerRefused(refusal) => Err(refusal),
+            ExchangeState::Gssapi(state) => Ok(match state.step(message)? {
+                GssapiStep::Continue(state, response) => {
+                    ExchangeStep::Continue { exchange: Self(ExchangeState::Gssapi(state)), response }
+                }
+                GssapiStep::Done(name) => {
+                    ExchangeStep::Done { name, response: Vec::new(), session_lifetime: None }
+                }
+            }),
         }
     }
 }

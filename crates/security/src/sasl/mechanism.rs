@@ -15,6 +15,8 @@ pub enum Mechanism {
     Scram(ScramMechanism),
     /// A token from an issuer.
     OAuthBearer,
+    /// A Kerberos ticket.
+    Gssapi,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -30,6 +32,7 @@ impl Mechanism {
         Self::Scram(ScramMechanism::Sha256),
         Self::Scram(ScramMechanism::Sha512),
         Self::OAuthBearer,
+        Self::Gssapi,
     ];
 
     /// The name in SASL and in Kafka's configs.
@@ -38,6 +41,7 @@ impl Mechanism {
             Self::Plain => "PLAIN",
             Self::Scram(mechanism) => mechanism.name(),
             Self::OAuthBearer => "OAUTHBEARER",
+            Self::Gssapi => "GSSAPI",
         }
     }
 
@@ -86,8 +90,8 @@ mod tests {
         );
         assert_eq!(Mechanism::parse_list(""), Ok(vec![]));
         assert_eq!(
-            Mechanism::parse_list("PLAIN,GSSAPI").unwrap_err().to_string(),
-            "unknown SASL mechanism \"GSSAPI\": there are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER"
+            Mechanism::parse_list("PLAIN,NTLM").unwrap_err().to_string(),
+            "unknown SASL mechanism \"NTLM\": there are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, GSSAPI"
         );
     }
 

@@ -89,6 +89,7 @@ fn log_in(mechanism: Mechanism, lines: &[u8]) {
         Mechanism::Plain => Login::plain("alice", "secret"),
         Mechanism::Scram(mechanism) => Login::scram(mechanism, "alice", "secret"),
         Mechanism::OAuthBearer => Login::token("a.b.c"),
+        Mechanism::Gssapi => return,
     };
     let Ok(login) = login else { return };
     let mut waiting = Some(ClientExchange::begin(&login, &Nonce::new([0; 24])).0);

@@ -51,7 +51,7 @@ fn missing_protection_prevents_the_start_unless_the_switch_is_set() {
         ("console.enable = true", "CONSOLE_ENABLE=false", "a disabled console"),
         ("listener.security.protocol.map = 'A:SSL'", "LISTENERS=A://:9092", "SSL on A"),
         (SASL, "MAP=KAFKA:SASL_SSL", "SASL_SSL on KAFKA"),
-        (SASL, "SASL_ENABLED_MECHANISMS=GSSAPI", "fewer SASL mechanisms"),
+        (SASL, "SASL_ENABLED_MECHANISMS=NTLM", "fewer SASL mechanisms"),
         (SASL, "LISTENER_NAME_KAFKA_PLAIN_CONNECTIONS_MAX_REAUTH_MS=1000", "earlier reauthentication"),
         (TLS, "SSL_CLIENT_AUTH=required", "client certificates"),
         (TLS, "LISTENER_NAME_SSL_HOST_SSL_CLIENT_AUTH=required", "client certificates"),

@@ -5,7 +5,7 @@ use vltava_security::principal::MappingRules;
 use vltava_security::sasl::Mechanism;
 use vltava_transport::{ClientAuth, Pem, ServerTlsOptions, StorePasswords};
 
-use super::{JWKS_URL, PROTOCOLS, PasswordUser};
+use super::{JWKS_URL, KerberosConfig, PROTOCOLS, PasswordUser};
 use crate::config::address::{ListenerName, SecurityProtocol};
 use crate::config::build::ConfigBuilder;
 use crate::config::names;
@@ -19,6 +19,8 @@ pub struct ListenerSecurity {
     pub tls: Option<ServerTlsOptions>,
     /// How clients can log in. Not empty if the protocol has logins, otherwise empty.
     pub mechanisms: Vec<Mechanism>,
+    /// Set on a Kafka listener with GSSAPI.
+    pub kerberos: Option<KerberosConfig>,
     /// `sasl.server.users`.
     pub users: Vec<PasswordUser>,
     /// Maps names in certificates to users.
@@ -35,14 +37,15 @@ impl ConfigBuilder {
         self.check_protocol(listener, protocol);
         let rules = self.text(self.name_for(listener, "ssl.principal.mapping.rules"));
         let users = self.list(self.name_for(listener, "sasl.server.users"));
+        let tls = if protocol.has_tls() { self.server_tls(listener, protocol, warnings) } else { None };
+        let mechanisms =
+            if protocol.has_logins() { self.mechanisms(listener, protocol, warnings) } else { Vec::new() };
         ListenerSecurity {
             protocol,
             users: users.iter().filter_map(|user| PasswordUser::parse(user)).collect(),
-            tls: if protocol.has_tls() { self.server_tls(listener, protocol, warnings) } else { None },
-            mechanisms: match protocol.has_logins() {
-                true => self.mechanisms(listener, protocol, warnings),
-                false => Vec::new(),
-            },
+            tls,
+            kerberos: self.kerberos(listener, &mechanisms),
+            mechanisms,
             // Invalid rules were reported already.
             names: rules.and_then(|rules| rules.parse().ok()).unwrap_or_default(),
         }
@@ -222,7 +225,7 @@ impl ConfigBuilder {
     }
 
     /// The name under which a property is set for a listener: its own, or the general one.
-    fn name_for(&self, listener: &ListenerName, name: &'static str) -> &'static str {
+    pub(super) fn name_for(&self, listener: &ListenerName, name: &'static str) -> &'static str {
         let [set] = self.set_for(listener, [name]);
         set.unwrap_or(name)
     }

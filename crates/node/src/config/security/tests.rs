@@ -186,7 +186,7 @@ fn invalid_security_settings_are_errors() {
         (TLS.to_owned() + "ssl.keystore.key = \"-----BEGIN PRIVATE KEY-----\"\n", "says the same as `ssl.keystore.location`"),
         (map("KAFKA:SSL") + "ssl.keystore.key = \"-----BEGIN PRIVATE KEY-----\"\n", "has no certificate; add"),
         ("ssl.keystore.type = \"JCEKS\"\n".into(), "\"JCEKS\" is not supported; convert it: `keytool"),
-        ("sasl.enabled.mechanisms = \"GSSAPI\"\n".into(), "there is no Kerberos"),
+        ("sasl.kerberos.principal.to.local.rules = \"RULE:[1]\"\n".into(), "is not a valid rule"),
         ("security.inter.broker.protocol = \"SASL_SSL\"\n".into(), "write SSL"),
         ("inter.broker.listener.name = \"INSIDE\"\n".into(), "by the listener GRPC only"),
         ("super.users = \"admin\"\n".into(), "`admin` is not a valid principal"),

@@ -6,7 +6,7 @@ use vltava_model::ClusterId;
 use vltava_transport::ClientAuth;
 
 use super::*;
-use crate::config::{ListenerName, ListenerSecurity, Roles, SecurityProtocol};
+use crate::config::{KerberosConfig, ListenerName, ListenerSecurity, Roles, SecurityProtocol};
 
 const KRAFT: &str = "
 process.roles=broker,controller
@@ -40,6 +40,9 @@ fn files(path: &Path) -> io::Result<String> {
         Some("/jaas") => {
             "KafkaServer { a.ScramLoginModule required; a.PlainLoginModule required user_all=\"1\"; };\n\
              external.KafkaServer { PlainLoginModule required user_outer=\"2\"; };"
+        }
+        Some("/kerberos") => {
+            "KafkaServer { a.Krb5LoginModule required\n keyTab='/a\"b' principal='kafka/in@R'; };"
         }
         Some("/etc/kafka/secrets/creds") => "123456\n",
         Some("/used/node-credentials/principal") => "stored\n",
@@ -106,6 +109,26 @@ fn client_auth(config: &Config, listener: &str) -> ClientAuth {
 
 fn keystore(config: &Config, listener: &str) -> String {
     format!("{:?}", security(config, listener).tls.as_ref().unwrap().keystore)
+}
+
+#[test]
+fn keytabs_come_from_properties_and_jaas_files() {
+    let text = format!("{KRAFT}{SASL}sasl.enabled.mechanisms=");
+    let variables = "
+        KAFKA_LISTENER_NAME_EXTERNAL_GSSAPI_SASL_JAAS_CONFIG=a.Krb5LoginModule required keyTab=/c principal=kafka/out;
+        KAFKA_LISTENER_NAME_EXTERNAL_SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES=RULE:[1:$1]/L
+        KAFKA_OPTS=-Djava.security.auth.login.config=/kerberos -Djava.security.krb5.conf=/krb5";
+    let error = translate(&text, variables, true).err().unwrap();
+    assert!(error.contains("KRB5_CONFIG=/krb5"), "{error}");
+    let config = translate(&text, &format!("{variables}\nKRB5_CONFIG=/krb5"), true).unwrap().config;
+    for (listener, keytab, principal, rules) in [
+        ("INTERNAL", "/a\"b", "kafka/in@R", None),
+        ("EXTERNAL", "/c", "kafka/out", Some("RULE:[1:$1]/L".into())),
+    ] {
+        let expected = KerberosConfig { keytab: keytab.into(), principal: principal.into(), rules };
+        assert_eq!(security(&config, listener).kerberos, Some(expected));
+    }
+    assert!(!security(&config, "GRPC").mechanisms.is_empty(), "it still requires authentication");
 }
 
 #[test]

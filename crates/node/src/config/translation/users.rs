@@ -1,8 +1,9 @@
-//! Translates the mechanisms of SASL listeners, and their users in JAAS properties and files.
+//! Translates the mechanisms of SASL listeners, and their users and keytabs in JAAS properties and files.
 
 use std::collections::BTreeMap;
 
 use vltava_client_config::jaas::{self, LoginModule};
+use vltava_model::configs::table::KERBEROS_PRINCIPAL_RULES;
 use vltava_security::sasl::Mechanism;
 
 use super::draft::{Dialect, Draft};
@@ -10,12 +11,13 @@ use super::topology::{Endpoint, Topology};
 use super::{KafkaSetup, bitnami};
 use crate::config::error::ConfigError;
 use crate::config::names::for_listener;
-use crate::config::table;
+use crate::config::{KerberosConfig, table};
 
 pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";
 pub(super) const USERS: &str = "sasl.server.users";
 const JAAS: &str = "sasl.jaas.config";
 const JAAS_OPTION: &str = "-Djava.security.auth.login.config=";
+const KRB5_OPTION: &str = "-Djava.security.krb5.conf=";
 const SECTION: &str = "KafkaServer";
 
 /// Passwords by user name.
@@ -35,7 +37,10 @@ pub(super) fn translate(draft: &mut Draft, setup: &KafkaSetup<'_>, topology: &To
         let file = read_jaas_file(setup).map_err(|error| draft.errors.push(error)).unwrap_or_default();
         for endpoint in endpoints {
             translate_mechanisms(draft, endpoint);
-            translate_users(draft, topology, endpoint, &file);
+            let own_section = format!("{}.{SECTION}", endpoint.name.as_str().to_ascii_lowercase());
+            let section = file.get(&own_section).or(file.get(SECTION)).map(Vec::as_slice);
+            translate_kerberos(draft, setup, endpoint, section);
+            translate_users(draft, topology, endpoint, section);
             move_to_all_listeners(draft, endpoint);
         }
         if draft.dialect == Dialect::Bitnami {
@@ -50,23 +55,65 @@ pub(super) fn translate(draft: &mut Draft, setup: &KafkaSetup<'_>, topology: &To
 fn translate_mechanisms(draft: &mut Draft, endpoint: &Endpoint) {
     let key = draft.name_for(&endpoint.name, MECHANISMS);
     let mechanisms = draft.list(&key).join(",").to_ascii_uppercase();
-    if mechanisms.is_empty() || mechanisms.contains("GSSAPI") {
-        let problem = format!("{} would use Kerberos (GSSAPI), which is not supported", endpoint.name);
-        let advice =
-            format!("set {} to SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER", draft.spelling(&key));
-        return draft.refuse(&key, problem, advice);
-    }
     let own = for_listener(&endpoint.name, MECHANISMS);
     draft.copy(&key, &own);
-    draft.set(&own, mechanisms);
+    draft.set(&own, if mechanisms.is_empty() { Mechanism::Gssapi.name() } else { mechanisms.as_str() });
 }
 
-fn translate_users(draft: &mut Draft, topology: &Topology, endpoint: &Endpoint, file: &JaasFile) {
+fn translate_kerberos(
+    draft: &mut Draft,
+    setup: &KafkaSetup<'_>,
+    endpoint: &Endpoint,
+    section: Option<&[LoginModule]>,
+) {
+    let listener = &endpoint.name;
+    if !draft.list(&for_listener(listener, MECHANISMS)).contains(&Mechanism::Gssapi.name()) {
+        return;
+    }
+    let key = for_listener(listener, KerberosConfig::PROPERTY);
+    let rules = KERBEROS_PRINCIPAL_RULES.name();
+    if let Some(entry) = draft.take(&for_listener(listener, &format!("gssapi.{rules}"))) {
+        draft.entries.insert(for_listener(listener, rules), entry);
+    }
+    let read = |module: &LoginModule| KerberosConfig::read(module, &setup.working_dir);
+    let in_file = section.into_iter().flatten().find(|module| module.name == jaas::KERBEROS_MODULE);
+    let config = match draft.text(&draft.name_for(listener, KerberosConfig::PROPERTY)) {
+        Some(text) => jaas::parse(text).and_then(|module| read(&module)),
+        None => in_file.ok_or("it has no Krb5LoginModule").and_then(read),
+    };
+    match config {
+        Ok(config) => draft.set(&key, config.to_jaas()),
+        Err(reason) => {
+            let problem = format!(
+                "{listener} would use Kerberos (GSSAPI), but its JAAS configuration cannot be used: {reason}"
+            );
+            let advice = format!(
+                "write `{}`, or choose other mechanisms in {}",
+                KerberosConfig::EXAMPLE,
+                draft.spelling(MECHANISMS)
+            );
+            draft.refuse(&key, problem, advice);
+        }
+    }
+    // Another file could have another default realm, whose principals would be admitted.
+    if let Some((variable, path)) = jvm_option(setup, KRB5_OPTION)
+        && path != "/etc/krb5.conf"
+        && setup.variable("KRB5_CONFIG").is_none()
+    {
+        let problem = format!("{variable} names a Kerberos configuration that only Java reads");
+        draft.refuse(&key, problem, format!("set the environment variable KRB5_CONFIG={path}"));
+    }
+}
+
+fn translate_users(
+    draft: &mut Draft,
+    topology: &Topology,
+    endpoint: &Endpoint,
+    section: Option<&[LoginModule]>,
+) {
     let listener = &endpoint.name;
     let has_plain = draft.list(&for_listener(listener, MECHANISMS)).contains(&"PLAIN");
     let key = for_listener(listener, &format!("plain.{JAAS}"));
-    let section =
-        file.get(&format!("{}.{SECTION}", listener.as_str().to_ascii_lowercase())).or(file.get(SECTION));
     let users = match (draft.text(&key).map(jaas::parse), section) {
         _ if !has_plain => Ok(Passwords::new()),
         (Some(module), _) => module.map_err(str::to_owned).and_then(|module| plain_users(&[module])),
@@ -98,14 +145,14 @@ fn translate_users(draft: &mut Draft, topology: &Topology, endpoint: &Endpoint, 
         ));
     }
     // The modules of the other mechanisms hold only a broker's own credentials, which certificates replace.
-    for mechanism in Mechanism::ALL {
+    for mechanism in Mechanism::ALL.iter().filter(|mechanism| **mechanism != Mechanism::Gssapi) {
         draft.take(&for_listener(listener, &format!("{}.{JAAS}", mechanism.name().to_ascii_lowercase())));
     }
 }
 
 fn plain_users(modules: &[LoginModule]) -> Result<Passwords, String> {
     const KAFKAS: [&str; 4] =
-        ["PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule", "Krb5LoginModule"];
+        ["PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule", jaas::KERBEROS_MODULE];
     if modules.iter().any(|module| !KAFKAS.contains(&module.name.as_str())) {
         return Err("it has a custom login module, and no Java classes are loaded".to_owned());
     }
@@ -142,13 +189,17 @@ fn move_to_all_listeners(draft: &mut Draft, endpoint: &Endpoint) {
     }
 }
 
+/// The variable that has a JVM option, and the option's value.
+fn jvm_option<'a>(setup: &'a KafkaSetup<'_>, prefix: &str) -> Option<(&'static str, &'a str)> {
+    ["KAFKA_OPTS", "EXTRA_ARGS", "JAVA_TOOL_OPTIONS"].into_iter().find_map(|variable| {
+        let mut options = setup.variable(variable)?.split_whitespace().map(|it| it.trim_matches(['"', '\'']));
+        Some((variable, options.find_map(|option| option.strip_prefix(prefix))?))
+    })
+}
+
 /// Reads the file that the JVM options name, if any.
 fn read_jaas_file(setup: &KafkaSetup<'_>) -> Result<JaasFile, ConfigError> {
-    let named = ["KAFKA_OPTS", "EXTRA_ARGS", "JAVA_TOOL_OPTIONS"].into_iter().find_map(|variable| {
-        let mut options = setup.variable(variable)?.split_whitespace().map(|it| it.trim_matches(['"', '\'']));
-        Some((variable, options.find_map(|option| option.strip_prefix(JAAS_OPTION))?))
-    });
-    let Some((variable, path)) = named else { return Ok(JaasFile::new()) };
+    let Some((variable, path)) = jvm_option(setup, JAAS_OPTION) else { return Ok(JaasFile::new()) };
     let path = setup.working_dir.join(path.trim_start_matches('=').trim_start_matches("file:"));
     let text = (setup.read_file)(&path).map_err(|error| error.to_string());
     text.and_then(|text| jaas::parse_file(&text).map_err(str::to_owned)).map_err(|reason| ConfigError {

@@ -1,0 +1,101 @@
+//! Verifies the tickets of a listener's clients. This needs no KDC, and reads the keytab each time, so new keys
+//! apply at once.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use vltava_security::principal::{KerberosRules, RulesError};
+use vltava_security::sasl::gssapi::{AcceptedTicket, SessionKey};
+use vltava_security::sasl::{Exchange, LoginFailure};
+use vltava_threads::lock;
+
+use crate::KerberosError;
+use crate::gss::{Context, Usage, file_name};
+use crate::library::Library;
+
+#[derive(Debug)]
+pub struct Acceptor {
+    keytab: PathBuf,
+    principal: String,
+    default_realm: String,
+    /// The listener's own principal rules, which replace the broker's.
+    own_rules: Option<String>,
+    /// The rules that were used last, with their text.
+    compiled_rules: Mutex<Option<(String, Arc<KerberosRules>)>>,
+}
+
+impl Acceptor {
+    /// Loads the library, and checks that the keytab has a key for the principal. Blocks.
+    pub fn open(
+        keytab: PathBuf,
+        principal: String,
+        own_rules: Option<String>,
+    ) -> Result<Self, KerberosError> {
+        file_name("keytab", &keytab)?;
+        let own_realm = principal.rsplit_once('@').map(|(_, realm)| realm.to_owned());
+        let default_realm = Library::get()?.default_realm()?.or(own_realm).unwrap_or_default();
+        let acceptor = Self { keytab, principal, default_realm, own_rules, compiled_rules: Mutex::default() };
+        acceptor.context()?;
+        Ok(acceptor)
+    }
+
+    /// `broker_rules` is the current value of `sasl.kerberos.principal.to.local.rules`.
+    pub fn begin(self: Arc<Self>, broker_rules: &str) -> Exchange {
+        let rules = self.own_rules.as_deref().unwrap_or(broker_rules).to_owned();
+        Exchange::gssapi(Box::new(move |token| Ok(self.accept(token, rules)?)))
+    }
+
+    fn context(&self) -> Result<Context, KerberosError> {
+        let keytab = file_name("keytab", &self.keytab)?;
+        Context::new(Usage::Accept, Some(&self.principal), &[[c"keytab", &keytab]]).map_err(|error| {
+            KerberosError::Setup(format!(
+                "the keytab has no usable key for {} ({error}): compare the principal with `klist -k {}`",
+                self.principal,
+                self.keytab.display()
+            ))
+        })
+    }
+
+    fn accept(&self, token: &[u8], rules: String) -> Result<AcceptedTicket, KerberosError> {
+        let mut context = self.context()?;
+        let response = context.accept(token)?;
+        let principal = context.peer_principal()?;
+        let rules = self.compile(rules).map_err(|error| KerberosError::Setup(error.to_string()))?;
+        let user = rules.user(&principal, &self.default_realm).map_err(|reason| {
+            KerberosError::Rejected(format!(
+                "sasl.kerberos.principal.to.local.rules cannot map {principal:?} to a user: {reason}"
+            ))
+        })?;
+        Ok(AcceptedTicket { user, response, key: Box::new(context) })
+    }
+
+    fn compile(&self, text: String) -> Result<Arc<KerberosRules>, RulesError> {
+        let mut compiled = lock(&self.compiled_rules);
+        if let Some((_, rules)) = compiled.as_ref().filter(|(known, _)| *known == text) {
+            return Ok(rules.clone());
+        }
+        let rules = Arc::new(text.parse::<KerberosRules>()?);
+        *compiled = Some((text, rules.clone()));
+        Ok(rules)
+    }
+}
+
+impl SessionKey for Context {
+    fn sign(&mut self, message: &[u8]) -> Result<Vec<u8>, LoginFailure> {
+        Ok(Context::sign(self, message)?)
+    }
+
+    fn verify(&mut self, token: &[u8]) -> Result<Vec<u8>, LoginFailure> {
+        Ok(Context::verify(self, token)?)
+    }
+}
+
+impl From<KerberosError> for LoginFailure {
+    fn from(error: KerberosError) -> Self {
+        // A keytab that is being replaced must not make clients give up.
+        Self::Kerberos {
+            is_retriable: !matches!(error, KerberosError::Rejected(_)),
+            reason: error.to_string(),
+        }
+    }
+}
