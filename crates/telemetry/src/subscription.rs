@@ -51,12 +51,6 @@ const fn key(name: &'static str, kind: ConfigKind, default: &'static str, doc: &
     }
 }
 
-/// librdkafka 2.5.0 aborts its process if it has none of the requested metrics. It always has one of these.
-const LIBRDKAFKA_METRICS: [&str; 2] = [
-    "org.apache.kafka.consumer.connection.creation.total",
-    "org.apache.kafka.producer.connection.creation.total",
-];
-
 /// What a broker knows about the sender of a telemetry request.
 #[derive(Clone, Default, Debug)]
 pub struct ClientInstance {
@@ -69,6 +63,16 @@ pub struct ClientInstance {
     pub software_name: String,
     pub software_version: String,
     pub address: Option<SocketAddr>,
+}
+
+impl ClientInstance {
+    /// Bindings report their own names. An application that renames the library usually keeps its version.
+    fn may_be_librdkafka(&self) -> bool {
+        self.software_name.contains("rdkafka")
+            || self.software_name.starts_with("confluent-kafka")
+            || self.software_version.contains("rdkafka")
+            || self.software_version.starts_with("2.5.")
+    }
 }
 
 type Selector = fn(&ClientInstance) -> Option<String>;
@@ -159,12 +163,13 @@ pub struct MetricSelection<'a> {
 impl<'a> MetricSelection<'a> {
     pub fn new(subscriptions: &'a [Subscription], client: &ClientInstance) -> Self {
         let mut interval_ms = DEFAULT_INTERVAL_MS;
-        let mut prefixes = Vec::new();
+        let mut prefixes: Vec<&str> = Vec::new();
         for subscription in subscriptions.iter().filter(|subscription| subscription.matches(client)) {
             interval_ms = interval_ms.min(subscription.interval_ms.unwrap_or(DEFAULT_INTERVAL_MS));
             prefixes.extend(subscription.prefixes.iter().map(String::as_str));
         }
-        remove_overlaps(&mut prefixes);
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
         let hash = crc32c::crc32c(format!("{} {interval_ms} {prefixes:?}", client.instance_id).as_bytes());
         Self { subscription_id: hash.cast_signed(), interval_ms, prefixes }
     }
@@ -180,18 +185,11 @@ impl<'a> MetricSelection<'a> {
 
     /// The prefixes to send to the client. They may select more than [`Self::contains`].
     pub fn requested_metrics(&self, client: &ClientInstance) -> Vec<String> {
-        let mut prefixes = self.prefixes.clone();
-        // librdkafka's bindings have their own names and patch versions.
-        if !self.is_empty() && client.software_version.contains("2.5.") {
-            prefixes.extend(LIBRDKAFKA_METRICS);
-            remove_overlaps(&mut prefixes);
+        // librdkafka 2.5.0 aborts its process if it has none of the requested metrics, and 2.8.0 still matches only
+        // the last prefix. It has few metrics, so the broker selects among all of them.
+        if self.prefixes == [""] || (!self.is_empty() && client.may_be_librdkafka()) {
+            return vec!["*".to_owned()];
         }
-        prefixes.into_iter().map(|prefix| if prefix.is_empty() { "*" } else { prefix }.to_owned()).collect()
+        self.prefixes.iter().map(|prefix| (*prefix).to_owned()).collect()
     }
-}
-
-/// Some releases of librdkafka would send a metric once for each prefix that it matches.
-fn remove_overlaps(prefixes: &mut Vec<&str>) {
-    prefixes.sort_unstable();
-    prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
 }

@@ -64,14 +64,13 @@ fn invalid_configs_get_kafkas_codes() {
 
 /// librdkafka#4826.
 #[test]
-fn librdkafka_2_5_is_asked_for_nothing_or_for_a_metric_that_it_has() {
+fn librdkafka_is_asked_for_nothing_or_for_everything() {
     let client = ClientInstance { software_version: "2.5.0-rdkafka-2.5.0".into(), ..client("old") };
     assert!(MetricSelection::new(&[], &client).requested_metrics(&client).is_empty());
     let subscriptions = [subscription("org.apache.kafka.consumer.", "100", "")];
     let selection = MetricSelection::new(&subscriptions, &client);
-    let added = "org.apache.kafka.producer.connection.creation.total";
-    assert_eq!(selection.requested_metrics(&client), ["org.apache.kafka.consumer.", added]);
-    assert!(!selection.contains(added));
+    assert_eq!(selection.requested_metrics(&client), ["*"]);
+    assert!(!selection.contains("org.apache.kafka.producer.connection.creation.total"));
 }
 
 fn decode(compression: Compression, data: &[u8]) -> Result<Vec<String>, PushError> {

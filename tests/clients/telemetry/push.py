@@ -1,4 +1,4 @@
-"""push.py BOOTSTRAP CLIENT_ID: runs a librdkafka producer and consumer until its parent exits."""
+"""push.py BOOTSTRAP CLIENT_ID [NAME=VALUE...]: runs a librdkafka producer and consumer until its parent exits."""
 
 import os
 import sys
@@ -6,11 +6,13 @@ import sys
 from confluent_kafka import Consumer, Producer
 
 
-def main(bootstrap: str, client_id: str) -> None:
+def main(bootstrap: str, client_id: str, *properties: str) -> None:
     """Produces and consumes a few records per second."""
     parent = os.getppid()
-    producer = Producer({"bootstrap.servers": bootstrap, "client.id": client_id})
-    consumer = Consumer({"bootstrap.servers": bootstrap, "client.id": client_id, "group.id": client_id})
+    config = {"bootstrap.servers": bootstrap, "client.id": client_id}
+    config.update(item.partition("=")[::2] for item in properties)
+    producer = Producer({**config})
+    consumer = Consumer({**config, "group.id": client_id})
     consumer.subscribe(["orders"])
     while os.getppid() == parent:
         producer.produce("orders", b"order")
