@@ -21,7 +21,8 @@ export const moving = (replicas) => (replicas ? h("a", { class: "quiet", href: l
 /** What is not named here is neither good nor bad. @type {Record<string, Level>} */
 const LEVELS = {
   active: "good", Stable: "good", leader: "good", fenced: "bad", Dead: "bad", stopping: "warn", PreparingRebalance: "warn",
-  CompletingRebalance: "warn", Assigning: "warn", Reconciling: "warn", PrepareCommit: "warn", PrepareAbort: "warn",
+  CompletingRebalance: "warn", Assigning: "warn", Reconciling: "warn", NotReady: "warn",
+  PrepareCommit: "warn", PrepareAbort: "warn",
   following: "good", paused: "warn", stopped: "warn", failed: "bad",
 };
 /** A state with its colour. @param {string} text */

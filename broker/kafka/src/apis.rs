@@ -69,6 +69,8 @@ macro_rules! with_apis {
             ShareGroupDescribe => share::members::describe,
             ShareFetch => share::fetch::fetch,
             ShareAcknowledge => share::fetch::acknowledge,
+            StreamsGroupHeartbeat => streams_heartbeat::handle,
+            StreamsGroupDescribe => streams_describe::handle,
             DescribeShareGroupOffsets => share::offsets::describe,
             AlterShareGroupOffsets => share::offsets::alter,
             DeleteShareGroupOffsets => share::offsets::delete,
@@ -89,8 +91,6 @@ macro_rules! unsupported_request {
             | Request::WriteShareGroupState(_)
             | Request::DeleteShareGroupState(_)
             | Request::ReadShareGroupStateSummary(_)
-            | Request::StreamsGroupHeartbeat(_)
-            | Request::StreamsGroupDescribe(_)
             | Request::StreamsGroupTopologyDescriptionUpdate(_)
             | Request::UnregisterController(_)
     };

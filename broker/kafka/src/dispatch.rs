@@ -5,7 +5,9 @@ use vltava_model::{ErrorCode, Refusal};
 
 use super::apis::{unsupported_request, with_apis};
 use super::context::{Context, PendingReply, Reply};
-use super::groups::{admin, commits, consumers, members, offsets as group_offsets};
+use super::groups::{
+    admin, commits, consumers, members, offsets as group_offsets, streams_describe, streams_heartbeat,
+};
 use super::throttle::timed;
 use super::transactions::{admin as transactions, producers};
 use super::{

@@ -13,6 +13,7 @@ pub const DELEGATION_TOKEN_AUTHORIZATION_FAILED: i16 = 65;
 pub const INVALID_PRINCIPAL_TYPE: i16 = 67;
 pub const UNKNOWN_SUBSCRIPTION_ID: i16 = 117;
 pub const TELEMETRY_TOO_LARGE: i16 = 118;
+pub const STREAMS_INVALID_TOPOLOGY: i16 = 130;
 
 /// The Kafka error code of a refusal.
 ///

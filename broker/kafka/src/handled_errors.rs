@@ -136,6 +136,8 @@ fn coordinator_errors(key: ApiKey, depth: usize) -> Option<RetriableErrors> {
         | ApiKey::ConsumerGroupDescribe
         | ApiKey::ShareGroupHeartbeat
         | ApiKey::ShareGroupDescribe
+        | ApiKey::StreamsGroupHeartbeat
+        | ApiKey::StreamsGroupDescribe
         | ApiKey::DescribeShareGroupOffsets => {
             (&[LOADING, CoordinatorNotAvailable, NotCoordinator], NotCoordinator)
         }

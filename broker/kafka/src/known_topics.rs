@@ -40,6 +40,10 @@ pub fn are_known(image: &Image, caller: &Caller, request: &Request) -> bool {
         Request::AlterShareGroupOffsets(request) => request.topics.iter().all(|topic| {
             topic.partitions.iter().all(|partition| is_named(&topic.topic_name, partition.partition_index))
         }),
+        Request::StreamsGroupHeartbeat(request) => {
+            let subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
+            subtopologies.flat_map(|it| &it.source_topics).all(|name| is_known(name, &[0; 16], None))
+        }
         Request::ListOffsets(request) => request.topics.iter().all(|topic| {
             topic.partitions.iter().all(|partition| is_named(&topic.name, partition.partition_index))
         }),
@@ -121,6 +125,7 @@ pub fn are_known(image: &Image, caller: &Caller, request: &Request) -> bool {
         | Request::ListConfigResources(_)
         | Request::ShareGroupHeartbeat(_)
         | Request::ShareGroupDescribe(_)
+        | Request::StreamsGroupDescribe(_)
         | Request::ShareAcknowledge(_)
         | Request::DescribeShareGroupOffsets(_)
         | Request::DeleteShareGroupOffsets(_)

@@ -12,14 +12,14 @@ use super::context::{Context, PendingReply, Reply};
 use super::errors::NONE;
 use super::{fields, mirror_export};
 
-/// Kafka's features, at the levels of a new Kafka 4.4 cluster; unrelated to our feature levels. That of
-/// streams groups is absent, which means level 0.
+/// Kafka's features, at the levels of a new Kafka 4.4 cluster; unrelated to our feature levels.
 const FEATURES: &[(&str, i16, i16)] = &[
     ("eligible.leader.replicas.version", 0, 1),
     ("group.version", 0, 1),
     ("kraft.version", 0, 1),
     ("metadata.version", 7, 33),
     SHARE_GROUPS,
+    STREAMS_GROUPS,
     TRANSACTIONS,
 ];
 
@@ -41,6 +41,9 @@ const SHARE_APIS: [ApiKey; 7] = [
 
 /// Advertised only while a subscription exists, so that the clients of other clusters send no extra requests.
 const TELEMETRY_APIS: [ApiKey; 2] = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
+
+const STREAMS_GROUPS: (&str, i16, i16) = ("streams.version", 0, 1);
+const STREAMS_APIS: [ApiKey; 2] = [ApiKey::StreamsGroupHeartbeat, ApiKey::StreamsGroupDescribe];
 
 /// Clients from this version on can read a supported feature whose lowest level is 0.
 const KNOWS_LEVEL_0: i16 = 4;
@@ -75,6 +78,7 @@ fn advertised(key: ApiKey) -> ApiVersion {
 fn features(level: Level) -> impl Iterator<Item = &'static (&'static str, i16, i16)> {
     FEATURES.iter().filter(move |feature| match **feature {
         TRANSACTIONS => level >= Level::TRANSACTIONS,
+        STREAMS_GROUPS => level >= Level::STREAMS_GROUPS,
         SHARE_GROUPS => level >= Level::SHARE_GROUPS,
         _ => true,
     })
@@ -82,7 +86,11 @@ fn features(level: Level) -> impl Iterator<Item = &'static (&'static str, i16, i
 
 /// The APIs of a cluster at this level.
 fn apis(level: Level) -> impl Iterator<Item = ApiKey> {
-    SERVED.iter().copied().filter(move |key| level >= Level::SHARE_GROUPS || !SHARE_APIS.contains(key))
+    SERVED
+        .iter()
+        .copied()
+        .filter(move |key| level >= Level::SHARE_GROUPS || !SHARE_APIS.contains(key))
+        .filter(move |key| level >= Level::STREAMS_GROUPS || !STREAMS_APIS.contains(key))
 }
 
 pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
@@ -253,6 +261,8 @@ mod tests {
 77 ShareGroupDescribe 1-1
 78 ShareFetch 1-2
 79 ShareAcknowledge 1-2
+88 StreamsGroupHeartbeat 0-1
+89 StreamsGroupDescribe 0-1
 90 DescribeShareGroupOffsets 0-1
 91 AlterShareGroupOffsets 0-0
 92 DeleteShareGroupOffsets 0-0
@@ -275,6 +285,14 @@ mod tests {
             )
         };
         assert_eq!([shown(Level::TRANSACTIONS), shown(Level::SHARE_GROUPS)], [(false, false), (true, true)]);
+    }
+
+    #[test]
+    fn streams_groups_are_advertised_once_every_node_supports_them() {
+        for (level, is_shown) in [(Level::MIRRORS, false), (Level::STREAMS_GROUPS, true)] {
+            assert_eq!(features(level).any(|feature| *feature == STREAMS_GROUPS), is_shown);
+            assert_eq!(STREAMS_APIS.map(|api| apis(level).any(|key| key == api)), [is_shown; 2]);
+        }
     }
 
     #[test]

@@ -28,8 +28,9 @@ const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RUNTIME_THREADS: usize = 2;
 
 /// These make groups react at once, and save memory. `--override` replaces them.
-const PROPERTIES: [(&str, &str); 8] = [
+const PROPERTIES: [(&str, &str); 9] = [
     ("group.initial.rebalance.delay.ms", "0"),
+    ("group.streams.initial.rebalance.delay.ms", "0"),
     ("group.consumer.assignment.interval.ms", "0"),
     ("group.consumer.heartbeat.interval.ms", "100"),
     ("group.consumer.min.heartbeat.interval.ms", "100"),

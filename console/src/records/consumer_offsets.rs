@@ -15,6 +15,12 @@ use vltava_kafka::messages::offset_commit_value::OffsetCommitValue;
 use vltava_kafka::messages::share_group_current_member_assignment_value::ShareGroupCurrentMemberAssignmentValue;
 use vltava_kafka::messages::share_group_member_metadata_value::ShareGroupMemberMetadataValue;
 use vltava_kafka::messages::share_group_metadata_value::ShareGroupMetadataValue;
+use vltava_kafka::messages::streams_group_current_member_assignment_value::StreamsGroupCurrentMemberAssignmentValue;
+use vltava_kafka::messages::streams_group_member_metadata_value::StreamsGroupMemberMetadataValue;
+use vltava_kafka::messages::streams_group_metadata_value::StreamsGroupMetadataValue;
+use vltava_kafka::messages::streams_group_target_assignment_member_value::StreamsGroupTargetAssignmentMemberValue;
+use vltava_kafka::messages::streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue;
+use vltava_kafka::messages::streams_group_topology_value::StreamsGroupTopologyValue;
 use vltava_kafka::{DecodeError, GroupRecordKey, Versioned, messages};
 use vltava_model::OffsetRanges;
 use vltava_proto::v1;
@@ -104,6 +110,38 @@ pub fn decode(key: Bytes, value: Option<Bytes>) -> Option<JsonRecord> {
                 value,
             )
         }
+        GroupRecordKey::StreamsGroupMetadata(key) => {
+            record::<StreamsGroupMetadataValue>("streams-group-metadata", group(&key.group_id), value)
+        }
+        GroupRecordKey::StreamsGroupMemberMetadata(key) => record::<StreamsGroupMemberMetadataValue>(
+            "streams-group-member-metadata",
+            group(&key.group_id).with("member_id", &key.member_id),
+            value,
+        ),
+        GroupRecordKey::StreamsGroupTargetAssignmentMetadata(key) => {
+            record::<StreamsGroupTargetAssignmentMetadataValue>(
+                "streams-group-target-assignment-metadata",
+                group(&key.group_id),
+                value,
+            )
+        }
+        GroupRecordKey::StreamsGroupTargetAssignmentMember(key) => {
+            record::<StreamsGroupTargetAssignmentMemberValue>(
+                "streams-group-target-assignment-member",
+                group(&key.group_id).with("member_id", &key.member_id),
+                value,
+            )
+        }
+        GroupRecordKey::StreamsGroupCurrentMemberAssignment(key) => {
+            record::<StreamsGroupCurrentMemberAssignmentValue>(
+                "streams-group-current-member-assignment",
+                group(&key.group_id).with("member_id", &key.member_id),
+                value,
+            )
+        }
+        GroupRecordKey::StreamsGroupTopology(key) => {
+            record::<StreamsGroupTopologyValue>("streams-group-topology", group(&key.group_id), value)
+        }
         _ => return None,
     })
 }
@@ -149,6 +187,26 @@ json_objects! {
     ShareGroupCurrentMemberAssignmentValue {
         member_epoch, previous_member_epoch, state, assigned_partitions
     }
+    StreamsGroupMetadataValue { epoch }
+    StreamsGroupMemberMetadataValue {
+        client_id, client_host, instance_id, rack_id, rebalance_timeout_ms, topology_epoch, process_id,
+        user_endpoint, client_tags
+    }
+    StreamsGroupTargetAssignmentMetadataValue { assignment_epoch, assignment_timestamp }
+    StreamsGroupTargetAssignmentMemberValue { active_tasks, standby_tasks }
+    StreamsGroupCurrentMemberAssignmentValue {
+        member_epoch, previous_member_epoch, state, active_tasks, standby_tasks,
+        active_tasks_pending_revocation, standby_tasks_pending_revocation
+    }
+    StreamsGroupTopologyValue { epoch, subtopologies }
+    messages::streams_group_member_metadata_value::Endpoint { host, port }
+    messages::streams_group_member_metadata_value::KeyValue { key, value }
+    messages::streams_group_target_assignment_member_value::TaskIds { subtopology_id, partitions }
+    messages::streams_group_current_member_assignment_value::TaskIds { subtopology_id, partitions }
+    messages::streams_group_topology_value::Subtopology {
+        subtopology_id, source_topics, repartition_source_topics, repartition_sink_topics, state_changelog_topics
+    }
+    messages::streams_group_topology_value::TopicInfo { name, partitions, replication_factor }
     ConsumerProtocolSubscription { topics, rack_id, user_data }
     ConsumerProtocolAssignment { assigned_partitions, user_data }
     messages::consumer_protocol_assignment::TopicPartition { topic, partitions }

@@ -49,7 +49,7 @@ macro_rules! json_scalars {
         })*
     };
 }
-json_scalars!(i8, i32, i64, u32, u64, str, String);
+json_scalars!(i8, i16, i32, i64, u16, u32, u64, str, String);
 
 /// Kafka's UUIDs, which in these records are topic ids.
 impl ToJson for [u8; 16] {

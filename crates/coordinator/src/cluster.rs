@@ -7,6 +7,7 @@ use std::time::Duration;
 use vltava_model::{TopicId, TopicPartition};
 
 use crate::ids::GroupId;
+use crate::settings::StreamsSettings;
 
 /// An immutable snapshot of the metadata.
 pub trait Cluster: fmt::Debug + Send + Sync {
@@ -32,6 +33,10 @@ pub trait Cluster: fmt::Debug + Send + Sync {
     /// The same for a share group, from the configs `share.*`.
     fn share_configs(&self, _: &GroupId) -> GroupConfigs {
         GroupConfigs::default()
+    }
+    /// Applies a streams group's configs to the broker's settings.
+    fn streams_settings(&self, _: &GroupId, defaults: StreamsSettings) -> StreamsSettings {
+        defaults
     }
 }
 

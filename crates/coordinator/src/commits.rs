@@ -81,10 +81,15 @@ impl Coordinator {
         let cluster = self.cluster.clone();
         let wall_ms = context.wall_ms;
         let group = self.groups.get_mut(id).ok_or(ErrorCode::UnknownServerError)?;
+        // Older clients can't send their member id in a transaction. Their producers fence each other instead.
+        let is_anonymous = producer.is_some() && commit.member.is_none() && commit.generation.is_none();
+        let streams = group.streams.as_ref().filter(|_| !is_anonymous);
+        let check_streams = |key: Option<&OffsetKey>| {
+            streams.map_or(Ok(()), |it| it.check_commit(commit.member.as_ref(), commit.generation, key))
+        };
+        check_streams(None)?;
         let committer = match &group.consumer {
-            // Older clients can't send their member id in a transaction. Their producers fence each other
-            // instead.
-            _ if producer.is_some() && commit.member.is_none() && commit.generation.is_none() => None,
+            _ if is_anonymous || streams.is_some() => None,
             Some(consumer) => Some(consumer.committer(commit.member.as_ref(), commit.generation)?),
             None => {
                 let step = GroupStep { group: id, settings: &settings, cluster: &*cluster, context, output };
@@ -101,6 +106,10 @@ impl Coordinator {
         for new in commit.offsets {
             if is_longer(&new.metadata, settings.metadata_max) {
                 results.push(Err(ErrorCode::OffsetMetadataTooLarge));
+                continue;
+            }
+            if let Err(code) = check_streams(Some(&new.key)) {
+                results.push(Err(code));
                 continue;
             }
             let topic = new.topic_id.or_else(|| cluster.topic(&new.key.topic).map(|topic| topic.id));
@@ -164,8 +173,9 @@ impl Coordinator {
     /// # Errors
     /// When the member is unknown, or its epoch is stale.
     pub fn check_fetch(&self, id: &GroupId, member: &MemberId, epoch: i32) -> Result<(), ErrorCode> {
-        match self.groups.get(id).map(|group| &group.consumer) {
-            Some(Some(consumer)) if epoch >= 0 => consumer.check_fetch(member, epoch),
+        match self.groups.get(id).filter(|_| epoch >= 0) {
+            Some(Group { streams: Some(streams), .. }) => streams.check_fetch(member, epoch),
+            Some(Group { consumer: Some(consumer), .. }) => consumer.check_fetch(member, epoch),
             _ => Ok(()),
         }
     }

@@ -10,7 +10,7 @@ use vltava_model::{ErrorCode, Refusal, Time};
 
 use crate::classic::ClassicGroup;
 use crate::cluster::{Cluster, EmptyCluster};
-use crate::consumer::TopicFilter;
+use crate::consumer::{TopicFilter, unknown_member};
 use crate::describe::{GroupDescription, GroupSummary, MemberResumeState};
 use crate::group::Group;
 use crate::group_step::GroupStep;
@@ -22,6 +22,7 @@ use crate::record::Record;
 use crate::request::{ConsumerHeartbeat, Context, Heartbeat, Join, Leave, MemberStatus, Sync};
 use crate::settings::Settings;
 use crate::share::ShareGroups;
+use crate::streams::{StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatResult};
 use crate::transactions::Producer;
 
 /// The groups of one partition. Cloning is cheap: unchanged data is shared.
@@ -63,8 +64,10 @@ impl Coordinator {
     /// Handles topics that were created, deleted, given partitions, moved or changed in visibility since the
     /// previous metadata.
     pub fn topics_changed(&mut self, context: &mut Context<'_>, names: &[Arc<str>], output: &mut Output) {
-        let reads =
-            |group: &Group| group.consumer.as_ref().is_some_and(|consumer| consumer.subscribes_to_any(names));
+        let reads = |group: &Group| {
+            group.consumer.as_ref().is_some_and(|consumer| consumer.subscribes_to_any(names))
+                || group.streams.as_ref().is_some_and(|streams| streams.uses_any(names))
+        };
         let groups = self.groups.iter().filter(|(_, group)| reads(group));
         let groups: Vec<_> = groups.map(|(id, _)| id.clone()).collect();
         for id in groups {
@@ -107,6 +110,12 @@ impl Coordinator {
                 self.groups.entry(group.clone()).or_insert_with(Group::new).replay(fact);
                 self.remove_if_vacant(&group);
             }
+            Record::Streams { group, fact } => {
+                let streams = &mut self.groups.entry(group.clone()).or_insert_with(Group::new).streams;
+                streams.get_or_insert_default().replay(fact);
+                streams.take_if(|streams| streams.is_vacant());
+                self.remove_if_vacant(&group);
+            }
             Record::Share { group, fact } => self.shares.replay(group, fact),
         }
     }
@@ -120,6 +129,10 @@ impl Coordinator {
             let own = self.cluster.configs(&id).session_timeout;
             if let Some(group) = self.groups.get_mut(&id) {
                 group.begin(now, own.unwrap_or(self.settings.consumer.session_timeout));
+                if let Some(streams) = &mut group.streams {
+                    let timeout = self.cluster.streams_settings(&id, self.settings.streams).session_timeout;
+                    streams.begin(now, timeout, &*self.cluster, self.settings.record_max);
+                }
                 self.members += group.len();
             }
             self.schedule(&id, None);
@@ -282,6 +295,37 @@ impl Coordinator {
             let message = format!("there is no group {id}, and so no member {member}");
             Err(Refusal::new(ErrorCode::UnknownMemberId, message))
         })
+    }
+
+    /// Handles `StreamsGroupHeartbeat`, like [`Self::consumer_heartbeat`].
+    pub fn streams_heartbeat(
+        &mut self,
+        context: &mut Context<'_>,
+        id: &GroupId,
+        heartbeat: &StreamsHeartbeat,
+        is_visible: TopicFilter,
+        output: &mut Output,
+    ) -> Result<StreamsHeartbeatResult, Refusal> {
+        if self.is_share_group(id) {
+            let message = format!("group '{id}' is a share group: a streams group needs another id");
+            return Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
+        }
+        if heartbeat.status == MemberStatus::Joining && !self.groups.contains_key(id) {
+            self.groups.insert(id.clone(), Group::new());
+        }
+        self.step(id, context, output, |group, step| group.streams_heartbeat(step, heartbeat, is_visible))
+            .unwrap_or_else(|| Err(unknown_member(&heartbeat.member)))
+    }
+
+    /// Tells the members of a streams group why their internal topics could not be created.
+    pub fn set_topic_creation_error(&mut self, id: &GroupId, error: Option<Arc<str>>) {
+        if let Some(streams) = self.groups.get_mut(id).and_then(|group| group.streams.as_mut()) {
+            streams.set_creation_error(error);
+        }
+    }
+
+    pub fn describe_streams_group(&self, id: &GroupId) -> Option<StreamsGroupDescription> {
+        Some(self.groups.get(id)?.streams.as_ref()?.describe_tasks())
     }
 
     /// Replies as soon as the next heartbeat of a consumer group's member would revoke or assign partitions,

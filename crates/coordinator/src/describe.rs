@@ -25,6 +25,8 @@ pub enum GroupType {
     Consumer,
     /// Members share partitions, and acknowledge single records.
     Share,
+    /// The coordinator assigns the tasks of a Kafka Streams application.
+    Streams,
 }
 
 impl GroupType {
@@ -34,6 +36,7 @@ impl GroupType {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
             Self::Share => "share",
+            Self::Streams => "streams",
         }
     }
 }
@@ -53,6 +56,8 @@ pub enum GroupState {
     Assigning,
     /// Members revoke partitions, or wait for others to do so.
     Reconciling,
+    /// Topics of a streams group are missing, or have the wrong partition counts.
+    NotReady,
 }
 
 impl GroupState {
@@ -88,6 +93,10 @@ pub struct GroupSummary {
 impl GroupSummary {
     pub(crate) fn of(id: &GroupId, group: &Group) -> Self {
         let id = id.clone();
+        if let Some(streams) = &group.streams {
+            let group_type = GroupType::Streams;
+            return Self { id, protocol_type: group_type.name().into(), state: streams.state(), group_type };
+        }
         match &group.consumer {
             Some(consumer) => Self {
                 id,
@@ -144,7 +153,7 @@ pub struct MemberDescription {
     pub metadata: Bytes,
     /// Its partitions, in the format of classic consumers; empty in a classic group that is not stable.
     pub assignment: Bytes,
-    /// Set unless its group is a classic one.
+    /// Set in consumer groups and share groups.
     pub consumer: Option<ConsumerMemberDescription>,
 }
 
@@ -191,6 +200,9 @@ pub struct MemberResumeState {
 
 impl GroupDescription {
     pub(crate) fn of(group: &Group, cluster: &dyn Cluster, settings: &Settings) -> Self {
+        if let Some(streams) = &group.streams {
+            return streams.describe();
+        }
         match &group.consumer {
             Some(consumer) => Self::of_consumer(consumer, cluster, settings),
             None => Self::of_classic(&group.classic),

@@ -6,7 +6,7 @@ use crate::cluster::Cluster;
 use crate::ids::GroupId;
 use crate::output::{Output, Reply, Token};
 use crate::request::Context;
-use crate::settings::Settings;
+use crate::settings::{Settings, StreamsSettings};
 
 pub(crate) struct GroupStep<'a, 'b> {
     pub group: &'a GroupId,
@@ -19,6 +19,10 @@ pub(crate) struct GroupStep<'a, 'b> {
 impl GroupStep<'_, '_> {
     pub fn reply(&mut self, token: Token, reply: Reply) {
         self.output.replies.push((token, reply));
+    }
+
+    pub fn streams_settings(&self) -> StreamsSettings {
+        self.cluster.streams_settings(self.group, self.settings.streams)
     }
 
     /// The session timeout of members of the consumer protocol.

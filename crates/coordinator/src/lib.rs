@@ -8,10 +8,11 @@
 //! | module | contents |
 //! |---|---|
 //! | `coordinator` | [`Coordinator`]: finds each request's group, runs timers, replays records |
-//! | `group` | one group, and migration between the two types |
+//! | `group` | one group, and migration between its types |
 //! | `classic` | classic groups, in which a member assigns the partitions: join, sync, heartbeat, leave |
 //! | `consumer` | consumer groups, in which the coordinator assigns the partitions (KIP-848) |
 //! | `share` | share groups, whose members acknowledge single records (KIP-932) |
+//! | [`streams`] | streams groups, in which the coordinator assigns the tasks of Kafka Streams (KIP-1071) |
 //! | `leader_fence` | fences former leaders from the state that a partition's leader stores here |
 //! | `assignors` | the assignors of consumer groups |
 //! | `consumer_protocol` | subscriptions and assignments in the format of classic consumers |
@@ -67,6 +68,7 @@ mod restore;
 mod settings;
 mod share;
 pub mod share_partition;
+pub mod streams;
 pub mod transactions;
 
 pub use assignors::Assignor;
@@ -94,7 +96,7 @@ pub use request::{
     Client, Commit, CommitOffset, ConsumerHeartbeat, Context, Heartbeat, Join, Leave, MemberStatus, Protocol,
     Sync,
 };
-pub use settings::{ConsumerSettings, Migration, Settings, ShareSettings};
+pub use settings::{ConsumerSettings, Migration, Settings, ShareSettings, StreamsSettings};
 pub use share::{
     DeadLetterChange, DeadLetterState, LoadedShareState, Progress, RedriveProducer, RedriveStep,
     ShareAssignment, ShareGroupFact, ShareHeartbeat, ShareMember, ShareState, ShareWrite,

@@ -10,6 +10,7 @@ use crate::ids::{GroupId, InstanceId, MemberId};
 use crate::offsets::{OffsetAndMetadata, OffsetKey};
 use crate::request::Protocol;
 use crate::share::ShareGroupFact;
+use crate::streams::StreamsGroupFact;
 use crate::transactions::Producer;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,10 +34,12 @@ pub enum Record {
     Consumer { group: GroupId, fact: ConsumerGroupFact },
     /// A part of a share group's state.
     Share { group: GroupId, fact: ShareGroupFact },
+    /// A part of a streams group's state.
+    Streams { group: GroupId, fact: StreamsGroupFact },
 }
 
 /// Fixed overhead of a record, and of each member in one, in bytes.
-const OVERHEAD_BYTES: usize = 200;
+pub(crate) const OVERHEAD_BYTES: usize = 200;
 /// Size of a partition in a record, in bytes.
 pub(crate) const PARTITION_BYTES: usize = 30;
 
@@ -51,6 +54,7 @@ impl Record {
             Self::Group { group, value } => (group, value.as_ref().map_or(0, GroupRecord::size)),
             Self::Consumer { group, fact } => (group, fact.size()),
             Self::Share { group, fact } => (group, fact.size()),
+            Self::Streams { group, fact } => (group, fact.size()),
         };
         OVERHEAD_BYTES + group.as_str().len() + size
     }
@@ -66,7 +70,7 @@ pub(crate) fn names_size(names: &[Arc<str>]) -> usize {
     names.iter().map(|name| name.len() + 3).sum()
 }
 
-fn optional_size(text: Option<&str>) -> usize {
+pub(crate) fn optional_size(text: Option<&str>) -> usize {
     text.map_or(0, str::len)
 }
 
@@ -106,7 +110,7 @@ impl ConsumerGroupFact {
     }
 }
 
-/// A consumer group's epoch and subscribed topics.
+/// A consumer or streams group's epoch and subscribed topics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ConsumerGroupRecord {
     /// Rises when members or topics change.
@@ -114,6 +118,15 @@ pub struct ConsumerGroupRecord {
     /// A hash of the subscribed topics and their partition counts at the last assignment; a change triggers a
     /// new assignment.
     pub topics_hash: u64,
+}
+
+impl ConsumerGroupRecord {
+    /// One bump covers all changes until the next assignment.
+    pub(crate) fn bump_epoch(&mut self, target: AssignmentRecord) {
+        if self.epoch == target.epoch {
+            self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+        }
+    }
 }
 
 /// Metadata of the target assignment.

@@ -26,6 +26,8 @@ pub struct Settings {
     pub consumer: ConsumerSettings,
     /// For share groups.
     pub share: ShareSettings,
+    /// For streams groups.
+    pub streams: StreamsSettings,
 }
 
 impl Default for Settings {
@@ -40,6 +42,7 @@ impl Default for Settings {
             record_max: 1 << 20,
             consumer: ConsumerSettings::default(),
             share: ShareSettings::default(),
+            streams: StreamsSettings::default(),
         }
     }
 }
@@ -95,6 +98,36 @@ impl Default for ShareSettings {
             heartbeat_interval: Duration::from_secs(5),
             members_max: 200,
             groups_max: 20_000,
+        }
+    }
+}
+
+/// The configs `group.streams.*`.
+#[derive(Clone, Copy, Debug)]
+pub struct StreamsSettings {
+    pub session_timeout: Duration,
+    /// The interval when the broker has many members.
+    pub heartbeat_interval: Duration,
+    /// The time between assignments of a large group.
+    pub assignment_interval: Duration,
+    /// How long the first member of an empty group waits for others.
+    pub initial_delay: Duration,
+    pub standby_replicas: usize,
+    /// The most standby replicas that a group's config can request.
+    pub standby_replicas_max: usize,
+    pub members_max: usize,
+}
+
+impl Default for StreamsSettings {
+    fn default() -> Self {
+        Self {
+            session_timeout: Duration::from_secs(45),
+            heartbeat_interval: Duration::from_secs(5),
+            assignment_interval: Duration::from_secs(1),
+            initial_delay: Duration::from_secs(3),
+            standby_replicas: 0,
+            standby_replicas_max: 2,
+            members_max: i32::MAX as usize,
         }
     }
 }

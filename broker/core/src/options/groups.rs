@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vltava_coordinator::{Assignor, ConsumerSettings, GroupConfigs, Migration, Settings, ShareSettings};
+use vltava_coordinator::{
+    Assignor, ConsumerSettings, GroupConfigs, Migration, Settings, ShareSettings, StreamsSettings,
+};
 use vltava_model::configs::share::ShareConfig;
 use vltava_model::configs::table::{ASSIGNMENT_INTERVAL_MS, HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS};
 use vltava_node::config::{DurationRange, GroupsConfig};
@@ -61,6 +63,13 @@ impl From<&GroupsConfig> for GroupOptions {
             share_defaults,
             share_size_max,
             share_sessions_max,
+            streams_session_timeout,
+            streams_heartbeat_interval,
+            streams_assignment_interval,
+            streams_initial_delay,
+            streams_standby_replicas,
+            streams_standby_replicas_max,
+            streams_members_max,
             offset_metadata_max_bytes,
             offsets_retention,
             offsets_retention_check_interval,
@@ -105,6 +114,15 @@ impl From<&GroupsConfig> for GroupOptions {
                 offsets_retention: *offsets_retention,
                 consumer,
                 share,
+                streams: StreamsSettings {
+                    session_timeout: *streams_session_timeout,
+                    heartbeat_interval: *streams_heartbeat_interval,
+                    assignment_interval: *streams_assignment_interval,
+                    initial_delay: *streams_initial_delay,
+                    standby_replicas: *streams_standby_replicas,
+                    standby_replicas_max: *streams_standby_replicas_max,
+                    members_max: *streams_members_max,
+                },
                 ..Settings::default()
             },
             allowed: (allowed(|range| range.min), allowed(|range| range.max)),

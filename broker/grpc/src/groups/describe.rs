@@ -38,7 +38,7 @@ pub async fn describe(
     let may_describe = |key: &OffsetKey| may(caller, Operation::Describe, &Resource::Topic(&key.topic));
     committed.retain(|key, at| !topic::is_gone(&image, key, &at.committed) && may_describe(key));
     // Other protocol types, such as that of Kafka Connect's workers, have their own formats.
-    let is_consumer = *description.protocol_type == *CONSUMER || description.group_type == GroupType::Share;
+    let is_consumer = *description.protocol_type == *CONSUMER || description.group_type != GroupType::Classic;
     let owned = description.members.iter().map(|member| {
         let mut owned = if is_consumer { member.partitions() } else { Vec::new() };
         owned.retain(may_describe);

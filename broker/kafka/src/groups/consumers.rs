@@ -80,19 +80,8 @@ fn parse_heartbeat(
     context: &Context,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerHeartbeat, Refusal> {
-    let status = match request.member_epoch {
-        JOIN_EPOCH => MemberStatus::Joining,
-        LEAVE_EPOCH => MemberStatus::Leaving,
-        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
-            return invalid("MemberEpoch -2 is for static members");
-        }
-        STATIC_LEAVE_EPOCH => MemberStatus::Pausing,
-        epoch if epoch > 0 => MemberStatus::Member(epoch),
-        _ => return invalid("MemberEpoch is below -2"),
-    };
-    if request.instance_id.as_deref() == Some("") || request.rack_id.as_deref() == Some("") {
-        return invalid("InstanceId and RackId may be null, but not empty");
-    }
+    let status =
+        member_status(request.member_epoch, request.instance_id.as_deref(), request.rack_id.as_deref())?;
     let member = match (request.member_id.is_empty(), status) {
         (false, _) => MemberId::from(request.member_id),
         (true, MemberStatus::Joining) if context.version < CLIENT_CHOOSES_ID => {
@@ -132,7 +121,29 @@ fn parse_heartbeat(
     })
 }
 
-fn invalid(why: &str) -> Result<ConsumerHeartbeat, Refusal> {
+/// Checks the fields that the heartbeats of consumer groups and streams groups share.
+pub(super) fn member_status(
+    epoch: i32,
+    instance_id: Option<&str>,
+    rack_id: Option<&str>,
+) -> Result<MemberStatus, Refusal> {
+    let status = match epoch {
+        JOIN_EPOCH => MemberStatus::Joining,
+        LEAVE_EPOCH => MemberStatus::Leaving,
+        STATIC_LEAVE_EPOCH if instance_id.is_none() => {
+            return invalid("MemberEpoch -2 is for static members");
+        }
+        STATIC_LEAVE_EPOCH => MemberStatus::Pausing,
+        epoch if epoch > 0 => MemberStatus::Member(epoch),
+        _ => return invalid("MemberEpoch is below -2"),
+    };
+    if instance_id == Some("") || rack_id == Some("") {
+        return invalid("InstanceId and RackId may be null, but not empty");
+    }
+    Ok(status)
+}
+
+fn invalid<T>(why: &str) -> Result<T, Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRequest, why))
 }
 

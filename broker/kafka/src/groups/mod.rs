@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`members`] | FindCoordinator, JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
 //! | [`consumers`] | ConsumerGroupHeartbeat, ConsumerGroupDescribe |
+//! | [`streams_heartbeat`], [`streams_describe`] | StreamsGroupHeartbeat, StreamsGroupDescribe |
 //! | [`commits`] | OffsetCommit, TxnOffsetCommit |
 //! | [`offsets`] | OffsetFetch, OffsetDelete |
 //! | [`admin`] | ListGroups, DescribeGroups, DeleteGroups |
@@ -13,6 +14,8 @@ pub mod commits;
 pub mod consumers;
 pub mod members;
 pub mod offsets;
+pub mod streams_describe;
+pub mod streams_heartbeat;
 
 use std::sync::Arc;
 

@@ -27,6 +27,9 @@ use vltava_kafka::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use vltava_kafka::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+use vltava_kafka::messages::streams_group_heartbeat_request::{
+    StreamsGroupHeartbeatRequest, Subtopology, Topology,
+};
 use vltava_model::access::acl::ANY;
 use vltava_model::access::{PatternType, Permission};
 use vltava_model::{
@@ -46,6 +49,8 @@ pub(super) const ORDERS: Resource<'static> = Resource::Topic("orders");
 pub(super) const WORKERS: Resource<'static> = Resource::Group("workers");
 /// A group whose members get their partitions from the coordinator.
 pub(super) const READERS: Resource<'static> = Resource::Group("readers");
+/// A streams group with a member.
+pub(super) const COUNTERS: Resource<'static> = Resource::Group("counters");
 /// A share group with a member.
 pub(super) const SHARERS: Resource<'static> = Resource::Group("sharers");
 /// A share group with an offset, and without members.
@@ -83,6 +88,20 @@ pub(super) fn join_share_group(member: &str) -> ShareGroupHeartbeatRequest {
     }
 }
 
+pub(super) fn join_streams_group(member: &str) -> StreamsGroupHeartbeatRequest {
+    let subtopology = Subtopology { source_topics: vec![ORDERS.name().to_owned()], ..Subtopology::default() };
+    StreamsGroupHeartbeatRequest {
+        group_id: COUNTERS.name().to_owned(),
+        member_id: member.to_owned(),
+        rebalance_timeout_ms: 60_000,
+        topology: Some(Topology { epoch: 0, subtopologies: vec![subtopology] }),
+        active_tasks: Some(Vec::new()),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+        ..StreamsGroupHeartbeatRequest::default()
+    }
+}
+
 /// A timeout that no passing test reaches.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -98,7 +117,8 @@ pub(super) struct Broker {
 impl Broker {
     pub(super) async fn start() -> Self {
         let access = Access::new(settings());
-        let state = state_with(&access, |_| {});
+        let state =
+            state_with(&access, |options| options.groups.settings.streams.initial_delay = Duration::ZERO);
         let topics = [(1, "orders", false), (2, OFFSETS.name, true), (3, TRANSACTIONS.name, true)];
         let mut records = vec![record::cluster(ClusterId::new(5)), record::level(Level::HIGHEST)];
         for (id, name, internal) in topics {
@@ -143,6 +163,7 @@ impl Broker {
         assert_eq!(committed.topics[0].partitions[0].error_code, 0);
         assert_eq!(self.call(&node, 1, &join(READERS, "first")).await.error_code, 0);
         assert_eq!(self.call(&node, 1, &join_share_group("first")).await.error_code, 0);
+        assert_eq!(self.call(&node, 1, &join_streams_group("first")).await.error_code, 0);
         let partitions = vec![AlterShareGroupOffsetsRequestPartition::default()];
         let topics =
             vec![AlterShareGroupOffsetsRequestTopic { topic_name: ORDERS.name().to_owned(), partitions }];
@@ -224,7 +245,7 @@ impl Broker {
     /// groups and transactions), the groups' members, and the number of requests forwarded to the controller.
     pub(super) async fn effects(&self) -> (Vec<Offset>, String, usize) {
         let ends = self.partitions.iter().map(|log| log.shared().log_end()).collect();
-        let groups = [WORKERS, READERS, SHARERS].map(|group| GroupId::from(group.name()));
+        let groups = [WORKERS, READERS, SHARERS, COUNTERS].map(|group| GroupId::from(group.name()));
         let members = groups::ask_all(&self.server.services.groups, move |turn| {
             format!("{:?}", groups.each_ref().map(|group| turn.groups.describe(group)))
         });

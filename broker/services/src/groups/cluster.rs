@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use vltava_broker_core::options::GroupOptions;
 use vltava_broker_core::options::groups::config;
-use vltava_coordinator::{Cluster, GroupConfigs, GroupId, Topic};
+use vltava_coordinator::{Cluster, GroupConfigs, GroupId, StreamsSettings, Topic};
 use vltava_metadata::{ConfigTarget, Image};
-use vltava_model::configs::share;
 use vltava_model::configs::table::{ASSIGNMENT_INTERVAL_MS, HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS};
+use vltava_model::configs::{ConfigKey, share, streams};
 use vltava_model::{TopicId, TopicPartition};
 
 /// A metadata image as a [`Cluster`].
@@ -74,6 +74,24 @@ impl Cluster for ClusterView {
             session_timeout: read(SESSION_TIMEOUT_MS.cluster_name),
             heartbeat_interval: read(HEARTBEAT_INTERVAL_MS.cluster_name),
             assignment_interval: read(ASSIGNMENT_INTERVAL_MS.cluster_name),
+        }
+    }
+
+    fn streams_settings(&self, group: &GroupId, defaults: StreamsSettings) -> StreamsSettings {
+        let target = ConfigTarget::Group(group.as_str().into());
+        let read =
+            |key: &ConfigKey| self.image.configs().value(&target, key.cluster_name)?.trim().parse().ok();
+        let time = |key, default| read(key).map_or(default, Duration::from_millis);
+        let standby_replicas =
+            read(&streams::NUM_STANDBY_REPLICAS).map_or(defaults.standby_replicas, |count| count as usize);
+        StreamsSettings {
+            session_timeout: time(&streams::SESSION_TIMEOUT_MS, defaults.session_timeout),
+            heartbeat_interval: time(&streams::HEARTBEAT_INTERVAL_MS, defaults.heartbeat_interval),
+            assignment_interval: time(&streams::ASSIGNMENT_INTERVAL_MS, defaults.assignment_interval),
+            initial_delay: time(&streams::INITIAL_REBALANCE_DELAY_MS, defaults.initial_delay),
+            // It may have been set under a higher limit.
+            standby_replicas: standby_replicas.min(defaults.standby_replicas_max),
+            ..defaults
         }
     }
 

@@ -88,7 +88,9 @@ fn rewinds_offset(
                 is_waited_for(group, &OffsetKey { topic: topic.name.clone(), partition: partition.partition })
             });
         }
-        Record::Group { .. } | Record::Consumer { .. } | Record::Share { .. } => return false,
+        Record::Group { .. } | Record::Consumer { .. } | Record::Share { .. } | Record::Streams { .. } => {
+            return false;
+        }
     };
     // Retention does not rely on an offset of an earlier topic of that name.
     let is_rewind = |known: &OffsetAndMetadata| {

@@ -14,6 +14,7 @@
 //! | [`store`] | appends the groups' changes |
 //! | [`consumer_records`] | the records of consumer groups (KIP-848) |
 //! | [`share_records`], [`share_requests`] | the records of share groups (KIP-932), and requests to them |
+//! | [`streams_records`], [`streams_requests`] | the same for streams groups (KIP-1071) |
 //! | [`cluster`] | the coordinators' view of the metadata |
 //! | [`topic`] | `__consumer_offsets`: its name and configs |
 //!
@@ -34,6 +35,8 @@ pub mod requests;
 pub mod share_records;
 pub mod share_requests;
 pub mod store;
+pub mod streams_records;
+pub mod streams_requests;
 #[cfg(test)]
 mod tests;
 pub mod topic;
@@ -42,6 +45,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use arc_swap::ArcSwap;
+use tokio::sync::Semaphore;
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::{Coordinator, Settings};
 
@@ -51,6 +55,9 @@ use self::open_dead_letters::OpenDeadLetters;
 use self::topic::OFFSETS;
 use crate::coordinators::hosts::{self, Hosts};
 use crate::coordinators::topic::record_max;
+
+/// How many streams groups can have their internal topics created at once.
+const TOPIC_CREATIONS_MAX: usize = 32;
 
 vltava_model::send_and_sync! {
     /// The consumer groups that this broker coordinates.
@@ -62,6 +69,7 @@ vltava_model::send_and_sync! {
         pub open_dead_letters: ArcSwap<OpenDeadLetters>,
         /// The member count of all groups.
         members: Arc<AtomicUsize>,
+        topic_creations: Semaphore,
     }
 }
 
@@ -73,6 +81,7 @@ impl GroupCoordinators {
             lags: ArcSwap::default(),
             open_dead_letters: ArcSwap::default(),
             members: Arc::default(),
+            topic_creations: Semaphore::new(TOPIC_CREATIONS_MAX),
         }
     }
 

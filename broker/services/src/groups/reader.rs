@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_broker_core::requests::backlog::Backlog;
-use vltava_coordinator::{GroupDescription, OffsetKey};
+use vltava_coordinator::{GroupDescription, GroupType, OffsetKey};
 use vltava_model::Offset;
 use vltava_proto::v1::LagReason;
 
@@ -36,7 +36,7 @@ pub struct Readers {
 impl Readers {
     pub fn of(group: &GroupDescription) -> Self {
         let mut clients = BTreeMap::new();
-        if *group.protocol_type == *CONSUMER {
+        if *group.protocol_type == *CONSUMER || group.group_type == GroupType::Streams {
             for member in &group.members {
                 clients.extend(member.partitions().into_iter().map(|key| (key, member.client_id.clone())));
             }

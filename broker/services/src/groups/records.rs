@@ -14,6 +14,7 @@ use vltava_model::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 use super::consumer_records::{self, from_millis, to_millis};
 use super::share_records::{self, DEAD_LETTERS_KEY, STATE_KEY};
+use super::streams_records;
 
 const OFFSET_VERSION: i16 = 4;
 /// The last version that has an expiry time.
@@ -35,6 +36,7 @@ pub fn encode(record: Record) -> (Bytes, Option<Bytes>) {
         }
         Record::Consumer { group, fact } => consumer_records::encode(&group, fact),
         Record::Share { group, fact } => share_records::encode(&group, fact),
+        Record::Streams { group, fact } => streams_records::encode(&group, fact),
     }
 }
 
@@ -107,6 +109,9 @@ pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Record>, Decode
             return Ok(share_records::decode(key, value)?.map(|(group, fact)| Record::Share { group, fact }));
         }
         Ok(key) => {
+            if let Some((group, fact)) = streams_records::decode(&key, value.as_ref())? {
+                return Ok(Some(Record::Streams { group, fact }));
+            }
             let fact = consumer_records::decode(key, value)?;
             return Ok(fact.map(|(group, fact)| Record::Consumer { group, fact }));
         }
@@ -228,7 +233,7 @@ mod tests {
 
     #[test]
     fn unknown_records_are_skipped_and_malformed_ones_rejected() {
-        assert_eq!(decode(Bytes::from_static(b"\0\x11\0\x01g"), None), Ok(None));
+        assert_eq!(decode(Bytes::from_static(b"\0\x04\0\x01g"), None), Ok(None));
         assert_eq!(decode(Bytes::from_static(b"\0\x63"), None), Ok(None));
         assert!(decode(Bytes::from_static(b"\0"), None).is_err());
         assert!(decode(Bytes::from_static(b"\0\x02\0\x01g"), Some(Bytes::from_static(b"\0\x63"))).is_err());

@@ -64,7 +64,10 @@ fn split(records: Vec<Record>) -> (Vec<Record>, Vec<Record>) {
                 replaced.insert((group.clone(), key.clone()));
                 plain.push(record);
             }
-            Record::Group { .. } | Record::Consumer { .. } | Record::Share { .. } => plain.push(record),
+            Record::Group { .. }
+            | Record::Consumer { .. }
+            | Record::Share { .. }
+            | Record::Streams { .. } => plain.push(record),
         }
     }
     plain.reverse();

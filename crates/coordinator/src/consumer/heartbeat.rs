@@ -17,7 +17,7 @@ use crate::request::{ConsumerHeartbeat, MemberStatus};
 
 /// How the epoch in a heartbeat compares with the member's.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum EpochMatch {
+pub(crate) enum EpochMatch {
     /// The member joins, for the first time or again.
     Join,
     Current,
@@ -100,11 +100,7 @@ impl ConsumerGroup {
         if is_repeated && heartbeat.owned.iter().flatten().all(is_owned) {
             return Ok(EpochMatch::Previous);
         }
-        let message = format!(
-            "member {id} is in epoch {}, not {epoch}: it must give up its partitions and rejoin",
-            member.epoch
-        );
-        Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
+        Err(fenced_epoch(id, member.epoch, epoch))
     }
 
     /// A static member rejoins under a new id, and keeps its partitions.
@@ -116,13 +112,10 @@ impl ConsumerGroup {
         sent_epoch: Option<i32>,
     ) -> Result<(), Refusal> {
         if sent_epoch.is_some() {
-            let message = format!("another process has group.instance.id {instance} now");
-            return Err(Refusal::new(ErrorCode::FencedInstanceId, message));
+            return Err(fenced_instance(instance));
         }
         if self.members.get(other).is_some_and(|member| member.epoch != STATIC_LEAVE_EPOCH) {
-            let message =
-                format!("another process has group.instance.id {instance}, and has not left the group");
-            return Err(Refusal::new(ErrorCode::UnreleasedInstanceId, message));
+            return Err(unreleased_instance(instance));
         }
         self.rename(other, id);
         Ok(())
@@ -270,8 +263,7 @@ impl ConsumerGroup {
         if let Some(instance) = instance
             && self.instances.get(instance).is_some_and(|other| other != id)
         {
-            let message = format!("another process has group.instance.id {instance} now");
-            return Err(Refusal::new(ErrorCode::FencedInstanceId, message));
+            return Err(fenced_instance(instance));
         }
         if self.members.contains_key(id) { Ok(()) } else { Err(unknown_member(id)) }
     }
@@ -308,7 +300,22 @@ impl ConsumerGroup {
     }
 }
 
-fn unknown_member(id: &MemberId) -> Refusal {
+pub(crate) fn fenced_epoch(id: &MemberId, current: i32, sent: i32) -> Refusal {
+    let message =
+        format!("member {id} is in epoch {current}, not {sent}: it must give up its partitions and rejoin");
+    Refusal::new(ErrorCode::FencedMemberEpoch, message)
+}
+
+pub(crate) fn fenced_instance(instance: &InstanceId) -> Refusal {
+    Refusal::new(ErrorCode::FencedInstanceId, format!("another process has group.instance.id {instance} now"))
+}
+
+pub(crate) fn unreleased_instance(instance: &InstanceId) -> Refusal {
+    let message = format!("another process has group.instance.id {instance}, and has not left the group");
+    Refusal::new(ErrorCode::UnreleasedInstanceId, message)
+}
+
+pub(crate) fn unknown_member(id: &MemberId) -> Refusal {
     Refusal::new(ErrorCode::UnknownMemberId, format!("the group has no member {id} (any more)"))
 }
 

@@ -10,7 +10,7 @@ use crate::output::Token;
 use crate::record::{ConsumerMember, CurrentAssignment, ReconciliationState};
 
 /// The epoch of a static member that has left temporarily.
-pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
+pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// Partitions, each with the epoch in which it was assigned to its member.
 pub(super) type PartitionEpochs = OrdMap<TopicPartition, i32>;

@@ -47,7 +47,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use vltava_model::{Time, TopicPartition};
 
-pub(crate) use member::Member;
+pub(crate) use heartbeat::{EpochMatch, fenced_epoch, fenced_instance, unknown_member, unreleased_instance};
+pub(crate) use member::{Member, STATIC_LEAVE_EPOCH};
 pub(crate) use patterns::TopicFilter;
 
 use self::patterns::Pattern;

@@ -19,10 +19,7 @@ type SubscriptionKey<'a> = (&'a [Arc<str>], Option<&'a Arc<str>>);
 impl ConsumerGroup {
     /// Triggers a new assignment after a member or a topic has changed.
     pub(super) fn bump_group_epoch(&mut self) {
-        // One bump covers all changes until the next assignment.
-        if self.group.epoch == self.target.epoch {
-            self.group.epoch = self.group.epoch.checked_add(1).unwrap_or(1);
-        }
+        self.group.bump_epoch(self.target);
     }
 
     /// Triggers a new assignment if the subscribed topics have changed.

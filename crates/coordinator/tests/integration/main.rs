@@ -6,6 +6,7 @@ mod expiry;
 mod share_groups;
 mod share_partition;
 mod simulation;
+mod streams_groups;
 mod transactional_offsets;
 mod transactions;
 mod transcripts;

@@ -17,6 +17,9 @@
 //! | `offsets`, `describe`, `delete-offsets orders/0`, `delete-group`, `expire` | |
 //! | `wait 3s` | time passes |
 //! | `restart` | another coordinator loads the group from the stored records |
+//! | `topology`, `stream`, `tasks`, `settings standbys=1` | see [`streams`] |
+
+mod streams;
 
 #[allow(dead_code, reason = "it also serves the tests of other groups")]
 use std::collections::BTreeMap;
@@ -95,6 +98,7 @@ struct Fixture {
     generations: BTreeMap<String, i32>,
     stored: Vec<Record>,
     transcript: String,
+    application: streams::Application,
 }
 
 const WALL_CLOCK_START_MS: i64 = 1_000_000;
@@ -113,6 +117,7 @@ impl Fixture {
             generations: BTreeMap::new(),
             stored: Vec::new(),
             transcript: String::new(),
+            application: streams::Application::default(),
         }
     }
 
@@ -195,6 +200,9 @@ impl Fixture {
                 settings.initial_delay = line.seconds("delay").unwrap_or(settings.initial_delay);
                 settings.members_max = line.number("max").unwrap_or(settings.members_max);
                 settings.share.members_max = line.number("max").unwrap_or(settings.share.members_max);
+                settings.streams.initial_delay = settings.initial_delay;
+                settings.streams.members_max = settings.members_max;
+                settings.streams.standby_replicas = line.number("standbys").unwrap_or(0);
                 settings.offsets_retention = line.seconds("retention").unwrap_or(settings.offsets_retention);
                 self.coordinator = Coordinator::new(self.settings.clone());
             }
@@ -277,6 +285,9 @@ impl Fixture {
                 });
             }
             "share" => self.share_heartbeat(&group, line),
+            "topology" => self.application.topology = line.client.to_owned(),
+            "stream" => self.streams_heartbeat(&group, line),
+            "tasks" => self.describe_tasks(&group),
             "topic" => self.change_topic(line.client.into(), line.parts[0].0.parse().ok()),
             "delete-offsets" => {
                 let keys = std::iter::once(line.client).chain(line.parts.iter().map(|(name, _)| *name));
@@ -370,6 +381,7 @@ impl Fixture {
         match line.number("epoch").or_else(|| self.generations.get(line.client).copied()) {
             None | Some(0) => MemberStatus::Joining,
             Some(-1) => MemberStatus::Leaving,
+            Some(-2) => MemberStatus::Pausing,
             Some(epoch) => MemberStatus::Member(epoch),
         }
     }
@@ -513,6 +525,7 @@ fn show_record(record: &Record, topics: &Topics) -> String {
         }
         Record::Consumer { fact, .. } => format!("{fact:?}"),
         Record::Share { fact, .. } => show_share_fact(fact, topics),
+        Record::Streams { fact, .. } => streams::show_fact(fact),
         Record::PendingOffset { .. } => panic!("there are no transactions here"),
     }
 }

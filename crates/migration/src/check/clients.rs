@@ -30,8 +30,8 @@ pub fn check_group(group: &Group, offsets: &Offsets, report: &mut Report) -> boo
     }
     match group.kind {
         GroupKind::Streams => {
-            let remedy = "Vltava lacks the streams rebalance protocol. Restart the application with group.protocol=classic.";
-            report.add(Warning, "streams_groups", &group.id, remedy);
+            let remedy = "Mirror its changelog and repartition topics too. Vltava assigns tasks without rack tags or custom assignors.";
+            report.add(Note, "streams_groups", &group.id, remedy);
         }
         GroupKind::Share => {
             let remedy = "Move them after the promotion. From Kafka, acknowledged records above the start offset are delivered again.";

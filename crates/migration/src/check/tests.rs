@@ -112,7 +112,7 @@ fn only_groups_that_read_the_selected_topics_are_assessed() {
     assert!(!clients::check_group(&group, &offsets, &mut report_of(&["c"])));
     let mut report = report_of(&["a"]);
     assert!(clients::check_group(&group, &offsets, &mut report));
-    assert_eq!(findings(&report), [(Warning, "partial_groups"), (Warning, "streams_groups")]);
+    assert_eq!(findings(&report), [(Warning, "partial_groups"), (Note, "streams_groups")]);
 }
 
 #[test]

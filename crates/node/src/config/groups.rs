@@ -1,4 +1,4 @@
-//! Settings for consumer groups and share groups.
+//! Settings for consumer, share and streams groups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,6 +41,20 @@ pub struct GroupsConfig {
     pub share_size_max: usize,
     /// `group.share.max.share.sessions`.
     pub share_sessions_max: usize,
+    /// `group.streams.session.timeout.ms`.
+    pub streams_session_timeout: Duration,
+    /// `group.streams.heartbeat.interval.ms`.
+    pub streams_heartbeat_interval: Duration,
+    /// `group.streams.assignment.interval.ms`.
+    pub streams_assignment_interval: Duration,
+    /// `group.streams.initial.rebalance.delay.ms`.
+    pub streams_initial_delay: Duration,
+    /// `group.streams.num.standby.replicas`.
+    pub streams_standby_replicas: usize,
+    /// `group.streams.max.standby.replicas`.
+    pub streams_standby_replicas_max: usize,
+    /// `group.streams.max.size`.
+    pub streams_members_max: usize,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_max_bytes: usize,
     /// `offsets.retention.minutes`.
@@ -97,6 +111,14 @@ impl ConfigBuilder {
                 "lower it, or raise `group.consumer.session.timeout.ms`",
             );
         }
+        if self.count("group.streams.num.standby.replicas") > self.count("group.streams.max.standby.replicas")
+        {
+            self.reject(
+                "group.streams.num.standby.replicas",
+                "is above the maximum",
+                "lower it, or raise `group.streams.max.standby.replicas`",
+            );
+        }
         if self.list("group.consumer.assignors").is_empty() {
             self.reject("group.consumer.assignors", "names none", "write [\"uniform\", \"range\"]");
         }
@@ -124,6 +146,13 @@ impl ConfigBuilder {
                 .into(),
             share_size_max: self.count("group.share.max.size"),
             share_sessions_max: self.count("group.share.max.share.sessions"),
+            streams_session_timeout: self.millis("group.streams.session.timeout.ms"),
+            streams_heartbeat_interval: self.millis("group.streams.heartbeat.interval.ms"),
+            streams_assignment_interval: self.millis("group.streams.assignment.interval.ms"),
+            streams_initial_delay: self.millis("group.streams.initial.rebalance.delay.ms"),
+            streams_standby_replicas: self.count("group.streams.num.standby.replicas"),
+            streams_standby_replicas_max: self.count("group.streams.max.standby.replicas"),
+            streams_members_max: self.count("group.streams.max.size"),
             offset_metadata_max_bytes: self.count("offset.metadata.max.bytes"),
             offsets_retention: Duration::from_secs(60 * self.unsigned("offsets.retention.minutes")),
             offsets_retention_check_interval: self.millis("offsets.retention.check.interval.ms"),

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use vltava_model::configs::{ConfigKey, share, table};
+use vltava_model::configs::{ConfigKey, share, streams, table};
 
 use super::address::ListenerName;
 use super::property::{Fallback, Property, PropertyGroup};
@@ -18,7 +18,7 @@ struct DynamicSection {
     keys: &'static [&'static ConfigKey],
 }
 
-fn dynamic_sections() -> [DynamicSection; 6] {
+fn dynamic_sections() -> [DynamicSection; 7] {
     [
         DynamicSection {
             title: "Topic-only configs",
@@ -46,6 +46,13 @@ fn dynamic_sections() -> [DynamicSection; 6] {
                            property with the prefix `group.` exists, it sets the default.",
             target: "--group workers",
             keys: share::KEYS,
+        },
+        DynamicSection {
+            title: "Streams group configs",
+            introduction: "These configs are set per [streams group](../developing/streams-groups.md). The node \
+                           property with the prefix `group.` sets the default.",
+            target: "--group word-count",
+            keys: streams::KEYS,
         },
         DynamicSection {
             title: "Broker state",

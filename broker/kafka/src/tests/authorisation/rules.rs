@@ -14,7 +14,8 @@ use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{ErrorCode, Sequence, TopicId};
 
 use super::broker::{
-    Grant, IDLE, KNOWN, ORDERS, PRODUCER, READERS, SHARERS, WORKERS, commit, join, join_share_group,
+    COUNTERS, Grant, IDLE, KNOWN, ORDERS, PRODUCER, READERS, SHARERS, WORKERS, commit, join,
+    join_share_group, join_streams_group,
 };
 
 /// A topic that does not exist.
@@ -289,6 +290,14 @@ fn group_rules() -> Vec<Rule> {
             2,
             message!(delete_groups_request::DeleteGroupsRequest { groups_names: vec!["gone".to_owned()] }),
             [group(&[(Delete, Resource::Group("gone"))])],
+        ),
+        rule(1, join_streams_group("another"), [group(&[(Read, COUNTERS)]), topic(&[(Describe, ORDERS)])]),
+        rule(
+            1,
+            message!(streams_group_describe_request::StreamsGroupDescribeRequest {
+                group_ids: vec![text(COUNTERS)]
+            }),
+            [group(&[(Describe, COUNTERS)]), topic(&[(Describe, ORDERS)])],
         ),
         rule(1, join(READERS, "another"), [group(&[(Read, READERS)]), topic(&[(Describe, ORDERS)])]),
         rule(

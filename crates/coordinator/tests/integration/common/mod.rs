@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use vltava_coordinator::streams::StreamsGroupFact;
 use vltava_coordinator::{Cluster, Coordinator, GroupConfigs, GroupId, Record, ShareGroupFact, Topic};
 use vltava_model::{PartitionIndex, TopicId, TopicPartition};
 
@@ -128,6 +129,14 @@ fn key(record: &Record) -> String {
         Record::Offset { group, key, .. } => format!("offset {group} {key:?}"),
         Record::Group { group, .. } => format!("group {group}"),
         Record::PendingOffset { .. } => panic!("there are no transactions here"),
+        Record::Streams { group, fact } => match fact {
+            StreamsGroupFact::Topology(_) => format!("topology {group}"),
+            StreamsGroupFact::Group(_) => format!("streams {group}"),
+            StreamsGroupFact::Assignment(_) => format!("streams assignment {group}"),
+            StreamsGroupFact::Member(id, _) => format!("streams member {group} {id}"),
+            StreamsGroupFact::Target(id, _) => format!("streams target {group} {id}"),
+            StreamsGroupFact::Current(id, _) => format!("streams current {group} {id}"),
+        },
         Record::Share { group, fact } => match fact {
             ShareGroupFact::Group(_) => format!("share {group}"),
             ShareGroupFact::Member(id, _) => format!("share member {group} {id}"),
@@ -153,6 +162,15 @@ fn is_tombstone(record: &Record) -> bool {
         Record::Group { value, .. } => value.is_none(),
         Record::PendingOffset { .. } => false,
         Record::Share { fact, .. } => fact.is_tombstone(),
+        Record::Streams { fact, .. } => matches!(
+            fact,
+            StreamsGroupFact::Topology(None)
+                | StreamsGroupFact::Group(None)
+                | StreamsGroupFact::Assignment(None)
+                | StreamsGroupFact::Member(_, None)
+                | StreamsGroupFact::Target(_, None)
+                | StreamsGroupFact::Current(_, None)
+        ),
         Record::Consumer { fact, .. } => matches!(
             fact,
             ConsumerGroupFact::Group(None)
