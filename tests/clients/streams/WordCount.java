@@ -29,6 +29,7 @@ public final class WordCount {
                 Runtime.getRuntime().halt(1);
             }
         });
+        Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
         streams.start();
     }
 }

@@ -168,6 +168,7 @@ mod store_benchmarks;
 mod store_faults;
 mod store_identity;
 mod streams;
+mod streams_groups;
 mod subscribers;
 mod tier_figures;
 mod tiered_groups;

@@ -138,7 +138,7 @@ fn check_reports_each_obstacle_with_its_severity() {
         ("warning", "unclean_elections", "risky"),
         ("warning", "tiered_storage", "risky"),
         ("warning", "partial_groups", "other"),
-        ("warning", "streams_groups", "source-group"),
+        ("note", "streams_groups", "source-group"),
         ("note", "topic_ids", "before 2.8"),
     ] {
         let is_found = report["findings"].as_array().unwrap().iter().any(|finding| {

@@ -55,7 +55,7 @@ impl CombinedHistory {
                 self.subscriber_records.iter().any(|it| !self.jobs[self.records[it].job].is_transactional)
             }
             Feature::FollowerReads => self.has_follower_reads,
-            Feature::ConfigChanges | Feature::Undelete | Feature::SelfHealing => {
+            Feature::ConfigChanges | Feature::Undelete | Feature::StreamsGroup | Feature::SelfHealing => {
                 self.operations.get(&feature).is_some_and(|at_ms| {
                     observed.clone().any(|job| job.sent_ms < *at_ms)
                         && observed.any(|job| job.sent_ms > *at_ms)

@@ -40,6 +40,7 @@ features! {
     SchemaValidation "schema id validation"
     Mirroring "mirroring"
     PubSub "publish and subscribe"
+    StreamsGroup "streams groups"
     SelfHealing "self-healing"
 }
 

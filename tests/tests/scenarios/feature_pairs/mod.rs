@@ -8,6 +8,7 @@ mod follower;
 mod healing;
 mod manual;
 mod standby;
+mod streams_group;
 mod table;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use std::time::Duration;
 use healing::{PairRebuild, SharedLoss};
 use rand::RngExt;
 use standby::{PairMirror, Standby};
+use streams_group::PairStreamsGroup;
 use table::{Attempt, REFUSALS, working_pairs};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -120,9 +122,10 @@ fn check_pairs(start_cluster: fn(&str) -> Cluster, is_selected: impl Fn(Pair) ->
         let follower_http = has_follower_reads(pair).then(|| cluster.node(follower::NODE).http);
         let mirror = standby.mirror_for(&cluster, pair);
         let rebuild = loss.rebuild_for(&mut cluster, pair);
+        let streams = PairStreamsGroup::for_pair(&cluster, pair);
         let check = async move {
             let _permit = permits.acquire().await;
-            Box::pin(check_workload(servers, follower_http, mirror, rebuild, seed, pair)).await
+            Box::pin(check_workload(servers, follower_http, mirror, rebuild, streams, seed, pair)).await
         };
         checks.spawn_on(check, runtime.handle());
     }
@@ -153,6 +156,7 @@ async fn check_workload(
     follower_http: Option<u16>,
     mirror: Option<PairMirror>,
     rebuild: Option<PairRebuild>,
+    streams: Option<PairStreamsGroup>,
     seed: u64,
     pair: Pair,
 ) -> Vec<String> {
@@ -219,7 +223,13 @@ async fn check_workload(
         run.stop();
     };
     let administer = Box::pin(topic.administer(OPERATION_PAUSE_MAX));
-    let workload = async { tokio::join!(supervise, topic.run_clients(1), topic.run_clients(2), administer) };
+    let process = async {
+        if let Some(streams) = &streams {
+            streams.work(&run, &topic).await;
+        }
+    };
+    let workload =
+        async { tokio::join!(supervise, topic.run_clients(1), topic.run_clients(2), administer, process) };
     if tokio::time::timeout(4 * TIMEOUT, Box::pin(workload)).await.is_err() {
         return vec![format!("the clients of {pair} do not end: {}", topic.last_errors())];
     }
@@ -229,6 +239,11 @@ async fn check_workload(
     }
     if let Some(mirror) = &mirror
         && let Err(problem) = Box::pin(mirror.promote_and_check(&topic)).await
+    {
+        run.report(problem);
+    }
+    if let Some((streams, mirror)) = streams.zip(mirror)
+        && let Err(problem) = streams.check_standby(mirror.servers).await
     {
         run.report(problem);
     }

@@ -42,7 +42,7 @@ impl Standby {
 }
 
 pub struct PairMirror {
-    servers: String,
+    pub servers: String,
     name: String,
     pair: Pair,
 }
@@ -58,7 +58,7 @@ impl PairMirror {
             _ => "",
         };
         self.command(format!(
-            "create {name} --topics (dlq.)?{name}(.later)? --groups {name}(.subscribers)? {options}"
+            "create {name} --topics (dlq.)?{name}(.later)? --groups {name}(.subscribers|.streams)? {options}"
         ))
         .await?;
         let admin = self.admin();
@@ -81,7 +81,7 @@ impl PairMirror {
             self.command(format!("resume {name}")).await?;
         }
         // This finds added partitions without waiting for the next periodic round.
-        self.command(format!("alter {name} --groups {name}(.subscribers)?")).await?;
+        self.command(format!("alter {name} --groups {name}(.subscribers|.streams)?")).await?;
         self.command(format!("promote {name} --quiet-period 0s --wait 90s")).await?;
         let admin = self.admin();
         let mut last_error = None;

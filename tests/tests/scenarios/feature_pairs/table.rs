@@ -33,9 +33,12 @@ const WORKING: &[(Feature, &[Feature])] = &[
     (PubSub, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive, Schedules,
         Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete, FollowerReads, SchemaValidation,
         Mirroring]),
-    (SelfHealing, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive, Schedules,
+    (StreamsGroup, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive, Schedules,
         Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete, FollowerReads, SchemaValidation,
         Mirroring, PubSub]),
+    (SelfHealing, &[Transactions, Compaction, Retention, Tiering, ShareGroup, KeyOrder, TimeToLive, Schedules,
+        Redrive, AddedPartitions, ConfigChanges, OffsetReset, Undelete, FollowerReads, SchemaValidation,
+        Mirroring, PubSub, StreamsGroup]),
 ];
 
 pub struct Refusal {

@@ -119,6 +119,11 @@ impl CombinedTopic {
         self.history().operations.insert(Feature::SelfHealing, super::now_ms());
     }
 
+    /// The harness reports that a streams group has committed an offset in every partition.
+    pub fn note_streams_commit(&self) {
+        self.history().operations.entry(Feature::StreamsGroup).or_insert_with(super::now_ms);
+    }
+
     /// Whether the final state was read, so that all rules were checked.
     pub fn is_fully_checked(&self) -> bool {
         self.history().end.is_some()

@@ -18,9 +18,12 @@ pub fn draw_setup(random: &mut StdRng, has_store: bool) -> Setup {
         .iter()
         .copied()
         .filter(|feature| !matches!(feature, Feature::FollowerReads | Feature::SelfHealing));
-    // The simulation has no registry and no second cluster, and it has a separate workload for `PubSub`.
+    // The simulation has no registry, second cluster or streams group, and it has a separate workload for `PubSub`.
     let candidates = candidates.filter(|feature| {
-        !matches!(feature, Feature::SchemaValidation | Feature::Mirroring | Feature::PubSub)
+        !matches!(
+            feature,
+            Feature::SchemaValidation | Feature::Mirroring | Feature::PubSub | Feature::StreamsGroup
+        )
     });
     let mut features: Features = candidates.filter(|_| random.random()).collect();
     if !has_store {
