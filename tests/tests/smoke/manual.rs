@@ -63,7 +63,8 @@ fn links_resolve() {
     let pages = pages();
     let mut broken = Vec::new();
     for (path, page) in &pages {
-        let text = prose(page);
+        // Inline code, such as a Kerberos rule, may look like a link.
+        let text: String = prose(page).split('`').step_by(2).collect();
         for target in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
             let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
             if file.contains("://") {
