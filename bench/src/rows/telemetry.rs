@@ -29,7 +29,7 @@ const PARTITIONS: u32 = 6;
 
 pub fn throughput(bench: &Bench, row: &mut Row) -> Fallible<()> {
     row.setting = format!(
-        "acks=all, synced, {PARTITIONS} partitions; {CLIENTS} connections each push {SERIES} series with zstd every {INTERVAL:?}, and /metrics is scraped as often"
+        "acks=all, synced, {PARTITIONS} partitions; {CLIENTS} connections each push {SERIES} series with gzip every {INTERVAL:?}, and /metrics is scraped as often"
     );
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
@@ -97,7 +97,7 @@ fn connect(cluster: &Cluster) -> Fallible<Vec<TelemetryClient>> {
         encode_gauge(&name, &[("node_id", "node-1"), ("topic", TOPIC)], f64::from(number).sqrt())
     });
     let mut payload = Vec::new();
-    Compression::Zstd.compress(&gauges.collect::<Vec<u8>>(), &mut payload);
+    Compression::Gzip.compress(&gauges.collect::<Vec<u8>>(), &mut payload);
     let mut clients = Vec::new();
     for port in cluster.kafka_ports().into_iter().cycle().take(CLIENTS as usize) {
         let stream = TcpStream::connect(("127.0.0.1", port))?;
@@ -111,7 +111,7 @@ fn connect(cluster: &Cluster) -> Fallible<Vec<TelemetryClient>> {
             client_instance_id: subscription.client_instance_id,
             subscription_id: subscription.subscription_id,
             terminating: false,
-            compression_type: Compression::Zstd.number().cast_signed(),
+            compression_type: Compression::Gzip.number().cast_signed(),
             metrics: Some(payload.clone().into()),
         };
         clients.push(TelemetryClient { stream, push });

@@ -16,13 +16,14 @@ use vltava_telemetry::reports::ClientReport;
 use vltava_telemetry::subscription::{ClientInstance, MetricSelection};
 use vltava_telemetry::{PushError, otlp};
 use vltava_threads::{joined, offload};
+use vltava_transport::client_log;
 
 use super::context::Context;
 use super::errors::{NONE, TELEMETRY_TOO_LARGE, UNKNOWN_SUBSCRIPTION_ID};
 
-/// In order of preference.
+/// Clients take the first. Only gzip is part of the JDK: Java 3.9's network thread dies if it cannot load a codec.
 const CODECS: [Compression; 4] =
-    [Compression::Zstd, Compression::Lz4, Compression::Gzip, Compression::Snappy];
+    [Compression::Gzip, Compression::Zstd, Compression::Lz4, Compression::Snappy];
 
 /// The connection's later responses wait for this long, too.
 const DECODER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -68,9 +69,29 @@ pub async fn push(context: &Context, request: PushTelemetryRequest) -> PushTelem
     .await;
     context.state.client_metrics.count_push(result);
     if let Err(error) = result {
-        tracing::debug!(client_id = ?context.caller.client_id, reason = error.name(), "refusing client metrics");
+        log_refusal(context, error);
     }
     PushTelemetryResponse { error_code: result.err().map_or(NONE, code), ..Default::default() }
+}
+
+/// Warns unless the next push is likely to succeed, because Java does not log these errors.
+fn log_refusal(context: &Context, error: PushError) {
+    let remedy = match error {
+        PushError::TooLarge => Some("subscribe to fewer metrics, or raise telemetry.max.bytes"),
+        PushError::NoMemory => Some("subscribe to fewer metrics, or raise telemetry.memory.max.bytes"),
+        PushError::Malformed => Some("update the client's library"),
+        _ => None,
+    };
+    let host = context.caller.host;
+    let client_id = format!("{:.100}", context.caller.client_id.as_deref().unwrap_or_default());
+    let reason = error.name();
+    if let Some(remedy) = remedy
+        && let Some(left_out) = client_log::admit(host)
+    {
+        tracing::warn!(?client_id, %host, reason, "refusing client metrics: {remedy}{left_out}");
+    } else {
+        tracing::debug!(?client_id, %host, reason, "refusing client metrics");
+    }
 }
 
 fn store(

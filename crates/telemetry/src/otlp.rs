@@ -9,8 +9,8 @@ use vltava_proto::v1::ClientMetric;
 
 use crate::PushError::{self, Malformed, TooLarge};
 
-/// The most subscribed series in one push.
-pub const SERIES_MAX: usize = 10_000;
+/// A push may have one series for this many bytes of its size limit, because every series gets a copy of its name.
+const BYTES_PER_SERIES: usize = 64;
 const NAME_BYTES_MAX: usize = 255;
 /// All labels of a series, as text.
 const LABELS_BYTES_MAX: usize = 1024;
@@ -72,7 +72,7 @@ pub fn decode(
             while let Some(metric) = metrics.next_message(METRICS)? {
                 let name = metric.text(NAME)?;
                 if is_subscribed(name) {
-                    read_metric(name, metric, &mut series)?;
+                    read_metric(name, metric, &mut series, max_bytes.div_ceil(BYTES_PER_SERIES))?;
                 }
             }
         }
@@ -88,6 +88,7 @@ fn read_metric(
     name: &str,
     mut metric: FieldReader<'_>,
     series: &mut Vec<ClientMetric>,
+    series_max: usize,
 ) -> Result<(), PushError> {
     while let Some((kind, value)) = metric.next_field()? {
         let attributes = match kind {
@@ -103,7 +104,7 @@ fn read_metric(
             let mut add = |suffix: &str, value: Option<f64>| {
                 // Java reports NaN for an average without samples.
                 let Some(value) = value.filter(|value| value.is_finite()) else { return Ok(()) };
-                if series.len() == SERIES_MAX || name.len() > NAME_BYTES_MAX {
+                if series.len() == series_max || name.len() > NAME_BYTES_MAX {
                     return Err(TooLarge);
                 }
                 let labels = read_labels(point, attributes)?;

@@ -4,7 +4,7 @@ use vltava_model::ErrorCode;
 use vltava_model::batch::Compression;
 
 use crate::PushError;
-use crate::otlp::{self, SERIES_MAX, encode_gauge, nest};
+use crate::otlp::{self, encode_gauge, nest};
 use crate::reports::{ClientReport, ReportTable};
 use crate::subscription::{ClientInstance, MetricSelection, Subscription};
 
@@ -116,8 +116,7 @@ fn truncated_and_oversized_payloads_are_refused() {
         assert_eq!(decode(Compression::None, &gauge[..length]), Err(PushError::Malformed));
     }
     let long = "x".repeat(2000);
-    for data in
-        [gauge.repeat(SERIES_MAX + 1), encode_gauge(&long, &[], 1.0), encode_gauge("a", &[("b", &long)], 1.0)]
+    for data in [gauge.repeat(16_385), encode_gauge(&long, &[], 1.0), encode_gauge("a", &[("b", &long)], 1.0)]
     {
         assert_eq!(decode(Compression::None, &data), Err(PushError::TooLarge));
     }

@@ -60,6 +60,7 @@ fn invalid_payloads_get_kafkas_errors_within_a_cap_on_memory_and_time() {
         println!("{what}, codec {codec}: {elapsed:?}, {grown_kib} KiB");
         assert!(elapsed < allow_for_load(Duration::from_secs(2)) && grown_kib < 64 << 10, "{what}");
     }
+    assert!(cluster.log(1).contains("raise telemetry.max.bytes"), "{}", cluster.logs());
     cluster.assert_healthy();
 }
 

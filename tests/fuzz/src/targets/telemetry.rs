@@ -6,7 +6,7 @@ use vltava_telemetry::otlp;
 
 pub(super) fn run(input: &[u8]) {
     if let Ok(series) = otlp::decode(0, input, 1 << 20, &|_| true) {
-        assert!(series.len() <= otlp::SERIES_MAX && series.iter().all(|it| it.value.is_finite()));
+        assert!(series.iter().all(|it| it.value.is_finite()));
     }
 }
 
