@@ -98,6 +98,13 @@ impl Security {
         warnings.extend(certificates.misnamed(&config.advertised));
         let unreachable = certificates.test_handshakes(&config.advertised).err();
         warnings.extend(unreachable.map(|error| SecurityError::from(error).to_string()));
+        let acceptors = open_acceptors(&security)?;
+        for (name, acceptor) in &acceptors {
+            let Some(address) = config.advertised.get(name) else { continue };
+            warnings.extend(
+                acceptor.warnings(&address.host).iter().map(|warning| format!("GSSAPI on {name}: {warning}")),
+            );
+        }
         let first_user = security.first_user.as_ref().filter(|_| config.roles.controller());
         let users = security
             .listeners
@@ -105,7 +112,7 @@ impl Security {
             .map(|(name, listener)| Ok((name.clone(), hash_users(&listener.users)?)));
         Ok(Self {
             users: users.collect::<Result<_, ScramCredentialError>>()?,
-            acceptors: open_acceptors(&security)?,
+            acceptors,
             settings: settings(&security)?,
             first_user: first_user.map(hash_first_user).transpose()?,
             certificates,

@@ -1,6 +1,8 @@
 //! Verifies the tickets of a listener's clients. This needs no KDC, and reads the keytab each time, so new keys
 //! apply at once.
 
+use std::env;
+use std::ffi::CString;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
@@ -10,7 +12,7 @@ use vltava_security::sasl::{Exchange, LoginFailure};
 use vltava_threads::lock;
 
 use crate::KerberosError;
-use crate::gss::{Context, Usage, file_name};
+use crate::gss::{Context, REPLAY_CACHE_REMEDY, Usage, file_name};
 use crate::library::Library;
 
 #[derive(Debug)]
@@ -37,6 +39,30 @@ impl Acceptor {
         let acceptor = Self { keytab, principal, default_realm, own_rules, compiled_rules: Mutex::default() };
         acceptor.context()?;
         Ok(acceptor)
+    }
+
+    /// Likely mistakes. They do not stop the start, because DNS aliases or `krb5.conf` may make up for them. Blocks.
+    pub fn warnings(&self, advertised_host: &str) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let principal = &self.principal;
+        if !principal.split(['/', '@']).nth(1).is_some_and(|host| host.eq_ignore_ascii_case(advertised_host))
+        {
+            warnings.push(format!(
+                "clients request tickets for {advertised_host}, but the principal is {principal}"
+            ));
+        }
+        if env::var_os("KRB5_CONFIG").is_some_and(|files| !env::split_paths(&files).any(|file| file.exists()))
+        {
+            warnings.push("the file in KRB5_CONFIG does not exist".to_owned());
+        }
+        let directory = env::var("KRB5RCACHEDIR").or(env::var("TMPDIR")).unwrap_or("/var/tmp".to_owned());
+        // SAFETY: the path ends with a zero byte.
+        let is_writable = CString::new(directory.as_str())
+            .is_ok_and(|path| unsafe { libc::access(path.as_ptr(), libc::W_OK) == 0 });
+        if !is_writable {
+            warnings.push(format!("{directory} is not writable: {REPLAY_CACHE_REMEDY}"));
+        }
+        warnings
     }
 
     /// `broker_rules` is the current value of `sasl.kerberos.principal.to.local.rules`.

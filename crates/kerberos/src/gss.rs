@@ -31,6 +31,8 @@ const REPLAY: i32 = -1_765_328_350;
 const CLOCK_SKEW: i32 = -1_765_328_347;
 const KDC_UNREACHABLE: i32 = -1_765_328_228;
 
+pub const REPLAY_CACHE_REMEDY: &str = "set KRB5RCACHEDIR to a writable directory for the replay cache";
+
 const fn oid(bytes: &'static [u8]) -> Oid {
     Oid { length: bytes.len() as u32, elements: bytes.as_ptr() }
 }
@@ -292,6 +294,7 @@ impl Library {
             KDC_UNREACHABLE | REPLAY | libc::ENOSPC | libc::EMFILE | libc::EIO => {
                 KerberosError::Transient(text)
             }
+            1.. if text.contains("rcache") => KerberosError::Setup(format!("{text}: {REPLAY_CACHE_REMEDY}")),
             // This is how the library describes a failure without a code.
             _ if text == "Success" => KerberosError::Rejected("the token is malformed".into()),
             _ => KerberosError::Rejected(text),

@@ -127,6 +127,9 @@ impl Initiator {
         let KerberosError::Rejected(reason) = error else { return error };
         KerberosError::Rejected(match (&self.keytab, &self.principal) {
             (Some(keytab), Some(principal)) => {
+                // The library reports a missing key as a missing cache.
+                let reason =
+                    reason.replace("No credentials cache found", "the keytab has no key for the principal");
                 format!("{reason}; test the key with `kinit -kt {} {principal}`", keytab.display())
             }
             _ => format!("{reason}; run kinit, or configure a keytab"),

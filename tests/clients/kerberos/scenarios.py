@@ -101,7 +101,7 @@ def librdkafka_gets_the_user_that_the_current_rules_name(_: Program) -> None:
         kcat("-P", "-t", "orders", text="one\n")
         kinit("Bob/app")
         contains(kcat("-L", "-t", "orders"), "Topic authorization failed")
-        vltava("configs", "alter", "--cluster", "--add-config", f"{RULES}=RULE:[2:$1](Bob)s/Bob/alice/,DEFAULT")
+        vltava("configs", "alter", "--cluster", "--add-config", f"{RULES}=RULE:[2:$1](\\QBob\\E)s/Bob/alice/,DEFAULT")
         equal("records", kcat("-Cq", "-t", "orders", "-e"), "one\n")
         vltava("configs", "alter", "--broker", 1, "--add-config", f"{RULES}=RULE:[1:$1]")
         contains(kcat("-L", status=1), "invalid credentials with SASL mechanism GSSAPI")
@@ -176,6 +176,17 @@ def a_bad_setup_stops_the_start(_: Program) -> None:
         pass
 
 
+def a_doubtful_setup_gets_warnings(_: Program) -> None:
+    config = Path(servers.node_config("copied", jaas(SERVICE, "kafka.keytab"))).read_text()
+    copied = write("copied.toml", config.replace("//localhost", "//127.0.0.2"))
+    contains(run(VLTAVA, "server", "--check", "--config", copied), "clients request tickets for 127.0.0.2")
+    with node("read-only", KRB5RCACHEDIR="missing") as server:
+        wait_for_log(server, "missing is not writable")
+        kinit("alice")
+        assert "invalid credentials" not in kcat("-L", status=1), "Java would give up"
+        wait_for_log(server, "rcache2): set KRB5RCACHEDIR")
+
+
 def mirror_check_takes_each_kind_of_credentials(kdc: Program) -> None:
     def file(principal: str, keytab: str, more: str = "") -> str:
         lines = f"sasl.kerberos.principal={principal}\nsasl.kerberos.keytab={keytab}\n{more}"
@@ -191,7 +202,7 @@ def mirror_check_takes_each_kind_of_credentials(kdc: Program) -> None:
         check(file("alice", "alice.keytab", "sasl.kerberos.kinit.cmd=touch ran"), 0)
         assert not Path("ran").exists() and not Path("tickets").exists()
         contains(check(file("alice", "missing.keytab"), 2), "missing.keytab")
-        contains(check(file("nobody", "alice.keytab"), 1), "nobody", "alice.keytab")
+        contains(check(file("nobody", "alice.keytab"), 1), "no key", "nobody", "alice.keytab")
         contains(check(file("alice", "alice.keytab", "sasl.kerberos.service.name=typo"), 1), "typo/localhost")
         contains(check(file("alice", "alice.keytab", "sasl.kerberos.service.name=other"), 1), "ticket was rejected")
         kdc.process.send_signal(signal.SIGSTOP)
@@ -236,6 +247,7 @@ def a_mirror_of_kafka_outlives_tickets_keys_and_the_kdc(kdc: Program) -> None:
 
 SCENARIOS = (
     a_bad_setup_stops_the_start,
+    a_doubtful_setup_gets_warnings,
     librdkafka_gets_the_user_that_the_current_rules_name,
     a_listener_follows_its_keytab,
     bad_tickets_are_refused_and_explained,

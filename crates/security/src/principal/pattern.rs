@@ -33,7 +33,7 @@ impl Pattern {
                 .build()
                 .map_err(|error| error.to_string())
         };
-        let text = translate(java)?;
+        let text = translate(&expand_quotes(java))?;
         // Compiled by itself first, because the text added around it could make an invalid pattern valid.
         let part = build(&text)?;
         Ok(Self { whole: build(&format!(r"\A(?:{text})\z"))?, part })
@@ -49,6 +49,25 @@ enum PreviousItem {
     Repeated,
     /// An item with a lazy repetition.
     Lazy,
+}
+
+/// Replaces `\Q…\E` by its text with escaped signs.
+fn expand_quotes(java: &str) -> String {
+    let mut rest = java.chars().peekable();
+    let mut text = String::new();
+    let mut is_quoted = false;
+    while let Some(next) = rest.next() {
+        let switch = if is_quoted { 'E' } else { 'Q' };
+        if next == '\\' && rest.next_if_eq(&switch).is_some() {
+            is_quoted = !is_quoted;
+        } else if is_quoted && next.is_ascii_punctuation() {
+            text.extend(['\\', next]);
+        } else {
+            text.push(next);
+            text.extend(rest.next_if(|_| next == '\\'));
+        }
+    }
+    text
 }
 
 fn translate(java: &str) -> Result<String, String> {
@@ -188,14 +207,21 @@ mod tests {
             (r"(?:a|b)(?<rest>c*?)", "bcc"),
             (r"[]x][^]x]", "]y"),
             (r"a\b.b", "a b"),
+            (r".*@\QA.(B\\E+\\Q\Q*", r"x@A.(B\\\Q*"),
             ("", ""),
         ] {
             assert!(matches(java, text), "{java} {text}");
         }
         // A digit, a letter and a space of ASCII only; no line's end of any kind; never a part.
-        for (java, text) in
-            [(r"\d", "٣"), (r"\w", "ö"), (r"\s", "\u{a0}"), (".", "\r"), (".", "\u{2028}"), ("a|b", "ab")]
-        {
+        for (java, text) in [
+            (r"\d", "٣"),
+            (r"\w", "ö"),
+            (r"\s", "\u{a0}"),
+            (".", "\r"),
+            (".", "\u{2028}"),
+            ("a|b", "ab"),
+            (r"\Q.\E", "x"),
+        ] {
             assert!(!matches(java, text), "{java} {text}");
         }
     }
@@ -212,7 +238,7 @@ mod tests {
             "a{x}",
             r"(a)\1",
             r"\p{L}",
-            r"\Qa\E",
+            r"a\E",
             r"\x41",
             "(?i)cn",
             "(?=a)",
