@@ -8,6 +8,9 @@ use super::{Layout, StreamsMember, Task, TaskId, TaskRole, Tasks, Topology};
 /// Kafka's name.
 pub const ASSIGNOR: &str = "sticky";
 
+/// How many of the least loaded processes are compared for a standby.
+const STANDBY_CHOICES: usize = 16;
+
 /// Why a member has a task's state, the most recent state first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum StateOrigin {
@@ -30,6 +33,8 @@ struct Process {
     tasks: usize,
     /// Task counts with their members, the smallest first.
     members: BTreeSet<(usize, usize)>,
+    /// How many of its standbys have their active task in each other process.
+    standbys_of: BTreeMap<usize, usize>,
 }
 
 impl Process {
@@ -63,10 +68,13 @@ pub(super) fn assign(
         return Vec::new();
     }
     let mut balancer = Balancer::new(members);
-    let mut tasks = placements(topology, layout, members);
-    let active_count = tasks.len();
-    balancer.place_all(&mut tasks, TaskRole::Active, 1, active_count);
-    tasks.retain(|task| task.is_stateful);
+    let all = placements(topology, layout, members);
+    let active_count = all.len();
+    let (mut tasks, mut stateless): (Vec<_>, Vec<_>) = all.into_iter().partition(|task| task.is_stateful);
+    // Stateful tasks come first, so that stateless ones do not take the room where their state is.
+    let stateful_count = tasks.len();
+    balancer.place_all(&mut tasks, TaskRole::Active, 1, stateful_count);
+    balancer.place_all(&mut stateless, TaskRole::Active, 1, active_count);
     let standbys = standbys.min(balancer.processes.len() - 1);
     let total = active_count + standbys * tasks.len();
     balancer.place_all(&mut tasks, TaskRole::Standby, 1 + standbys, total);
@@ -147,7 +155,14 @@ impl Balancer {
     }
 
     fn best_candidate(&self, task: &Placement, required: Option<StateOrigin>) -> Option<usize> {
-        let eligible = task.candidates.iter().filter(|(origin, member)| {
+        // The threads of a process share their state directory.
+        let candidates = task.candidates.iter().filter_map(|&(origin, member)| {
+            match required.is_some() || self.has_room(member) {
+                true => Some((origin, member)),
+                false => Some((origin, self.processes[self.process_of[member]].members.first()?.1)),
+            }
+        });
+        let eligible = candidates.filter(|(origin, member)| {
             required.is_none_or(|required| required == *origin)
                 && self.has_room(*member)
                 && !task.processes.contains(&self.process_of[*member])
@@ -155,12 +170,20 @@ impl Balancer {
         let best = eligible.min_by_key(|(origin, member)| {
             (*origin, self.processes[self.process_of[*member]].load(), self.targets[*member].len())
         });
-        best.map(|(_, member)| *member)
+        best.map(|(_, member)| member)
     }
 
+    /// The standbys of one process are spread, so that the others have room to promote them all when it fails.
     fn least_loaded(&self, task: &Placement) -> Option<usize> {
-        let (_, process) = self.by_load.iter().find(|(_, process)| !task.processes.contains(process))?;
-        self.processes[*process].members.first().map(|(_, member)| *member)
+        let processes = self.by_load.iter().filter(|(_, process)| !task.processes.contains(process));
+        let mut members =
+            processes.filter_map(|(_, process)| Some(self.processes[*process].members.first()?.1));
+        let Some(active) = task.processes.first() else { return members.next() };
+        members.take(STANDBY_CHOICES).min_by_key(|member| {
+            let process = &self.processes[self.process_of[*member]];
+            let shared = process.standbys_of.get(active).copied().unwrap_or_default();
+            (self.targets[*member].len().max(self.quota.saturating_sub(1)), shared / process.members.len())
+        })
     }
 
     fn place(&mut self, task: &mut Placement, role: TaskRole, member: usize) {
@@ -171,6 +194,9 @@ impl Balancer {
         process.members.remove(&(count, member));
         process.members.insert((count + 1, member));
         process.tasks += 1;
+        if let Some(active) = task.processes.first() {
+            *process.standbys_of.entry(*active).or_default() += 1;
+        }
         self.by_load.insert((process.load(), index));
         if count == self.quota {
             self.remainder = self.remainder.saturating_sub(1);

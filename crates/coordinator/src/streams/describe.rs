@@ -57,7 +57,7 @@ impl StreamsGroup {
     pub fn describe(&self) -> GroupDescription {
         let members = self.members.iter().map(|(id, member)| {
             let mut partitions = EndpointPartitions::default();
-            self.add_partitions(member, &mut partitions);
+            self.add_partitions(member.current.assigned.keys().collect(), &mut partitions);
             MemberDescription {
                 member: id.clone(),
                 instance: member.metadata.instance.clone(),
@@ -78,22 +78,26 @@ impl StreamsGroup {
         }
     }
 
-    pub(super) fn endpoints(&mut self, step: &mut GroupStep) -> Arc<EndpointDirectory> {
-        if let Some(directory) = &self.endpoints {
-            return directory.clone();
+    /// Java derives a topic's partition count from the directory, so no task may be missing from it. It therefore
+    /// shows the target, and members keep their last one while a new target is pending.
+    pub(super) fn endpoints(&mut self, step: &mut GroupStep) -> Option<Arc<EndpointDirectory>> {
+        if self.endpoints.is_some() || self.group.epoch != self.target.epoch {
+            return self.endpoints.clone();
         }
         let mut endpoints = BTreeMap::new();
         for member in self.members.values() {
             if let Some(endpoint) = &member.metadata.endpoint {
-                self.add_partitions(member, endpoints.entry(endpoint.clone()).or_default());
+                self.add_partitions(
+                    member.target.iter().collect(),
+                    endpoints.entry(endpoint.clone()).or_default(),
+                );
             }
         }
         let epoch = 1 + ((step.context.random)() % i32::MAX as u128) as i32;
-        self.endpoints.insert(Arc::new(EndpointDirectory { epoch, endpoints })).clone()
+        Some(self.endpoints.insert(Arc::new(EndpointDirectory { epoch, endpoints })).clone())
     }
 
-    fn add_partitions(&self, member: &StreamsMember, all: &mut EndpointPartitions) {
-        let tasks: Vec<&Task> = member.current.assigned.keys().collect();
+    fn add_partitions(&self, tasks: Vec<&Task>, all: &mut EndpointPartitions) {
         for run in tasks.chunk_by(|a, b| a.role == b.role && a.id.subtopology == b.id.subtopology) {
             let Some(subtopology) = self.topology.subtopologies.get(&run[0].id.subtopology) else { continue };
             let topics = if run[0].role == TaskRole::Active { &mut all.active } else { &mut all.standby };

@@ -54,7 +54,7 @@ impl StreamsGroup {
         if epoch_match != EpochMatch::Previous {
             self.reconcile(step.context.now, id, heartbeat.owned.as_ref());
         }
-        let endpoints = Some(self.endpoints(step)).filter(|it| it.epoch != heartbeat.endpoints_epoch);
+        let endpoints = self.endpoints(step).filter(|it| it.epoch != heartbeat.endpoints_epoch);
         let has_topic_names = endpoints.is_some() || self.layout.obstacle.is_some();
         if has_topic_names && !self.topology.topics().all(|name| is_visible(name)) {
             let message = "the group's topology has topics that the client may not describe";
@@ -84,6 +84,8 @@ impl StreamsGroup {
         // Java waits only two intervals for a missing source topic, so it gets the longest one.
         let members = match self.layout.obstacle.as_ref().map(|status| status.code) {
             Some(StatusCode::MissingSourceTopics) => usize::MAX,
+            // It also logs a warning for each response with a status.
+            Some(StatusCode::MissingInternalTopics) if self.creation_error.is_some() => usize::MAX,
             _ => step.context.members,
         };
         heartbeat_interval(members, settings.heartbeat_interval, settings.session_timeout)
@@ -120,6 +122,9 @@ impl StreamsGroup {
         let id = &heartbeat.member;
         let topology =
             heartbeat.topology.as_ref().ok_or_else(|| invalid("a member that joins must send Topology"))?;
+        if self.is_stopped() && *topology != self.topology {
+            self.members.clear();
+        }
         if self.is_empty() {
             self.restart(step, settings, topology);
         } else if topology.epoch >= self.topology.epoch && *topology != self.topology {

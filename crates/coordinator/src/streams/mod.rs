@@ -46,6 +46,7 @@ pub use self::records::StreamsGroupFact;
 pub use self::topology::{
     CopartitionGroup, InternalTopicSpec, SUBTOPOLOGIES_MAX, SUBTOPOLOGY_ID_BYTES_MAX, Subtopology, Topology,
 };
+use crate::consumer::STATIC_LEAVE_EPOCH;
 use crate::describe::GroupState;
 use crate::ids::MemberId;
 use crate::offsets::Expiry;
@@ -92,6 +93,11 @@ impl StreamsGroup {
 
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
+    }
+
+    /// Whether no thread runs. Static members remain in the group while they restart.
+    fn is_stopped(&self) -> bool {
+        self.members.values().all(|member| member.current.epoch == STATIC_LEAVE_EPOCH)
     }
 
     pub fn len(&self) -> usize {

@@ -36,9 +36,6 @@ impl StreamsGroup {
             member.rebalance_deadline.get_or_insert(now.after(member.metadata.rebalance_timeout));
             current.progress = Some(ReconciliationState::Revoking);
         }
-        if member.metadata.endpoint.is_some() && current.assigned != member.current.assigned {
-            self.endpoints = None;
-        }
         member.current = Arc::new(current);
         self.schedule_tick(member.due());
         self.members.insert(id.clone(), member);

@@ -34,9 +34,10 @@ impl StreamsGroup {
     /// Computes a new target if members, tasks or configs have changed, and no delay applies.
     pub(super) fn assign_if_due(&mut self, step: &GroupStep, settings: &StreamsSettings) {
         let hash = self.layout.hash.wrapping_add(settings.standby_replicas as u64);
-        if self.is_empty() {
+        if self.is_stopped() {
             self.shutdown_requester = None;
-        } else if hash != self.group.topics_hash {
+        }
+        if !self.is_empty() && hash != self.group.topics_hash {
             self.bump_group_epoch();
         }
         if self.group.epoch == self.target.epoch {
@@ -60,6 +61,7 @@ impl StreamsGroup {
         self.target = AssignmentRecord { epoch: self.group.epoch, at_ms: step.context.wall_ms };
         self.assigned_at = Some(step.context.now);
         self.initial_delay_end = None;
+        self.endpoints = None;
     }
 
     /// It is short for a small group, whose assignment is cheap: the tasks of a member that left are idle meanwhile.

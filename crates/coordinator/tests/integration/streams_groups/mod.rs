@@ -81,6 +81,29 @@ fn the_largest_group_is_balanced_and_fits_its_records() {
 }
 
 #[test]
+fn the_stateful_tasks_of_a_lost_process_move_to_their_standbys() {
+    let mut fixture = Fixture::new("in;table,+log", &[("in", 24), ("table", 24), ("log", 24)], 1);
+    for member in ["a1", "a2", "b1", "b2", "c1", "c2", "d1", "d2"] {
+        fixture.join(member);
+    }
+    fixture.wait(3_000);
+    let before = fixture.describe().members;
+    for member in ["a1", "a2"] {
+        fixture.send(&heartbeat(member, MemberStatus::Leaving, &fixture.topology)).unwrap();
+    }
+    fixture.wait(1_000);
+    for (id, member) in fixture.describe().members {
+        let threads = before.iter().filter(|(_, it)| it.metadata.process == member.metadata.process);
+        let local: Vec<_> = threads.flat_map(|(_, it)| it.target.iter()).map(|task| &task.id).collect();
+        for task in
+            member.target.iter().filter(|it| it.role == TaskRole::Active && &*it.id.subtopology == "1")
+        {
+            assert!(local.contains(&&task.id), "{id} lacks the state of {}", task.id);
+        }
+    }
+}
+
+#[test]
 fn a_stale_member_does_not_learn_of_topics_that_it_may_not_describe() {
     let mut fixture = Fixture::new("secret", &[], 0);
     Arc::make_mut(&mut fixture.topology).epoch = 1;

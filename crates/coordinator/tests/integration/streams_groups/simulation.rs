@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
-use vltava_coordinator::streams::{StreamsHeartbeat, Task, TaskId, TaskRole, Tasks};
+use vltava_coordinator::streams::{Endpoint, StreamsHeartbeat, Task, TaskId, TaskRole, Tasks};
 use vltava_coordinator::{GroupState, MemberStatus};
 
 use super::fixture::{Fixture, heartbeat};
@@ -44,6 +44,7 @@ impl Simulation {
     fn request(&self, id: &str, status: MemberStatus) -> StreamsHeartbeat {
         StreamsHeartbeat {
             instance: id.starts_with('d').then(|| id.into()),
+            endpoint: Some(Endpoint { host: id[..1].to_owned(), port: 80 }),
             ..heartbeat(id, status, &self.fixture.topology)
         }
     }
@@ -55,6 +56,10 @@ impl Simulation {
         let owned = Some(thread.running.clone()).filter(|it| thread.reported.as_ref() != Some(it));
         let request = StreamsHeartbeat { owned, ..self.request(id, status) };
         let response = self.fixture.send(&request).expect("a member that follows the protocol is not fenced");
+        // KAFKA-20887: a directory that lacks some tasks sends queries to the wrong partition.
+        let hosts = response.endpoints.iter().flat_map(|it| it.endpoints.values());
+        let listed = hosts.filter_map(|it| it.active.get("table")).flatten().count();
+        assert!([0, STATEFUL_TASKS as usize].contains(&listed), "the directory has {listed} partitions");
         thread.reported = (!is_lost).then(|| thread.running.clone());
         if !is_lost {
             assert!(response.epoch >= Some(thread.epoch.max(1)));
