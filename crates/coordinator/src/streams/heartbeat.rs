@@ -61,7 +61,10 @@ impl StreamsGroup {
             return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, message));
         }
         let mut topics_to_create = Vec::new();
-        if !self.layout.missing_topics.is_empty() && self.creation_due <= step.context.now {
+        if !self.has_been_ready
+            && !self.layout.missing_topics.is_empty()
+            && self.creation_due <= step.context.now
+        {
             self.creation_due = step.context.now.after(CREATION_INTERVAL);
             topics_to_create.clone_from(&self.layout.missing_topics);
         }
@@ -85,7 +88,11 @@ impl StreamsGroup {
         let members = match self.layout.obstacle.as_ref().map(|status| status.code) {
             Some(StatusCode::MissingSourceTopics) => usize::MAX,
             // It also logs a warning for each response with a status.
-            Some(StatusCode::MissingInternalTopics) if self.creation_error.is_some() => usize::MAX,
+            Some(StatusCode::MissingInternalTopics)
+                if self.has_been_ready || self.creation_error.is_some() =>
+            {
+                usize::MAX
+            }
             _ => step.context.members,
         };
         heartbeat_interval(members, settings.heartbeat_interval, settings.session_timeout)
@@ -99,6 +106,12 @@ impl StreamsGroup {
         }
         if let Some(StreamsStatus { code, detail }) = &self.layout.obstacle {
             match self.creation_error.as_ref().filter(|_| *code == StatusCode::MissingInternalTopics) {
+                _ if self.has_been_ready && *code == StatusCode::MissingInternalTopics => {
+                    add(
+                        *code,
+                        format!("{detail}; undelete them, or stop all instances to start without them"),
+                    );
+                }
                 Some(error) => add(*code, format!("{detail}; their creation failed: {error:.1000}")),
                 None => add(*code, detail.clone()),
             }

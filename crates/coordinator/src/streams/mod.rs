@@ -66,6 +66,9 @@ pub(crate) struct StreamsGroup {
     /// When the caller is next asked to create the missing internal topics.
     creation_due: Time,
     creation_error: Option<Arc<str>>,
+    /// Whether all topics have existed since the application started. An internal topic that is deleted afterwards
+    /// is not recreated, because that would silently reset the state.
+    has_been_ready: bool,
     /// When the next tick is due.
     due: Option<Time>,
 

@@ -106,6 +106,7 @@ impl StreamsGroup {
     pub fn begin(&mut self, now: Time, session_timeout: Duration, cluster: &dyn Cluster, record_max: usize) {
         self.layout = Arc::new(Layout::new(&self.topology, cluster, record_max));
         self.group.epoch = self.group.epoch.max(self.target.epoch);
+        self.has_been_ready = self.layout.obstacle.is_none() && !self.is_stopped();
         let members = self.members.clone();
         let mut claims = BinaryHeap::new();
         for (id, StreamsMember { metadata, current, .. }) in &members {

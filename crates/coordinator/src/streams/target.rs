@@ -34,7 +34,9 @@ impl StreamsGroup {
     /// Computes a new target if members, tasks or configs have changed, and no delay applies.
     pub(super) fn assign_if_due(&mut self, step: &GroupStep, settings: &StreamsSettings) {
         let hash = self.layout.hash.wrapping_add(settings.standby_replicas as u64);
+        self.has_been_ready |= self.layout.obstacle.is_none();
         if self.is_stopped() {
+            self.has_been_ready = false;
             self.shutdown_requester = None;
         }
         if !self.is_empty() && hash != self.group.topics_hash {
