@@ -37,7 +37,8 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("crates/access", &["kerberos", "security", "metadata", "threads", "transport", "model"]),
     (
         "controller",
-        &["telemetry",
+        &[
+            "telemetry",
             "healing",
             "access",
             "security",
@@ -133,7 +134,8 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("tests/load", &["history", "client", "kafka", "security", "transport", "proto", "model"]),
     (
         "tests/fuzz",
-        &["telemetry",
+        &[
+            "telemetry",
             "history",
             "broker-grpc",
             "broker-services",
@@ -155,7 +157,8 @@ const GRAPH: &[(&str, &[&str])] = &[
     ),
     (
         "tests",
-        &["telemetry",
+        &[
+            "telemetry",
             "kafka-client",
             "transport",
             "cluster",
@@ -174,7 +177,21 @@ const GRAPH: &[(&str, &[&str])] = &[
             "model",
         ],
     ),
-    ("bench", &["telemetry", "kafka", "cluster", "client", "metadata", "partition", "commitlog", "proto", "storage", "model"]),
+    (
+        "bench",
+        &[
+            "telemetry",
+            "kafka",
+            "cluster",
+            "client",
+            "metadata",
+            "partition",
+            "commitlog",
+            "proto",
+            "storage",
+            "model",
+        ],
+    ),
     ("tests/chaos", &["tests", "cluster", "load", "history", "client", "proto", "model"]),
     ("tests/chaos/clock", &[]),
     (
@@ -205,7 +222,8 @@ const GRAPH: &[(&str, &[&str])] = &[
 ];
 
 /// What every crate of the broker may depend on, in addition to its entry in the graph.
-const BELOW_BROKER: &[&str] = &["telemetry",
+const BELOW_BROKER: &[&str] = &[
+    "telemetry",
     "access",
     "registry",
     "kafka",
