@@ -70,7 +70,11 @@ async fn memberships(
             let index = PartitionIndex::new(index);
             let write = Operation::Write;
             let found = target::partition(&context.state, &context.caller, write, topic_ref, index);
-            let Ok(handle) = found else { continue };
+            let Ok(handle) = found else {
+                // The replica may be available by the time of the append.
+                *memberships.last_mut().expect("one was just added") = Membership::NotLeader;
+                continue;
+            };
             let stamp = Producer { id: stamp.id, epoch: stamp.epoch };
             if *producer.get_or_insert(stamp) != stamp {
                 let message = "the transactional batches of a request must be of one producer";

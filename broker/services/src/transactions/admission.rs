@@ -116,3 +116,48 @@ pub async fn verify_ahead(
 fn partition_key(handle: &PartitionHandle) -> OffsetKey {
     OffsetKey { topic: handle.shared().topic_name(), partition: handle.partition().partition }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use vltava_broker_core::metrics::traffic::TopicTraffic;
+    use vltava_broker_core::shard::handle::ShardHandle;
+    use vltava_broker_core::shard::shared::PartitionShared;
+    use vltava_broker_testing as testing;
+    use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
+    use vltava_model::{ErrorCode, LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
+    use vltava_storage::MemoryStorage;
+    use vltava_threads::{Notifier, queue};
+
+    use super::*;
+    use crate::coordinators::log::StateLog;
+    use crate::groups::GroupCoordinators;
+
+    /// INVALID_TXN_STATE would make the producer abort.
+    #[tokio::test]
+    async fn a_batch_is_retried_if_its_replica_leads_only_after_the_verification() {
+        let (state, handle) = testing::lead_internal(&MemoryStorage::new(), "orders").await;
+        let shared = PartitionShared::new(
+            handle.partition(),
+            TopicTraffic::new("orders".into()),
+            Box::new(|_, _, _, _| ()),
+        );
+        let not_leading =
+            PartitionHandle::new(Arc::new(shared), ShardHandle::new(queue::bounded(&Notifier::new(), 1).0));
+        let coordinators = TransactionCoordinators::new(Arc::new(GroupCoordinators::new(state.clone())));
+        let producer = Producer { id: ProducerId::new(7), epoch: ProducerEpoch::ZERO };
+        let admitted = admit(&coordinators, &Caller::node(), &"id".into(), producer, &[not_leading], true)
+            .await
+            .unwrap();
+
+        let stamp = ProducerStamp { id: producer.id, epoch: producer.epoch, base_sequence: Sequence::new(0) };
+        let mut batch = BatchBuilder::new(Compression::None).transactional(stamp);
+        batch.append(1_000, None, Some(b"x"), &[]).unwrap();
+        let log = StateLog { state, handle, epoch: LeaderEpoch::ZERO };
+        let pending = log.begin(batch, Some(admitted[0]), Duration::from_secs(20)).await;
+        let code = pending.outcome(&log.state).await.err().map(|failure| failure.refusal.code);
+        assert_eq!(code, Some(ErrorCode::NotLeaderOrFollower));
+    }
+}
