@@ -415,7 +415,8 @@ fn every_config_has_a_reader() {
     for key in ours.into_iter().chain(kafkas).flatten() {
         let value = another(key).expect("a config with one value is none");
         let set = BTreeMap::from([(key.cluster_name, value.as_str())]);
-        let cluster = ClusterConfig::resolve(&[&layer(&set)]).unwrap() != ClusterConfig::default();
+        let cluster = ClusterConfig::resolve(&[&layer(&set)]).unwrap() != ClusterConfig::default()
+            || HealingConfig::resolve(&[&layer(&set)]).unwrap() != HealingConfig::default();
         let mut own = prerequisites(key.name());
         let broker_unset = BrokerConfig::resolve(&[&layer(&own)]).unwrap();
         let broker = BrokerConfig::resolve(&[&layer(&set), &layer(&own)]).unwrap() != broker_unset
