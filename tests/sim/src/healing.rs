@@ -69,11 +69,15 @@ pub fn configs() -> Vec<(&'static str, String)> {
 /// Whether every replica is in sync on a working disk, so that any one of them may be lost.
 pub fn has_all_replicas(world: &World) -> bool {
     let image = world.invariants.newest();
-    image.stored_partitions().all(|(partition, known)| {
-        // An automatic move has to cope with the loss of its target, but a manual one would wait for ever.
-        (!known.is_reassigning() || known.repair.is_some())
-            && known.original().all(|node| is_intact(world, partition, known, node))
-    })
+    // Even a lost broker without replicas counts towards an outage until its delay has expired.
+    let is_evacuated =
+        |node: &NodeId| image.healing().absences.iter().any(|it| it.node_id == node.get() && it.is_evacuated);
+    world.gone().iter().all(is_evacuated)
+        && image.stored_partitions().all(|(partition, known)| {
+            // An automatic move has to cope with the loss of its target, but a manual one would wait for ever.
+            (!known.is_reassigning() || known.repair.is_some())
+                && known.original().all(|node| is_intact(world, partition, known, node))
+        })
 }
 
 /// Whether every controller runs and votes, so that any one of them may be lost.

@@ -40,11 +40,13 @@ impl ShortRun {
         let random = &mut random::stream(seed, "short");
         let (workload, fault) = pick(random, &WORKLOADS);
         let has_pubsub = has_pubsub.unwrap_or(seed.is_multiple_of(PUBSUB_SEED_INTERVAL));
+        // Each of the two workers has one pipeline, so a third partition would have no writer.
+        let has_more_partitions = crate::healing::is_enabled() && workload != Workload::Pipelined;
         Self {
             workload: if has_pubsub { Workload::PubSub } else { workload },
             duration: random.random_range(4_000..12_000),
             faults: NemesisOptions::draw_few(random, fault),
-            partitions: random.random_range(if crate::healing::is_enabled() { 2..=4 } else { 1..=2 }),
+            partitions: random.random_range(if has_more_partitions { 2..=4 } else { 1..=2 }),
             pause_max: Duration::from_millis(random.random_range(100..=800)),
         }
     }

@@ -24,6 +24,11 @@ use vltava_kafka::messages::list_partition_reassignments_request::ListPartitionR
 use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_kafka::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use vltava_kafka::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+use vltava_kafka::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
+use vltava_kafka::messages::streams_group_heartbeat_request::{
+    KeyValue, StreamsGroupHeartbeatRequest, TaskOffset,
+};
+use vltava_tests::fixtures::streams_member::StreamsMember;
 use vltava_tests::fixtures::support::{RECOVERY, create, three, wait_in_sync};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, wait};
@@ -169,6 +174,11 @@ fn null_and_empty_lists_are_handled_as_in_kafka_in_every_request() {
     lists("ShareGroupHeartbeat.SubscribedTopicNames");
     lists("DescribeShareGroupOffsets.Topics");
     share_groups(&cluster);
+    for list in ["ActiveTasks", "StandbyTasks", "WarmupTasks", "ClientTags", "TaskOffsets", "TaskEndOffsets"]
+    {
+        lists(&format!("StreamsGroupHeartbeat.{list}"));
+    }
+    streams_groups(&cluster);
     lists("ElectLeaders.TopicPartitions");
     elections(&mut cluster);
     assert_eq!(seen, nullable(&cluster), "add what is missing");
@@ -265,4 +275,31 @@ fn elections(cluster: &mut Cluster) {
     let all = ask(cluster, &elect(None));
     let elected = all.replica_election_results.iter().find(|of| of.topic == TOPIC).expect("it had no leader");
     assert_eq!(elected.partition_result[0].error_code, 0, "{all:?}");
+}
+
+/// Null keeps what a member has reported, and an empty list clears it. The task lists are null only together.
+fn streams_groups(cluster: &Cluster) {
+    let mut member = StreamsMember::new(cluster, "app", "thread", TOPIC);
+    cluster.eventually("a task", || member.expect_tasks(1, 0));
+    let describe = StreamsGroupDescribeRequest { group_ids: vec!["app".to_owned()], ..Default::default() };
+    let offset = TaskOffset { subtopology_id: "0".to_owned(), partition: 0, offset: 1 };
+    let tag = KeyValue { key: "zone".to_owned(), value: "a".to_owned() };
+    for (length, expected) in [(Some(1), 1), (None, 1), (Some(0), 0)] {
+        let request = StreamsGroupHeartbeatRequest {
+            active_tasks: None,
+            standby_tasks: None,
+            warmup_tasks: None,
+            client_tags: length.map(|length| vec![tag.clone(); length]),
+            task_offsets: length.map(|length| vec![offset.clone(); length]),
+            task_end_offsets: length.map(|length| vec![offset.clone(); length]),
+            ..member.request()
+        };
+        member.epoch = ask_coordinator(cluster, &request, |it| it.error_code).member_epoch;
+        let described = ask_coordinator(cluster, &describe, |it| it.groups[0].error_code);
+        let it = &described.groups[0].members[0];
+        assert_eq!([it.client_tags.len(), it.task_offsets.len(), it.task_end_offsets.len()], [expected; 3]);
+        assert_eq!(it.assignment.active_tasks.len(), 1);
+    }
+    let mixed = StreamsGroupHeartbeatRequest { standby_tasks: None, ..member.request() };
+    assert_eq!(member.call(1, &mixed, |it| it.error_code).unwrap_err(), "error 42");
 }
