@@ -228,7 +228,7 @@ fn layers(
     }
     add(name, set(&ConfigTarget::Cluster, name), ConfigSource::Cluster);
     add(name, file_value(image, options, name).map(str::to_owned), ConfigSource::File);
-    add(name, Some(key.default.to_owned()), ConfigSource::Default);
+    add(name, Some(image.own_default(name).unwrap_or(key.default).to_owned()), ConfigSource::Default);
     let is_override =
         |entry: &EffectiveProperty| entry.property.name == name && entry.origin == Origin::Override;
     if options.properties.iter().any(is_override) {

@@ -1,11 +1,10 @@
 //! The first records of a new cluster's log.
 
 use vltava_metadata::access::credential_to_proto;
-use vltava_metadata::{ConfigTarget, record};
+use vltava_metadata::record;
 use vltava_model::access::ScramCredential;
-use vltava_model::configs::HealingMode;
-use vltava_model::configs::table::SELF_HEALING_MODE;
 use vltava_model::{ClusterId, ErrorCode, Level, MetadataOffset};
+use vltava_proto::v1::HealingRecord;
 
 use super::{Decision, Refusal, View, alter_users};
 
@@ -40,10 +39,9 @@ pub fn decide(
         return Err(Refusal::new(ErrorCode::InvalidRequest, "the cluster is formed already"));
     }
     let mut records = vec![record::cluster(cluster), record::level(level)];
-    // The config's default must stay `advise`, so that an upgrade changes nothing.
-    let mode = SELF_HEALING_MODE.name();
-    if level >= Level::SELF_HEALING && view.settings.in_file(mode).is_none() {
-        records.push(record::config(&ConfigTarget::Cluster, mode, Some(HealingMode::On.name())));
+    // A dynamic config would override the config file, and tools that replace all configs would delete it.
+    if level >= Level::SELF_HEALING {
+        records.push(record::healing(HealingRecord { is_on_by_default: true, ..HealingRecord::default() }));
     }
     if let Some(user) = first_user.filter(|_| level >= Level::ACCESS_CONTROL) {
         records.extend(alter_users::login_secret(view));

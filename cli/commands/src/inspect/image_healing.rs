@@ -11,6 +11,7 @@ use crate::output::{Rows, or_dash};
 
 #[derive(Serialize)]
 pub struct HealingRecordView {
+    on_by_default: bool,
     absences: Vec<AbsenceView>,
     retired_voters: Vec<RetiredVoterView>,
     recent: Vec<EndedRepairStatus>,
@@ -46,6 +47,7 @@ impl From<&HealingRecord> for HealingRecordView {
             successor_directory_id: directory_text(&voter.successor_directory_id),
         });
         Self {
+            on_by_default: record.is_on_by_default,
             absences: absences.collect(),
             retired_voters: retired_voters.collect(),
             recent: record.recent.iter().map(EndedRepairStatus::from).collect(),

@@ -160,7 +160,7 @@ async fn missing_configs(
     catalog: &Catalog,
 ) -> Result<Vec<(ConfigTarget, HashMap<String, String>)>, BackupError> {
     let mut saved: BTreeMap<_, HashMap<_, _>> = BTreeMap::new();
-    // Every new cluster stores its mode. Restoring that would turn on repairs in a cluster that has not opted in.
+    // Restoring the mode could turn on repairs in a cluster that has not opted in.
     for config in catalog.configs.iter().filter(|config| config.name != SELF_HEALING_MODE.name()) {
         let set = saved.entry((config.resource, config.resource_name.clone())).or_default();
         set.extend(config.value.clone().map(|value| (config.name.clone(), value)));

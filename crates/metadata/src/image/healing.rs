@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use vltava_model::configs::table::SELF_HEALING_MODE;
 use vltava_model::configs::{HealingConfig, HealingMode, Layer};
 use vltava_model::{Level, NodeId};
 use vltava_proto::v1::{self, BrokerRecord, HealingRecord};
@@ -36,11 +37,19 @@ impl Image {
         &self.healing.0
     }
 
+    /// This cluster's default of a config, if it differs from the table's, which is that of upgraded clusters.
+    pub fn own_default(&self, name: &str) -> Option<&'static str> {
+        (self.healing().is_on_by_default && name == SELF_HEALING_MODE.name())
+            .then_some(HealingMode::On.name())
+    }
+
     /// The effective configs of self-healing. The cluster only advises below the feature level, and if this release
     /// cannot parse a value.
     pub fn healing_config<'a>(&'a self, file: Layer<'_, 'a>) -> HealingConfig {
         let of_cluster = |name: &str| self.configs.value(&ConfigTarget::Cluster, name);
-        let mut config = HealingConfig::resolve(&[&of_cluster, &|name| file(name)]).unwrap_or_default();
+        let mut config =
+            HealingConfig::resolve(&[&of_cluster, &|name| file(name).or(self.own_default(name))])
+                .unwrap_or_default();
         if config.mode == HealingMode::On && self.level() < Level::SELF_HEALING {
             config.mode = HealingMode::Advise;
         }

@@ -291,7 +291,7 @@ keys! {
          broker.session.timeout.ms. Kafka's default is 2,000.");
     SELF_HEALING_MODE = cluster("self.healing.mode", ConfigKind::Word(&["off", "advise", "on"]), "advise", "on",
         "Whether the cluster repairs lost voters, brokers and disks by itself (on), only reports the repairs \
-         (advise), or does neither (off). A new cluster sets it to on, unless the config file has a value. \
+         (advise), or does neither (off). The default is on in clusters that were created at feature level 5. \
          Kafka has no such config.");
     SELF_HEALING_BROKER_DELAY_MS = cluster("self.healing.broker.delay.ms", integer(1000, CENTURY_MS), "1800000",
         "2h",

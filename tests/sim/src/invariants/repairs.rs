@@ -248,7 +248,10 @@ fn check_progress(change: &PartitionChange<'_>) -> Result<(), &'static str> {
 }
 
 pub fn is_healing_on(image: &Image) -> bool {
-    image.configs().value(&ConfigTarget::Cluster, "self.healing.mode") == Some("on")
+    image
+        .configs()
+        .value(&ConfigTarget::Cluster, "self.healing.mode")
+        .map_or(image.healing().is_on_by_default, |mode| mode == "on")
 }
 
 fn is_absent(image: &Image, node: NodeId) -> bool {

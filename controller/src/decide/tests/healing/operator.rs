@@ -128,3 +128,14 @@ fn an_administrator_adopts_a_repair_by_requesting_its_target() {
     it.pass(0);
     assert_eq!((it.target(topic), it.cluster.partition(topic, 0).repair), (vec![1, 2, 4], None));
 }
+
+#[test]
+fn a_new_cluster_heals_without_a_dynamic_config_unless_its_file_says_otherwise() {
+    let mut it = HealedCluster::new("-", 1);
+    it.fail_over();
+    for (in_file, expected) in [(None, "on"), (Some("off"), "off")] {
+        let config = it.cluster.image.healing_config(&|name| in_file.filter(|_| name == "self.healing.mode"));
+        assert_eq!(config.mode.name(), expected);
+    }
+    assert_eq!(it.cluster.image.configs().of(&vltava_metadata::ConfigTarget::Cluster).count(), 0);
+}
