@@ -254,9 +254,7 @@ impl StreamReader {
         match self.subscribe(&follow).await {
             Ok(NewSubscription { handle, follower, subscription, watermark }) => {
                 self.slots.insert(slot, AcceptedSubscription { handle, epoch: subscription.epoch, follower });
-                self.send_to_sender(SenderCommand::Join(slot, *subscription, watermark)).await?;
-                self.wake.mark(slot);
-                Ok(())
+                self.send_to_sender(SenderCommand::Join(slot, *subscription, watermark)).await
             }
             Err(reply) => self.send_to_sender(SenderCommand::Reply(FollowReply { slot, ..*reply })).await,
         }

@@ -175,6 +175,8 @@ impl Sender {
                 let outcome = Some(follow_reply::Outcome::Accepted(watermark));
                 message.replies.push(FollowReply { slot, outcome, ..FollowReply::default() });
                 self.slots.insert(slot, subscription);
+                // Another task's mark could overtake this command and be dropped, and an idle partition has no next one.
+                self.wake.mark(slot);
                 if self.ended.remove(&slot) {
                     self.drop_slot(slot, message);
                 }

@@ -92,8 +92,7 @@ async fn start_stream() -> TestStream {
     assert!(
         joins.send(SenderCommand::Join(3, subscription(&log, &shared), Watermark::default())).await.is_ok()
     );
-    wake.mark(3);
-    // Before any batch.
+    // The reply precedes the first batch, which needs no mark.
     assert_accepted(&next(&mut responses).await.unwrap(), 3);
     let data = next(&mut responses).await.unwrap();
     assert_eq!((data.data.len(), data.data[0].slot, data.data[0].high_watermark), (1, 3, 0));
@@ -198,12 +197,14 @@ async fn each_of_many_slots_that_are_behind_gets_its_data_from_disk_once() {
     let (log, shared) = led(0);
     assert!(log.reader().tail_batches(Offset::ZERO, usize::MAX, log.log_end()).is_none());
     let mut behind: BTreeSet<u32> = (10..2000).collect();
-    for slot in &behind {
-        let join = SenderCommand::Join(*slot, subscription(&log, &shared), Watermark::default());
-        assert!(stream.joins.send(join).await.is_ok());
-        assert_accepted(&next(&mut stream.responses).await.unwrap(), *slot);
-    }
-    behind.iter().for_each(|slot| stream.wake.mark(*slot));
+    let join = |slot: &u32| SenderCommand::Join(*slot, subscription(&log, &shared), Watermark::default());
+    let commands: Vec<_> = behind.iter().map(join).collect();
+    let joins = stream.joins.clone();
+    tokio::spawn(async move {
+        for command in commands {
+            assert!(joins.send(command).await.is_ok());
+        }
+    });
     while !behind.is_empty() {
         for data in next(&mut stream.responses).await.unwrap().data {
             assert!(behind.remove(&data.slot), "slot {} got its batch twice", data.slot);
