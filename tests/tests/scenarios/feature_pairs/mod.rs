@@ -118,7 +118,11 @@ fn check_pairs(start_cluster: fn(&str) -> Cluster, is_selected: impl Fn(Pair) ->
             assert_eq!(register(&cluster, 1, &format!("{}-value", topic_name(pair)), "job"), 1);
         }
         let permits = permits.clone();
-        let servers = cluster.servers();
+        let servers = match pair.second {
+            // The publishers treat a broken connection as a violation, so they avoid the broker that is killed.
+            Feature::SelfHealing => format!("127.0.0.1:{}", cluster.node(1).grpc),
+            _ => cluster.servers(),
+        };
         let follower_http = has_follower_reads(pair).then(|| cluster.node(follower::NODE).http);
         let mirror = standby.mirror_for(&cluster, pair);
         let rebuild = loss.rebuild_for(&mut cluster, pair);
