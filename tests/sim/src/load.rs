@@ -213,6 +213,8 @@ pub struct Load {
     pub run: Run,
     /// The handles that stop single workloads.
     scopes: BTreeMap<Workload, Run>,
+    /// These end with the faults, because each one reloads a coordinator, which restarts its members' sessions.
+    pub directory_moves: Run,
     /// The replicas that moved partitions must end up with.
     pub expected_replicas: ExpectedReplicas,
     pub queues: Queues,
@@ -249,6 +251,7 @@ impl Load {
             // At least two partitions, so that a request can fail in part.
             pubsub: PubSubWorkload::new(scopes[&Workload::PubSub].clone(), options.partitions + 1),
             scopes,
+            directory_moves: run.with_own_stop(),
             run,
             combined,
             combined_created: Arc::default(),
@@ -396,7 +399,10 @@ impl Load {
                 });
             }
             if options.has_directory_moves {
-                load.spawn(moves::move_between_directories(run.clone(), settings::get().log_dirs));
+                load.spawn(moves::move_between_directories(
+                    load.directory_moves.clone(),
+                    settings::get().log_dirs,
+                ));
             }
             if crate::healing::has_overrides() {
                 load.spawn(moves::take_over_a_repair(run.clone()));

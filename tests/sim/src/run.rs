@@ -299,6 +299,7 @@ fn run_phases(
     }
     nemesis.heal_all(world, load);
     crate::tiers::end_swaps();
+    load.directory_moves.stop();
     let healed = load.run.now();
     step_until(
         world,
