@@ -63,14 +63,15 @@ fn kind(kind: PropertyKind) -> i8 {
         PropertyKind::Shared(key) => match key.kind {
             ConfigKind::Boolean => BOOLEAN,
             ConfigKind::List(_) | ConfigKind::Groups | ConfigKind::Racks | ConfigKind::Replicas => LIST,
-            ConfigKind::Ratio | ConfigKind::Automatic { is_double: true, .. } => DOUBLE,
+            ConfigKind::Ratio => DOUBLE,
+            ConfigKind::Limit { .. } if key.is_double() => DOUBLE,
             ConfigKind::Word(_)
             | ConfigKind::RecordFormat
             | ConfigKind::OffsetReset
             | ConfigKind::TopicName
             | ConfigKind::Text => STRING,
             ConfigKind::Integer { max, .. } if max <= i32::MAX.into() => INT,
-            ConfigKind::Integer { .. } | ConfigKind::Limit { .. } | ConfigKind::Automatic { .. } => LONG,
+            ConfigKind::Integer { .. } | ConfigKind::Limit { .. } => LONG,
         },
         PropertyKind::Boolean => BOOLEAN,
         PropertyKind::Integer { max, .. } | PropertyKind::Bytes { max, .. } if max <= i32::MAX.into() => INT,

@@ -89,13 +89,6 @@ pub enum ConfigKind {
         /// The minimum, apart from -1.
         min: i64,
     },
-    /// An integer, or -1 for a value that the broker derives.
-    Automatic {
-        /// The minimum, apart from -1.
-        min: i64,
-        /// Whether it is a double in Kafka, so that `1.0E8` is valid too. A fraction is rounded down.
-        is_double: bool,
-    },
     /// `true` or `false`.
     Boolean,
     /// One of these words.
@@ -138,10 +131,6 @@ impl fmt::Display for ConfigKind {
             Self::Integer { min, max: i64::MAX } => write!(f, "an integer of at least {min}"),
             Self::Integer { min, max } => write!(f, "an integer from {min} to {max}"),
             Self::Limit { min } => write!(f, "an integer of at least {min}, or -1 for no limit"),
-            Self::Automatic { min, is_double } => {
-                let number = if *is_double { "a number" } else { "an integer" };
-                write!(f, "{number} of at least {min}, or -1 for an automatic value")
-            }
             Self::Boolean => f.write_str("true or false"),
             Self::Word([word, ""]) => write!(f, "{word} or nothing"),
             Self::Word(words) => write!(f, "one of {}", words.join(", ")),
@@ -165,9 +154,9 @@ impl fmt::Display for ConfigKind {
 /// A parsed value within its config's range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigValue {
-    /// Of [`ConfigKind::Integer`], [`ConfigKind::Limit`] or [`ConfigKind::Automatic`].
+    /// Of [`ConfigKind::Integer`] or [`ConfigKind::Limit`].
     Integer(i64),
-    /// The -1 of [`ConfigKind::Limit`] or [`ConfigKind::Automatic`].
+    /// The -1 of [`ConfigKind::Limit`].
     NoLimit,
     /// Of [`ConfigKind::Boolean`].
     Boolean(bool),
@@ -229,6 +218,12 @@ impl ConfigKey {
         }
     }
 
+    /// Whether it is a double in Kafka, so that `1.0E8` is valid too. A limit's fraction is rounded down.
+    pub fn is_double(&self) -> bool {
+        self.kind == ConfigKind::Ratio
+            || self.cluster_name == table::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND.cluster_name
+    }
+
     /// Like [`Self::parse`], but a topic's own list may be empty. A default may not: an unset variable in a template
     /// would turn off retention for all topics.
     ///
@@ -246,13 +241,11 @@ impl ConfigKey {
     /// # Errors
     /// [`ConfigError::InvalidValue`].
     pub fn parse(&self, text: &str) -> Result<ConfigValue, ConfigError> {
-        let value = self.kind.parse(text.trim()).ok_or_else(|| ConfigError::InvalidValue {
-            name: self.name(),
-            value: text.to_owned(),
-            expected: self.kind,
+        let value = self.kind.parse(text.trim(), self.is_double()).ok_or_else(|| {
+            ConfigError::InvalidValue { name: self.name(), value: text.to_owned(), expected: self.kind }
         })?;
         match self.instead {
-            Some(instead) if self.kind.parse(self.default) != Some(value) => {
+            Some(instead) if self.kind.parse(self.default, self.is_double()) != Some(value) => {
                 Err(ConfigError::Unavailable { name: self.name(), value: text.to_owned(), instead })
             }
             _ => Ok(value),
@@ -262,19 +255,15 @@ impl ConfigKey {
 
 impl ConfigKind {
     /// Parses a trimmed value; `None` if it is invalid.
-    fn parse(self, trimmed: &str) -> Option<ConfigValue> {
-        let integer = || match self {
-            // The cast saturates, because Kafka's value for "no limit" is the largest double.
-            Self::Automatic { is_double: true, .. } => {
-                plain_integer(trimmed).or_else(|| Some(double(trimmed)? as i64))
-            }
-            _ => plain_integer(trimmed),
-        };
+    fn parse(self, trimmed: &str, is_double: bool) -> Option<ConfigValue> {
+        // The cast saturates, because Kafka's value for "no limit" is the largest double.
+        let integer =
+            || plain_integer(trimmed).or_else(|| Some(double(trimmed).filter(|_| is_double)? as i64));
         match self {
             ConfigKind::Integer { min, max } => {
                 integer().filter(|value| (min..=max).contains(value)).map(ConfigValue::Integer)
             }
-            ConfigKind::Limit { min } | ConfigKind::Automatic { min, .. } => match integer() {
+            ConfigKind::Limit { min } => match integer() {
                 Some(-1) => Some(ConfigValue::NoLimit),
                 other => other.filter(|value| *value >= min).map(ConfigValue::Integer),
             },

@@ -8,7 +8,8 @@ use super::{ConfigKey, ConfigKind};
 const NEVER_MS: &str = "9223372036854775807";
 const CENTURY_MS: i64 = 36_500 * 86_400_000;
 const INT: i64 = i32::MAX as i64;
-const AUTOMATIC: ConfigKind = ConfigKind::Automatic { min: 0, is_double: false };
+/// With -1, the broker derives the value.
+const AUTOMATIC: ConfigKind = ConfigKind::Integer { min: -1, max: i64::MAX };
 
 const TOPIC_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
 pub(super) const RECORD_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
@@ -358,7 +359,7 @@ keys! {
     LOG_CLEANER_BACKOFF_MS = broker("log.cleaner.backoff.ms", integer(100, 86_400_000), "15000", "1m",
         "The interval between checks for logs that are due for compaction, in milliseconds.");
     LOG_CLEANER_IO_MAX_BYTES_PER_SECOND = broker("log.cleaner.io.max.bytes.per.second",
-        ConfigKind::Automatic { min: 1 << 16, is_double: true }, "-1", "100MiB",
+        ConfigKind::Limit { min: 1 << 16 }, "-1", "100MiB",
         "The maximum read and write throughput of compaction on a broker. With -1, it starts at 32 MiB/s and \
          rises with the compaction backlog.");
     LOG_SCRUBBER_IO_MAX_BYTES_PER_SECOND = broker("log.scrubber.io.max.bytes.per.second",

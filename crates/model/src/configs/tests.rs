@@ -380,8 +380,9 @@ fn prerequisites<'a>(name: &str) -> BTreeMap<&'a str, &'a str> {
 /// A legal value that is not the default; `None` where there is no other.
 fn another(key: &ConfigKey) -> Option<String> {
     let candidates = match key.kind {
+        ConfigKind::Integer { min: -1, max: i64::MAX } => vec![0, 1],
         ConfigKind::Integer { min, max } => vec![min, max],
-        ConfigKind::Limit { min } | ConfigKind::Automatic { min, .. } => vec![min, min + 1],
+        ConfigKind::Limit { min } => vec![min, min + 1],
         ConfigKind::Boolean => return Some((key.default == "false").to_string()),
         ConfigKind::Groups | ConfigKind::Racks => return Some("billing".to_owned()),
         ConfigKind::Replicas => return Some("*".to_owned()),
@@ -444,7 +445,9 @@ fn every_config_of_share_groups_has_a_reader() {
     for key in share::KEYS {
         let value = another(key).expect("a config with one value is none");
         let set = BTreeMap::from([(key.cluster_name, value.as_str())]);
-        assert_ne!(share::ShareConfig::resolve(&[&layer(&set)]).unwrap(), default, "{}", key.name());
+        let is_read = share::ShareConfig::resolve(&[&layer(&set)]).unwrap() != default
+            || share::dead_letter_rounds_max(&[&layer(&set)]).unwrap().is_some();
+        assert!(is_read, "{}", key.name());
     }
 }
 
@@ -454,7 +457,7 @@ fn only_kafkas_doubles_may_have_an_exponent() {
     assert_eq!(rate.parse("1.0E8"), Ok(ConfigValue::Integer(100_000_000)));
     assert_eq!(rate.parse("1.7976931348623157E308"), Ok(ConfigValue::Integer(i64::MAX)));
     for invalid in ["NaN", "inf", "1E999", "-1.5", "1E3"] {
-        assert!(rate.parse(invalid).unwrap_err().to_string().ends_with("-1 for an automatic value"));
+        assert!(rate.parse(invalid).unwrap_err().to_string().ends_with("-1 for no limit"));
     }
     assert_eq!(table::MIN_CLEANABLE_DIRTY_RATIO.parse("1.0E-4"), Ok(ConfigValue::Ratio(100)));
     assert!(table::RETENTION_MS.parse("1.0E8").is_err());

@@ -88,7 +88,7 @@ enum Unit {
 }
 
 fn is_number(key: &ConfigKey) -> bool {
-    matches!(key.kind, ConfigKind::Integer { .. } | ConfigKind::Limit { .. } | ConfigKind::Automatic { .. })
+    matches!(key.kind, ConfigKind::Integer { .. } | ConfigKind::Limit { .. })
 }
 
 fn unit(key: &ConfigKey) -> Option<Unit> {

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vltava_broker_core::configs;
 use vltava_broker_core::requests::Caller;
 use vltava_broker_core::requests::append::Scheduling;
 use vltava_broker_core::state::BrokerState;
@@ -147,7 +148,8 @@ async fn build(
         );
     }
     let is_forwarding = state.topic_config(destination).delivery.is_some();
-    let rounds_max = queue.config.load().dead_letter_rounds_max.filter(|_| is_forwarding);
+    let rounds_max =
+        configs::dead_letter_rounds_max(&state.image(), queue.group.as_str()).filter(|_| is_forwarding);
     let is_copied = queue.config.load().copies_dead_letters;
     let needs_original =
         is_copied || rounds_max.is_some() || state.topic_config(source.topic).takes_dead_letters;
