@@ -74,5 +74,5 @@ impl Error {
 /// Makes text that the source has chosen safe for logs and terminals.
 pub(crate) fn excerpt(text: &str) -> String {
     const CHARACTERS_MAX: usize = 500;
-    vltava_model::text::one_line(&text.chars().take(CHARACTERS_MAX).collect::<String>())
+    vltava_model::text::excerpt(text, CHARACTERS_MAX)
 }

@@ -51,6 +51,14 @@ pub fn one_line(text: &str) -> String {
     printable(text.as_bytes())
 }
 
+/// The start of an untrusted text of any length, as [`one_line`], for a message.
+pub fn excerpt(text: &str, characters_max: usize) -> String {
+    match text.char_indices().nth(characters_max) {
+        Some((end, _)) => format!("{}…", one_line(&text[..end])),
+        None => one_line(text),
+    }
+}
+
 /// Also what turns the direction of the rest of a line.
 pub fn controls_terminal(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -90,6 +98,12 @@ mod tests {
         for bytes in [&b"\xff"[..], b"\xc3(", b"\xff\xfea", b"\xff\xfe\x00\xdc", b"\x30\x82\x01\x0a\xff"] {
             assert_eq!(decode(bytes), Err(TextEncodingError), "{bytes:?}");
         }
+    }
+
+    #[test]
+    fn an_excerpt_is_one_line_and_marks_its_cut() {
+        assert_eq!(excerpt("é\né", 3), "é\\né");
+        assert_eq!(excerpt("é\né", 2), "é\\n…");
     }
 
     #[test]

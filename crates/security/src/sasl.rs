@@ -59,5 +59,5 @@ pub struct MalformedMessage(pub &'static str);
 /// The beginning of a text from an unauthenticated client, for an error message.
 fn excerpt(text: &str) -> String {
     const CHARACTERS: usize = 100;
-    text.chars().take(CHARACTERS).collect()
+    vltava_model::text::excerpt(text, CHARACTERS)
 }

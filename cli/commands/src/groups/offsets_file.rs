@@ -154,7 +154,7 @@ fn fields(line: &str, separator: char) -> Vec<String> {
 
 /// The file may be any file, with lines of any length.
 fn excerpt(text: &str) -> String {
-    one_line(&text.chars().take(80).collect::<String>())
+    vltava_model::text::excerpt(text, 80)
 }
 
 #[cfg(test)]
