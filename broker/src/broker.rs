@@ -200,9 +200,9 @@ async fn report_directories(
             let directory =
                 state.directories.of(*partition).filter(|id| state.directories.is_working(*id))?;
             Some(DirectoryAssignment {
-                topic_id: partition.topic.to_bytes().to_vec().into(),
+                topic_id: partition.topic.to_wire(),
                 partition: partition.partition.get(),
-                directory_id: directory.to_bytes().to_vec().into(),
+                directory_id: directory.to_wire(),
             })
         });
         let request = AssignDirectoriesRequest {

@@ -202,8 +202,7 @@ impl Admin {
     /// # Errors
     /// `UNKNOWN_TOPIC_ID` when no topic has this id; when no server responds, or it rejects the request.
     pub async fn delete_topic_with_id(&self, id: TopicId) -> Result<(), ClientError> {
-        let request =
-            DeleteTopicsRequest { topic_ids: vec![id.to_bytes().to_vec().into()], ..Default::default() };
+        let request = DeleteTopicsRequest { topic_ids: vec![id.to_wire()], ..Default::default() };
         let deleted: DeleteTopicsResponse = call!(self, delete_topics, request.clone())?;
         self.note_deletions(&deleted);
         match deleted.topics.into_iter().find_map(|topic| topic.error) {

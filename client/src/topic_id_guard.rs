@@ -35,7 +35,7 @@ impl TopicIdGuard {
 
     /// The id as requests carry it.
     pub(crate) fn wire_id(&self) -> bytes::Bytes {
-        self.id.to_bytes().to_vec().into()
+        self.id.to_wire()
     }
 
     pub(crate) fn matches(&self, topic: &TopicMetadata) -> bool {

@@ -191,7 +191,7 @@ impl Sessions {
         let timing = self.timing.session();
         let registered = Registered {
             broker_epoch: broker_epoch.get(),
-            cluster_id: cluster.to_bytes().to_vec().into(),
+            cluster_id: cluster.to_wire(),
             high_watermark: caught_up_at.get(),
             heartbeat_interval_ms: millis(timing.heartbeat_interval),
             session_timeout_ms: millis(timing.session_timeout),

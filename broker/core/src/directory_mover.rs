@@ -253,16 +253,16 @@ impl MoveAttempt<'_> {
 
     async fn request_commit(&self, partition_epoch: PartitionEpoch) -> Result<(), Status> {
         let assignment = DirectoryAssignment {
-            topic_id: self.partition.topic.to_bytes().to_vec().into(),
+            topic_id: self.partition.topic.to_wire(),
             partition: self.partition.partition.get(),
-            directory_id: self.target.to_bytes().to_vec().into(),
+            directory_id: self.target.to_wire(),
         };
         let request = MoveDirectoriesRequest {
             broker_id: self.state.node_id.get(),
             broker_epoch: self.state.broker_epoch().get(),
             replicas: vec![MovedReplica {
                 assignment: Some(assignment),
-                source_directory_id: self.source.to_bytes().to_vec().into(),
+                source_directory_id: self.source.to_wire(),
                 partition_epoch: partition_epoch.get(),
             }],
         };

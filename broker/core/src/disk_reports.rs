@@ -103,7 +103,7 @@ impl DiskSurvey {
                 full_in_seconds: filling.iter().find(|(of, _)| of == path).map(|(_, time)| time.as_secs()),
                 ..DiskUsage::default()
             });
-            disk.directory_ids.push(id.to_bytes().to_vec().into());
+            disk.directory_ids.push(id.to_wire());
             disk.replicas.extend(replicas);
             self.cost += cost;
         }
@@ -152,7 +152,7 @@ fn measure_replicas(state: &BrokerState, id: DirectoryId) -> Vec<ReplicaUsage> {
     let image = state.image();
     let usage = |partition: TopicPartition| {
         Some(ReplicaUsage {
-            topic_id: partition.topic.to_bytes().to_vec().into(),
+            topic_id: partition.topic.to_wire(),
             partition: partition.partition.get(),
             is_in_sync: image.partition(partition)?.isr.contains(&state.node_id),
             bytes: state.partition(partition)?.shared().reader()?.size_bytes().ok()?,
@@ -163,9 +163,9 @@ fn measure_replicas(state: &BrokerState, id: DirectoryId) -> Vec<ReplicaUsage> {
 
 fn unfinished_moves(state: &BrokerState) -> Vec<DirectoryMove> {
     let moves = disks::unfinished_moves(state).into_iter().map(|(partition, queued)| DirectoryMove {
-        topic_id: partition.topic.to_bytes().to_vec().into(),
+        topic_id: partition.topic.to_wire(),
         partition: partition.partition.get(),
-        directory_id: queued.target.to_bytes().to_vec().into(),
+        directory_id: queued.target.to_wire(),
         copied_bytes: queued.copied_bytes,
         is_automatic: queued.origin == MoveOrigin::SelfHealing,
     });

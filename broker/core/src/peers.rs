@@ -107,7 +107,7 @@ impl Peers {
         topic: &TopicImage,
         partitions: Vec<OffsetQuery>,
     ) -> Result<Vec<OffsetAnswer>, Refusal> {
-        let topic_id = topic.id.to_bytes().to_vec().into();
+        let topic_id = topic.id.to_wire();
         let request =
             ListOffsetsRequest { topic: topic.name.to_string(), partitions, topic_id, ..Default::default() };
         let call = async |channel| LogClient::new(channel).list_offsets(request).await;

@@ -96,7 +96,7 @@ async fn describe(
         let backlog = backlogs.next().flatten().ok_or_else(|| {
             Refusal::new(ErrorCode::OffsetNotAvailable, format!("no leader of {name}-{partition} responds"))
         })?;
-        let topic_id = topic.to_bytes().to_vec().into();
+        let topic_id = topic.to_wire();
         Ok(DeadLetterRange {
             partition: Some(v1::DeadLetterPartition {
                 group_id: group.to_string(),

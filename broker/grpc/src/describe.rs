@@ -65,7 +65,7 @@ pub async fn topics(
             let config = state.topic_config(topic.id);
             TopicDescription {
                 name: topic.name.to_string(),
-                topic_id: topic.id.to_bytes().to_vec().into(),
+                topic_id: topic.id.to_wire(),
                 replication_factor: topic.replication_factor(),
                 configs: configs.map(|(k, v)| (k.to_owned(), v.to_owned())).collect(),
                 partitions: partitions(&topic, &offsets),
@@ -177,7 +177,7 @@ pub async fn cluster(
     state.check_current(&image)?;
     let (topics, partitions) = count(state, &image, caller);
     Ok(DescribeClusterResponse {
-        cluster_id: state.cluster_id().to_bytes().to_vec().into(),
+        cluster_id: state.cluster_id().to_wire(),
         controller_id: state.controller.node().map(NodeId::get),
         brokers: metadata::brokers(&image),
         features: image.features().iter().map(|(name, level)| (name.to_owned(), level)).collect(),

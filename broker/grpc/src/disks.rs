@@ -105,7 +105,7 @@ async fn describe_local(state: &Arc<BrokerState>, request: &DescribeLogDirsReque
         false => disks::describe_directories(state.clone(), |_, _| true).await,
     };
     let log_dirs = directories.into_iter().map(|directory| LogDir {
-        directory_id: directory.id.to_bytes().to_vec().into(),
+        directory_id: directory.id.to_wire(),
         path: directory.path,
         has_failed: directory.has_failed,
         total_bytes: directory.total,

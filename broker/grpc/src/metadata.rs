@@ -41,7 +41,7 @@ pub fn build_response(
         request.topics.iter().map(|name| named_topic_metadata(state, &image, caller, name)).collect()
     };
     Ok(MetadataResponse {
-        cluster_id: state.cluster_id().to_bytes().to_vec().into(),
+        cluster_id: state.cluster_id().to_wire(),
         controller_id: state.controller.node().map(NodeId::get),
         brokers: brokers(&image),
         topics,
@@ -97,7 +97,7 @@ fn topic_metadata(state: &BrokerState, topic: &TopicImage) -> TopicMetadata {
     let max_bytes = state.topic_config(topic.id).max_message_bytes.min(state.options.max_batch_bytes as u64);
     TopicMetadata {
         name: topic.name.to_string(),
-        topic_id: topic.id.to_bytes().to_vec().into(),
+        topic_id: topic.id.to_wire(),
         partitions: topic
             .partitions()
             .map(|(index, partition)| partition_metadata(index, partition))

@@ -34,7 +34,7 @@ pub async fn append(
     if leader == state.node_id {
         return append_here(state, partition, batch, scheduling).await;
     }
-    let topic_id = partition.topic.to_bytes().to_vec().into();
+    let topic_id = partition.topic.to_wire();
     let is_unscheduled = scheduling == Scheduling::Skip;
     let request =
         AppendCopiesRequest { topic_id, partition: partition.partition.get(), batch, is_unscheduled };

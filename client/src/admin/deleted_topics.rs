@@ -31,7 +31,7 @@ impl DeleteOptions {
 }
 
 fn id_or_empty(id: Option<TopicId>) -> bytes::Bytes {
-    id.map(|id| id.to_bytes().to_vec().into()).unwrap_or_default()
+    id.map(|id| id.to_wire()).unwrap_or_default()
 }
 
 impl Admin {

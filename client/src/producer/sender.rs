@@ -257,7 +257,7 @@ mod tests {
             port: address.port().into(),
         };
         let partition = v1::PartitionMetadata { partition: 3, leader: Some(1), ..Default::default() };
-        let topic_id = vltava_model::TopicId::new(1).to_bytes().to_vec().into();
+        let topic_id = vltava_model::TopicId::new(1).to_wire();
         client.update_metadata(&v1::MetadataResponse {
             brokers: vec![v1::BrokerMetadata { node_id: 1, endpoints: vec![endpoint], ..Default::default() }],
             topics: vec![v1::TopicMetadata {

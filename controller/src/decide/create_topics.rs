@@ -155,7 +155,7 @@ impl<'a> TopicCreator<'a> {
         let replication_factor = assignments.first().map_or(0, Vec::len);
         let response = CreatedTopic {
             name: new_topic.name.clone(),
-            topic_id: id.to_bytes().to_vec().into(),
+            topic_id: id.to_wire(),
             partition_count,
             replication_factor: u32::try_from(replication_factor).expect("replicas are distinct u32 numbers"),
             error: None,
@@ -226,7 +226,7 @@ impl<'a> TopicCreator<'a> {
         let topic = self.view.image.topic(id).filter(|topic| *topic.name == *new_topic.name)?;
         Some(CreatedTopic {
             name: new_topic.name.clone(),
-            topic_id: id.to_bytes().to_vec().into(),
+            topic_id: id.to_wire(),
             partition_count: topic.partition_count(),
             replication_factor: topic.replication_factor(),
             error: None,

@@ -13,7 +13,7 @@ use super::{Decision, Refusal, View, offset_after};
 pub fn decide(view: &View, request: &PurgeTopicRequest) -> Result<Decision<PurgeTopicResponse>, Refusal> {
     let found = find(view, &request.name, &request.topic_id)?;
     let records: Vec<_> = found.iter().map(|(topic, _)| record::topic_removed(topic.id)).collect();
-    let topic_ids = found.iter().map(|(topic, _)| topic.id.to_bytes().to_vec().into()).collect();
+    let topic_ids = found.iter().map(|(topic, _)| topic.id.to_wire()).collect();
     let metadata_offset = offset_after(view, records.len()).get();
     Ok(Decision { records, response: PurgeTopicResponse { topic_ids, metadata_offset } })
 }

@@ -26,7 +26,7 @@ pub fn decide(
     let name = if request.new_name.is_empty() { &request.name } else { &request.new_name };
     let response = |topic: &TopicImage, records: usize| UndeleteTopicResponse {
         name: name.clone(),
-        topic_id: topic.id.to_bytes().to_vec().into(),
+        topic_id: topic.id.to_wire(),
         partition_count: topic.partition_count(),
         leaderless_partitions: topic.leaderless_count(),
         metadata_offset: offset_after(view, records).get(),

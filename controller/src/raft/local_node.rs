@@ -36,15 +36,11 @@ impl LocalNode {
 
     /// The cluster id as sent in messages: empty if unknown.
     pub(crate) fn cluster_bytes(&self) -> bytes::Bytes {
-        self.cluster().map(|id| id.to_bytes().to_vec().into()).unwrap_or_default()
+        self.cluster().map(|id| id.to_wire()).unwrap_or_default()
     }
 
     /// Identifies the sender in messages to brokers.
     pub(crate) fn stamp(&self, term: u64) -> ControllerStamp {
-        ControllerStamp {
-            term,
-            node_id: self.voter.node,
-            incarnation_id: self.incarnation.to_bytes().to_vec().into(),
-        }
+        ControllerStamp { term, node_id: self.voter.node, incarnation_id: self.incarnation.to_wire() }
     }
 }

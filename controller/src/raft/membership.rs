@@ -463,7 +463,7 @@ impl Members {
             voters: membership.voter_ids().filter(|id| Some(*id) != successor).map(replica).collect(),
             observers: membership.learner_ids().chain(successor).map(replica).collect(),
             describer_id: Some(self.local.voter.node),
-            describer_directory_id: self.local.directory().to_bytes().to_vec().into(),
+            describer_directory_id: self.local.directory().to_wire(),
             describer_condition: None,
         }
     }

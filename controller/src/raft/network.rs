@@ -147,7 +147,7 @@ impl PeerClient {
         let mut request = Request::new(RaftRequest {
             cluster_id: local.cluster_bytes(),
             sender_node_id: local.voter.node,
-            sender_directory_id: local.directory().to_bytes().to_vec().into(),
+            sender_directory_id: local.directory().to_wire(),
             target_node_id: self.target.node,
             target_directory_id: self.target.directory.to_be_bytes().to_vec().into(),
             body,

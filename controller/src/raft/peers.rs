@@ -52,7 +52,7 @@ impl Peers {
         let mut client = ControllerClient::new(self.channel(address)?);
         let request = IdentifyRequest {
             node_id: Some(self.local.voter.node),
-            directory_id: self.local.directory().to_bytes().to_vec().into(),
+            directory_id: self.local.directory().to_wire(),
             cluster_id: self.local.cluster_bytes(),
             address: self.local.address.clone(),
         };
@@ -69,7 +69,7 @@ impl Peers {
         let mut client = ControllerClient::new(self.channel(address)?);
         let request = ObserveRequest {
             node_id: self.local.voter.node,
-            directory_id: self.local.directory().to_bytes().to_vec().into(),
+            directory_id: self.local.directory().to_wire(),
             cluster_id: self.local.cluster_bytes(),
             address: self.local.address.clone(),
         };

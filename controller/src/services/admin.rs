@@ -175,7 +175,7 @@ impl Admin for AdminService {
         let directory = directory.map_err(|error| status_of(&error))?;
         let change = Change::of_controller(node_id, format!("made a voter at {address}"));
         log_changes(&caller, "add_voter", &[change]);
-        Ok(Response::new(AddVoterResponse { directory_id: directory.to_bytes().to_vec().into() }))
+        Ok(Response::new(AddVoterResponse { directory_id: directory.to_wire() }))
     }
 
     async fn finalize_upgrade(

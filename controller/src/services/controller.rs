@@ -204,7 +204,7 @@ impl Controller for ControllerService {
         };
         Ok(Response::new(IdentifyResponse {
             node_id: local.voter.node,
-            directory_id: local.directory().to_bytes().to_vec().into(),
+            directory_id: local.directory().to_wire(),
             cluster_id: local.cluster_bytes(),
             initialised: is_initialised,
             leader_id: leader_state.leader(local.node()).map(NodeId::get),

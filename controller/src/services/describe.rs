@@ -12,7 +12,7 @@ use vltava_proto::v1::{
 
 pub(super) fn cluster(image: &Image, controller: Option<NodeId>) -> DescribeClusterResponse {
     DescribeClusterResponse {
-        cluster_id: image.cluster_id().map(|id| id.to_bytes().to_vec().into()).unwrap_or_default(),
+        cluster_id: image.cluster_id().map(|id| id.to_wire()).unwrap_or_default(),
         controller_id: controller.map(NodeId::get),
         brokers: image.brokers().map(|broker| self::broker(image, broker)).collect(),
         features: image.features().iter().map(|(name, level)| (name.to_owned(), level)).collect(),
@@ -63,7 +63,7 @@ fn topic(image: &Image, topic: &TopicImage) -> TopicDescription {
     let target = ConfigTarget::Topic(topic.name.clone());
     TopicDescription {
         name: topic.name.to_string(),
-        topic_id: topic.id.to_bytes().to_vec().into(),
+        topic_id: topic.id.to_wire(),
         replication_factor: topic.replication_factor(),
         configs: image
             .configs()

@@ -98,7 +98,7 @@ async fn a_dead_broker_is_fenced_at_once_and_leads_again_when_it_is_back() {
 
 fn topic_id(cluster: &Cluster) -> Bytes {
     let image = cluster.handle(1).unwrap().published().image();
-    image.topic_named("t").unwrap().id.to_bytes().to_vec().into()
+    image.topic_named("t").unwrap().id.to_wire()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -222,11 +222,11 @@ async fn misaddressed_raft_calls_are_refused() {
     cluster.active().await;
     let handle = cluster.handle(1).unwrap();
     let right = RaftRequest {
-        cluster_id: handle.published().image().cluster_id().unwrap().to_bytes().to_vec().into(),
+        cluster_id: handle.published().image().cluster_id().unwrap().to_wire(),
         sender_node_id: 2,
         sender_directory_id: vec![7; 16].into(),
         target_node_id: 1,
-        target_directory_id: handle.directory_id().to_bytes().to_vec().into(),
+        target_directory_id: handle.directory_id().to_wire(),
         body: Bytes::from_static(b"nonsense"),
     };
     let zero = Bytes::from(vec![0; 16]);

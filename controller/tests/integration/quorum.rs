@@ -117,7 +117,7 @@ async fn a_wiped_disk_does_not_vote_until_it_is_added_again() {
     let add = AddVoterRequest { node_id: wiped, address: address.clone() };
     let error = cluster.admin().await.add_voter(add.clone()).await.unwrap_err();
     assert!(error.message().starts_with("DUPLICATE_VOTER"), "{error}");
-    let directory_id = before.to_bytes().to_vec().into();
+    let directory_id = before.to_wire();
     let remove = RemoveVoterRequest { node_id: wiped, directory_id };
     cluster.admin().await.remove_voter(remove.clone()).await.unwrap();
     let error = cluster.admin().await.remove_voter(remove).await.unwrap_err();

@@ -60,8 +60,7 @@ impl EmptiedVoter {
     }
 
     async fn remove(&self, directory: DirectoryId) -> Result<(), String> {
-        let request =
-            RemoveVoterRequest { node_id: self.id, directory_id: directory.to_bytes().to_vec().into() };
+        let request = RemoveVoterRequest { node_id: self.id, directory_id: directory.to_wire() };
         self.cluster.admin().await.remove_voter(request).await.map(drop).map_err(|it| it.message().into())
     }
 

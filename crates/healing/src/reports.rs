@@ -144,9 +144,9 @@ impl LocalMove {
 
     pub fn to_proto(&self) -> DirectoryMove {
         DirectoryMove {
-            topic_id: self.of.topic.to_bytes().to_vec().into(),
+            topic_id: self.of.topic.to_wire(),
             partition: self.of.partition.get(),
-            directory_id: self.to.to_bytes().to_vec().into(),
+            directory_id: self.to.to_wire(),
             copied_bytes: self.copied_bytes,
             is_automatic: self.is_automatic,
         }

@@ -19,7 +19,7 @@ fn wrap(record: Record) -> MetadataRecord {
 }
 
 pub fn cluster(id: ClusterId) -> MetadataRecord {
-    wrap(Record::Cluster(ClusterRecord { cluster_id: id.to_bytes().to_vec().into() }))
+    wrap(Record::Cluster(ClusterRecord { cluster_id: id.to_wire() }))
 }
 
 /// A feature's level; 0 switches it off.
@@ -54,11 +54,11 @@ pub fn topic(id: TopicId, name: &str) -> MetadataRecord {
 }
 
 pub fn topic_of_kind(id: TopicId, name: &str, internal: bool) -> MetadataRecord {
-    wrap(Record::Topic(TopicRecord { topic_id: id.to_bytes().to_vec().into(), name: name.into(), internal }))
+    wrap(Record::Topic(TopicRecord { topic_id: id.to_wire(), name: name.into(), internal }))
 }
 
 pub fn topic_removed(id: TopicId) -> MetadataRecord {
-    wrap(Record::TopicRemoved(TopicRemovedRecord { topic_id: id.to_bytes().to_vec().into() }))
+    wrap(Record::TopicRemoved(TopicRemovedRecord { topic_id: id.to_wire() }))
 }
 
 /// A topic that is deleted and kept or, without a deletion, restored.
@@ -69,7 +69,7 @@ pub fn topic_state(
     former_names: &[FormerName],
 ) -> MetadataRecord {
     wrap(Record::TopicState(TopicStateRecord {
-        topic_id: id.to_bytes().to_vec().into(),
+        topic_id: id.to_wire(),
         name: name.into(),
         deletion: deletion.map(Deletion::to_proto),
         former_names: former_names.iter().map(FormerName::to_proto).collect(),

@@ -76,6 +76,11 @@ macro_rules! identity {
                 self.0.to_be_bytes()
             }
 
+            /// [`Self::to_bytes`] as the value of a Protobuf field.
+            pub fn to_wire(self) -> bytes::Bytes {
+                bytes::Bytes::copy_from_slice(&self.to_bytes())
+            }
+
             /// Reads what [`Self::to_bytes`] wrote; `None` when there are not exactly 16 bytes.
             pub fn from_slice(bytes: &[u8]) -> Option<Self> {
                 bytes.try_into().ok().map(|bytes| Self(u128::from_be_bytes(bytes)))

@@ -325,12 +325,8 @@ fn mistakes_and_damage_are_named_and_cost_no_other_topic() {
     // No import touches a topic that is in use.
     let id: TopicId = cluster.describe(ORDERS).unwrap()["topic_id"].as_str().unwrap().parse().unwrap();
     let batches = Batch::gap_filler(Offset::new(9), Offset::new(10), LeaderEpoch::ZERO).into_bytes();
-    let request = ImportBatchesRequest {
-        topic_id: id.to_bytes().to_vec().into(),
-        partition: 0,
-        batches,
-        log_start_offset: 10,
-    };
+    let request =
+        ImportBatchesRequest { topic_id: id.to_wire(), partition: 0, batches, log_start_offset: 10 };
     let imported = Runtime::new()
         .unwrap()
         .block_on(async { Admin::new(Client::connect(&cluster.servers())?).import_batches(request).await });

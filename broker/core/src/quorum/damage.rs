@@ -47,7 +47,7 @@ pub async fn run(state: Arc<BrokerState>) {
 /// Returns the metadata offset from which the reports are visible.
 async fn send_reports(state: &BrokerState, reports: &[DamageReport]) -> Result<MetadataOffset, Status> {
     let replicas = reports.iter().map(|report| ReplicaReport {
-        topic_id: report.partition.topic.to_bytes().to_vec().into(),
+        topic_id: report.partition.topic.to_wire(),
         partition: report.partition.partition.get(),
         leader_epoch: report.leader_epoch.get(),
         condition: report.condition.into(),

@@ -109,7 +109,7 @@ async fn expire(state: &BrokerState, time_ms: Option<i64>, to_free: &[TopicId]) 
         broker_id: state.node_id.get(),
         broker_epoch: state.broker_epoch().get(),
         time_ms,
-        topics_to_free: to_free.iter().map(|id| id.to_bytes().to_vec().into()).collect(),
+        topics_to_free: to_free.iter().map(|id| id.to_wire()).collect(),
     };
     let ExpireDeletedTopicsResponse { expired, freed, metadata_offset } =
         state.controller.controller().await?.expire_deleted_topics(request).await?.into_inner();

@@ -117,7 +117,7 @@ async fn call(
 fn request(proposal: &Proposal, local: (NodeId, BrokerEpoch)) -> AlterPartition {
     let members = proposal.isr.iter().map(|member| if member.0 == local.0 { &local } else { member });
     AlterPartition {
-        topic_id: proposal.partition.topic.to_bytes().to_vec().into(),
+        topic_id: proposal.partition.topic.to_wire(),
         partition: proposal.partition.partition.get(),
         leader_epoch: proposal.leader_epoch.get(),
         partition_epoch: proposal.partition_epoch.get(),

@@ -308,12 +308,12 @@ fn forward(feed: &mpsc::Sender<FeedEvent>, event: FeedEvent) -> Result<(), Statu
 
 fn registration(state: &BrokerState) -> RegisterBroker {
     RegisterBroker {
-        cluster_id: state.known_cluster_id().map(|id| id.to_bytes().to_vec().into()).unwrap_or_default(),
+        cluster_id: state.known_cluster_id().map(|id| id.to_wire()).unwrap_or_default(),
         node_id: state.node_id.get(),
-        incarnation_id: state.registration.incarnation.to_bytes().to_vec().into(),
+        incarnation_id: state.registration.incarnation.to_wire(),
         endpoints: state.options.advertised.iter().map(endpoint).collect(),
         rack: state.options.rack.clone(),
-        directories: state.working_directories().iter().map(|id| id.to_bytes().to_vec().into()).collect(),
+        directories: state.working_directories().iter().map(|id| id.to_wire()).collect(),
         previous_broker_epoch: state.clean_epoch.map(BrokerEpoch::get),
         metadata_offset: state.received_offset().get(),
         // Controllers of release 0.1.0 read this field.
@@ -335,11 +335,7 @@ fn heartbeat(
     broker_message::Message::Heartbeat(Heartbeat {
         metadata_offset: state.image().offset().get(),
         wants_shutdown: *control.wants_shutdown.borrow(),
-        failed_directories: state
-            .failed_directories()
-            .iter()
-            .map(|id| id.to_bytes().to_vec().into())
-            .collect(),
+        failed_directories: state.failed_directories().iter().map(|id| id.to_wire()).collect(),
         wall_clock_ms: Some(wall_ms()),
         sent_ms: Some(elapsed_ms(session_began)),
         round_trip_ms: round_trips.shortest_ms(),

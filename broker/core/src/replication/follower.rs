@@ -353,11 +353,11 @@ async fn connection(
 fn hello(context: &FollowerContext, leader: NodeId, broker_epoch: BrokerEpoch) -> ReplicaHello {
     let me = &context.registration;
     ReplicaHello {
-        cluster_id: me.cluster().unwrap_or_default().to_bytes().to_vec().into(),
+        cluster_id: me.cluster().unwrap_or_default().to_wire(),
         follower_id: me.node_id.get(),
         broker_epoch: broker_epoch.get(),
         leader_id: leader.get(),
-        incarnation_id: me.incarnation.to_bytes().to_vec().into(),
+        incarnation_id: me.incarnation.to_wire(),
         stream_number: context.connections.fetch_add(1, Ordering::Relaxed) + 1,
     }
 }
@@ -405,23 +405,23 @@ fn collect(stream: &Stream, slots: &mut Slots) -> FollowerMessage {
 fn follow(slot: u32, spec: &FollowSpec) -> Follow {
     Follow {
         slot,
-        topic_id: spec.partition.topic.to_bytes().to_vec().into(),
+        topic_id: spec.partition.topic.to_wire(),
         partition: spec.partition.partition.get(),
         leader_epoch: spec.epoch.get(),
         log_end_offset: spec.log_end.get(),
         last_fetched_epoch: spec.last_epoch.map(LeaderEpoch::get),
         synced_end_offset: spec.durable_end.get(),
         log_start_offset: spec.log_start.get(),
-        directory_id: spec.directory.to_bytes().to_vec().into(),
+        directory_id: spec.directory.to_wire(),
     }
 }
 
 fn suspension(spec: &SuspendSpec) -> Suspension {
     Suspension {
-        topic_id: spec.partition.topic.to_bytes().to_vec().into(),
+        topic_id: spec.partition.topic.to_wire(),
         partition: spec.partition.partition.get(),
         leader_epoch: spec.epoch.get(),
-        directory_id: spec.directory.to_bytes().to_vec().into(),
+        directory_id: spec.directory.to_wire(),
     }
 }
 

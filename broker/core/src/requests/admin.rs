@@ -118,7 +118,7 @@ pub async fn create_topics(
 }
 
 fn random_topic_id(_: &v1::NewTopic) -> bytes::Bytes {
-    TopicId::new(rand::random()).to_bytes().to_vec().into()
+    TopicId::new(rand::random()).to_wire()
 }
 
 /// `Create` on the cluster allows any topic name.
@@ -209,7 +209,7 @@ pub async fn list_deleted_topics(
         deleted.filter(|(topic, _)| may(caller, Operation::Describe, &Resource::Topic(&topic.name)));
     let topics = visible.map(|(topic, deletion)| v1::DeletedTopic {
         name: topic.name.to_string(),
-        topic_id: topic.id.to_bytes().to_vec().into(),
+        topic_id: topic.id.to_wire(),
         partition_count: topic.partition_count(),
         replication_factor: topic.replication_factor(),
         deleted_at_ms: deletion.time_ms,

@@ -253,7 +253,7 @@ fn scan_unread(handle: &PartitionHandle, reader: &LogReader, from: Offset, end: 
 impl Query {
     fn to_proto(&self) -> v1::BacklogQuery {
         v1::BacklogQuery {
-            topic_id: self.partition.topic.to_bytes().to_vec().into(),
+            topic_id: self.partition.topic.to_wire(),
             partition: self.partition.partition.get(),
             offset: self.from.map(Offset::get),
             client_id: self.client_id.as_deref().unwrap_or_default().to_owned(),

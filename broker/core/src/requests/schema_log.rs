@@ -86,7 +86,7 @@ impl SchemaLeader {
     /// A request for the high watermark alone.
     pub fn request(self) -> FetchSchemasRequest {
         FetchSchemasRequest {
-            topic_id: self.topic.to_bytes().to_vec().into(),
+            topic_id: self.topic.to_wire(),
             leader_epoch: self.epoch.get(),
             ..FetchSchemasRequest::default()
         }

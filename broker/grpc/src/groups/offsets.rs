@@ -160,7 +160,7 @@ async fn list_offsets(
     if leader != state.node_id {
         return state.peers.list_offsets(leader, topic, partitions).await;
     }
-    let topic_id = topic.id.to_bytes().to_vec().into();
+    let topic_id = topic.id.to_wire();
     let request =
         ListOffsetsRequest { topic: topic.name.to_string(), partitions, topic_id, ..Default::default() };
     Ok(offsets::list(state, caller, request).await.partitions)

@@ -46,7 +46,7 @@ impl PartitionLeader<'_> {
     }
 
     fn topic_id(self) -> Bytes {
-        self.partition.topic.to_bytes().to_vec().into()
+        self.partition.topic.to_wire()
     }
 
     /// Appends a client's batch, with all checks of a direct produce request.

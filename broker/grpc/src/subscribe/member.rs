@@ -265,7 +265,7 @@ impl Member {
         let new_partitions =
             missing.iter().zip(committed).map(|((of, topic), committed)| AssignedPartition {
                 topic: topic.to_string(),
-                topic_id: of.topic.to_bytes().to_vec().into(),
+                topic_id: of.topic.to_wire(),
                 partition: of.partition.get(),
                 committed_offset: committed.as_ref().map(|committed| committed.offset.get()),
                 metadata: committed.map(|committed| committed.metadata.to_string()).unwrap_or_default(),

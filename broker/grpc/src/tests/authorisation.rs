@@ -110,10 +110,7 @@ fn topic_rows() -> Vec<Row> {
     let topics = vec![NewTopic { name: "new".into(), ..Default::default() }];
     let create = CreateTopicsRequest { topics, ..Default::default() };
     let delete = DeleteTopicsRequest { names: vec![ORDERS.into()], ..Default::default() };
-    let by_id = DeleteTopicsRequest {
-        topic_ids: vec![TopicId::new(3).to_bytes().to_vec().into()],
-        ..Default::default()
-    };
+    let by_id = DeleteTopicsRequest { topic_ids: vec![TopicId::new(3).to_wire()], ..Default::default() };
     let undelete = |new_name: &str| UndeleteTopicRequest {
         name: ORDERS.into(),
         new_name: new_name.into(),
@@ -353,7 +350,7 @@ fn share_rows() -> Vec<Row> {
         share_consume_request::Action::Open(OpenShareSession { group_id: group_id(), ..Default::default() });
     let join = JoinQueue { group_id: group_id(), topics: vec![ORDERS.into()], ..Default::default() };
     let schedule = DescribeScheduleRequest { topic: ORDERS.into(), here: false };
-    let topic_id = TopicId::new(3).to_bytes().to_vec().into();
+    let topic_id = TopicId::new(3).to_wire();
     let partition = Some(DeadLetterPartition { group_id: group_id(), topic_id, partition: 0 });
     let range = Some(DeadLetterRange { partition: partition.clone(), ..Default::default() });
     let redrive = RedriveDeadLettersRequest {
@@ -647,7 +644,7 @@ async fn what_a_caller_may_not_describe_is_neither_counted_nor_named() {
 
         broker.set_access(&[]);
         let fetch = async |topic: &str, topic_id: Option<u128>| {
-            let topic_id = topic_id.map(|id| TopicId::new(id).to_bytes().to_vec().into()).unwrap_or_default();
+            let topic_id = topic_id.map(|id| TopicId::new(id).to_wire()).unwrap_or_default();
             let request = FetchRequest { topic: topic.into(), topic_id, ..Default::default() };
             first_response(&broker, "Log/Fetch", request.encode_to_vec().into()).await
         };

@@ -40,7 +40,7 @@ pub async fn export(
                 continue;
             }
             match topic.is_deleted() || is_restoring(topic) {
-                true => catalog.omitted_topic_ids.push(topic.id.to_bytes().to_vec().into()),
+                true => catalog.omitted_topic_ids.push(topic.id.to_wire()),
                 false => wanted.push(TopicRef::with_id(topic.id)),
             }
         }
@@ -70,7 +70,7 @@ pub async fn export(
     }
     catalog.topic_defaults = topic_defaults(&image, &state.options);
     Ok(ExportCatalogResponse {
-        cluster_id: state.cluster_id().to_bytes().to_vec().into(),
+        cluster_id: state.cluster_id().to_wire(),
         catalog: Some(catalog),
         group_partitions: OFFSETS.find(&image).map_or(0, |topic| topic.partition_count()),
     })
@@ -153,7 +153,7 @@ async fn describe(schedules: &Schedules, image: &Image, topic: &TopicImage) -> R
     }
     Ok(CatalogTopic {
         name: topic.name.to_string(),
-        topic_id: topic.id.to_bytes().to_vec().into(),
+        topic_id: topic.id.to_wire(),
         replication_factor: topic.replication_factor(),
         defaults: deleting_configs(&config).filter(|(name, _)| !configs.contains_key(name)).collect(),
         configs,

@@ -83,7 +83,7 @@ pub(crate) fn describe(
     let positions =
         positions.into_iter().filter(|(it, _)| is_wanted(it.topic) && image.partition(*it).is_some());
     let named = |(it, position): (TopicPartition, GroupPosition)| GroupPosition {
-        topic_id: it.topic.to_bytes().to_vec().into(),
+        topic_id: it.topic.to_wire(),
         partition: it.partition.get(),
         ..position
     };

@@ -155,7 +155,7 @@ pub fn describe(
             .map_or(0, Offset::get))
     };
     Ok(DescribeCompactionResponse {
-        incarnation_id: state.registration.incarnation.to_bytes().to_vec().into(),
+        incarnation_id: state.registration.incarnation.to_wire(),
         compacted_end_offsets: request.partitions.iter().map(end).collect::<Result<_, Refusal>>()?,
     })
 }
@@ -172,10 +172,7 @@ fn compacted_end(state: &BrokerState, partition: TopicPartition) -> Option<Offse
 }
 
 fn compaction_query(partition: &TopicPartition) -> CompactionQuery {
-    CompactionQuery {
-        topic_id: partition.topic.to_bytes().to_vec().into(),
-        partition: partition.partition.get(),
-    }
+    CompactionQuery { topic_id: partition.topic.to_wire(), partition: partition.partition.get() }
 }
 
 fn invalid_request(message: String) -> Refusal {

@@ -287,7 +287,7 @@ impl PartitionTask {
 
     async fn report_missed(&self, missed: MissedRange) -> Result<(), Refusal> {
         let report = MissedOffsetsReport {
-            topic_id: self.topic.id.to_bytes().to_vec().into(),
+            topic_id: self.topic.id.to_wire(),
             offsets: Some(missed.to_proto()),
             leader_epoch: self.log.epoch.get(),
         };
@@ -305,14 +305,14 @@ impl PartitionTask {
         if is_stored || image.level() < Level::MIRROR_LOSSES {
             return Ok(());
         }
-        self.send(Change::MissedTombstones(self.topic.id.to_bytes().to_vec().into())).await
+        self.send(Change::MissedTombstones(self.topic.id.to_wire())).await
     }
 
     /// The copy must not resume while the controller is unavailable, because the source may lose the evidence.
     async fn fail_topic(&self, reason: &str) {
         tracing::error!(mirror = %self.link.name, partition = %self.source, reason, "a mirrored topic has failed");
         let transition = MirrorTransition {
-            topic_id: self.topic.id.to_bytes().to_vec().into(),
+            topic_id: self.topic.id.to_wire(),
             state: MirrorState::Failed.into(),
             expected_version: Some(self.topic.version),
             reason: format!("partition {}: {reason}", self.source.partition),

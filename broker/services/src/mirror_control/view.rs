@@ -156,7 +156,7 @@ impl TopicFilter {
 }
 
 pub(super) fn id_bytes(id: TopicId) -> Bytes {
-    id.to_bytes().to_vec().into()
+    id.to_wire()
 }
 
 pub(super) fn images(topics: &[LocalTopic]) -> Vec<Arc<TopicImage>> {

@@ -83,7 +83,7 @@ pub async fn local(queues: &Queues, group: &GroupId) -> Vec<DescribedQueue> {
             blocking_key,
         };
         let TopicPartition { topic, partition } = queue.handle.partition();
-        let topic_id = topic.to_bytes().to_vec().into();
+        let topic_id = topic.to_wire();
         described.push(DescribedQueue { topic_id, partition: partition.get(), status: Some(status) });
     }
     described

@@ -45,7 +45,7 @@ pub fn to_proto(state: &ScheduleState) -> ScheduleProgress {
     let step = |step: &Step| ScheduleStep {
         producer_id: step.producer.get(),
         producer_epoch: step.epoch.get().into(),
-        target_topic_id: step.route.topic.to_bytes().to_vec().into(),
+        target_topic_id: step.route.topic.to_wire(),
         target_partitions: step.route.partitions,
         is_by_key: step.route.is_by_key,
         offsets: step.offsets.distances().collect(),

@@ -38,7 +38,7 @@ pub async fn load(
         None => load_here(schedules, partition, leader).await?,
         Some(node) => {
             let request = LoadScheduleStateRequest {
-                topic_id: partition.topic.to_bytes().to_vec().into(),
+                topic_id: partition.topic.to_wire(),
                 partition: partition.partition.get(),
                 leader_epoch: leader.map(LeaderEpoch::get),
             };
@@ -70,7 +70,7 @@ pub async fn store(
         return store_here(schedules, partition, (generation, sequence), progress).await;
     };
     let request = StoreScheduleStateRequest {
-        topic_id: partition.topic.to_bytes().to_vec().into(),
+        topic_id: partition.topic.to_wire(),
         partition: partition.partition.get(),
         generation,
         sequence,

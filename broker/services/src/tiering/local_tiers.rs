@@ -24,7 +24,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) fn query(partition: TopicPartition, checksum_at: Option<Offset>) -> LocalTierQuery {
     LocalTierQuery {
-        topic_id: partition.topic.to_bytes().to_vec().into(),
+        topic_id: partition.topic.to_wire(),
         partition: partition.partition.get(),
         checksum_at: checksum_at.map(Offset::get),
     }

@@ -122,7 +122,7 @@ pub async fn record(replica: &TieredReplica, manifest: &Manifest) -> Result<(), 
         remote.manifests.run(identity::verify(state, remote)).await?;
     }
     let request = RecordManifestRequest {
-        store_id: store.to_bytes().to_vec().into(),
+        store_id: store.to_wire(),
         leader_epoch: replica.epoch.get(),
         tier: Some(
             RecordedTier { partition, progress: TierProgress { manifest, adoption: None } }.to_record(),

@@ -37,7 +37,7 @@ pub fn decode(request: &EndTransactionRequest) -> Option<(MarkerSpec, Vec<Marker
 
 fn encode_target(target: &MarkerTarget) -> TransactionPartition {
     TransactionPartition {
-        topic_id: target.partition.topic.to_bytes().to_vec().into(),
+        topic_id: target.partition.topic.to_wire(),
         partition: target.partition.partition.get(),
         leader_epoch: target.leader_epoch.map(LeaderEpoch::get),
     }

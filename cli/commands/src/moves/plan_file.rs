@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     fn input() -> PlannerInput {
-        let topic_id = TopicId::new(7).to_bytes().to_vec().into();
+        let topic_id = TopicId::new(7).to_wire();
         let topic = TopicMetadata { name: "t".into(), topic_id, ..Default::default() };
         let metadata = MetadataResponse { topics: vec![topic], ..Default::default() };
         let broker = |node| Broker {

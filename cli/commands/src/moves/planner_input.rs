@@ -343,7 +343,7 @@ mod tests {
     /// Brokers 1 to 3; `t-0` of 100 bytes goes from 1 to 2, where 30 of them are.
     fn example() -> PlannerInput {
         let partition = PartitionMetadata { replicas: vec![1, 2], leader: Some(1), ..Default::default() };
-        let topic_id = TopicId::new(7).to_bytes().to_vec().into();
+        let topic_id = TopicId::new(7).to_wire();
         let topic =
             TopicMetadata { name: "t".into(), topic_id, partitions: vec![partition], ..Default::default() };
         let broker =
@@ -388,7 +388,7 @@ mod tests {
     fn load_counts_only_when_new_leaders_have_measured_it() {
         let load = |leader_epoch, measured_seconds| {
             let partition = PartitionMetadata { leader: Some(1), leader_epoch, ..Default::default() };
-            let topic_id = TopicId::new(7).to_bytes().to_vec().into();
+            let topic_id = TopicId::new(7).to_wire();
             let topic = TopicMetadata { topic_id, partitions: vec![partition], ..Default::default() };
             let leader = LogDirReplica { client_bytes_per_second: 9, measured_seconds, ..Default::default() };
             let follower =

@@ -181,7 +181,7 @@ async fn receive(
 }
 
 fn partition_to_proto(partition: TopicPartition) -> SharedPartition {
-    let topic_id = partition.topic.to_bytes().to_vec().into();
+    let topic_id = partition.topic.to_wire();
     SharedPartition { topic_id, partition: partition.partition.get(), topic: String::new() }
 }
 

@@ -190,11 +190,8 @@ fn an_empty_disk_is_never_elected() {
     cluster.unfence(1);
     assert_eq!(cluster.summary(topic).0, None, "the directory that has the records is not there");
 
-    let assignment = DirectoryAssignment {
-        topic_id: topic.to_bytes().to_vec().into(),
-        partition: 0,
-        directory_id: directory(1, 5),
-    };
+    let assignment =
+        DirectoryAssignment { topic_id: topic.to_wire(), partition: 0, directory_id: directory(1, 5) };
     let request = AssignDirectoriesRequest {
         broker_id: 1,
         broker_epoch: cluster.epoch(1).get(),
@@ -240,7 +237,7 @@ fn a_failed_directory_takes_its_replicas_with_it() {
     let broken = cluster.topic("broken", &[&[1, 2]], &[]);
     let whole = cluster.topic("whole", &[&[1, 2]], &[]);
     let assign = |topic: vltava_model::TopicId, number: u32| DirectoryAssignment {
-        topic_id: topic.to_bytes().to_vec().into(),
+        topic_id: topic.to_wire(),
         partition: 0,
         directory_id: directory(1, number),
     };
@@ -312,7 +309,7 @@ fn a_replica_that_starts_empty_in_another_directory_is_not_elected() {
     cluster.fence(2);
     for (number, leader) in [(0, Some(1)), (1, None)] {
         let assignment = DirectoryAssignment {
-            topic_id: topic.to_bytes().to_vec().into(),
+            topic_id: topic.to_wire(),
             partition: 0,
             directory_id: directory(1, number),
         };

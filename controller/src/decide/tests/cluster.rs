@@ -148,7 +148,7 @@ impl Cluster {
             broker_id: leader,
             broker_epoch: self.epoch(leader).get(),
             partitions: vec![AlterPartition {
-                topic_id: topic.to_bytes().to_vec().into(),
+                topic_id: topic.to_wire(),
                 partition: 0,
                 leader_epoch: image.leader_epoch.get(),
                 partition_epoch: image.partition_epoch.get(),
@@ -173,9 +173,9 @@ pub(super) fn raw(nodes: &[NodeId]) -> Vec<u32> {
 /// The registration of a process with one directory that is the node's own.
 pub(super) fn registration(node: u32, incarnation: u32) -> RegisterBroker {
     RegisterBroker {
-        cluster_id: CLUSTER.to_bytes().to_vec().into(),
+        cluster_id: CLUSTER.to_wire(),
         node_id: node,
-        incarnation_id: incarnation_of(node, incarnation).to_bytes().to_vec().into(),
+        incarnation_id: incarnation_of(node, incarnation).to_wire(),
         directories: vec![directory(node, 0)],
         levels: Some(LevelRange::SUPPORTED.into()),
         ..RegisterBroker::default()

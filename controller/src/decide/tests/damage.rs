@@ -19,7 +19,7 @@ fn report(
         broker_id: node,
         broker_epoch: cluster.epoch(node).get(),
         replicas: vec![ReplicaReport {
-            topic_id: topic.to_bytes().to_vec().into(),
+            topic_id: topic.to_wire(),
             partition: 0,
             leader_epoch: cluster.partition(topic, 0).leader_epoch.get(),
             condition: condition.into(),
@@ -118,7 +118,7 @@ fn an_emptied_disk_is_remembered_until_it_is_in_sync() {
         broker_id: 2,
         broker_epoch: cluster.epoch(2).get(),
         assignments: vec![vltava_proto::v1::DirectoryAssignment {
-            topic_id: topic.to_bytes().to_vec().into(),
+            topic_id: topic.to_wire(),
             partition: 0,
             directory_id: directory(2, 5),
         }],

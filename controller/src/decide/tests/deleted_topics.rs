@@ -15,7 +15,7 @@ use crate::decide::*;
 const DAY_MS: i64 = 86_400_000;
 
 fn id_bytes(id: TopicId) -> bytes::Bytes {
-    id.to_bytes().to_vec().into()
+    id.to_wire()
 }
 
 impl Cluster {

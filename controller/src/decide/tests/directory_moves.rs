@@ -24,11 +24,8 @@ fn cluster(level: Level) -> (Cluster, TopicId) {
 }
 
 fn request(cluster: &Cluster, topic: TopicId, source: u32, target: u32) -> MoveDirectoriesRequest {
-    let assignment = DirectoryAssignment {
-        topic_id: topic.to_bytes().to_vec().into(),
-        partition: 0,
-        directory_id: directory(1, target),
-    };
+    let assignment =
+        DirectoryAssignment { topic_id: topic.to_wire(), partition: 0, directory_id: directory(1, target) };
     let replica = MovedReplica {
         assignment: Some(assignment),
         source_directory_id: directory(1, source),

@@ -176,7 +176,7 @@ fn clients_do_not_touch_internal_topics() {
     let id = cluster.image.topic_named(OFFSETS).unwrap().id;
     let delete = DeleteTopicsRequest {
         names: vec![OFFSETS.into()],
-        topic_ids: vec![id.to_bytes().to_vec().into()],
+        topic_ids: vec![id.to_wire()],
         ..Default::default()
     };
     let deleted = delete_topics::decide(&cluster.view(), &delete).unwrap();

@@ -47,7 +47,7 @@ fn creation(name: &str, partition_count: u32) -> Change {
 
 fn transition(topic: TopicId, state: MirrorState) -> MirrorTransition {
     MirrorTransition {
-        topic_id: topic.to_bytes().to_vec().into(),
+        topic_id: topic.to_wire(),
         state: v1::MirrorState::from(state).into(),
         ends: vec![5],
         ..MirrorTransition::default()
@@ -111,7 +111,7 @@ fn replacement(topic: TopicId, name: &str, replication_factor: u32) -> Change {
     let Change::CreateTopics(mut creation) = creation(name, 3) else { unreachable!() };
     let mut copy = creation.topics.remove(0);
     copy.topic.as_mut().unwrap().replication_factor = replication_factor;
-    let topic_id = topic.to_bytes().to_vec().into();
+    let topic_id = topic.to_wire();
     Change::ReplaceTopic(v1::TopicReplacement { topic_id, copy: Some(copy), time_ms: Some(5) })
 }
 
@@ -248,7 +248,7 @@ fn missed_ranges_are_merged_and_bounded_and_stay_until_they_are_cleared() {
     let (mut cluster, orders) = following();
     let report = |start| {
         Change::Missed(MissedOffsetsReport {
-            topic_id: orders.to_bytes().to_vec().into(),
+            topic_id: orders.to_wire(),
             offsets: Some(MissedOffsets { partition: 0, start, end: start + 5 }),
             leader_epoch: 0,
         })
@@ -297,7 +297,7 @@ fn a_cut_is_made_once_in_one_entry_with_its_epoch_and_outlives_the_mirror_state(
 #[test]
 fn missed_tombstones_need_the_level_and_outlast_a_resume_and_a_failover() {
     let (mut cluster, orders) = following();
-    let report = Change::MissedTombstones(orders.to_bytes().to_vec().into());
+    let report = Change::MissedTombstones(orders.to_wire());
     let mut unfinalized = Cluster::at(Level::MIRRORS);
     change(&mut unfinalized, Change::Put(settings())).unwrap();
     assert_eq!(change(&mut unfinalized, report.clone()), Err(ErrorCode::UnsupportedVersion));

@@ -161,10 +161,8 @@ impl Simulation {
         let view = self.cluster.view();
         let Some(known) = image.broker(id) else { return Vec::new() };
         let was_clean_shutdown = request.previous_broker_epoch == Some(known.broker_epoch.get());
-        let has_lost_directory = known
-            .directories
-            .iter()
-            .any(|old| !request.directories.contains(&old.to_bytes().to_vec().into()));
+        let has_lost_directory =
+            known.directories.iter().any(|old| !request.directories.contains(&old.to_wire()));
         let may_lack_records = |of: &TopicPartition| {
             let topic = image.stored_topic(of.topic).unwrap();
             let relaxed = TopicRules::of(&view, topic).crash == CrashSafety::Relaxed;
@@ -461,9 +459,9 @@ impl Simulation {
             known.is_none_or(|known| !broker.directories.contains(&known))
         });
         let assignments = unassigned.map(|of| DirectoryAssignment {
-            topic_id: of.topic.to_bytes().to_vec().into(),
+            topic_id: of.topic.to_wire(),
             partition: of.partition.get(),
-            directory_id: chosen.to_bytes().to_vec().into(),
+            directory_id: chosen.to_wire(),
         });
         let request = AssignDirectoriesRequest {
             broker_id: node,
@@ -516,7 +514,7 @@ impl Simulation {
     ) {
         let Some(broker) = self.cluster.image.broker(node).cloned() else { return };
         let report = ReplicaReport {
-            topic_id: of.topic.to_bytes().to_vec().into(),
+            topic_id: of.topic.to_wire(),
             partition: of.partition.get(),
             leader_epoch: leader_epoch.get(),
             condition: condition.into(),
@@ -556,7 +554,7 @@ impl Simulation {
             registered_since |= old;
         }
         let wanted = AlterPartition {
-            topic_id: of.topic.to_bytes().to_vec().into(),
+            topic_id: of.topic.to_wire(),
             partition: of.partition.get(),
             leader_epoch: maybe_stale(&mut self.random, image.leader_epoch.get()),
             partition_epoch: maybe_stale(&mut self.random, image.partition_epoch.get()),
@@ -647,7 +645,7 @@ impl Simulation {
                 broker_id: leader.get(),
                 broker_epoch: self.cluster.epoch(leader.get()).get(),
                 partitions: vec![AlterPartition {
-                    topic_id: of.topic.to_bytes().to_vec().into(),
+                    topic_id: of.topic.to_wire(),
                     partition: of.partition.get(),
                     leader_epoch: image.leader_epoch.get(),
                     partition_epoch: image.partition_epoch.get(),

@@ -289,7 +289,7 @@ fn a_protected_topic_stays_until_that_is_lifted() {
     let mut cluster = Cluster::of(&[1]);
     let id = cluster.topic("orders", &[&[1]], &[("delete.protection", "true")]);
     let by_name = DeleteTopicsRequest { names: vec!["orders".into()], ..Default::default() };
-    let by_id = DeleteTopicsRequest { topic_ids: vec![id.to_bytes().to_vec().into()], ..Default::default() };
+    let by_id = DeleteTopicsRequest { topic_ids: vec![id.to_wire()], ..Default::default() };
     for request in [&by_name, &by_id] {
         let decision = delete_topics::decide(&cluster.view(), request).unwrap();
         assert!(decision.records.is_empty());

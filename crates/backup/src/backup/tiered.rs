@@ -141,7 +141,7 @@ pub(super) async fn describe(
     let info = job.retry(async || Manifest::load(store, &folder).await).await?.topic().clone();
     let topic = CatalogTopic {
         name: info.name,
-        topic_id: topic.to_bytes().to_vec().into(),
+        topic_id: topic.to_wire(),
         replication_factor: info.replication_factor,
         configs: info.configs.into_iter().collect(),
         partitions: vec![CatalogPartition::default(); *last as usize + 1],

@@ -214,7 +214,7 @@ pub(super) fn positions(
             let repeated =
                 count_finished(saved, &offsets).saturating_sub(count_finished(&position, &offsets));
             repeated_records = repeated_records.saturating_add(repeated);
-            position.topic_id = target.id.to_bytes().to_vec().into();
+            position.topic_id = target.id.to_wire();
             restored.moved.extend(truncate(&mut position, offsets.end).map(|from| MovedPosition {
                 group: id.clone(),
                 topic: target.plan.name.clone(),

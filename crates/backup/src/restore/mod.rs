@@ -342,11 +342,7 @@ async fn import_records(
     job.progress().bytes = Some(targets.iter().map(Target::bytes).sum());
     job.progress().bytes_done = 0;
     let failures = try_each(partitions, PARTITIONS_AT_ONCE, async |(target, index)| {
-        let leader = Leader {
-            admin: admin.sticky(),
-            topic_id: target.id.to_bytes().to_vec().into(),
-            partition: index as u32,
-        };
+        let leader = Leader { admin: admin.sticky(), topic_id: target.id.to_wire(), partition: index as u32 };
         let import = async {
             let log = &target.logs[index];
             if let Some(front) = &log.front {

@@ -85,7 +85,7 @@ async fn lead(job: &Job, (id, name): (u128, &str), partition: u32) {
 #[tokio::test]
 async fn a_clusters_store_has_what_came_after_its_catalog_and_nothing_that_was_deleted() {
     let job = memory_job();
-    let id = |id: u128| TopicId::new(id).to_bytes().to_vec().into();
+    let id = |id: u128| TopicId::new(id).to_wire();
     let topic = |(number, name): (u128, &str)| CatalogTopic {
         name: name.to_owned(),
         topic_id: id(number),

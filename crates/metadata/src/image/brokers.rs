@@ -83,10 +83,10 @@ impl BrokerImage {
         BrokerRecord {
             node_id: self.node_id.get(),
             broker_epoch: self.broker_epoch.get(),
-            incarnation_id: self.incarnation.to_bytes().to_vec().into(),
+            incarnation_id: self.incarnation.to_wire(),
             endpoints: self.endpoints.iter().map(Endpoint::to_proto).collect(),
             rack: self.rack.clone(),
-            directories: self.directories.iter().map(|id| id.to_bytes().to_vec().into()).collect(),
+            directories: self.directories.iter().map(|id| id.to_wire()).collect(),
             state: self.state.to_proto().into(),
         }
     }

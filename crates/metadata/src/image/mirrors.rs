@@ -275,5 +275,5 @@ fn topic_id(bytes: &[u8]) -> Result<TopicId, RecordError> {
 }
 
 fn id_bytes(id: TopicId) -> Bytes {
-    id.to_bytes().to_vec().into()
+    id.to_wire()
 }

@@ -116,7 +116,7 @@ impl PartitionImage {
 
     pub fn to_record(&self, of: TopicPartition) -> PartitionRecord {
         PartitionRecord {
-            topic_id: of.topic.to_bytes().to_vec().into(),
+            topic_id: of.topic.to_wire(),
             partition: of.partition.get(),
             replicas: raw_nodes(&self.replicas),
             isr: raw_nodes(&self.isr),
@@ -125,11 +125,7 @@ impl PartitionImage {
             leader: self.leader.map(NodeId::get),
             leader_epoch: self.leader_epoch.get(),
             partition_epoch: self.partition_epoch.get(),
-            directories: self
-                .directories
-                .iter()
-                .map(|id| id.unwrap_or_default().to_bytes().to_vec().into())
-                .collect(),
+            directories: self.directories.iter().map(|id| id.unwrap_or_default().to_wire()).collect(),
             leader_recovery: match self.leader_recovery {
                 LeaderRecovery::Recovered => v1::LeaderRecovery::Recovered,
                 LeaderRecovery::Recovering => v1::LeaderRecovery::Recovering,

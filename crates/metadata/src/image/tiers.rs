@@ -82,7 +82,7 @@ impl RecordedStore {
     }
 
     pub fn to_record(&self) -> RemoteStoreRecord {
-        RemoteStoreRecord { store_id: self.id.to_bytes().to_vec().into(), url: self.url.to_string() }
+        RemoteStoreRecord { store_id: self.id.to_wire(), url: self.url.to_string() }
     }
 }
 
@@ -109,7 +109,7 @@ impl RecordedTier {
     pub fn to_record(&self) -> TierRecord {
         let TierProgress { manifest, adoption } = self.progress;
         TierRecord {
-            topic_id: self.partition.topic.to_bytes().to_vec().into(),
+            topic_id: self.partition.topic.to_wire(),
             partition: self.partition.partition.get(),
             manifest: manifest.number,
             leader_epoch: manifest.leader_epoch.get(),

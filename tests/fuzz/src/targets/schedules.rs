@@ -60,7 +60,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         step: Some(ScheduleStep {
             producer_id: 9,
             producer_epoch: 1,
-            target_topic_id: TopicId::new(2).to_bytes().to_vec().into(),
+            target_topic_id: TopicId::new(2).to_wire(),
             target_partitions: 3,
             is_by_key: true,
             offsets: vec![8, 2, 5, 1],

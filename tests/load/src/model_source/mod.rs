@@ -98,8 +98,8 @@ impl SourceState {
         self.create(name, 1, &[]);
         self.log(name, 0).adopt(&original.records, end);
         let record = MirroredTopicRecord {
-            topic_id: self.topics[name].id.to_bytes().to_vec().into(),
-            source_topic_id: original_id.to_bytes().to_vec().into(),
+            topic_id: self.topics[name].id.to_wire(),
+            source_topic_id: original_id.to_wire(),
             state: MirrorState::Promoted.into(),
             ends: vec![end],
             failover: true,

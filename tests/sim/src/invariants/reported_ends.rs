@@ -90,7 +90,7 @@ async fn ask(leader: &LeaderView, api: Api) -> Option<Offset> {
     let address = |port| format!("{}:{port}", programs::broker_name(leader.node.get()));
     let grpc = || channel::lazy(&Dialer::default(), &address(programs::BROKER_PORT)).ok().map(LogClient::new);
     let query = &leader.query;
-    let topic_id = query.partition.topic.to_bytes().to_vec().into();
+    let topic_id = query.partition.topic.to_wire();
     let partition = query.partition.partition.get();
     match api {
         Api::KafkaFetch => query.fetch(&address(programs::KAFKA_PORT)).await,

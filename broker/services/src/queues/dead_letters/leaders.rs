@@ -116,7 +116,7 @@ async fn read_batches(
         Isolation::ReadCommitted => IsolationLevel::ReadCommitted,
     };
     let request = FetchRequest {
-        topic_id: partition.topic.to_bytes().to_vec().into(),
+        topic_id: partition.topic.to_wire(),
         partition: partition.partition.get(),
         offset: offset.get(),
         max_bytes: READ_BYTES as u32,

@@ -206,7 +206,7 @@ impl HealedCluster {
     fn usage(&self, node: NodeId, id: DirectoryId) -> DiskUsage {
         let held = self.cluster.image.partitions().filter(|(_, it)| it.directory_of(node) == Some(id));
         let replicas = held.map(|(of, it)| ReplicaUsage {
-            topic_id: of.topic.to_bytes().to_vec().into(),
+            topic_id: of.topic.to_wire(),
             partition: of.partition.get(),
             bytes: if it.emptied.contains(&node) { 0 } else { self.sizes[&of.topic] },
             is_in_sync: it.isr.contains(&node),
@@ -215,7 +215,7 @@ impl HealedCluster {
         let used_bytes =
             replicas.iter().map(|it| it.bytes).sum::<u64>() + self.foreign.get(&id).unwrap_or(&0);
         DiskUsage {
-            directory_ids: vec![id.to_bytes().to_vec().into()],
+            directory_ids: vec![id.to_wire()],
             path: "/data".into(),
             used_bytes,
             free_bytes: 100 * PERCENT - used_bytes,
