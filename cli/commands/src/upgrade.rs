@@ -83,7 +83,9 @@ pub async fn run(args: UpgradeArgs, context: &Context) -> CliResult {
             output::print(context.format, &upgrade, table)?;
             match upgrade.ready {
                 true => Ok(()),
-                false => Err(CliError::failed("not every node supports the next feature level")),
+                false => Err(CliError::failed(
+                    "not every node supports the next feature level: upgrade or start the others",
+                )),
             }
         }
         UpgradeCommand::Finalize => {

@@ -151,7 +151,7 @@ impl std::future::Future for Delivery {
 fn closed_error() -> ClientError {
     ClientError::new(
         ErrorCode::NetworkException,
-        "the producer was closed before the record was acknowledged",
+        "the producer was closed before the record was acknowledged: it may have been written",
     )
 }
 

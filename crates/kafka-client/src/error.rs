@@ -17,14 +17,18 @@ pub enum Error {
         "source broker {address} belongs to a different cluster, {found} instead of {expected}: check bootstrap.servers"
     )]
     OtherCluster { address: String, expected: String, found: String },
-    #[error("source broker {address} supports no usable version of the {api} request")]
+    #[error(
+        "source broker {address} supports no usable version of the {api} request: mirroring needs Kafka 2.0 or later"
+    )]
     Unsupported { address: String, api: &'static str },
-    #[error("source broker {address} sent a malformed response: {reason}")]
+    #[error(
+        "source broker {address} sent a malformed response: {reason}. If this persists, check its log and any proxy in front of it"
+    )]
     Malformed { address: String, reason: String },
     #[error("source broker {address} sent a response of {bytes} bytes, and the limit is {limit}")]
     TooLarge { address: String, bytes: usize, limit: usize },
     #[error(
-        "a response of the source needs {bytes} bytes of memory, more than is left of the {limit} that all mirrors share"
+        "a response of the source needs {bytes} bytes of memory, more than is left of the {limit} that all mirrors share: if this persists, mirror fewer topics or groups"
     )]
     OverBudget { bytes: usize, limit: usize },
     /// An error code in a response. It may be newer than [`ErrorCode`].

@@ -63,7 +63,10 @@ pub async fn export(
         if is_restoring(topic) {
             return Err(Refusal::new(
                 ErrorCode::PolicyViolation,
-                format!("topic '{}' is only partly restored", topic.name),
+                format!(
+                    "topic '{}' is only partly restored: wait for `vltava backup restore` to end or run it again, then repeat this command",
+                    topic.name
+                ),
             ));
         }
         catalog.topics.push(describe(schedules, &image, topic).await?);

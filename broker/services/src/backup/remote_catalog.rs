@@ -65,7 +65,8 @@ pub async fn run(groups: Arc<GroupCoordinators>, schedules: Arc<Schedules>) {
             Err(error) => {
                 status.current_at.get_or_insert(began_at);
                 if status.error.replace(error.to_string()).is_none() {
-                    tracing::warn!(%error, "cannot update the catalog in the remote store");
+                    tracing::warn!(%error, "cannot update the catalog in the remote store: a disaster recovery would restore old \
+                         configs and offsets. Check access to the store");
                 }
             }
         }

@@ -111,7 +111,9 @@ impl Takeover {
 
 pub async fn enable_compaction(state: &BrokerState) -> Result<(), Refusal> {
     set_configs(state, vec![("cleanup.policy", "compact".to_owned())]).await?;
-    tracing::warn!("set cleanup.policy=compact on {TOPIC}, because retention would have deleted schemas");
+    tracing::warn!(
+        "the registry has set cleanup.policy=compact on {TOPIC}, because retention would have deleted schemas"
+    );
     Ok(())
 }
 

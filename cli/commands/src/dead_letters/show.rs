@@ -60,7 +60,10 @@ pub async fn run(args: ShowArgs, context: &Context) -> CliResult {
     let limit = args.limit.map_or(args.selection.ids.len().max(1), |limit| limit as usize);
     let found = selection.first(limit).await?;
     if found.is_empty() && args.selection.ids.is_empty() {
-        return Err(CliError::new(Failure::NotFound, "there is no such dead letter"));
+        return Err(CliError::new(
+            Failure::NotFound,
+            "there is no such dead letter: see `vltava dead-letters list`",
+        ));
     }
     let decoder = args.decoding.decoder(context, DefaultOutput::Decoded).await?;
     let headers: Vec<_> = found.iter().map(|(_, letter)| headers(letter)).collect();

@@ -140,7 +140,10 @@ fn open(directory: &Path) -> CliResult<Inspection> {
         )
     })?;
     vltava_raft_store::inspect(found).map_err(|error| match error {
-        OpenError::InUse { .. } => CliError::failed(format!("{error}: stop the node first")),
+        OpenError::InUse { directory } => CliError::failed(format!(
+            "{} is in use by another process: stop the node first",
+            directory.display()
+        )),
         error => CliError::failed(error),
     })
 }

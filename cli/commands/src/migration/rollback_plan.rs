@@ -43,7 +43,10 @@ pub async fn run(args: RollbackPlanArgs, context: &Context) -> CliResult {
         return Err(CliError::new(Failure::NotFound, message));
     };
     if let Some(name) = args.topic.iter().find(|name| topics.iter().all(|topic| topic.name != **name)) {
-        return Err(CliError::new(Failure::NotFound, format!("the mirror has no topic {}", one_line(name))));
+        return Err(CliError::new(
+            Failure::NotFound,
+            format!("the mirror has no topic {}: see `vltava mirror status`", one_line(name)),
+        ));
     }
     topics.retain(|topic| args.topic.is_empty() || args.topic.contains(&topic.name));
     let options = ConnectorOptions {

@@ -178,7 +178,7 @@ impl<'a> Reversal<'a> {
             .is_ok_and(|it| ClusterId::of_text(&it.source_cluster_id) != primary_id)
         {
             return Err(CliError::failed(format!(
-                "the given primary is not the source of mirror {}",
+                "the given primary is not the source of mirror {}: correct --primary-server or --primary-context",
                 selection.name
             )));
         }

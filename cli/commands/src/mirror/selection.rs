@@ -58,7 +58,10 @@ impl TopicArgs {
 
 pub fn check_known(mirror: &MirrorDescription, names: &[String]) -> CliResult {
     match names.iter().find(|name| !mirror.topics.iter().any(|topic| topic.name == **name)) {
-        Some(name) => Err(CliError::new(Failure::NotFound, format!("the mirror has no topic {name:?}"))),
+        Some(name) => Err(CliError::new(
+            Failure::NotFound,
+            format!("the mirror has no topic {name:?}: see `vltava mirror status`"),
+        )),
         None => Ok(()),
     }
 }

@@ -56,7 +56,7 @@ impl Quota {
 fn view(record: &QuotaRecord) -> CliResult<Quota> {
     let unknown = |error| {
         CliError::failed(format!(
-            "cannot decode an ACL from the server, which may run another release: {error}"
+            "cannot decode a quota from the server, which may run another release: {error}"
         ))
     };
     let (entity, key, value) = quota_from_proto(record).map_err(unknown)?;

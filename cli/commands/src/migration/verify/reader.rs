@@ -241,7 +241,14 @@ impl Reader<'_> {
 
     fn no_progress(&self) -> ReadError {
         let side = if self.side == Side::Source { "source" } else { "mirror" };
-        ReadError::new(format!("the {side} returned no records at offset {}", self.fetch_offset), None, true)
+        ReadError::new(
+            format!(
+                "the {side} returned no records at offset {}, before its log end: check its fetch quota and its remote store",
+                self.fetch_offset
+            ),
+            None,
+            true,
+        )
     }
 
     async fn fetch_local(&self) -> Result<Response, ReadError> {

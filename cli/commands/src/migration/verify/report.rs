@@ -35,6 +35,9 @@ pub fn render(report: &Report, is_strict: bool) -> String {
             details += &format!("Warning: and {more} more, which --output json lists\n");
         }
     }
+    if report.findings().any(|findings| !findings.not_compared.is_empty()) {
+        details += "What was not compared may still be identical. Fix the cause, and repeat the command.\n";
+    }
     details.extend(lines("Note", &report.notes));
     details += match report.result(true) {
         Ok(()) => "The mirror matches the source.\n",
