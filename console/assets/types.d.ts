@@ -355,7 +355,7 @@ interface SearchData extends FeedData {
   remarks: string[];
 }
 
-interface ClientRow {
+interface ClientConnectionRow {
   client_id: string; principal: string; host: string; port: number; broker: number;
   metric_count: number | null; pushed_ms_ago: number | null; software: string | null; instance_id: string | null;
 }

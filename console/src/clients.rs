@@ -8,7 +8,7 @@ use crate::response::{ApiError, Json};
 use crate::sessions::ApiRequest;
 
 #[derive(Serialize)]
-pub struct ClientRow {
+pub struct ClientConnectionRow {
     client_id: String,
     principal: String,
     host: String,
@@ -21,7 +21,7 @@ pub struct ClientRow {
     instance_id: Option<String>,
 }
 
-const CLIENTS: Columns<ClientRow> = &[
+const CLIENTS: Columns<ClientConnectionRow> = &[
     ("client_id", |row| Cell::Text(&row.client_id)),
     ("principal", |row| Cell::Text(&row.principal)),
     ("host", |row| Cell::Text(&row.host)),
@@ -40,10 +40,12 @@ const METRICS: Columns<MetricRow> =
     &[("name", |row| Cell::Text(&row.name)), ("labels", |row| Cell::Text(&row.labels))];
 
 /// `/api/clients`. Connections with metrics come first.
-pub async fn list(ApiRequest { session, query }: ApiRequest) -> Result<Json<Page<ClientRow>>, ApiError> {
+pub async fn list(
+    ApiRequest { session, query }: ApiRequest,
+) -> Result<Json<Page<ClientConnectionRow>>, ApiError> {
     session.require_cluster().await?;
     let response = session.admin.list_connections(ListConnectionsRequest::default()).await?;
-    let mut rows: Vec<_> = response.connections.iter().map(ClientRow::from).collect();
+    let mut rows: Vec<_> = response.connections.iter().map(ClientConnectionRow::from).collect();
     rows.sort_unstable_by(|a, b| a.sort_key().cmp(&b.sort_key()));
     Ok(Json(page(rows, CLIENTS, &query)?.with_incomplete(omissions(&response))))
 }
@@ -51,7 +53,7 @@ pub async fn list(ApiRequest { session, query }: ApiRequest) -> Result<Json<Page
 /// `/api/client?broker=&host=&port=`. A closed connection has no facts and no rows.
 pub async fn metrics(
     ApiRequest { session, query }: ApiRequest,
-) -> Result<Json<Page<MetricRow, Option<ClientRow>>>, ApiError> {
+) -> Result<Json<Page<MetricRow, Option<ClientConnectionRow>>>, ApiError> {
     session.require_cluster().await?;
     let filter = ConnectionFilter {
         host: Some(query.required("host")?.to_owned()),
@@ -62,7 +64,7 @@ pub async fn metrics(
     let request = ListConnectionsRequest { filter: Some(filter), with_metrics: true, ..Default::default() };
     let mut response = session.admin.list_connections(request).await?;
     let mut incomplete = omissions(&response);
-    let about = response.connections.last().map(ClientRow::from);
+    let about = response.connections.last().map(ClientConnectionRow::from);
     let telemetry = response.connections.pop().and_then(|it| it.telemetry).unwrap_or_default();
     if telemetry.metrics.len() < telemetry.metric_count as usize {
         incomplete = Some("The metrics of topics that you may not describe are hidden.".to_owned());
@@ -83,13 +85,13 @@ fn omissions(response: &ListConnectionsResponse) -> Option<String> {
         .then(|| "Only the busiest connections are listed.".to_owned())
 }
 
-impl ClientRow {
+impl ClientConnectionRow {
     fn sort_key(&self) -> impl Ord {
         (self.metric_count.is_none(), &self.client_id, &self.host, self.port, self.broker)
     }
 }
 
-impl From<&ClientConnection> for ClientRow {
+impl From<&ClientConnection> for ClientConnectionRow {
     fn from(connection: &ClientConnection) -> Self {
         let client = connection.client.clone().unwrap_or_default();
         let telemetry = connection.telemetry.as_ref();

@@ -6,7 +6,7 @@ import { code, to, toBroker } from "../parts.js";
 import { nameIn, withQuery } from "../route.js";
 import { brokersTabs } from "./brokers.js";
 
-export const clients = listPage(/** @type {List<ClientRow>} */ ({
+export const clients = listPage(/** @type {List<ClientConnectionRow>} */ ({
   within: "brokers",
   title: "Clients",
   tabs: brokersTabs,
@@ -24,7 +24,7 @@ export const clients = listPage(/** @type {List<ClientRow>} */ ({
   ],
 }));
 
-export const client = listPage(/** @type {List<MetricRow, ClientRow | null>} */ ({
+export const client = listPage(/** @type {List<MetricRow, ClientConnectionRow | null>} */ ({
   within: "brokers",
   subject: (params) => `Client ${nameIn(params)}`,
   title: "Metrics",

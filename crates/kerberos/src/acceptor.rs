@@ -12,8 +12,8 @@ use vltava_security::sasl::{Exchange, LoginFailure};
 use vltava_threads::lock;
 
 use crate::KerberosError;
-use crate::gss::{Context, REPLAY_CACHE_REMEDY, Usage, file_name};
-use crate::library::Library;
+use crate::gss::{GssContext, REPLAY_CACHE_REMEDY, Usage, file_name};
+use crate::library::GssLibrary;
 
 #[derive(Debug)]
 pub struct Acceptor {
@@ -35,7 +35,7 @@ impl Acceptor {
     ) -> Result<Self, KerberosError> {
         file_name("keytab", &keytab)?;
         let own_realm = principal.rsplit_once('@').map(|(_, realm)| realm.to_owned());
-        let default_realm = Library::get()?.default_realm()?.or(own_realm).unwrap_or_default();
+        let default_realm = GssLibrary::get()?.default_realm()?.or(own_realm).unwrap_or_default();
         let acceptor = Self { keytab, principal, default_realm, own_rules, compiled_rules: Mutex::default() };
         acceptor.context()?;
         Ok(acceptor)
@@ -71,9 +71,9 @@ impl Acceptor {
         Exchange::gssapi(Box::new(move |token| Ok(self.accept(token, rules)?)))
     }
 
-    fn context(&self) -> Result<Context, KerberosError> {
+    fn context(&self) -> Result<GssContext, KerberosError> {
         let keytab = file_name("keytab", &self.keytab)?;
-        Context::new(Usage::Accept, Some(&self.principal), &[[c"keytab", &keytab]]).map_err(|error| {
+        GssContext::new(Usage::Accept, Some(&self.principal), &[[c"keytab", &keytab]]).map_err(|error| {
             KerberosError::Setup(format!(
                 "the keytab has no usable key for {} ({error}): compare the principal with `klist -k {}`",
                 self.principal,
@@ -106,13 +106,13 @@ impl Acceptor {
     }
 }
 
-impl SessionKey for Context {
+impl SessionKey for GssContext {
     fn sign(&mut self, message: &[u8]) -> Result<Vec<u8>, LoginFailure> {
-        Ok(Context::sign(self, message)?)
+        Ok(GssContext::sign(self, message)?)
     }
 
     fn verify(&mut self, token: &[u8]) -> Result<Vec<u8>, LoginFailure> {
-        Ok(Context::verify(self, token)?)
+        Ok(GssContext::verify(self, token)?)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Safe wrappers of the library's calls. Any of them may read files, and [`Context::initiate`] may wait for a KDC.
+//! Safe wrappers of the library's calls. Any of them may read files, and [`GssContext::initiate`] may wait for a KDC.
 
 use std::ffi::{CStr, CString, c_int};
 use std::fs::File;
@@ -8,7 +8,7 @@ use std::ptr::{null, null_mut};
 use std::{io, slice};
 
 use crate::KerberosError;
-use crate::library::{Buffer, KeyValueSet, Library, Oid, OidSet, Opaque};
+use crate::library::{Buffer, GssLibrary, KeyValueSet, Oid, OidSet, Opaque};
 
 /// 1.2.840.113554.1.2.2. Credentials have only this mechanism, so tokens of others such as SPNEGO are rejected.
 const KERBEROS: Oid = oid(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02");
@@ -53,8 +53,8 @@ pub struct Output {
 }
 
 /// One side of one authentication. It owns the library's objects, each of which is valid or null.
-pub struct Context {
-    library: &'static Library,
+pub struct GssContext {
+    library: &'static GssLibrary,
     own_name: Opaque,
     peer_name: Opaque,
     credential: Opaque,
@@ -62,14 +62,14 @@ pub struct Context {
 }
 
 // SAFETY: the library's objects may move between threads, and only methods with `&mut self` use them.
-unsafe impl Send for Context {}
+unsafe impl Send for GssContext {}
 // SAFETY: as above.
-unsafe impl Sync for Context {}
+unsafe impl Sync for GssContext {}
 
-impl Context {
+impl GssContext {
     /// `store` says where the keys and tickets are. Without a principal, that of the ticket cache is used.
     pub fn new(usage: Usage, principal: Option<&str>, store: &[[&CStr; 2]]) -> Result<Self, KerberosError> {
-        let library = Library::get()?;
+        let library = GssLibrary::get()?;
         let mut context =
             Self { library, own_name: ABSENT, peer_name: ABSENT, credential: ABSENT, handle: ABSENT };
         if let Some(principal) = principal {
@@ -181,7 +181,7 @@ impl Context {
     }
 }
 
-impl Drop for Context {
+impl Drop for GssContext {
     fn drop(&mut self) {
         // SAFETY: each object is released once, and these functions fail harmlessly for null.
         unsafe {
@@ -193,7 +193,7 @@ impl Drop for Context {
     }
 }
 
-impl Library {
+impl GssLibrary {
     /// The realm that `krb5.conf` names, if any.
     pub fn default_realm(&self) -> Result<Option<String>, KerberosError> {
         // SAFETY: after a success, `realm` is a string that must be freed.

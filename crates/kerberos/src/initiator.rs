@@ -16,8 +16,8 @@ use vltava_security::sasl::gssapi::{NO_SECURITY_LAYER, allows_no_security_layer}
 use vltava_threads::lock;
 
 use crate::KerberosError;
-use crate::gss::{Context, Usage, file_name};
-use crate::library::Library;
+use crate::gss::{GssContext, Usage, file_name};
+use crate::library::GssLibrary;
 
 /// A client's identity. Equal values share their tickets.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,7 @@ struct Tickets {
 
 /// An authentication that waits for the server's next message.
 pub struct InitiatorExchange {
-    context: Context,
+    context: GssContext,
     target: String,
     is_server_verified: bool,
 }
@@ -105,18 +105,20 @@ impl Initiator {
             (Some(keytab), _) => {
                 let keytab = file_name("keytab", keytab)?;
                 if tickets.is_stale.swap(false, Ordering::Relaxed) {
-                    Library::get()?.destroy_cache(&tickets.memory_cache)?;
+                    GssLibrary::get()?.destroy_cache(&tickets.memory_cache)?;
                 }
-                Context::new(
+                GssContext::new(
                     Usage::Initiate,
                     principal,
                     &[[c"client_keytab", &keytab], [c"ccache", &tickets.memory_cache]],
                 )
             }
-            (None, Some(cache)) => {
-                Context::new(Usage::Initiate, principal, &[[c"ccache", &file_name("ticket cache", cache)?]])
-            }
-            (None, None) => Context::new(Usage::Initiate, principal, &[]),
+            (None, Some(cache)) => GssContext::new(
+                Usage::Initiate,
+                principal,
+                &[[c"ccache", &file_name("ticket cache", cache)?]],
+            ),
+            (None, None) => GssContext::new(Usage::Initiate, principal, &[]),
         }
         .map_err(|error| self.add_remedy(error))?;
         let message = context.initiate(&target, &[])?.bytes;

@@ -36,16 +36,16 @@ pub struct KeyValueSet {
 
 macro_rules! functions {
     ($($name:ident($($argument:ty),*) -> $result:ty;)*) => {
-        pub struct Library {
+        pub struct GssLibrary {
             $(pub $name: unsafe extern "C" fn($($argument),*) -> $result,)*
         }
 
-        fn load() -> Result<Library, KerberosError> {
+        fn load() -> Result<GssLibrary, KerberosError> {
             // SAFETY: the names end with a zero byte, the types are those of the headers, and the library is never
             // unloaded. `dlsym` also searches its dependency libkrb5.
             unsafe {
                 let handle = check(libc::dlopen(FILE.as_ptr(), libc::RTLD_NOW | libc::RTLD_LOCAL))?;
-                Ok(Library {
+                Ok(GssLibrary {
                     $($name: std::mem::transmute::<Opaque, unsafe extern "C" fn($($argument),*) -> $result>(
                         check(libc::dlsym(handle, concat!(stringify!($name), "\0").as_ptr().cast()))?,
                     ),)*
@@ -79,10 +79,10 @@ functions! {
     krb5_cc_destroy(Opaque, Opaque) -> i32;
 }
 
-impl Library {
+impl GssLibrary {
     /// A failure is not remembered, so a mirror recovers as soon as the package is installed.
     pub fn get() -> Result<&'static Self, KerberosError> {
-        static LIBRARY: OnceLock<Library> = OnceLock::new();
+        static LIBRARY: OnceLock<GssLibrary> = OnceLock::new();
         match LIBRARY.get() {
             Some(library) => Ok(library),
             None => load().map(|library| LIBRARY.get_or_init(|| library)),
