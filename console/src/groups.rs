@@ -365,6 +365,7 @@ mod tests {
         DescribeGroupResponse {
             group: Some(ListedGroup { group_id: "billing".into(), ..ListedGroup::default() }),
             protocol: "range".into(),
+            not_ready_reason: None,
             members: vec![GroupMember {
                 member_id: "app-1".into(),
                 partitions: vec![owned],

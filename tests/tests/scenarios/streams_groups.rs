@@ -7,6 +7,7 @@ use vltava_kafka::messages::streams_group_heartbeat_request::{
     StreamsGroupHeartbeatRequest, Subtopology, TopicInfo,
 };
 use vltava_tests::fixtures::backups::{assert_fails, backup, directory, numbered, positions, produce};
+use vltava_tests::fixtures::groups::describe;
 use vltava_tests::fixtures::streams_member::StreamsMember;
 use vltava_tests::releases::Fixture;
 use vltava_tests::{Cluster, ClusterOptions, Role};
@@ -103,13 +104,17 @@ fn kafka_19730_and_19945_a_group_without_its_topics_has_a_topology_and_a_status_
     let group = member.call(0, &request, |it| it.groups[0].error_code).unwrap().groups.remove(0);
     assert_eq!(group.group_state, "NotReady");
     assert_eq!(group.topology.unwrap().subtopologies.unwrap()[0].source_topics, ["lines"]);
+    contains(cluster.cli(&["groups", "describe", "app"]).ok(), "Not ready: source topics are missing: lines")
+        .unwrap();
 
     cluster.cli(&["topics", "create", "lines", "--partitions", "1"]).ok();
     cluster
         .eventually("the reason", || contains(format!("{:?}", member.heartbeat()?.status), "cleanup.policy"));
+    contains(describe(&cluster, "app")["not_ready_reason"].to_string(), "cleanup.policy").unwrap();
     cluster.cli(&["topics", "create", "app-log", "--partitions", "1"]).ok();
     cluster.eventually("the task", || member.expect_tasks(1, 0));
     assert_eq!(member.heartbeat().unwrap().status, Some(Vec::new()));
+    assert_eq!(describe(&cluster, "app").get("not_ready_reason"), None);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use vltava_broker_core::requests::{Caller, Operation, Resource, may};
 use vltava_broker_services::groups::reader::Readers;
 use vltava_broker_services::groups::topic;
 use vltava_broker_services::queues::{Queues, status};
+use vltava_coordinator::streams::StreamsGroupDescription;
 use vltava_coordinator::{GroupId, GroupType, MemberDescription, OffsetKey, Position};
 use vltava_model::{Refusal, TopicPartition};
 use vltava_proto::v1::{
@@ -31,9 +32,9 @@ pub async fn describe(
     let id = group.clone();
     let description = query_existing(groups, caller, Operation::Describe, &group, move |turn| {
         let committed: BTreeMap<_, _> = turn.groups.positions(&id).collect();
-        Some((turn.groups.describe(&id)?, committed))
+        Some((turn.groups.describe(&id)?, turn.groups.describe_streams_group(&id), committed))
     });
-    let (description, mut committed) = description.await?.ok_or_else(|| unknown(&group))?;
+    let (description, streams, mut committed) = description.await?.ok_or_else(|| unknown(&group))?;
     let image = state.image();
     let may_describe = |key: &OffsetKey| may(caller, Operation::Describe, &Resource::Topic(&key.topic));
     committed.retain(|key, at| !topic::is_gone(&image, key, &at.committed) && may_describe(key));
@@ -76,6 +77,7 @@ pub async fn describe(
             protocol_type: description.protocol_type.to_string(),
             coordinator_id: state.node_id.get(),
         }),
+        not_ready_reason: streams.and_then(|streams| not_ready_reason(caller, streams)),
         protocol: description.protocol.to_string(),
         members: description
             .members
@@ -84,6 +86,13 @@ pub async fn describe(
             .map(|(description, owned)| member(description, owned))
             .collect(),
     })
+}
+
+fn not_ready_reason(caller: &Caller, group: StreamsGroupDescription) -> Option<String> {
+    let reason = group.not_ready_reason?;
+    let is_visible =
+        group.topology.topics().all(|name| may(caller, Operation::Describe, &Resource::Topic(name)));
+    Some(if is_visible { reason } else { "to see the cause, get Describe on all its topics".to_owned() })
 }
 
 fn member(description: MemberDescription, owned: Vec<OffsetKey>) -> GroupMember {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use vltava_broker_core::requests::{Operation, Resource, authorise};
 use vltava_broker_services::groups::{requests as groups, streams_requests};
 use vltava_coordinator::streams::{
-    CopartitionGroup, Endpoint, EndpointDirectory, InternalTopicSpec, PartitionsByTopic, SUBTOPOLOGIES_MAX,
-    SUBTOPOLOGY_ID_BYTES_MAX, StreamsHeartbeat, Subtopology, TASKS_MAX, Task, TaskId, TaskOffsets, TaskRole,
-    Tasks, Topology, by_subtopology,
+    CopartitionGroup, EndpointDirectory, InternalTopicSpec, PartitionsByTopic, QueryEndpoint,
+    SUBTOPOLOGIES_MAX, SUBTOPOLOGY_ID_BYTES_MAX, StreamsHeartbeat, Subtopology, TASKS_MAX, Task, TaskId,
+    TaskOffsets, TaskRole, Tasks, Topology, by_subtopology,
 };
 use vltava_coordinator::{GroupId, MemberStatus};
 use vltava_kafka::messages::streams_group_heartbeat_request::{
@@ -162,7 +162,7 @@ fn parse_heartbeat(
         rebalance_timeout: u64::try_from(request.rebalance_timeout_ms).ok().map(Duration::from_millis),
         topology: request.topology.map(parse_topology).transpose()?,
         process: request.process_id.map(Into::into),
-        endpoint: request.user_endpoint.map(|it| Endpoint { host: it.host, port: it.port }),
+        endpoint: request.user_endpoint.map(|it| QueryEndpoint { host: it.host, port: it.port }),
         tags: request.client_tags.map(|tags| tags.into_iter().map(|it| (it.key, it.value)).collect()),
         owned,
         offsets: request.task_offsets.map(parse_offsets).transpose()?,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use vltava_coordinator::streams::TaskRole::{self, Active, Standby};
 use vltava_coordinator::streams::{
-    CopartitionGroup, Endpoint, InternalTopicSpec, StreamsGroupFact, StreamsMemberMetadata, Subtopology,
-    Task, TaskAssignment, TaskEpochs, Tasks, Topology, by_subtopology,
+    CopartitionGroup, InternalTopicSpec, QueryEndpoint, StreamsGroupFact, StreamsGroupRecord,
+    StreamsMemberMetadata, Subtopology, Task, TaskAssignment, TaskEpochs, Tasks, Topology, by_subtopology,
 };
-use vltava_coordinator::{AssignmentRecord, ConsumerGroupRecord, GroupId, ReconciliationState};
+use vltava_coordinator::{AssignmentRecord, GroupId, ReconciliationState};
 use vltava_kafka::messages::streams_group_current_member_assignment_key::StreamsGroupCurrentMemberAssignmentKey as CurrentKey;
 use vltava_kafka::messages::streams_group_current_member_assignment_value::{
     self as current, StreamsGroupCurrentMemberAssignmentValue as CurrentValue,
@@ -48,6 +48,7 @@ pub fn encode(group: &GroupId, fact: StreamsGroupFact) -> (Bytes, Option<Bytes>)
             let value = value.map(|it| GroupValue {
                 epoch: it.epoch,
                 metadata_hash: it.topics_hash.cast_signed(),
+                validated_topology_epoch: if it.has_been_ready { 0 } else { -1 },
                 ..GroupValue::default()
             });
             encode_pair(&GroupKey { group_id }, value)
@@ -82,9 +83,10 @@ pub fn decode(
             (&key.group_id, StreamsGroupFact::Topology(read(value)?.map(read_topology)))
         }
         GroupRecordKey::StreamsGroupMetadata(key) => {
-            let value = read(value)?.map(|it: GroupValue| ConsumerGroupRecord {
+            let value = read(value)?.map(|it: GroupValue| StreamsGroupRecord {
                 epoch: it.epoch,
                 topics_hash: it.metadata_hash.cast_unsigned(),
+                has_been_ready: it.validated_topology_epoch >= 0,
             });
             (&key.group_id, StreamsGroupFact::Group(value))
         }
@@ -178,7 +180,10 @@ fn member_value(value: &StreamsMemberMetadata) -> MemberValue {
         rebalance_timeout_ms: to_millis(value.rebalance_timeout),
         topology_epoch: value.topology_epoch,
         process_id: value.process.to_string(),
-        user_endpoint: value.endpoint.clone().map(|Endpoint { host, port }| member::Endpoint { host, port }),
+        user_endpoint: value
+            .endpoint
+            .clone()
+            .map(|QueryEndpoint { host, port }| member::Endpoint { host, port }),
         client_tags: value.tags.iter().cloned().map(|(key, value)| member::KeyValue { key, value }).collect(),
     }
 }
@@ -192,7 +197,7 @@ fn read_member(value: MemberValue) -> Arc<StreamsMemberMetadata> {
         rebalance_timeout: from_millis(value.rebalance_timeout_ms).unwrap_or_default(),
         topology_epoch: value.topology_epoch,
         process: value.process_id.into(),
-        endpoint: value.user_endpoint.map(|it| Endpoint { host: it.host, port: it.port }),
+        endpoint: value.user_endpoint.map(|it| QueryEndpoint { host: it.host, port: it.port }),
         tags: value.client_tags.into_iter().map(|it| (it.key, it.value)).collect(),
     })
 }
@@ -292,7 +297,7 @@ mod tests {
             rebalance_timeout: Duration::from_secs(300),
             topology_epoch: 4,
             process: "p".into(),
-            endpoint: Some(Endpoint { host: "h".to_owned(), port: 65_000 }),
+            endpoint: Some(QueryEndpoint { host: "h".to_owned(), port: 65_000 }),
             tags: [("zone".to_owned(), "a".to_owned())].into(),
         };
         let lists = [(Active, "0"), (Active, "1"), (Standby, "1")].into_iter();
@@ -301,8 +306,10 @@ mod tests {
         let (assigned, revoking) = tasks.iter().cloned().zip(1..).partition(|(_, epoch)| epoch % 3 == 0);
         let progress = Some(ReconciliationState::Revoking);
         let current = TaskAssignment { epoch: 7, previous_epoch: 6, progress, assigned, revoking };
+        let group = StreamsGroupRecord { epoch: 7, topics_hash: u64::MAX, has_been_ready: false };
         for (number, fact) in [
-            (17, StreamsGroupFact::Group(Some(ConsumerGroupRecord { epoch: 7, topics_hash: u64::MAX }))),
+            (17, StreamsGroupFact::Group(Some(group))),
+            (17, StreamsGroupFact::Group(Some(StreamsGroupRecord { has_been_ready: true, ..group }))),
             (19, StreamsGroupFact::Member("m".into(), Some(member.into()))),
             (20, StreamsGroupFact::Assignment(Some(AssignmentRecord { epoch: 7, at_ms: 5 }))),
             (21, StreamsGroupFact::Target("m".into(), Some(tasks.into()))),

@@ -52,6 +52,8 @@ struct Groups {
 struct GroupDescription {
     #[serde(flatten)]
     group: Group,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    not_ready_reason: Option<String>,
     /// The assignment strategy; empty before the first assignment.
     protocol: String,
     /// The sum of the known lags.
@@ -175,6 +177,7 @@ impl From<DescribeGroupResponse> for GroupDescription {
             partitions: described.partitions.iter().map(partition).collect(),
             members: described.members.into_iter().map(Member::from).collect(),
             protocol: described.protocol,
+            not_ready_reason: described.not_ready_reason,
             group: described.group.unwrap_or_default().into(),
         }
     }
@@ -235,6 +238,9 @@ fn block(group: &GroupDescription) -> String {
         grouped(group.lag),
         or_dash(group.lag_seconds),
     );
+    if let Some(reason) = &group.not_ready_reason {
+        text.push_str(&format!("  Not ready: {}\n", one_line(reason)));
+    }
     if !group.partitions.is_empty() {
         let headings = ["topic", "partition", "committed", "log end", "lag", "seconds", "reason", "member"];
         let mut rows = Rows::new(&headings);
@@ -330,6 +336,7 @@ mod tests {
         let described = DescribeGroupResponse {
             group: Some(group),
             protocol: "range".into(),
+            not_ready_reason: None,
             members: vec![member],
             partitions,
         };

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Layout, StreamsMember, Task, TaskId, TaskRole, Tasks, Topology};
+use super::{StreamsMember, Task, TaskId, TaskRole, Tasks, Topology, TopologyLayout};
 
 /// Kafka's name.
 pub const ASSIGNOR: &str = "sticky";
@@ -46,7 +46,7 @@ impl Process {
 
 /// Members and processes are indexes.
 #[derive(Default)]
-struct Balancer {
+struct TaskBalancer {
     targets: Vec<Tasks>,
     process_of: Vec<usize>,
     processes: Vec<Process>,
@@ -60,14 +60,14 @@ struct Balancer {
 /// Returns the target of each member.
 pub(super) fn assign(
     topology: &Topology,
-    layout: &Layout,
+    layout: &TopologyLayout,
     members: &[&StreamsMember],
     standbys: usize,
 ) -> Vec<Tasks> {
     if members.is_empty() {
         return Vec::new();
     }
-    let mut balancer = Balancer::new(members);
+    let mut balancer = TaskBalancer::new(members);
     let all = placements(topology, layout, members);
     let active_count = all.len();
     let (mut tasks, mut stateless): (Vec<_>, Vec<_>) = all.into_iter().partition(|task| task.is_stateful);
@@ -82,7 +82,7 @@ pub(super) fn assign(
 }
 
 /// All tasks, sorted by their ids.
-fn placements(topology: &Topology, layout: &Layout, members: &[&StreamsMember]) -> Vec<Placement> {
+fn placements(topology: &Topology, layout: &TopologyLayout, members: &[&StreamsMember]) -> Vec<Placement> {
     let mut tasks = Vec::new();
     for ((id, count), subtopology) in layout.tasks.iter().zip(topology.subtopologies.values()) {
         tasks.extend((0..*count).map(|partition| Placement {
@@ -104,7 +104,7 @@ fn placements(topology: &Topology, layout: &Layout, members: &[&StreamsMember]) 
     tasks
 }
 
-impl Balancer {
+impl TaskBalancer {
     fn new(members: &[&StreamsMember]) -> Self {
         let mut balancer = Self { targets: vec![Tasks::new(); members.len()], ..Self::default() };
         let mut indexes = BTreeMap::new();

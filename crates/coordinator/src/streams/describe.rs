@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{ASSIGNOR, Endpoint, StreamsGroup, StreamsMember, Task, TaskRole, Topology};
+use super::{
+    ASSIGNOR, QueryEndpoint, StatusCode, StreamsGroup, StreamsMember, StreamsStatus, Task, TaskRole, Topology,
+};
 use crate::consumer_protocol;
 use crate::describe::{GroupDescription, GroupEpochs, GroupState, GroupType, MemberDescription};
 use crate::group_step::GroupStep;
@@ -16,6 +18,8 @@ pub type PartitionsByTopic = BTreeMap<Arc<str>, Vec<u32>>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamsGroupDescription {
     pub state: GroupState,
+    /// Set in the state `NotReady`. It names topics of the topology.
+    pub not_ready_reason: Option<String>,
     pub epochs: GroupEpochs,
     pub topology: Arc<Topology>,
     /// The partition count that each topic has or needs, as far as it is known.
@@ -28,7 +32,7 @@ pub struct StreamsGroupDescription {
 pub struct EndpointDirectory {
     /// Positive and random. It is not stored, so a counter would repeat under the next coordinator.
     pub epoch: i32,
-    pub endpoints: BTreeMap<Endpoint, EndpointPartitions>,
+    pub endpoints: BTreeMap<QueryEndpoint, EndpointPartitions>,
 }
 
 /// The input partitions of all threads of an instance.
@@ -43,9 +47,23 @@ impl StreamsGroup {
         GroupEpochs { group: self.group.epoch, assignment: self.target.epoch }
     }
 
+    /// Why no task can run, including why missing internal topics are not created.
+    pub(super) fn obstacle(&self) -> Option<StreamsStatus> {
+        let mut status = self.layout.obstacle.clone()?;
+        if status.code == StatusCode::MissingInternalTopics {
+            if self.has_been_ready {
+                status.detail += "; undelete them, or stop all instances to start without them";
+            } else if let Some(error) = &self.creation_error {
+                status.detail = format!("{}; their creation failed: {error:.1000}", status.detail);
+            }
+        }
+        Some(status)
+    }
+
     pub fn describe_tasks(&self) -> StreamsGroupDescription {
         StreamsGroupDescription {
             state: self.state(),
+            not_ready_reason: self.obstacle().filter(|_| !self.is_empty()).map(|status| status.detail),
             epochs: self.epochs(),
             topology: self.topology.clone(),
             partitions: self.layout.partitions.clone(),

@@ -104,17 +104,8 @@ impl StreamsGroup {
         if member.metadata.topology_epoch < self.topology.epoch {
             add(StatusCode::StaleTopology, format!("the group has topology epoch {}", self.topology.epoch));
         }
-        if let Some(StreamsStatus { code, detail }) = &self.layout.obstacle {
-            match self.creation_error.as_ref().filter(|_| *code == StatusCode::MissingInternalTopics) {
-                _ if self.has_been_ready && *code == StatusCode::MissingInternalTopics => {
-                    add(
-                        *code,
-                        format!("{detail}; undelete them, or stop all instances to start without them"),
-                    );
-                }
-                Some(error) => add(*code, format!("{detail}; their creation failed: {error:.1000}")),
-                None => add(*code, detail.clone()),
-            }
+        if let Some(StreamsStatus { code, detail }) = self.obstacle() {
+            add(code, detail);
         }
         if let Some(id) = &self.shutdown_requester {
             add(StatusCode::ShutdownApplication, format!("member {:.100} requested a shutdown", id.as_str()));

@@ -21,7 +21,7 @@ const NAMES_MAX: usize = 5;
 type Counts = BTreeMap<Arc<str>, u32>;
 
 #[derive(PartialEq, Eq, Debug, Default)]
-pub(super) struct Layout {
+pub(super) struct TopologyLayout {
     /// The subtopology that reads each topic.
     pub readers: BTreeMap<Arc<str>, Arc<str>>,
     /// The partition count that each topic has or needs, as far as it is known.
@@ -36,7 +36,7 @@ pub(super) struct Layout {
     pub missing_topics: Vec<InternalTopicSpec>,
 }
 
-impl Layout {
+impl TopologyLayout {
     pub fn new(topology: &Topology, cluster: &dyn Cluster, record_max: usize) -> Self {
         let mut layout = Self::default();
         for (id, subtopology) in &topology.subtopologies {

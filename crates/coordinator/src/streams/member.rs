@@ -69,7 +69,7 @@ pub type TaskOffsets = Arc<[(TaskId, i64)]>;
 
 /// `application.server`. The broker only passes it on to other members.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Endpoint {
+pub struct QueryEndpoint {
     pub host: String,
     pub port: u16,
 }
@@ -86,7 +86,7 @@ pub struct StreamsMemberMetadata {
     pub topology_epoch: i32,
     /// Shared by the threads of one instance of the application.
     pub process: Arc<str>,
-    pub endpoint: Option<Endpoint>,
+    pub endpoint: Option<QueryEndpoint>,
     pub tags: Arc<[(String, String)]>,
 }
 

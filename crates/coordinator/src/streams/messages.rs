@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Endpoint, EndpointDirectory, InternalTopicSpec, TaskOffsets, Tasks, Topology};
+use super::{EndpointDirectory, InternalTopicSpec, QueryEndpoint, TaskOffsets, Tasks, Topology};
 use crate::ids::{InstanceId, MemberId};
 use crate::request::{Client, MemberStatus};
 
@@ -19,7 +19,7 @@ pub struct StreamsHeartbeat {
     /// Sent with a join. It must have passed [`Topology::validate`].
     pub topology: Option<Arc<Topology>>,
     pub process: Option<Arc<str>>,
-    pub endpoint: Option<Endpoint>,
+    pub endpoint: Option<QueryEndpoint>,
     pub tags: Option<Arc<[(String, String)]>>,
     pub owned: Option<Tasks>,
     pub offsets: Option<TaskOffsets>,

@@ -35,14 +35,14 @@ use vltava_model::Time;
 
 pub use self::assignor::ASSIGNOR;
 pub use self::describe::{EndpointDirectory, EndpointPartitions, PartitionsByTopic, StreamsGroupDescription};
-use self::layout::Layout;
 pub use self::layout::TASKS_MAX;
+use self::layout::TopologyLayout;
 pub use self::member::{
-    Endpoint, StreamsMember, StreamsMemberMetadata, Task, TaskAssignment, TaskEpochs, TaskId, TaskOffsets,
-    TaskRole, Tasks, by_subtopology,
+    QueryEndpoint, StreamsMember, StreamsMemberMetadata, Task, TaskAssignment, TaskEpochs, TaskId,
+    TaskOffsets, TaskRole, Tasks, by_subtopology,
 };
 pub use self::messages::{StatusCode, StreamsHeartbeat, StreamsHeartbeatResult, StreamsStatus};
-pub use self::records::StreamsGroupFact;
+pub use self::records::{StreamsGroupFact, StreamsGroupRecord};
 pub use self::topology::{
     CopartitionGroup, InternalTopicSpec, SUBTOPOLOGIES_MAX, SUBTOPOLOGY_ID_BYTES_MAX, Subtopology, Topology,
 };
@@ -58,6 +58,9 @@ pub(crate) struct StreamsGroup {
     target: AssignmentRecord,
     topology: Arc<Topology>,
     members: OrdMap<MemberId, StreamsMember>,
+    /// Whether all topics have existed since the application started. An internal topic that is deleted afterwards
+    /// is not recreated, because that would silently reset the state.
+    has_been_ready: bool,
 
     // Lost when the coordinator changes.
     assigned_at: Option<Time>,
@@ -66,14 +69,11 @@ pub(crate) struct StreamsGroup {
     /// When the caller is next asked to create the missing internal topics.
     creation_due: Time,
     creation_error: Option<Arc<str>>,
-    /// Whether all topics have existed since the application started. An internal topic that is deleted afterwards
-    /// is not recreated, because that would silently reset the state.
-    has_been_ready: bool,
     /// When the next tick is due.
     due: Option<Time>,
 
     // Derived.
-    layout: Arc<Layout>,
+    layout: Arc<TopologyLayout>,
     /// The members that own each task, or have yet to revoke it.
     owners: OrdMap<TaskId, Vec<(MemberId, TaskRole)>>,
     /// `None` after a change, until a heartbeat needs it.

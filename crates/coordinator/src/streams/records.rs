@@ -9,7 +9,7 @@ use vltava_model::Time;
 
 use super::topology::ELEMENT_BYTES;
 use super::{
-    Layout, StreamsGroup, StreamsMember, StreamsMemberMetadata, Task, TaskAssignment, Tasks, Topology,
+    StreamsGroup, StreamsMember, StreamsMemberMetadata, Task, TaskAssignment, Tasks, Topology, TopologyLayout,
 };
 use crate::cluster::Cluster;
 use crate::ids::{InstanceId, MemberId};
@@ -24,13 +24,21 @@ const KEY_BYTES_MAX: usize = 2 * i16::MAX as usize;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StreamsGroupFact {
     Topology(Option<Arc<Topology>>),
-    /// The group's epoch, and a hash of the task and standby counts of its last assignment.
-    Group(Option<ConsumerGroupRecord>),
+    Group(Option<StreamsGroupRecord>),
     Member(MemberId, Option<Arc<StreamsMemberMetadata>>),
     /// The epoch of the target assignment.
     Assignment(Option<AssignmentRecord>),
     Target(MemberId, Option<Arc<Tasks>>),
     Current(MemberId, Option<Arc<TaskAssignment>>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct StreamsGroupRecord {
+    pub epoch: i32,
+    /// A hash of the task and standby counts of the last assignment.
+    pub topics_hash: u64,
+    /// Tells the next coordinator whether a missing internal topic was deleted or has yet to be created.
+    pub has_been_ready: bool,
 }
 
 impl StreamsGroupFact {
@@ -80,7 +88,11 @@ impl StreamsGroup {
     pub fn replay(&mut self, fact: StreamsGroupFact) {
         match fact {
             StreamsGroupFact::Topology(value) => self.topology = value.unwrap_or_default(),
-            StreamsGroupFact::Group(value) => self.group = value.unwrap_or_default(),
+            StreamsGroupFact::Group(value) => {
+                let StreamsGroupRecord { epoch, topics_hash, has_been_ready } = value.unwrap_or_default();
+                self.group = ConsumerGroupRecord { epoch, topics_hash };
+                self.has_been_ready = has_been_ready;
+            }
             StreamsGroupFact::Assignment(value) => self.target = value.unwrap_or_default(),
             StreamsGroupFact::Member(id, value) => {
                 self.replay_member(id, |it| it.metadata = value.unwrap_or_default())
@@ -104,9 +116,8 @@ impl StreamsGroup {
 
     /// Starts serving the replayed state, and starts all sessions.
     pub fn begin(&mut self, now: Time, session_timeout: Duration, cluster: &dyn Cluster, record_max: usize) {
-        self.layout = Arc::new(Layout::new(&self.topology, cluster, record_max));
+        self.layout = Arc::new(TopologyLayout::new(&self.topology, cluster, record_max));
         self.group.epoch = self.group.epoch.max(self.target.epoch);
-        self.has_been_ready = self.layout.obstacle.is_none() && !self.is_stopped();
         let members = self.members.clone();
         let mut claims = BinaryHeap::new();
         for (id, StreamsMember { metadata, current, .. }) in &members {
@@ -137,12 +148,17 @@ impl StreamsGroup {
         self.schedule_tick(now);
     }
 
+    fn record(&self) -> StreamsGroupRecord {
+        let ConsumerGroupRecord { epoch, topics_hash } = self.group;
+        StreamsGroupRecord { epoch, topics_hash, has_been_ready: self.has_been_ready }
+    }
+
     /// The records to store after a step that began with `before`; with an empty group as `before`, the whole
     /// state. The target's epoch comes last, so that a partly stored assignment is computed again.
     pub fn changes(&self, before: &Self) -> Vec<StreamsGroupFact> {
         let mut facts = Vec::new();
         facts.extend(change(&before.topology, &self.topology).map(StreamsGroupFact::Topology));
-        facts.extend(change(&before.group, &self.group).map(StreamsGroupFact::Group));
+        facts.extend(change(&before.record(), &self.record()).map(StreamsGroupFact::Group));
         let absent = StreamsMember::default();
         // Removals follow additions: the target of a static member that changes its id must not be lost.
         let mut removals = Vec::new();

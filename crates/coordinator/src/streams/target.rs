@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Layout, StreamsGroup, assignor};
+use super::{StreamsGroup, TopologyLayout, assignor};
 use crate::group_step::GroupStep;
 use crate::record::AssignmentRecord;
 use crate::settings::StreamsSettings;
@@ -24,7 +24,7 @@ impl StreamsGroup {
     }
 
     pub(super) fn refresh_layout(&mut self, step: &GroupStep) {
-        let layout = Layout::new(&self.topology, step.cluster, step.settings.record_max);
+        let layout = TopologyLayout::new(&self.topology, step.cluster, step.settings.record_max);
         if layout != *self.layout {
             self.layout = Arc::new(layout);
             self.endpoints = None;

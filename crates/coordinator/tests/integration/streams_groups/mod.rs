@@ -104,19 +104,6 @@ fn the_stateful_tasks_of_a_lost_process_move_to_their_standbys() {
 }
 
 #[test]
-fn a_deleted_changelog_is_recreated_only_after_the_application_has_stopped() {
-    let mut fixture = Fixture::new("in,+log", &[("in", 1), ("log", 1)], 0);
-    fixture.join("a");
-    fixture.topics.topics.remove("log");
-    fixture.coordinator.set_cluster(Arc::new(fixture.topics.clone()));
-    fixture.execute(|groups, context, output| groups.topics_changed(context, &["log".into()], output));
-    let response = fixture.join("a");
-    assert!(response.topics_to_create.is_empty() && response.statuses[0].detail.contains("undelete"));
-    fixture.send(&heartbeat("a", MemberStatus::Leaving, &fixture.topology)).unwrap();
-    assert_eq!(fixture.join("a").topics_to_create.len(), 1);
-}
-
-#[test]
 fn a_stale_member_does_not_learn_of_topics_that_it_may_not_describe() {
     let mut fixture = Fixture::new("secret", &[], 0);
     Arc::make_mut(&mut fixture.topology).epoch = 1;

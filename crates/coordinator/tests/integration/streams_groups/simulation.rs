@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
-use vltava_coordinator::streams::{Endpoint, StreamsHeartbeat, Task, TaskId, TaskRole, Tasks};
+use vltava_coordinator::streams::{QueryEndpoint, StreamsHeartbeat, Task, TaskId, TaskRole, Tasks};
 use vltava_coordinator::{GroupState, MemberStatus};
 
 use super::fixture::{Fixture, heartbeat};
@@ -44,7 +44,7 @@ impl Simulation {
     fn request(&self, id: &str, status: MemberStatus) -> StreamsHeartbeat {
         StreamsHeartbeat {
             instance: id.starts_with('d').then(|| id.into()),
-            endpoint: Some(Endpoint { host: id[..1].to_owned(), port: 80 }),
+            endpoint: Some(QueryEndpoint { host: id[..1].to_owned(), port: 80 }),
             ..heartbeat(id, status, &self.fixture.topology)
         }
     }

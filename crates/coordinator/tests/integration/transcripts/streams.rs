@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_coordinator::streams::{
-    Endpoint, StreamsGroupFact, StreamsHeartbeat, Task, TaskId, TaskRole, Tasks, Topology,
+    QueryEndpoint, StreamsGroupFact, StreamsHeartbeat, Task, TaskId, TaskRole, Tasks, Topology,
 };
 use vltava_coordinator::{GroupId, MemberStatus};
 
@@ -34,7 +34,7 @@ impl Fixture {
         let request = StreamsHeartbeat {
             instance: line.get("instance").map(Into::into),
             owned: line.get("slow").is_none().then(|| owned.cloned().unwrap_or_default()),
-            endpoint: line.get("endpoint").map(|_| Endpoint { host: client[..1].to_owned(), port: 80 }),
+            endpoint: line.get("endpoint").map(|_| QueryEndpoint { host: client[..1].to_owned(), port: 80 }),
             endpoints_epoch: self.application.endpoint_epochs.get(&client).copied().unwrap_or(0),
             offsets: line
                 .number("disk")
@@ -77,6 +77,9 @@ impl Fixture {
     pub(super) fn describe_tasks(&mut self, group: &GroupId) {
         let group = self.coordinator.describe_streams_group(group).expect("it is a streams group");
         self.print(format_args!("{}, epoch {}", group.state, group.epochs.group));
+        if let Some(reason) = group.not_ready_reason {
+            self.print(reason);
+        }
         for (id, member) in group.members {
             self.print(format_args!(
                 "{id}: {} of {}",
