@@ -1,6 +1,7 @@
 //! `Activity.ListConnections` and `Activity.CloseConnections`.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +42,7 @@ pub async fn list(
     authorise(caller, Operation::Describe, &Resource::Cluster)?;
     let action = Action::List { with_brokers: request.with_brokers, with_metrics: request.with_metrics };
     let mut response = run(state, caller, action, &request.filter.unwrap_or_default(), request.here).await?;
+    keep_newest_pushes(&mut response.connections);
     for telemetry in response.connections.iter_mut().filter_map(|it| it.telemetry.as_mut()) {
         telemetry.metrics.retain(|metric| {
             let mut topics = metric.labels.split(',').filter_map(|label| label.strip_prefix("topic="));
@@ -48,6 +50,18 @@ pub async fn list(
         });
     }
     Ok(response)
+}
+
+/// A client that changes its connection or broker for telemetry leaves an outdated push on the previous one.
+fn keep_newest_pushes(connections: &mut [ClientConnection]) {
+    let mut by_age: Vec<_> = connections.iter_mut().filter(|it| it.telemetry.is_some()).collect();
+    by_age.sort_by_key(|it| it.telemetry.as_ref().map(|push| push.age_ms));
+    let mut instances = BTreeSet::new();
+    for connection in by_age {
+        // Clients choose their instance ids, and must not hide the metrics of another user.
+        let principal = connection.client.as_ref().map(|client| &client.principal);
+        connection.telemetry.take_if(|push| !instances.insert((principal, push.instance_id.clone())));
+    }
 }
 
 pub async fn close(
@@ -223,4 +237,23 @@ fn filter_text(filter: &ConnectionFilter) -> String {
     ];
     let set = fields.into_iter().filter_map(|(name, value)| Some(format!("{name} {:.300}", value?)));
     set.collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_proto::v1::ClientTelemetry;
+
+    use super::*;
+
+    #[test]
+    fn only_the_newest_push_of_a_users_instance_is_listed() {
+        let pushes = [("alice", "a", 900), ("alice", "a", 5), ("alice", "b", 900), ("bob", "a", 1)];
+        let mut connections = pushes.map(|(principal, instance, age_ms)| ClientConnection {
+            client: Some(ClientName { principal: principal.into(), ..Default::default() }),
+            telemetry: Some(ClientTelemetry { instance_id: instance.into(), age_ms, ..Default::default() }),
+            ..Default::default()
+        });
+        keep_newest_pushes(&mut connections);
+        assert_eq!(connections.map(|it| it.telemetry.is_some()), [false, true, true, true]);
+    }
 }
