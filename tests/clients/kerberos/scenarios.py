@@ -95,6 +95,37 @@ def java_reauthenticates_at_a_node_with_kafkas_configuration(_: Program) -> None
         equal("records", len(kcat("-Cq", "-t", "orders", "-e").split()), 120)
 
 
+def java_librdkafka_and_a_mirror_authenticate_over_tls(_: Program) -> None:
+    run(VLTAVA, "security", "init", "--hosts", "localhost", "--dir", "tls")
+    config = Path(servers.node_config("tls", jaas(SERVICE, "kafka.keytab"))).read_text()
+    config = config.replace("SASL_PLAINTEXT", "SASL_SSL")
+    config += 'listener.name.secured.ssl.keystore.location = "tls/node-localhost.pem"'
+    client = f"""
+        security.protocol=SASL_SSL
+        ssl.truststore.type=PEM
+        ssl.truststore.location=tls/ca.pem
+        sasl.jaas.config={jaas("alice", "alice.keytab")}"""
+    file = client_file("tls", SECURED, client)
+    tls = ("-Xsecurity.protocol=SASL_SSL", "-Xssl.ca.location=tls/ca.pem")
+    with node("tls", "--config", write("tls.toml", config)):
+        load = ["--topic", "orders", "--num-records", 10, "--throughput", -1, "--record-size", 9]
+        java("org.apache.kafka.tools.ProducerPerformance", *load, "--command-config", file)
+        kinit("alice")
+        equal("records", len(kcat(*tls, "-Cq", "-t", "orders", "-e").split()), 10)
+        kcat("-L", status=1)
+        # ANONYMOUS is a super user here, so this shows that the ticket names the user.
+        kinit("Bob/app")
+        contains(kcat(*tls, "-L", "-t", "orders"), "Topic authorization failed")
+        check(file, 0)
+
+
+def a_listeners_own_properties_cannot_be_changed_at_run_time(_: Program) -> None:
+    with node("static"):
+        for name in ("gssapi.sasl.jaas.config", RULES):
+            change = ("--broker", 1, "--add-config", f"listener.name.secured.{name}=DEFAULT")
+            contains(vltava("configs", "alter", *change, status=1), name, "config file")
+
+
 def librdkafka_gets_the_user_that_the_current_rules_name(_: Program) -> None:
     with node("rules") as server:
         kinit("alice")
@@ -253,6 +284,8 @@ SCENARIOS = (
     bad_tickets_are_refused_and_explained,
     mirror_check_takes_each_kind_of_credentials,
     java_reauthenticates_at_a_node_with_kafkas_configuration,
+    java_librdkafka_and_a_mirror_authenticate_over_tls,
+    a_listeners_own_properties_cannot_be_changed_at_run_time,
     changing_the_rules_needs_the_permission_to_change_acls,
     a_mirror_of_kafka_outlives_tickets_keys_and_the_kdc,
 )
