@@ -177,21 +177,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "model",
         ],
     ),
-    (
-        "bench",
-        &[
-            "telemetry",
-            "kafka",
-            "cluster",
-            "client",
-            "metadata",
-            "partition",
-            "commitlog",
-            "proto",
-            "storage",
-            "model",
-        ],
-    ),
+    ("bench", &["partition", "commitlog", "proto", "storage", "model"]),
     ("tests/chaos", &["tests", "cluster", "load", "history", "client", "proto", "model"]),
     ("tests/chaos/clock", &[]),
     (

@@ -28,9 +28,9 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 /**
  * The members of one group, with Kafka's Java client and its default settings. `src/rows/members.rs` starts and asks them.
  *
- * <p>Arguments: the bootstrap servers, the topic, the group, `share` or `ordinary`, the number of members, the least and the most
- * milliseconds of work for a record, and how many records a second are produced meanwhile. It answers once when the members have
- * their partitions, and once for each line of its input: `count` or `finish`.
+ * <p>Arguments: the bootstrap servers, the topic, the group, `share`, `ordinary` or `following`, the number of members, the least and
+ * the most milliseconds of work for a record, and how many records a second are produced meanwhile. It answers once when the members
+ * have their partitions, and once for each line of its input: `count` or `finish`.
  */
 public final class Members {
     private static final Duration POLL = Duration.ofMillis(100);
@@ -40,6 +40,7 @@ public final class Members {
     private final String bootstrap;
     private final String topic;
     private final String group;
+    private final boolean isFollowing;
     private final int workMinMs;
     private final int workMaxMs;
     private final int producedPerSecond;
@@ -54,6 +55,7 @@ public final class Members {
         bootstrap = arguments[0];
         topic = arguments[1];
         group = arguments[2];
+        isFollowing = arguments[3].equals("following");
         workMinMs = Integer.parseInt(arguments[5]);
         workMaxMs = Integer.parseInt(arguments[6]);
         producedPerSecond = Integer.parseInt(arguments[7]);
@@ -189,7 +191,7 @@ public final class Members {
         return new SplittableRandom(record.offset() << 16 | record.partition()).nextInt(workMinMs, workMaxMs + 1);
     }
 
-    /** Reads the topic over and over: it is through a backlog sooner than a share group. */
+    /** Unless it is following, reads the topic over and over: it is through a backlog sooner than a share group. */
     private Void consume() {
         Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "group.id", group, "auto.offset.reset", "earliest");
         try (var member = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
@@ -198,6 +200,9 @@ public final class Members {
             while (!isFinished) {
                 ConsumerRecords<byte[], byte[]> polled = member.poll(POLL);
                 records.add(polled.count());
+                if (isFollowing) {
+                    continue;
+                }
                 for (TopicPartition partition : polled.partitions()) {
                     if (!ends.containsKey(partition)) {
                         ends = member.endOffsets(member.assignment());

@@ -1,9 +1,24 @@
-//! Java programs, downloaded with Maven.
+//! Java programs, downloaded with Maven, and the JDK that runs them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::Fallible;
+
+/// The launcher of the newest JDK in `/usr/lib/jvm` or `JAVA_HOME`, or else the one on the `PATH`.
+pub fn newest_java() -> PathBuf {
+    let installed =
+        std::fs::read_dir("/usr/lib/jvm").into_iter().flatten().flatten().map(|entry| entry.path());
+    let homes = installed.chain(std::env::var_os("JAVA_HOME").map(PathBuf::from));
+    let newest = homes.filter(|home| home.join("bin/javac").exists()).max_by_key(|home| java_version(home));
+    newest.map_or_else(|| "java".into(), |home| home.join("bin/java"))
+}
+
+fn java_version(home: &Path) -> Option<Vec<u32>> {
+    let release = std::fs::read_to_string(home.join("release")).ok()?;
+    let version = release.lines().find_map(|line| line.strip_prefix("JAVA_VERSION="))?;
+    Some(version.split(['"', '.', '-']).filter_map(|part| part.parse().ok()).collect())
+}
 
 pub fn kafka() -> Fallible<PathBuf> {
     Ok(fetch("kafka", "pom.xml")

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::Fallible;
 use crate::systems::Cluster;
+use crate::{Fallible, process};
 
 /// A load ends at whichever limit it reaches first.
 #[derive(Clone, Copy, Debug)]
@@ -88,6 +88,7 @@ pub struct Meter<'a> {
     cluster: &'a Cluster<'a>,
     began: Instant,
     cpu: CpuTime,
+    idle_seconds: f64,
 }
 
 /// The elapsed time and CPU time of a load.
@@ -96,21 +97,29 @@ pub struct Cost {
     pub seconds: f64,
     /// Summed over all brokers.
     pub cpu_seconds: f64,
+    /// How busy the whole machine was, clients included. Near 100, latencies only measure a queue.
+    pub busy_percent: f64,
 }
 
 impl<'a> Meter<'a> {
     pub fn start(cluster: &'a Cluster<'a>) -> Fallible<Self> {
-        Ok(Self { cluster, cpu: cluster.cpu_time()?, began: Instant::now() })
+        Ok(Self {
+            cluster,
+            cpu: cluster.cpu_time()?,
+            idle_seconds: process::idle_seconds()?,
+            began: Instant::now(),
+        })
     }
 
     pub fn stop(self) -> Fallible<Cost> {
         let seconds = self.began.elapsed().as_secs_f64();
+        let busy_percent = 100.0 * (1.0 - (process::idle_seconds()? - self.idle_seconds) / seconds);
         let used = self.cluster.cpu_time()?.since(self.cpu);
         let mut metered = self.cluster.metered();
         let sum = metered.get_or_insert_default();
         sum.total += used.total;
         sum.jit += used.jit;
-        Ok(Cost { seconds, cpu_seconds: used.total })
+        Ok(Cost { seconds, cpu_seconds: used.total, busy_percent })
     }
 }
 

@@ -6,6 +6,7 @@
 //! | `source`, `delay` | the Kafka node that is mirrored, MirrorMaker, and a slow link |
 //! | `jars` | downloads with Maven |
 //! | `connection`, `topics` | a minimal Kafka client |
+//! | `runtime` | runs the gRPC clients |
 //! | `load` | the limits of a load, and what it costs the brokers |
 //! | `rows` | the benchmarks |
 //! | `measure` | runs them on each system in turn |
@@ -24,6 +25,7 @@ mod process;
 mod report;
 mod results;
 mod rows;
+mod runtime;
 mod source;
 mod systems;
 mod topics;
@@ -64,12 +66,13 @@ The mirror rows copy from one Kafka node into three Vltava replicas, with Vltava
 with MirrorMaker 2, which is tuned: 3 tasks, fetches of 8 MiB, an idempotent producer with five
 requests in flight and batches of 256 KiB, and group offsets every 5 s.
 
-Needs a JDK of Java 17, Maven, a C++ compiler, Perl, 8 GB of memory, 10 GB of disk, and a machine that
+Needs a JDK of Java 17 or later, Maven, a C++ compiler, Perl, 8 GB of memory, 10 GB of disk, and a machine that
 does nothing else.
 
 Examples, in the project's folder:
   cargo build --release -p vltava-cli                             the binary that is measured
   cargo run --release --manifest-path bench/compare/Cargo.toml    every row
+  ... -- --headline                                               the main rows
   ... -- --quick                                                  each row once
   ... -- --json run.json                                          start a run, or continue it
   ... -- --json run.json --rows mix --redo --warm-up 600          replace a row that has a †
@@ -88,10 +91,13 @@ struct Args {
     /// Checks that rows work: one small load each, without warm-up. The figures mean nothing
     #[arg(long, conflicts_with = "quick")]
     smoke: bool,
+    /// Only the main rows, with shorter loads and at most 60 s of warm-up
+    #[arg(long, conflicts_with_all = ["quick", "smoke"])]
+    headline: bool,
     /// Only these rows, comma-separated
     #[arg(long, value_delimiter = ',', value_name = "ROW,..")]
     rows: Vec<String>,
-    /// Names all rows, and measures nothing
+    /// Names the rows, and measures nothing
     #[arg(long)]
     list: bool,
     /// How often each figure is taken; 3 unless --quick
@@ -112,7 +118,7 @@ struct Args {
     /// The `vltava` binary; must be a release build
     #[arg(long, env = "VLTAVA_BIN", value_name = "FILE", default_value = "target/release/vltava")]
     vltava: PathBuf,
-    /// Another `vltava` binary, such as the last release, that is measured beside it
+    /// Another `vltava` binary, such as the last release, that takes turns with it in each repetition
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
     /// Measures neither Kafka nor MirrorMaker, to compare two binaries quickly
@@ -121,6 +127,9 @@ struct Args {
     /// A folder with the jars of a Kafka release; without it Maven downloads them
     #[arg(long, value_name = "DIR")]
     kafka: Option<PathBuf>,
+    /// The `java` launcher for Kafka and its clients; by default that of the newest installed JDK
+    #[arg(long, value_name = "FILE")]
+    java: Option<PathBuf>,
     /// Where temporary directories are made: the disk that is measured
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     dir: PathBuf,
@@ -143,8 +152,15 @@ fn main() -> ExitCode {
 }
 
 fn run(args: Args) -> Fallible<()> {
+    let chosen = |row: &&Row| match args.rows.as_slice() {
+        [] => !args.headline || rows::HEADLINE.contains(&row.id),
+        ids => ids.iter().any(|id| id == row.id),
+    };
     if args.list {
-        rows::ALL.iter().for_each(|row| println!("{:<24} {} node(s): {}", row.id, row.nodes, row.about));
+        rows::ALL
+            .iter()
+            .filter(chosen)
+            .for_each(|row| println!("{:<24} {} node(s): {}", row.id, row.nodes, row.about));
         return Ok(());
     }
     if let Some(unknown) = args.rows.iter().find(|id| rows::ALL.iter().all(|row| row.id != id.as_str())) {
@@ -162,6 +178,7 @@ fn run(args: Args) -> Fallible<()> {
     let site = Site {
         vltava: args.vltava,
         jars,
+        java: args.java.unwrap_or_else(jars::newest_java),
         dir: args.dir,
         kafka_config: args.kafka_config,
         vltava_config: args.vltava_config,
@@ -171,7 +188,6 @@ fn run(args: Args) -> Fallible<()> {
     raise_open_files()?;
     let kafka = Some(&site).filter(|_| !args.without_kafka);
     let contenders = Contenders { kafka, vltava: &site, baseline: baseline.as_ref() };
-    let chosen = |row: &&Row| args.rows.is_empty() || args.rows.iter().any(|id| id == row.id);
     let mut results = Results::resume(args.json.as_deref(), conditions(&contenders, &plan)?)?;
     results.conditions.iter().for_each(|(name, value)| println!("{name}: {value}"));
     let save = |results: &Results| args.json.as_ref().map_or(Ok(()), |path| results.write(path));
@@ -200,6 +216,7 @@ fn plan(args: &Args) -> Plan {
     match (args.smoke, args.quick) {
         (true, _) => plan(0, 1, Span::FULL_BYTES / 20, 1),
         (false, true) => plan(25, 3, Span::FULL_BYTES, 1),
+        (false, false) if args.headline => plan(60, 3, Span::FULL_BYTES, 3),
         (false, false) => plan(180, 5, Span::FULL_BYTES, 3),
     }
 }
@@ -255,7 +272,7 @@ fn first_line(command: &mut Command) -> Fallible<String> {
 fn versions(site: &Site) -> Fallible<String> {
     let vltava = first_line(Command::new(&site.vltava).arg("--version"))
         .map_err(|error| format!("{error}; cargo build --release -p vltava-cli makes it"))?;
-    let java = first_line(Command::new("java").arg("-version"))?;
+    let java = first_line(Command::new(&site.java).arg("-version"))?;
     let mut kafka = None;
     let jars = std::fs::read_dir(&site.jars).map_err(|error| format!("{}: {error}", site.jars.display()))?;
     for entry in jars {

@@ -25,7 +25,11 @@ pub fn all(
     rows: &[&'static Row],
     mut finished: impl FnMut(RowResult) -> Fallible<()>,
 ) -> Fallible<()> {
-    for rows in rows.chunk_by(|one, next| (one.nodes, one.settings) == (next.nodes, next.settings)) {
+    let can_share = |one: &&Row, next: &&Row| {
+        (one.nodes, one.settings) == (next.nodes, next.settings)
+            && ![one.warm_up, next.warm_up].contains(&WarmUp::NewCluster)
+    };
+    for rows in rows.chunk_by(can_share) {
         let mut running = None;
         for (at, row) in rows.iter().enumerate() {
             let began = Instant::now();
@@ -60,7 +64,7 @@ fn start<'a>(sites: &Contenders<&'a Site>, plan: &Plan, rows: &[&Row]) -> Fallib
     let baseline =
         sites.baseline.filter(|site| settings != rows::MIRROR_SETTINGS || site.has_command(&["mirror"]));
     let mut baseline = baseline.map(|site| start(site, System::Vltava)).transpose()?;
-    if rows.iter().any(|row| row.warm_up != WarmUp::None) {
+    if rows.iter().any(|row| matches!(row.warm_up, WarmUp::Cluster | WarmUp::Load)) {
         for cluster in kafka.iter_mut().chain([&mut vltava]).chain(&mut baseline) {
             warm_cluster(cluster, plan)?;
         }
@@ -84,7 +88,7 @@ fn warm_cluster(cluster: &mut Cluster<'_>, plan: &Plan) -> Fallible<()> {
     Ok(())
 }
 
-fn run(take: fn(&mut Load<'_, '_>) -> Fallible<Vec<f64>>, load: &mut Load<'_, '_>) -> Fallible<Round> {
+fn run(take: rows::LoadFn, load: &mut Load<'_, '_>) -> Fallible<Round> {
     let before = load.cluster.cpu_time()?;
     let figures = take(load)?;
     let whole = load.cluster.cpu_time()?.since(before);
@@ -137,9 +141,16 @@ fn take(
         let began = Instant::now();
         let name = series.name();
         let cluster = series.cluster(clusters).ok_or("the cluster does not run")?;
+        if row.warm_up == WarmUp::NewCluster && !series.rounds.is_empty() {
+            cluster.renew()?;
+        }
         cluster.uses_mirror_maker = series.column.uses_mirror_maker;
         let mut load = Load { cluster, is_synced: series.column.is_synced, span: plan.measured };
         let round = run(row.take, &mut load).map_err(|error| format!("{name}: {error}"))?;
+        if row.warm_up == WarmUp::NewCluster {
+            // What the load has left running must not disturb the baseline.
+            cluster.kill_all();
+        }
         let percent = 100.0 * warm_up::jit_share(std::slice::from_ref(&round));
         let jit = if row.warm_up == WarmUp::Load { format!("; JIT {percent:.0}%") } else { String::new() };
         println!("{} {name}: {}{jit}", row.id, report::line(row.figures, &round.figures));

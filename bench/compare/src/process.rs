@@ -34,9 +34,20 @@ impl Process {
         Ok(kill_process(Pid::from_child(&self.0), signal)?)
     }
 
-    /// User and system time of all its threads, in seconds.
+    /// User and system time of all its threads, in seconds. The ticks in `/proc` are too coarse for idle nodes.
     pub fn cpu_seconds(&self) -> Fallible<f64> {
-        cpu_seconds(&fs::read_to_string(format!("/proc/{}/stat", self.0.id()))?)
+        let pid = self.0.id().cast_signed();
+        let mut clock = 0;
+        let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+        // SAFETY: Each call only writes to the local variable that it is given.
+        let is_read = unsafe {
+            libc::clock_getcpuclockid(pid, &raw mut clock) == 0
+                && libc::clock_gettime(clock, &raw mut time) == 0
+        };
+        if !is_read {
+            return Err(format!("process {pid} has no CPU clock").into());
+        }
+        Ok(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
     }
 
     /// The CPU time of a JVM's compiler threads, in seconds.
@@ -61,13 +72,21 @@ impl Process {
         Ok(files.any(|path| path.to_string_lossy().ends_with(".log (deleted)")))
     }
 
-    /// Resident memory, in KB (10^3 bytes).
-    pub fn resident_kb(&self) -> Fallible<f64> {
+    /// A field of `/proc/PID/status`, such as `VmRSS`, in KB (10^3 bytes).
+    pub fn memory_kb(&self, field: &str) -> Fallible<f64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.0.id()))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).ok_or("there is no VmRSS")?;
+        let line = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+        let line = line.ok_or_else(|| format!("there is no {field}"))?;
         let kib: f64 = line.trim().trim_end_matches("kB").trim().parse()?;
         Ok(kib * 1.024)
     }
+}
+
+/// How long the machine's average processor has been idle or waiting for a disk.
+pub fn idle_seconds() -> Fallible<f64> {
+    let stat = fs::read_to_string("/proc/stat")?;
+    let ticks = stat.split_whitespace().skip(4).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()?;
+    Ok(ticks / TICKS_PER_SECOND / stat.matches("\ncpu").count() as f64)
 }
 
 /// The last lines of a log, for an error message.

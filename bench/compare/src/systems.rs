@@ -10,12 +10,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
+use vltava_client::Client;
+use vltava_cluster::{READY_PATH, check_ready, http_get};
 use vltava_kafka::messages::metadata_request::MetadataRequest;
 
 use crate::Fallible;
 use crate::connection::Connection;
 use crate::load::CpuTime;
 use crate::process::{self, Process};
+use crate::runtime::{RUNTIME, wait_until};
 use crate::source::Source;
 
 /// How long a cluster may take to start.
@@ -41,6 +44,9 @@ const HOST: &str = "127.0.0.1";
 /// The folder of a cluster's TLS certificates.
 const CERTIFICATES: &str = "certificates";
 
+/// The setting for Vltava nodes that are not brokers.
+pub const CONTROLLERS_ONLY: &str = "process.roles = [\"controller\"]";
+
 /// The systems that are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum System {
@@ -55,6 +61,8 @@ pub struct Site {
     pub vltava: PathBuf,
     /// The folder with Kafka's jars.
     pub jars: PathBuf,
+    /// The `java` launcher.
+    pub java: PathBuf,
     /// The parent of the clusters' folders.
     pub dir: PathBuf,
     /// Lines for the configuration of every Kafka node.
@@ -79,7 +87,7 @@ impl Site {
 
     /// A command that runs a main class of Kafka.
     pub fn java(&self, options: &[&str], class: &str) -> Command {
-        let mut command = Command::new("java");
+        let mut command = Command::new(&self.java);
         command.args(options).arg("-cp").arg(self.jars.join("*")).arg(class);
         command
     }
@@ -89,6 +97,8 @@ impl Site {
 pub struct Cluster<'a> {
     site: &'a Site,
     system: System,
+    /// Additional lines of its configuration.
+    settings: String,
     /// What it mirrors, once a row has needed that.
     pub source: Option<Box<Source<'a>>>,
     /// Whether the current load copies with MirrorMaker.
@@ -106,6 +116,8 @@ struct Node {
     secured: String,
     /// The address of its gRPC listener.
     grpc: String,
+    controller: String,
+    http_port: u16,
     process: Option<Process>,
     is_paused: bool,
 }
@@ -120,7 +132,16 @@ impl<'a> Cluster<'a> {
             let address = |kind: usize| format!("127.0.0.1:{}", ports[kind * count + id - 1]);
             let secured = address(4);
             let grpc = address(2);
-            Node { id, address: address(0), secured, grpc, process: None, is_paused: false }
+            Node {
+                id,
+                address: address(0),
+                secured,
+                grpc,
+                controller: address(1),
+                http_port: ports[3 * count + id - 1],
+                process: None,
+                is_paused: false,
+            }
         };
         create_certificates(site, dir.path())?;
         let mut cluster = Self {
@@ -128,6 +149,7 @@ impl<'a> Cluster<'a> {
             system,
             dir,
             nodes: (1..=count).map(node).collect(),
+            settings: settings.join("\n"),
             source: None,
             uses_mirror_maker: false,
             metered: Mutex::default(),
@@ -137,9 +159,8 @@ impl<'a> Cluster<'a> {
                 System::Kafka => &site.kafka_config,
                 System::Vltava => &site.vltava_config,
             };
-            let more =
-                [settings.join("\n").replace("{dir}", &cluster.dir().to_string_lossy()), more.join("\n")]
-                    .join("\n");
+            let more = [cluster.settings.replace("{dir}", &cluster.dir().to_string_lossy()), more.join("\n")]
+                .join("\n");
             let text = match system {
                 System::Kafka => kafka_config(cluster.dir.path(), id, count, &ports, &more),
                 System::Vltava => vltava_config(cluster.dir.path(), id, count, &ports, &more),
@@ -154,6 +175,15 @@ impl<'a> Cluster<'a> {
         }
         cluster.wait_ready()?;
         Ok(cluster)
+    }
+
+    /// Replaces the nodes with empty ones.
+    pub fn renew(&mut self) -> Fallible<()> {
+        self.kill_all();
+        *self = Self::start(self.site, self.system, self.count(), &[&self.settings])?;
+        // Keeps the removal of the old files out of the next load.
+        rustix::fs::sync();
+        Ok(())
     }
 
     fn file(&self, id: usize, ending: &str) -> PathBuf {
@@ -193,6 +223,23 @@ impl<'a> Cluster<'a> {
         self.nodes[id - 1].process = None;
     }
 
+    pub fn kill_all(&mut self) {
+        (1..=self.count()).for_each(|id| self.kill(id));
+    }
+
+    /// Kills a node, and deletes its replicas and metadata.
+    pub fn wipe(&mut self, id: usize) -> Fallible<()> {
+        self.kill(id);
+        Ok(fs::remove_dir_all(self.dir().join(format!("node{id}")))?)
+    }
+
+    /// Sends `SIGTERM`, and waits for the exit.
+    pub fn terminate(&mut self, id: usize) -> Fallible<()> {
+        let mut process = self.nodes[id - 1].process.take().ok_or("the node does not run")?;
+        process.signal(Signal::TERM)?;
+        wait_until("a node to exit", || process.has_ended())
+    }
+
     /// Pauses or resumes a node with `SIGSTOP` and `SIGCONT`. It keeps its state and its JIT-compiled code.
     pub fn pause(&mut self, id: usize, is_paused: bool) -> Fallible<()> {
         let node = &mut self.nodes[id - 1];
@@ -203,12 +250,19 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Waits until each node names all brokers.
+    fn is_ready(&self, node: &Node) -> bool {
+        let reports_ready =
+            || http_get(node.http_port, READY_PATH).and_then(|page| check_ready(&page)).is_ok();
+        (self.system == System::Kafka || reports_ready())
+            && (self.settings.contains(CONTROLLERS_ONLY) || lists_all_brokers(&node.address, self.count()))
+    }
+
+    /// Waits until each node is ready and names all brokers.
     pub fn wait_ready(&mut self) -> Fallible<()> {
         let deadline = Instant::now() + TIMEOUT;
         let count = self.nodes.len();
         for at in 0..count {
-            while !lists_all_brokers(&self.nodes[at].address, count) {
+            while !self.is_ready(&self.nodes[at]) {
                 let process = self.nodes[at].process.as_mut();
                 let has_ended = process.is_some_and(|process| process.has_ended().unwrap_or(true));
                 if has_ended || Instant::now() > deadline {
@@ -263,6 +317,27 @@ impl<'a> Cluster<'a> {
         self.nodes.iter().map(|node| node.grpc.as_str()).collect::<Vec<_>>().join(",")
     }
 
+    pub fn grpc_address(&self, id: usize) -> &str {
+        &self.nodes[id - 1].grpc
+    }
+
+    pub fn controller_addresses(&self) -> Vec<String> {
+        self.nodes.iter().map(|node| node.controller.clone()).collect()
+    }
+
+    /// A new Rust client, whose tasks run on [`RUNTIME`].
+    pub fn client(&self) -> Fallible<Client> {
+        let _entered = RUNTIME.enter();
+        Ok(Client::connect(&self.grpc())?)
+    }
+
+    /// The value of a Vltava node's metric without labels.
+    pub fn metric(&self, id: usize, name: &str) -> Fallible<f64> {
+        let page = http_get(self.nodes[id - 1].http_port, "/metrics")?;
+        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        Ok(value.ok_or_else(|| format!("there is no metric {name}"))?.parse()?)
+    }
+
     /// The address of a node that runs.
     pub fn address(&self) -> &str {
         let running = self.nodes.iter().find(|node| node.process.is_some() && !node.is_paused);
@@ -314,7 +389,12 @@ impl<'a> Cluster<'a> {
 
     /// Resident memory of all nodes, in KB.
     pub fn resident_kb(&self) -> Fallible<f64> {
-        self.nodes.iter().filter_map(|node| node.process.as_ref()).map(Process::resident_kb).sum()
+        Ok(self.memory_kb("VmRSS")?.iter().sum())
+    }
+
+    /// [`Process::memory_kb`] of each running node.
+    pub fn memory_kb(&self, field: &str) -> Fallible<Vec<f64>> {
+        self.nodes.iter().filter_map(|node| node.process.as_ref()).map(|it| it.memory_kb(field)).collect()
     }
 }
 
@@ -372,22 +452,22 @@ log.segment.delete.delay.ms=1000
 fn vltava_config(dir: &Path, id: usize, count: usize, ports: &[u16], more: &str) -> String {
     let voters: Vec<_> =
         (1..=count).map(|id| format!("\"{id}@127.0.0.1:{}\"", ports[count + id - 1])).collect();
-    let port = |kind: usize| ports[kind * count + id - 1];
+    let has_broker = !more.contains(CONTROLLERS_ONLY);
+    let names = ["KAFKA", "CONTROLLER", "GRPC", "HTTP", "SECURED"].into_iter().enumerate();
+    let listeners: Vec<_> = names
+        .filter(|(_, name)| has_broker || matches!(*name, "CONTROLLER" | "HTTP"))
+        .map(|(kind, name)| format!("{name}://{HOST}:{}", ports[kind * count + id - 1]))
+        .collect();
     format!(
         "node.id = {id}
 log.dirs = [\"{dir}/node{id}\"]
 controller.quorum.voters = [{voters}]
-listeners = [\"KAFKA://127.0.0.1:{}\", \"CONTROLLER://127.0.0.1:{}\", \"GRPC://127.0.0.1:{}\", \"HTTP://127.0.0.1:{}\", \"SECURED://127.0.0.1:{}\"]
+listeners = {listeners:?}
 listener.security.protocol.map = [\"SECURED:SSL\"]
 ssl.keystore.location = \"{dir}/{CERTIFICATES}/node-{HOST}.pem\"
 offsets.topic.replication.factor = {}
 {more}
 ",
-        port(0),
-        port(1),
-        port(2),
-        port(3),
-        port(4),
         replicas(count).0,
         dir = dir.display(),
         voters = voters.join(", "),

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use vltava_kafka::messages::create_topics_request::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use vltava_kafka::messages::delete_topics_request::DeleteTopicsRequest;
 use vltava_kafka::messages::incremental_alter_configs_request::{
@@ -19,6 +19,7 @@ use vltava_kafka::messages::metadata_response::MetadataResponse;
 
 use crate::Fallible;
 use crate::connection::Connection;
+use crate::runtime::wait_until;
 use crate::systems::{Cluster, System, replicas};
 
 /// How long a new topic may take until it serves.
@@ -67,19 +68,36 @@ impl Topic {
     ) -> Fallible<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name: &str = &format!("{name}-{}", COUNT.fetch_add(1, Ordering::Relaxed));
-        let (factor, in_sync) = replicas(nodes);
-        let config =
-            |name: &str, value: String| CreatableTopicConfig { name: name.to_owned(), value: Some(value) };
+        Self::submit(cluster, definition(nodes, name, partitions, &[flush_config(is_synced)]), partitions)
+    }
+
+    /// Like `create`, with exactly this name and with the given configs.
+    pub fn create_configured(
+        cluster: &Cluster,
+        name: &str,
+        partitions: usize,
+        configs: &[(&str, &str)],
+    ) -> Fallible<Self> {
+        Self::submit(cluster, definition(cluster.count(), name, partitions, configs), partitions)
+    }
+
+    /// Like `create`, with exactly this name and with the given replicas for each partition.
+    pub fn create_assigned(cluster: &Cluster, name: &str, replicas: &[Vec<usize>]) -> Fallible<Self> {
+        let assignments = (0..).zip(replicas).map(|(partition_index, ids)| CreatableReplicaAssignment {
+            partition_index,
+            broker_ids: ids.iter().map(|id| *id as i32).collect(),
+        });
         let topic = CreatableTopic {
-            name: name.to_owned(),
-            num_partitions: partitions as i32,
-            replication_factor: factor,
-            configs: vec![
-                config("min.insync.replicas", in_sync.to_string()),
-                config("flush.messages", if is_synced { 1 } else { i64::MAX }.to_string()),
-            ],
-            ..CreatableTopic::default()
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: assignments.collect(),
+            ..definition(cluster.count(), name, 0, &[])
         };
+        Self::submit(cluster, topic, replicas.len())
+    }
+
+    fn submit(cluster: &Cluster, topic: CreatableTopic, partitions: usize) -> Fallible<Self> {
+        let name = &topic.name.clone();
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
         let response = Connection::open(cluster.address())?.call(5, &request)?;
         if let Some(refused) = response.topics.iter().find(|topic| topic.error_code != 0) {
@@ -101,6 +119,18 @@ impl Topic {
                 Err(_) => std::thread::sleep(Duration::from_millis(10 + partitions as u64 / 4)),
             }
         }
+    }
+
+    /// Waits until each partition's replicas satisfy a condition and are all in sync.
+    pub fn wait_for_replicas(&self, cluster: &Cluster, condition: impl Fn(&[i32]) -> bool) -> Fallible<()> {
+        let mut connection = Connection::open(cluster.address())?;
+        wait_until("replicas in sync", || {
+            let partitions =
+                describe(&mut connection, &self.name)?.topics.into_iter().flat_map(|topic| topic.partitions);
+            let done = partitions
+                .filter(|it| it.isr_nodes.len() == it.replica_nodes.len() && condition(&it.replica_nodes));
+            Ok(done.count() == self.leaders.len())
+        })
     }
 
     /// Looks up the current leaders.
@@ -186,9 +216,34 @@ impl Topic {
     }
 }
 
+fn definition(nodes: usize, name: &str, partitions: usize, configs: &[(&str, &str)]) -> CreatableTopic {
+    let (replication_factor, in_sync) = replicas(nodes);
+    let config = |(name, value): (&str, &str)| CreatableTopicConfig {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    let in_sync = config(("min.insync.replicas", &in_sync.to_string()));
+    CreatableTopic {
+        name: name.to_owned(),
+        num_partitions: partitions as i32,
+        replication_factor,
+        configs: configs.iter().copied().map(config).chain([in_sync]).collect(),
+        ..CreatableTopic::default()
+    }
+}
+
+pub const fn flush_config(is_synced: bool) -> (&'static str, &'static str) {
+    ("flush.messages", if is_synced { "1" } else { "9223372036854775807" })
+}
+
+/// Nodes 1 to 3, starting with `leader`.
+pub fn led_by(leader: usize) -> Vec<usize> {
+    vec![leader, leader % 3 + 1, (leader + 1) % 3 + 1]
+}
+
 /// Kafka deletes a topic's files after a second. Vltava unlinks them at once but frees their space gradually,
 /// which would otherwise slow down Kafka's next load.
-fn wait_until_freed(cluster: &Cluster) -> Fallible<()> {
+pub fn wait_until_freed(cluster: &Cluster) -> Fallible<()> {
     std::thread::sleep(Duration::from_millis(if cluster.system() == System::Kafka { 1200 } else { 200 }));
     let deadline = Instant::now() + Duration::from_secs(15);
     while cluster.has_deleted_files()? {
@@ -211,7 +266,7 @@ pub fn wait_until_quiet(cluster: &Cluster) -> Fallible<()> {
             return Ok(());
         }
     }
-    println!("warning: {:?} is still busy after deleting a topic", cluster.system());
+    println!("warning: {:?} does not become idle", cluster.system());
     Ok(())
 }
 
@@ -243,8 +298,8 @@ pub fn sync_internal(cluster: &Cluster, topic: &str, is_synced: bool) -> Fallibl
     if cluster.system() == System::Vltava {
         return Ok(());
     }
-    let value = if is_synced { 1 } else { i64::MAX };
-    configure(cluster, topic, "flush.messages", &value.to_string())
+    let (name, value) = flush_config(is_synced);
+    configure(cluster, topic, name, value)
 }
 
 fn describe(connection: &mut Connection, name: &str) -> Fallible<MetadataResponse> {

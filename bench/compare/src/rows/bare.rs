@@ -23,6 +23,7 @@ use crate::topics::Topic;
 const PARTITIONS: usize = 6;
 /// Bytes of a record's value.
 pub const RECORD: usize = 1024;
+pub static VALUE: Bytes = Bytes::from_static(&[b'v'; RECORD]);
 /// Records of 1 KiB that fill a batch of 16 KiB, as Kafka's producers count.
 pub const RECORDS_PER_BATCH: usize = 15;
 /// The total size of a batch's values.
@@ -116,6 +117,13 @@ pub fn fill(topic: &Topic, acks: i16, budget: &RequestBudget) -> Fallible<u64> {
 }
 
 fn fill_with(topic: &Topic, acks: i16, records_per_batch: usize, budget: &RequestBudget) -> Fallible<u64> {
+    let records = flood(topic, acks, records_per_batch, budget)?;
+    expect(topic, records)?;
+    Ok(records * RECORD as u64)
+}
+
+/// Writes over one connection per partition. Returns the number of acknowledged records.
+pub fn flood(topic: &Topic, acks: i16, records_per_batch: usize, budget: &RequestBudget) -> Fallible<u64> {
     let requests = (0..topic.leaders.len())
         .map(|partition| request(&topic.name, partition, acks, records_per_batch, false));
     let requests = requests.collect::<Fallible<Vec<_>>>()?;
@@ -128,9 +136,7 @@ fn fill_with(topic: &Topic, acks: i16, records_per_batch: usize, budget: &Reques
             .collect();
         pumps.into_iter().map(|pump| pump.join().expect("the thread does not panic")).sum::<Fallible<u64>>()
     })?;
-    let records = response_count * records_per_batch as u64;
-    expect(topic, records)?;
-    Ok(records * RECORD as u64)
+    Ok(response_count * records_per_batch as u64)
 }
 
 /// Fails unless the topic has exactly as many records as were acknowledged.
@@ -154,6 +160,32 @@ pub fn batches(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
 /// The same with batches of 1 MB, where the disk matters more than the cost of a request.
 pub fn large_batches(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     batches_of(load, RECORDS_PER_LARGE_BATCH)
+}
+
+/// The throughput of [`large_batches`] relative to the disk's, for which a thread per replica appends to a file and
+/// syncs as much at a time as the producers have in flight.
+pub fn large_batches_and_disk(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
+    let brokers = large_batches(load)?[1];
+    let piece = vec![b'v'; PARTITIONS * IN_FLIGHT * RECORDS_PER_LARGE_BATCH * RECORD];
+    let files = (0..load.cluster.count()).map(|_| tempfile::tempfile_in(load.cluster.dir()));
+    let files = files.collect::<Result<Vec<_>, _>>()?;
+    let budget = RequestBudget::new(load.span, piece.len() / files.len());
+    let append = |mut file: &std::fs::File| -> Fallible<u64> {
+        while budget.take() {
+            file.write_all(&piece)?;
+            file.sync_data()?;
+        }
+        Ok(file.metadata()?.len())
+    };
+    let began = Instant::now();
+    let bytes = std::thread::scope(|scope| {
+        let writers: Vec<_> = files.iter().map(|file| scope.spawn(|| append(file))).collect();
+        writers.into_iter().map(|it| it.join().expect("the thread does not panic")).sum::<Fallible<u64>>()
+    })?;
+    let disk = bytes as f64 / files.len() as f64 / 1e6 / began.elapsed().as_secs_f64();
+    drop(files);
+    rustix::fs::sync();
+    Ok(vec![brokers / disk, brokers, disk])
 }
 
 fn batches_of(load: &Load<'_, '_>, records: usize) -> Fallible<Vec<f64>> {

@@ -168,8 +168,15 @@ pub fn open_5k(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     Ok(bare::quantiles(&steady(load, 5_000, PARTITIONS, &|elapsed| elapsed < load.span.time)?.latencies))
 }
 
+/// Latencies of 500 records a second, and how busy the machine is.
+pub fn open_light(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
+    let measured = steady(load, 500, PARTITIONS, &|elapsed| elapsed < 2 * load.span.time)?;
+    Ok([bare::quantiles(&measured.latencies), vec![measured.cost.busy_percent]].concat())
+}
+
 /// What an open loop has measured.
 pub struct OpenLoop {
+    pub cost: Cost,
     pub latencies: Histogram<u64>,
     /// How late the client's own thread woke up for each record: the pauses of the machine.
     pub late_wakeups: Histogram<u64>,
@@ -213,7 +220,7 @@ pub fn steady(
         producer.send(record).map_err(|(error, _)| error)?;
     }
     producer.flush(TIMEOUT)?;
-    meter.stop()?;
+    let cost = meter.stop()?;
     let failed = deliveries.failed.load(Ordering::Relaxed);
     if failed > 0 {
         return Err(format!("{failed} records were not delivered").into());
@@ -221,5 +228,5 @@ pub fn steady(
     bare::expect(&topic, deliveries.delivered.load(Ordering::Relaxed))?;
     topic.delete(load.cluster)?;
     let latencies = deliveries.latencies.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok(OpenLoop { latencies: latencies.clone(), late_wakeups })
+    Ok(OpenLoop { cost, latencies: latencies.clone(), late_wakeups })
 }

@@ -25,6 +25,10 @@ pub struct Position {
 
 /// A request with the limits of Kafka's consumers, without a session.
 pub fn request(topic: &str, positions: &[Position]) -> Vec<u8> {
+    connection::frame(VERSION, &unencoded(topic, positions))
+}
+
+pub fn unencoded(topic: &str, positions: &[Position]) -> FetchRequest {
     let partitions = positions.iter().map(|position| FetchPartition {
         partition: position.partition as i32,
         fetch_offset: position.offset as i64,
@@ -33,14 +37,13 @@ pub fn request(topic: &str, positions: &[Position]) -> Vec<u8> {
     });
     let topic =
         FetchTopic { topic: topic.to_owned(), partitions: partitions.collect(), ..FetchTopic::default() };
-    let request = FetchRequest {
+    FetchRequest {
         max_wait_ms: 500,
         min_bytes: 1,
         max_bytes: RESPONSE_BYTES,
         topics: vec![topic],
         ..FetchRequest::default()
-    };
-    connection::frame(VERSION, &request)
+    }
 }
 
 /// Moves the positions of a request behind the batches of its response, and returns the size of those.

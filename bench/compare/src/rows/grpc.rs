@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
-use tokio::runtime::Runtime;
 use vltava_client::producer::Acks;
-use vltava_client::{Bytes, Client, Consumer, ConsumerOptions, Producer, ProducerOptions, Record, StartAt};
+use vltava_client::{Consumer, ConsumerOptions, Producer, ProducerOptions, Record, StartAt};
 
 use super::{Load, bare, clients, tls};
 use crate::Fallible;
 use crate::load::{Meter, RequestBudget, Span};
+use crate::runtime::run_step;
 use crate::topics::Topic;
 
 const PARTITIONS: usize = 6;
@@ -26,7 +26,7 @@ pub fn produce(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let (records, cost) = clients::produce(load, config, bare::RECORD, clients::BATCH)?;
     let kafka = cost.of_bytes(records * bare::RECORD as u64);
     let topic = Topic::create(load.cluster, "grpc", PARTITIONS, load.is_synced)?;
-    let grpc = Runtime::new()?.block_on(write(load, &topic))?;
+    let grpc = run_step(write(load, &topic))?;
     topic.delete(load.cluster)?;
     Ok(figures(&grpc, &kafka))
 }
@@ -39,9 +39,8 @@ async fn write(load: &Load<'_, '_>, topic: &Topic) -> Fallible<Vec<f64>> {
         batch_size: clients::BATCH,
         ..ProducerOptions::default()
     };
-    let producer = Producer::new(Client::connect(&load.cluster.grpc())?, options);
-    let value = Bytes::from_static(&[b'v'; bare::RECORD]);
-    let record = || Record::new(&topic.name).value(value.clone());
+    let producer = Producer::new(load.cluster.client()?, options);
+    let record = || Record::new(&topic.name).value(bare::VALUE.clone());
     // The first record also connects.
     producer.send(record()).await?.await?;
     let meter = Meter::start(load.cluster)?;
@@ -66,13 +65,13 @@ pub fn consume(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     rustix::fs::sync();
     let config = clients::config(&load.cluster.bootstrap());
     let (cost, bytes) = tls::read(load.cluster, &topic, config)?;
-    let grpc = Runtime::new()?.block_on(read(load, &topic, bytes))?;
+    let grpc = run_step(read(load, &topic, bytes))?;
     topic.delete(load.cluster)?;
     Ok(figures(&grpc, &cost.of_bytes(bytes)))
 }
 
 async fn read(load: &Load<'_, '_>, topic: &Topic, expected: u64) -> Fallible<Vec<f64>> {
-    let mut consumer = Consumer::new(Client::connect(&load.cluster.grpc())?, ConsumerOptions::default());
+    let mut consumer = Consumer::new(load.cluster.client()?, ConsumerOptions::default());
     let meter = Meter::start(load.cluster)?;
     consumer.assign_topic(&topic.name, StartAt::Earliest).await?;
     let mut bytes = 0;

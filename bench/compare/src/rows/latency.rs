@@ -40,7 +40,7 @@ pub fn one_in_flight(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
 pub fn open_1k(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     // Long enough to meet what a broker does every few seconds.
     let time = 2 * load.span.time;
-    let clients::OpenLoop { latencies, late_wakeups } =
+    let clients::OpenLoop { latencies, late_wakeups, .. } =
         clients::steady(load, 1_000, 1, &|elapsed| elapsed < time)?;
     let slowest_sync = disk_syncs(load, load.span.time)?.map_or(f64::NAN, |syncs| millis(&syncs, 1.0));
     let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| millis(&latencies, quantile));

@@ -17,6 +17,8 @@ pub enum GroupType {
     Share,
     /// A consumer group that reads its topic over and over.
     Ordinary,
+    /// A consumer group that reads each record once.
+    Following,
 }
 
 /// What the members of a group do.
@@ -72,6 +74,7 @@ impl Members {
                 configure_group(cluster, &group, "share.auto.offset.reset", "earliest")?;
                 "share"
             }
+            GroupType::Following => "following",
             GroupType::Ordinary => "ordinary",
         };
         let numbers =

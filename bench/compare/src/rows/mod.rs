@@ -2,7 +2,7 @@
 //!
 //! | module | loads |
 //! |---|---|
-//! | `catalog` | the list of all rows |
+//! | `catalog`, `figures` | the list of all rows |
 //! | `bare` | pre-encoded batches over plain sockets: the brokers are the bottleneck |
 //! | `clients` | librdkafka, and Kafka's own tool |
 //! | `backlog` | old records, read from the page cache and from the disk |
@@ -14,6 +14,10 @@
 //! | `grpc` | the gRPC listener, relative to the Kafka listener |
 //! | `groups`, `loading`, `rebalance` | commits, coordinators, members |
 //! | `share`, `members` | share groups, with Kafka's Java client |
+//! | `wide` | many partitions without traffic |
+//! | `faults`, `healing` | failover times and repairs |
+//! | `memory`, `large_cluster`, `stand_ins` | a broker and a controller quorum at scale |
+//! | `pubsub`, `telemetry` | the costs of these features |
 //! | `tls` | librdkafka's throughput with and without TLS |
 //! | `transactions` | the latency of transactions, and the throughput of a transactional producer |
 
@@ -24,22 +28,31 @@ mod catalog;
 mod clients;
 mod compaction;
 mod events;
+mod faults;
 mod fetches;
+mod figures;
 mod groups;
 mod grpc;
+mod healing;
+mod large_cluster;
 mod latency;
 mod loading;
 mod members;
+mod memory;
 mod mirror;
 mod mix;
 mod moves;
+mod pubsub;
 mod rebalance;
 mod share;
+mod stand_ins;
 mod tail;
+mod telemetry;
 mod tls;
 mod transactions;
+mod wide;
 
-pub use catalog::{ALL, MIRROR_SETTINGS};
+pub use catalog::{ALL, HEADLINE, MIRROR_SETTINGS};
 
 use crate::Fallible;
 use crate::load::Span;
@@ -133,11 +146,15 @@ pub struct Load<'a, 'b> {
 pub enum WarmUp {
     /// Nothing: the row measures nodes that have just started.
     None,
+    /// Nothing, and each load gets a new cluster, which it may leave in any state.
+    NewCluster,
     /// Small requests to the cluster. For rows that timers decide, rather than the speed of code.
     Cluster,
     /// Small requests, then the row's own load until the system levels off.
     Load,
 }
+
+pub type LoadFn = fn(&mut Load<'_, '_>) -> Fallible<Vec<f64>>;
 
 /// The definition of a benchmark.
 pub struct Row {
@@ -153,10 +170,57 @@ pub struct Row {
     pub settings: &'static [&'static str],
     pub warm_up: WarmUp,
     /// Returns NaN for a figure that does not apply to the column.
-    pub take: fn(&mut Load<'_, '_>) -> Fallible<Vec<f64>>,
+    pub take: LoadFn,
 }
 
 /// The load that warms a cluster up.
 pub fn warm_up(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     bare::single_records(load)
+}
+
+/// Samples with and without a feature.
+#[derive(Default)]
+struct PairedSamples {
+    with: Vec<f64>,
+    without: Vec<f64>,
+}
+
+impl PairedSamples {
+    /// The ratio of the means, the mean with the feature, and the mean without it.
+    fn ratio_and_means(self) -> Vec<f64> {
+        let [with, without] = [self.with, self.without].map(|all| all.iter().sum::<f64>() / all.len() as f64);
+        vec![with / without, with, without]
+    }
+}
+
+/// Measures with (`true`) and without a feature. The order changes with each pair, so that a drift favours neither.
+fn alternate(pairs: usize, mut measure: impl FnMut(bool) -> Fallible<f64>) -> Fallible<PairedSamples> {
+    let mut samples = PairedSamples::default();
+    for has_feature in [false, true, true, false].into_iter().cycle().take(2 * pairs) {
+        let side = if has_feature { &mut samples.with } else { &mut samples.without };
+        side.push(measure(has_feature)?);
+    }
+    Ok(samples)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_steady_drift_is_not_attributed_to_the_feature() {
+        let mut drift = 0.0;
+        let samples = alternate(2, |has_feature| {
+            drift += 2.0;
+            Ok(drift + 5.0 * f64::from(has_feature))
+        });
+        assert_eq!(samples.unwrap().ratio_and_means(), [2.0, 10.0, 5.0]);
+    }
+
+    #[test]
+    fn each_name_selects_one_row() {
+        for id in ALL.iter().map(|row| &row.id).chain(HEADLINE) {
+            assert_eq!(ALL.iter().filter(|row| row.id == *id).count(), 1, "{id}");
+        }
+    }
 }

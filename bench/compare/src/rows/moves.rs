@@ -21,9 +21,9 @@ pub fn beside(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let topic = Topic::create_unreplicated(cluster, "moved", PARTITIONS, load.is_synced)?;
     let filled = Span { time: Duration::from_secs(300), bytes: load.span.bytes / 2 };
     let bytes = bare::fill(&topic, 1, &RequestBudget::new(filled, bare::BATCH))?;
-    let targets: Vec<_> = leaders(cluster, &topic)?.iter().map(|id| id % cluster.count() + 1).collect();
+    let targets: Vec<_> = leaders(cluster, &topic)?.iter().map(|id| vec![id % cluster.count() + 1]).collect();
     let find = || Topic::find(cluster, &topic.name, PARTITIONS);
-    let has_moved = || Ok(leaders(cluster, &find()?)? == targets);
+    let has_moved = || Ok(leaders(cluster, &find()?)? == targets.concat());
     let figures = background::beside(load, || reassign(cluster, &topic, &targets), has_moved)?;
     bare::expect(&find()?, bytes / bare::RECORD as u64)?;
     topic.delete(cluster)?;
@@ -34,10 +34,10 @@ fn leaders(cluster: &Cluster<'_>, topic: &Topic) -> Fallible<Vec<usize>> {
     topic.leaders.iter().map(|address| Ok(cluster.node_at(address).ok_or("a leader is unknown")?)).collect()
 }
 
-fn reassign(cluster: &Cluster<'_>, topic: &Topic, targets: &[usize]) -> Fallible<()> {
+pub fn reassign(cluster: &Cluster<'_>, topic: &Topic, targets: &[Vec<usize>]) -> Fallible<()> {
     let partitions = (0..).zip(targets).map(|(partition_index, target)| ReassignablePartition {
         partition_index,
-        replicas: Some(vec![*target as i32]),
+        replicas: Some(target.iter().map(|id| *id as i32).collect()),
     });
     let topics = vec![ReassignableTopic { name: topic.name.clone(), partitions: partitions.collect() }];
     let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };

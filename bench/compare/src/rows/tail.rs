@@ -95,7 +95,8 @@ pub fn small_fetches(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let time = load.span.time;
     let meter = Meter::start(load.cluster)?;
     std::thread::scope(|scope| {
-        let producer = scope.spawn(|| produce(&topic, time, || lock().push(Instant::now())));
+        let producer = scope
+            .spawn(|| produce(&topic, PARTITIONS, RECORDS_PER_SECOND, time, || lock().push(Instant::now())));
         consumers.run(time + Duration::from_millis(400), |Position { partition, offset }| {
             let took = lock()[offset as usize * PARTITIONS + partition].elapsed();
             histogram.saturating_record(took.as_micros() as u64);
@@ -112,14 +113,20 @@ pub fn small_fetches(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     Ok([vec![cost.cpu_seconds / (expected as f64 / 1e6)], bare::quantiles(&histogram)].concat())
 }
 
-/// Sends single records to the partitions in turn, and calls `sending` before each.
-fn produce(topic: &Topic, time: Duration, sending: impl Fn()) -> Fallible<()> {
-    let requests = (0..PARTITIONS).map(|partition| bare::request(&topic.name, partition, 1, 1, false));
+/// Sends `rate` records a second to the first partitions in turn, and calls `sending` before each.
+pub fn produce(
+    topic: &Topic,
+    partitions: usize,
+    rate: u32,
+    time: Duration,
+    sending: impl Fn(),
+) -> Fallible<()> {
+    let requests = (0..partitions).map(|partition| bare::request(&topic.name, partition, 1, 1, false));
     let requests = requests.collect::<Fallible<Vec<_>>>()?;
     let mut connection = Connection::open(&topic.leaders[0])?;
     let began = Instant::now();
     for (number, request) in (0..).zip(requests.iter().cycle()).take_while(|_| began.elapsed() < time) {
-        let due = began + Duration::from_secs(1) * number / RECORDS_PER_SECOND;
+        let due = began + Duration::from_secs(1) * number / rate;
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
         sending();
         connection.send(request)?;

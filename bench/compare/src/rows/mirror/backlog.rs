@@ -9,7 +9,6 @@ use super::link::{Link, wait_for_records};
 use super::{COMPRESSED, PARTITIONS};
 use crate::Fallible;
 use crate::load::{Meter, RequestBudget, Span};
-use crate::process::Process;
 use crate::rows::{Load, bare, events};
 use crate::source::Route;
 use crate::topics::Topic;
@@ -83,7 +82,7 @@ fn copy(load: &mut Load<'_, '_>, route: Route, record_bytes: usize, bytes: u64) 
         return Err(format!("the source has {records} records, the copy {copied}").into());
     }
     let mirrored = cost.of_bytes((records - copied_before) * record_bytes as u64);
-    let memory = cluster.mirror_maker().map_or(Ok(f64::NAN), Process::resident_kb)? / 1e3;
+    let memory = cluster.mirror_maker().map_or(Ok(f64::NAN), |process| process.memory_kb("VmRSS"))? / 1e3;
     link.close(cluster)?;
 
     let mut direct = vec![f64::NAN; 2];

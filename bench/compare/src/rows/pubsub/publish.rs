@@ -1,8 +1,9 @@
 //! `PubSub.PublishStream` without tokens, compared with idempotent `Log.Produce`.
 
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use hdrhistogram::Histogram;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -14,11 +15,10 @@ use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::produce_request::Payload;
 use vltava_proto::v1::{InitProducerRequest, PlainRecords, ProduceRequest, Record};
 
-use super::{Route, TOPIC, TopicCluster, compare, megabytes, run_step};
-use crate::load::{Latencies, Span};
-use crate::report::{Row, Target};
-use crate::rows::Bench;
-use crate::{Fallible, topics};
+use super::{Route, TOPIC, TopicCluster, compare, megabytes};
+use crate::Fallible;
+use crate::rows::{Load, bare};
+use crate::runtime::run_step;
 
 /// The data in flight for each partition.
 #[derive(Clone, Copy)]
@@ -34,61 +34,49 @@ pub(super) struct StreamResult {
     /// Includes the warm-up.
     pub acked_records: u64,
     measured_records: u64,
-    latencies: Latencies,
+    latencies: Histogram<u64>,
 }
 
-pub fn throughput(bench: &Bench, row: &mut Row) -> Fallible<()> {
-    const PARTITIONS: u32 = 6;
-    row.setting = format!(
-        "3 nodes, {PARTITIONS} partitions, acks=all, {} requests of {} keyed records in flight per partition; one \
-         PublishStream without tokens, alternating with an idempotent Log.Produce stream to each partition's leader",
-        FULL_WINDOW.requests, FULL_WINDOW.records_per_request
-    );
-    let nodes = TopicCluster::start(bench, PARTITIONS)?;
-    compare(bench, row, "MB/s", Target::AtLeast(0.6), |route| {
-        let streams = write(bench, &nodes, route, FULL_WINDOW, bench.span)?;
-        let records = streams.iter().map(|stream| stream.measured_records).sum();
-        Ok(megabytes(records) / bench.span.measured.as_secs_f64())
+pub fn throughput(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
+    let nodes = TopicCluster::new(load.cluster, 6)?;
+    let time = load.span.time / 2;
+    compare(|route| {
+        let records =
+            write(&nodes, route, FULL_WINDOW, time)?.iter().map(|stream| stream.measured_records).sum();
+        Ok(megabytes(records) / time.as_secs_f64())
     })
 }
 
-pub fn latency(bench: &Bench, row: &mut Row) -> Fallible<()> {
-    row.setting =
-        "3 nodes, 1 partition, acks=all, p50; PublishStream without tokens at a follower, alternating with \
-                   idempotent Log.Produce at the leader"
-            .to_owned();
-    let nodes = TopicCluster::start(bench, 1)?;
+pub fn latency(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
+    let nodes = TopicCluster::new(load.cluster, 1)?;
     let window = SendWindow { requests: 1, records_per_request: 1 };
-    compare(bench, row, "ms", Target::AtMost(1.6), |route| {
-        Ok(write(bench, &nodes, route, window, bench.span)?[0].latencies.ms(0.5))
-    })
+    compare(|route| Ok(bare::quantiles(&write(&nodes, route, window, load.span.time / 2)?[0].latencies)[0]))
 }
 
 /// Writes to all partitions, and verifies that the topic has grown by the acknowledged records.
 pub(super) fn write(
-    bench: &Bench,
     nodes: &TopicCluster,
     route: Route,
     window: SendWindow,
-    span: Span,
+    time: Duration,
 ) -> Fallible<Vec<StreamResult>> {
-    let before: u64 = run_step(bench, topics::end_offsets(&nodes.client, TOPIC))?.values().sum();
-    let streams: Vec<StreamResult> = run_step(bench, async {
+    let before = nodes.topic.records()?;
+    let streams: Vec<StreamResult> = run_step(async {
         let mut tasks = JoinSet::new();
         match route {
             Route::Direct => {
                 for (partition, record) in (0..).zip(nodes.records()) {
-                    tasks.spawn(produce(nodes.leader(partition)?, partition, record, window, span));
+                    tasks.spawn(produce(nodes.leader(partition)?, partition, record, window, time));
                 }
             }
             Route::PubSub => {
-                tasks.spawn(publish(nodes.connect_pubsub()?, nodes.records(), window, span));
+                tasks.spawn(publish(nodes.connect_pubsub()?, nodes.records(), window, time));
             }
         }
-        tasks.join_all().await.into_iter().collect()
+        tasks.join_all().await.into_iter().collect::<Fallible<_>>()
     })?;
     let acked: u64 = streams.iter().map(|stream| stream.acked_records).sum();
-    topics::verify(&bench.runtime, &nodes.cluster.servers(), TOPIC, before + acked)?;
+    bare::expect(&nodes.topic, before + acked)?;
     Ok(streams)
 }
 
@@ -97,7 +85,7 @@ async fn produce(
     partition: u32,
     record: Record,
     window: SendWindow,
-    span: Span,
+    time: Duration,
 ) -> Fallible<StreamResult> {
     let producer = log.init_producer(InitProducerRequest {}).await?.into_inner();
     let count = window.records_per_request;
@@ -114,14 +102,14 @@ async fn produce(
         Some(error) => Err(error.message.into()),
         None => Ok(1),
     });
-    keep_in_flight(triggers, acks, count as u64, span).await
+    keep_in_flight(triggers, acks, count as u64, time).await
 }
 
 async fn publish(
     mut pubsub: PubSubClient<Channel>,
     records: Vec<Record>,
     window: SendWindow,
-    span: Span,
+    time: Duration,
 ) -> Fallible<StreamResult> {
     let count = records.len() * window.records_per_request;
     let request = PublishRequest::new(TOPIC, records.into_iter().cycle().take(count));
@@ -134,7 +122,7 @@ async fn publish(
             None => Ok(responses.len()),
         }
     });
-    keep_in_flight(triggers, acks, count as u64, span).await
+    keep_in_flight(triggers, acks, count as u64, time).await
 }
 
 /// Each trigger sends a request, and the channel's capacity is the number in flight. `acks` yields the number of
@@ -143,11 +131,12 @@ async fn keep_in_flight(
     triggers: mpsc::Sender<()>,
     mut acks: impl Stream<Item = Fallible<usize>> + Unpin,
     records_per_request: u64,
-    span: Span,
+    time: Duration,
 ) -> Fallible<StreamResult> {
-    let mut result = StreamResult { acked_records: 0, measured_records: 0, latencies: Latencies::new()? };
+    let mut result = StreamResult { acked_records: 0, measured_records: 0, latencies: bare::latencies()? };
     let mut send_times = VecDeque::new();
-    let measured = span.warm_up..span.warm_up + span.measured;
+    let warm_up = time / 3;
+    let measured = warm_up..warm_up + time;
     let start = Instant::now();
     loop {
         while send_times.len() < triggers.max_capacity() && start.elapsed() < measured.end {
@@ -163,7 +152,7 @@ async fn keep_in_flight(
             result.acked_records += records_per_request;
             if measured.contains(&start.elapsed()) {
                 result.measured_records += records_per_request;
-                result.latencies.record(sent.elapsed());
+                result.latencies.saturating_record(sent.elapsed().as_micros() as u64);
             }
         }
     }

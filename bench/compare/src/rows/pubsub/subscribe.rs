@@ -19,11 +19,10 @@ use vltava_proto::v1::{
     Record, new_group_offset,
 };
 
-use super::{Route, TOPIC, TopicCluster, compare, megabytes, publish, run_step};
+use super::{Route, TOPIC, TopicCluster, compare, megabytes, publish};
 use crate::Fallible;
-use crate::load::Span;
-use crate::report::{Row, Target};
-use crate::rows::Bench;
+use crate::rows::Load;
+use crate::runtime::run_step;
 
 const GROUP: &str = "readers";
 const PARTITIONS: u32 = 6;
@@ -33,30 +32,24 @@ const RECORDS_IN_FLIGHT: u32 = 1_000 * PARTITIONS;
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 const QUEUED_REQUESTS_MAX: usize = 64;
 
-pub fn throughput(bench: &Bench, row: &mut Row) -> Fallible<()> {
-    let nodes = TopicCluster::start(bench, PARTITIONS)?;
-    let fill = Span { warm_up: Duration::ZERO, measured: Duration::from_secs(3) };
-    let streams = publish::write(bench, &nodes, Route::Direct, publish::FULL_WINDOW, fill)?;
+pub fn throughput(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
+    let nodes = TopicCluster::new(load.cluster, PARTITIONS)?;
+    let streams = publish::write(&nodes, Route::Direct, publish::FULL_WINDOW, load.span.time / 2)?;
     let backlog = streams.iter().map(|stream| stream.acked_records).sum();
-    row.setting = format!(
-        "3 nodes, {PARTITIONS} partitions, {:.0} MB read repeatedly and timed from the first to the last delivery, \
-         {RECORDS_IN_FLIGHT} records in flight, commits every {COMMIT_INTERVAL:?}; one Subscribe stream, alternating \
-         with a group member that has a Log.Consume stream to each partition's leader",
-        megabytes(backlog)
-    );
+    rustix::fs::sync();
     let rate_during = |route, duration| -> Fallible<f64> {
         let mut records = 0;
         let mut time = Duration::ZERO;
         while time < duration {
-            let progress = run_step(bench, read_backlog(&nodes, route, backlog))?;
+            let progress = run_step(read_backlog(&nodes, route, backlog))?;
             records += progress.timed_records;
             time += progress.time;
         }
         Ok(megabytes(records) / time.as_secs_f64())
     };
-    compare(bench, row, "MB/s", Target::AtLeast(0.6), |route| {
-        rate_during(route, bench.span.warm_up)?;
-        rate_during(route, bench.span.measured)
+    compare(|route| {
+        rate_during(route, load.span.time / 6)?;
+        rate_during(route, load.span.time / 2)
     })
 }
 
@@ -104,7 +97,7 @@ impl ReadProgress {
 }
 
 /// Rewinds the group, reads the topic once, and verifies that all records are committed.
-async fn read_backlog(nodes: &TopicCluster, route: Route, backlog: u64) -> Fallible<ReadProgress> {
+async fn read_backlog(nodes: &TopicCluster<'_>, route: Route, backlog: u64) -> Fallible<ReadProgress> {
     let admin = Admin::new(nodes.client.clone());
     let to = Some(new_group_offset::To::Offset(0));
     let starts = (0..PARTITIONS).map(|partition| NewGroupOffset { topic: TOPIC.to_owned(), partition, to });
@@ -122,13 +115,13 @@ async fn read_backlog(nodes: &TopicCluster, route: Route, backlog: u64) -> Falli
     Ok(progress)
 }
 
-async fn consume(nodes: &TopicCluster, coordinator: u32, backlog: u64) -> Fallible<ReadProgress> {
+async fn consume(nodes: &TopicCluster<'_>, coordinator: u32, backlog: u64) -> Fallible<ReadProgress> {
     let (actions, queued) = mpsc::channel(QUEUED_REQUESTS_MAX);
     let join =
         JoinGroup { group_id: GROUP.to_owned(), topics: vec![TOPIC.to_owned()], ..JoinGroup::default() };
     actions.send(GroupAction::Join(join)).await?;
     let requests = ReceiverStream::new(queued).map(|action| v1::SubscribeRequest { action: Some(action) });
-    let channel = nodes.client.channel(&nodes.cluster.grpc_address(coordinator))?;
+    let channel = nodes.client.channel(nodes.cluster.grpc_address(coordinator as usize))?;
     let mut events = ConsumerGroupClient::new(channel).subscribe(requests).await?.into_inner();
     while !matches!(events.message().await?.ok_or("the join failed")?.event, Some(Event::Assigned(_))) {}
 
@@ -170,7 +163,7 @@ async fn consume(nodes: &TopicCluster, coordinator: u32, backlog: u64) -> Fallib
     Ok(progress)
 }
 
-async fn subscribe(nodes: &TopicCluster, backlog: u64) -> Fallible<ReadProgress> {
+async fn subscribe(nodes: &TopicCluster<'_>, backlog: u64) -> Fallible<ReadProgress> {
     let mut subscriber = Subscriber::join(nodes.connect_pubsub()?, GROUP).await?;
     let mut progress = ReadProgress::default();
     while progress.records() < backlog {
