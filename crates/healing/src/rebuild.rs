@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use vltava_metadata::PartitionImage;
+use vltava_metadata::{Image, PartitionImage};
 use vltava_model::{NodeId, TopicPartition};
 use vltava_planner::{Obstacle, Relocation};
 use vltava_proto::v1::RepairKind;
@@ -26,11 +26,16 @@ struct OfflineReplica {
 pub(crate) struct Rebuilder {
     /// Replicas that catch up in another directory of their broker. They are not part of a reassignment.
     in_place: BTreeSet<OfflineReplica>,
+    /// Whether those that an earlier controller started have been looked for.
+    has_resumed: bool,
 }
 
 impl Rebuilder {
     pub fn plan(&mut self, round: &mut HealingRound) {
         let image = round.image;
+        if !std::mem::replace(&mut self.has_resumed, true) {
+            self.in_place.extend(refilling(image));
+        }
         self.in_place.retain(|replica| {
             image.partition(replica.of).is_some_and(|partition| {
                 partition.emptied.contains(&replica.node) && fault(image, partition, replica.node).is_none()
@@ -89,6 +94,17 @@ impl OfflineReplica {
     fn cause(self) -> RepairCause {
         RepairCause::new(self.kind, self.node)
     }
+}
+
+/// The replicas that have lost their data, and catch up on the same broker. The metadata does not record the cause, so
+/// those of a replaced disk or a corrupted log count too.
+fn refilling(image: &Image) -> impl Iterator<Item = OfflineReplica> {
+    image.partitions().filter(|(_, partition)| partition.leader.is_some()).flat_map(|(of, partition)| {
+        let nodes = partition.emptied.iter().copied();
+        nodes
+            .filter(|node| !partition.adding.contains(node) && !partition.removing.contains(node))
+            .map(move |node| OfflineReplica { of, node, kind: RepairKind::FailedDirectory })
+    })
 }
 
 fn starts_in(round: &HealingRound, replica: OfflineReplica) -> Duration {

@@ -20,6 +20,9 @@ fn a_failed_directory_is_rebuilt_in_place_as_far_as_it_fits() {
     assert_eq!((after.directory_of(NodeId::new(3)), raw(&after.emptied)), (Some(disk(3, 1)), vec![3]));
     assert!(after.leader_epoch > before.leader_epoch);
     assert_eq!((it.states(), it.plan.repairs[0].replicas), (vec![Running], 2));
+    it.fail_over();
+    it.pass(1);
+    assert_eq!((it.states(), it.plan.repairs[0].replicas), (vec![Running], 2));
     it.settle();
     assert_eq!((raw(&it.cluster.partition(topic, 1).replicas), it.states()), (vec![1, 2, 4], vec![]));
 }
