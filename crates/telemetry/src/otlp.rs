@@ -66,7 +66,7 @@ pub fn decode(
         BatchError::DecompressedTooLarge { .. } => TooLarge,
         _ => Malformed,
     })?;
-    let mut resources = FieldReader(&data);
+    let mut resources = ProtobufFields(&data);
     while let Some(mut scopes) = resources.next_message(RESOURCE_METRICS)? {
         while let Some(mut metrics) = scopes.next_message(SCOPE_METRICS)? {
             while let Some(metric) = metrics.next_message(METRICS)? {
@@ -86,7 +86,7 @@ pub fn decode(
 /// A distribution becomes two series: its count and its sum.
 fn read_metric(
     name: &str,
-    mut metric: FieldReader<'_>,
+    mut metric: ProtobufFields<'_>,
     series: &mut Vec<ClientMetric>,
     series_max: usize,
 ) -> Result<(), PushError> {
@@ -124,7 +124,7 @@ fn read_metric(
 }
 
 /// Returns `KEY=VALUE` pairs, sorted and separated by commas. Attributes that are not scalars are left out.
-fn read_labels(mut point: FieldReader<'_>, attributes: u64) -> Result<String, PushError> {
+fn read_labels(mut point: ProtobufFields<'_>, attributes: u64) -> Result<String, PushError> {
     let mut labels = Vec::new();
     let mut bytes = 0;
     while let Some(mut attribute) = point.next_message(attributes)? {
@@ -149,15 +149,15 @@ fn read_labels(mut point: FieldReader<'_>, attributes: u64) -> Result<String, Pu
 
 /// The unread fields of a protobuf message.
 #[derive(Clone, Copy)]
-struct FieldReader<'a>(&'a [u8]);
+struct ProtobufFields<'a>(&'a [u8]);
 
 enum FieldValue<'a> {
     /// A varint, or the bits of a fixed-width number.
     Number(u64),
-    Bytes(FieldReader<'a>),
+    Bytes(ProtobufFields<'a>),
 }
 
-impl<'a> FieldReader<'a> {
+impl<'a> ProtobufFields<'a> {
     fn next_field(&mut self) -> Result<Option<(u64, FieldValue<'a>)>, PushError> {
         if self.0.is_empty() {
             return Ok(None);
