@@ -304,6 +304,8 @@ impl RecoveryScan {
         }
         // The marker of a transaction may be among the lost batches, and nobody sends it again.
         self.producers.begin_at(at);
+        // So may newer epochs. With a stale one, the leader would send this log back to where that ended.
+        self.epochs = LeaderEpochs::new();
         self.move_to(at);
         Ok(())
     }

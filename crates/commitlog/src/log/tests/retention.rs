@@ -1,12 +1,14 @@
 //! Which segments retention deletes, by size and by time.
 
+use std::path::Path;
 use std::time::Duration;
 
 use vltava_model::batch::{BatchBuilder, Compression};
 use vltava_model::{LeaderEpoch, Offset};
-use vltava_storage::MemoryStorage;
+use vltava_storage::{MemoryStorage, Storage};
 
 use super::basics::{all, at, fill, open, open_with, small};
+use super::damage::DIR;
 use crate::log::testing::{batch_at, positioned};
 use crate::log::*;
 
@@ -219,4 +221,20 @@ fn a_log_without_records_comes_back_with_no_older_epoch_than_it_had() {
     drop(log);
     // A leader would answer that this epoch ends at 3, and the log would go back there.
     assert_ne!(open_with(&storage, small(), input).epochs().latest(), Some(LeaderEpoch::new(1)));
+}
+
+#[test]
+fn a_log_that_is_torn_below_its_start_does_not_come_back_with_an_older_epoch() {
+    let storage = MemoryStorage::new();
+    let mut log = open(&storage);
+    let first = batch_at(0, 1, 3);
+    log.append(&first, 0).unwrap();
+    log.append(&batch_at(3, 2, 3), 0).unwrap();
+    log.advance_log_start(at(6)).unwrap();
+    drop(log);
+    let segment = storage.open(&Path::new(DIR).join("00000000000000000000.log")).unwrap();
+    segment.set_len(first.bytes().len() as u64 + 1).unwrap();
+    let input = RecoveryInput { recovery_point: Some(at(0)), now_ms: 1, ..RecoveryInput::default() };
+    let log = open_with(&storage, small(), input);
+    assert_eq!((log.log_end(), log.epochs().latest()), (at(6), None));
 }
