@@ -110,6 +110,11 @@ fn successor(
             earlier.filter(|id| Some(*id) != after.source_topic_id).take(FORMER_IDS_MAX).collect();
     } else {
         let before = find_state(view, mirror, topic)?;
+        // A resync or a reversal has completed since the request was planned, and nothing would undo this stop.
+        if transition.attach && after.state == MirrorState::Stopped && !before.is_demoted {
+            let what = format!("another request has made topic {} a copy: repeat the command", topic.name);
+            return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, what));
+        }
         after.source_topic_id = before.source_topic_id.or(after.source_topic_id);
         after.former_topic_ids.clone_from(&before.former_topic_ids);
         after.is_demoted = before.is_demoted && after.state == MirrorState::Stopped;

@@ -219,6 +219,14 @@ fn a_primary_is_attached_only_on_request_and_can_be_detached() {
 }
 
 #[test]
+fn a_late_attachment_does_not_stop_a_topic_that_follows() {
+    let (mut cluster, topic) = following();
+    let late = MirrorTransition { attach: true, ..transition(topic, Stopped) };
+    assert_eq!(change(&mut cluster, only(late)), Err(ErrorCode::InvalidUpdateVersion));
+    assert_eq!(mirrored(&cluster, topic).state, Following);
+}
+
+#[test]
 fn overrides_that_release_0_4_0_cannot_read_need_level_5() {
     for (name, value) in [("orders:retention.ms", "1"), ("cleanup.policy", "")] {
         let configs = vec![v1::KeptConfig { name: name.into(), value: value.into() }];
@@ -306,7 +314,7 @@ fn missed_tombstones_need_the_level_and_outlast_a_resume_and_a_failover() {
         let step = MirrorTransition {
             clear_missed: true,
             failover: true,
-            attach: true,
+            attach: mirrored(&cluster, orders).state == Promoted,
             ..transition(orders, state)
         };
         change(&mut cluster, only(step)).unwrap();
