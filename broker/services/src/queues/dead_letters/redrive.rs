@@ -65,6 +65,7 @@ pub async fn redrive(
 ) -> Result<Results, Refusal> {
     let broker = partition.broker();
     redrive_rules::check_not_mirrored(broker, partition.topic_id())?;
+    redrive_rules::check_clock(broker, &partition.group)?;
     let to = to.map(|name| writable(broker, caller, TopicRef::named(name))).transpose()?;
     let state = finish_step(partition).await?;
     let NamedLetters { letters, mut results, empty } = select(partition, &state, offsets).await?;
@@ -153,6 +154,7 @@ async fn finish_step(partition: &DeadLetterPartition) -> Result<Arc<DeadLetterSt
         }
         rest = &rest[rest.partition_point(|(offset, _)| *offset < page.next)..];
     }
+    redrive_rules::check_clock(partition.broker(), &partition.group)?;
     Ok(send(partition, producer, records).await?.1)
 }
 

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use vltava_broker_core::cluster_time::HoldReason;
+use vltava_broker_core::configs;
 use vltava_broker_core::requests::schema_ids::SchemaIdCheck;
 use vltava_broker_core::requests::target::delivery_chain;
 use vltava_broker_core::state::BrokerState;
@@ -16,6 +18,17 @@ use super::encoder::BatchEncoder;
 use super::headers::{Letter, TransactionState};
 use super::originals::Originals;
 use super::topic::is_dead_letter_topic_of;
+
+/// A redriven record gets this broker's time. With a clock that is behind, its time to live would be over at once.
+pub fn check_clock(state: &BrokerState, group: &GroupId) -> Result<(), Refusal> {
+    if let Err(why @ HoldReason::Unconfirmed) = state.clock.certain_ms()
+        && configs::share_group(&state.image(), &state.options, group.as_str()).record_ttl_ms.is_some()
+    {
+        let message = format!("a group with share.record.ttl.ms cannot redrive records now: {why}");
+        return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
+    }
+    Ok(())
+}
 
 /// `record` does not have the header `redriven-for` yet.
 pub async fn check_destination(
@@ -138,4 +151,27 @@ pub async fn transaction_refusal(
         }
     };
     Ok(Some(Refusal::new(ErrorCode::PolicyViolation, message)))
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_broker_testing as testing;
+    use vltava_metadata::{ConfigTarget, Image, record};
+    use vltava_model::{ClusterId, Level, MetadataOffset};
+    use vltava_storage::MemoryStorage;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_group_with_a_time_to_live_needs_a_confirmed_clock() {
+        let state = testing::state(&MemoryStorage::new());
+        let ttl =
+            record::config(&ConfigTarget::Group("expiring".into()), "share.record.ttl.ms", Some("60000"));
+        let records = [record::cluster(ClusterId::new(5)), record::level(Level::HIGHEST), ttl];
+        state.image.store(Arc::new(Image::empty().replayed(MetadataOffset::ZERO, &records).unwrap()));
+        let may_redrive = || ["plain", "expiring"].map(|group| check_clock(&state, &group.into()).is_ok());
+        assert_eq!(may_redrive(), [true, false]);
+        state.clock.update(state.node_id, &[], 1);
+        assert_eq!(may_redrive(), [true, true]);
+    }
 }
