@@ -198,6 +198,10 @@ impl Harness for SimHarness {
         At::nanos(clock::now() * 1_000_000)
     }
 
+    fn log(&self, line: &str) {
+        tracing::info!("{line}");
+    }
+
     fn report(&self, violation: String) {
         self.history.report(violation);
     }
