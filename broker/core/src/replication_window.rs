@@ -6,21 +6,27 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-/// Released bytes get a message of their own from this amount on.
-const GRANT_THRESHOLD: u64 = 64 * 1024;
+/// Released bytes get a message of their own once they reach this fraction of the window.
+const GRANT_DIVISOR: u64 = 8;
 
 /// Bytes of the window that can be granted to the leader again.
-#[derive(Default)]
 pub struct ReleasedBytes {
     bytes: AtomicU64,
+    grant_threshold: u64,
     /// Notified when there is something to send to the leader.
     pub changed: Notify,
 }
 
 impl ReleasedBytes {
-    /// Releases bytes that will not be appended.
+    pub fn new(window: u64) -> Self {
+        Self { bytes: AtomicU64::new(0), grant_threshold: window / GRANT_DIVISOR, changed: Notify::new() }
+    }
+
+    /// Releases bytes. Small amounts are granted with the next progress report.
     pub fn add(&self, bytes: u64) {
-        self.bytes.fetch_add(bytes, Ordering::AcqRel);
+        if self.bytes.fetch_add(bytes, Ordering::AcqRel) + bytes >= self.grant_threshold {
+            self.changed.notify_one();
+        }
     }
 
     pub fn take(&self) -> u64 {
@@ -42,10 +48,24 @@ impl WindowPermit {
 
 impl Drop for WindowPermit {
     fn drop(&mut self) {
-        let before = self.released.bytes.fetch_add(self.bytes, Ordering::AcqRel);
-        // Small amounts are sent with the next progress report.
-        if before < GRANT_THRESHOLD && before + self.bytes >= GRANT_THRESHOLD {
-            self.released.changed.notify_one();
-        }
+        self.released.add(self.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    /// No progress report follows discarded bytes, so without a grant they could stall the stream.
+    #[test]
+    fn appended_and_discarded_bytes_ask_for_a_grant_at_an_eighth_of_the_window() {
+        let released = Arc::new(ReleasedBytes::new(8 << 20));
+        drop(WindowPermit::new((1 << 20) - 1, released.clone()));
+        assert!(released.changed.notified().now_or_never().is_none());
+        released.add(1);
+        assert!(released.changed.notified().now_or_never().is_some());
+        assert_eq!(released.take(), 1 << 20);
     }
 }

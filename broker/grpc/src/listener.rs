@@ -38,7 +38,9 @@ use vltava_proto::v1::store_admin_server::StoreAdminServer;
 use vltava_proto::v1::transaction_admin_server::TransactionAdminServer;
 use vltava_proto::v1::transaction_peer_server::TransactionPeerServer;
 use vltava_proto::v1::transactional_producer_server::TransactionalProducerServer;
-use vltava_transport::{GrpcServer, LazyService, Listener, WithRequests, WithResponseGuards};
+use vltava_transport::{
+    GrpcServer, LazyService, Listener, WithEncodedMessages, WithRequests, WithResponseGuards,
+};
 
 use crate::access::AccessService;
 use crate::activity::ActivityService;
@@ -145,7 +147,7 @@ fn with_data_services(routes: Routes, services: Services) -> Routes {
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     routes
         .add_service(WithResponseGuards(log))
-        .add_service(WithRequests(replica))
+        .add_service(WithEncodedMessages(WithRequests(replica)))
         .add_service(groups)
         .add_service(WithResponseGuards(share_groups))
         .add_service(queue)

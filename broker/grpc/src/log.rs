@@ -205,8 +205,7 @@ impl Replica for ReplicaService {
     ) -> Result<Response<Self::ReplicateStream>, Status> {
         authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
             .map_err(status::from_refusal)?;
-        let responses = replication::leader::serve(self.state.clone(), request.into_inner()).await?;
-        Ok(Response::new(ReceiverStream::new(responses)))
+        replication::leader::serve(self.state.clone(), request.into_inner()).await
     }
 
     async fn describe_compaction(

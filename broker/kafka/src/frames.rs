@@ -1,5 +1,5 @@
-//! Reads request frames from a stream: a four-byte length, then that many bytes. The buffer grows with the
-//! bytes received, not with the announced length.
+//! Reads request frames from a stream: a four-byte length, then that many bytes. Only a limited buffer is
+//! allocated for bytes that have not arrived.
 
 use std::io;
 use std::time::Duration;
@@ -9,8 +9,9 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::lazy_timeout::lazy_timeout;
 
-/// The most that is allocated ahead of the bytes received.
-const PREALLOCATION_MAX: usize = 64 * 1024;
+/// The most that is allocated before any bytes are received. Growing a buffer copies it, so this covers the clients'
+/// default request size of about 1 MiB. A large request has reserved its memory by then.
+const PREALLOCATION_MAX: usize = 2 << 20;
 
 /// The shortest request: API key, version and correlation id.
 const REQUEST_MIN: usize = 8;

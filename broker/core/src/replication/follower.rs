@@ -32,7 +32,7 @@ use crate::links::Links;
 use crate::registration::Registration;
 use crate::replication_window::{ReleasedBytes, WindowPermit};
 use crate::shard::command::{Command, LeaderResponse, LeaderStart};
-use crate::shard::handle::ShardHandle;
+use crate::shard::handle::{CommandBurst, ShardHandle};
 use crate::shard::shared::ReadStatus;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(1000));
@@ -182,7 +182,8 @@ impl Followers {
             return;
         }
         let stream = streams.by_leader.entry(leader).or_insert_with(|| {
-            let stream = Arc::new(Stream { leader, pending: Mutex::default(), released: Arc::default() });
+            let released = Arc::new(ReleasedBytes::new(self.context.window));
+            let stream = Arc::new(Stream { leader, pending: Mutex::default(), released });
             self.runtime.spawn(run(stream.clone(), self.context.clone()));
             stream
         });
@@ -431,8 +432,9 @@ async fn receive(
     slots: &mut Slots,
     message: LeaderMessage,
 ) -> Result<(), Status> {
+    let burst = &mut CommandBurst::default();
     for reply in message.replies {
-        handle_reply(slots, reply).await;
+        handle_reply(burst, slots, reply).await;
     }
     for data in message.data.chunk_by(|one, next| one.slot == next.slot) {
         let Some(followed) = slots.by_slot.get(&data[0].slot) else {
@@ -451,7 +453,7 @@ async fn receive(
             );
             Status::data_loss(error.to_string())
         })?;
-        followed.shard.send_waiting(command).await;
+        burst.send(&followed.shard, command).await;
     }
     for mark in message.watermarks {
         let Some(followed) = slots.by_slot.get(&mark.slot) else { continue };
@@ -459,7 +461,7 @@ async fn receive(
             high_watermark: Offset::new(mark.high_watermark),
             log_start: Offset::new(mark.log_start_offset),
         };
-        send_to_shard(followed, response).await;
+        send_to_shard(burst, followed, response).await;
     }
     for begins in message.log_starts {
         let Some(topic) = TopicId::from_slice(&begins.topic_id) else { continue };
@@ -468,16 +470,20 @@ async fn receive(
         if suspended.epoch == LeaderEpoch::new(begins.leader_epoch) {
             let log_start = Offset::new(begins.log_start_offset);
             // Only the log start is known to be committed.
-            send_to_shard(suspended, LeaderResponse::Watermark { high_watermark: log_start, log_start })
-                .await;
+            send_to_shard(
+                burst,
+                suspended,
+                LeaderResponse::Watermark { high_watermark: log_start, log_start },
+            )
+            .await;
         }
     }
     Ok(())
 }
 
-async fn send_to_shard(followed: &FollowedPartition, response: LeaderResponse) {
+async fn send_to_shard(burst: &mut CommandBurst, followed: &FollowedPartition, response: LeaderResponse) {
     let command = Command::LeaderResponse { partition: followed.partition, epoch: followed.epoch, response };
-    followed.shard.send_waiting(command).await;
+    burst.send(&followed.shard, command).await;
 }
 
 /// The total size of the batches in `pieces`, in bytes.
@@ -508,7 +514,7 @@ fn batches(
     })
 }
 
-async fn handle_reply(slots: &mut Slots, reply: FollowReply) {
+async fn handle_reply(burst: &mut CommandBurst, slots: &mut Slots, reply: FollowReply) {
     let Some(followed) = slots.by_slot.get(&reply.slot).cloned() else { return };
     let response = match reply.outcome {
         Some(follow_reply::Outcome::Accepted(mark)) => {
@@ -516,7 +522,7 @@ async fn handle_reply(slots: &mut Slots, reply: FollowReply) {
                 high_watermark: Offset::new(mark.high_watermark),
                 log_start: Offset::new(mark.log_start_offset),
             };
-            send_to_shard(&followed, accepted).await;
+            send_to_shard(burst, &followed, accepted).await;
             return;
         }
         Some(follow_reply::Outcome::Diverging(diverging)) => LeaderResponse::Diverging {
@@ -540,5 +546,5 @@ async fn handle_reply(slots: &mut Slots, reply: FollowReply) {
         None => return,
     };
     slots.remove(followed.partition);
-    send_to_shard(&followed, response).await;
+    send_to_shard(burst, &followed, response).await;
 }

@@ -8,6 +8,7 @@ mod backlog;
 mod congestion_window;
 mod copier;
 mod copy_queue;
+mod encoding;
 mod sender;
 mod subscription;
 mod throttle;
@@ -20,7 +21,8 @@ use sender::{Credit, Sender, SenderCommand};
 use subscription::Subscription;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
-use tonic::{Status, Streaming};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Response, Status, Streaming};
 use vltava_model::{
     BrokerEpoch, DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition,
 };
@@ -30,9 +32,10 @@ use vltava_proto::v1::{
     Diverging, Follow, FollowReply, FollowerMessage, LeaderMessage, LogStart, Progress, ReplicaHello,
     Suspension, Watermark, follow_reply,
 };
+use vltava_transport::EncodedMessages;
 
 use crate::shard::command::{Command, LeaderStart, Subscribe, SubscribeOutcome};
-use crate::shard::handle::PartitionHandle;
+use crate::shard::handle::{CommandBurst, PartitionHandle};
 use crate::shard::shared::ReadStatus;
 use crate::state::BrokerState;
 use crate::wake_set::WakeSet;
@@ -49,23 +52,24 @@ const SLOTS_MAX: usize = 200_000;
 /// Up to this many progress reports of one message may be applied on this task. More are worth a shard's wake-up.
 const INLINE_REPORTS_MAX: usize = 4;
 
-/// Serves one stream until it ends, and returns the response stream. Fails if the first message is not a
-/// valid hello.
+/// Serves one stream until it ends. The response carries [`EncodedMessages`], and its own stream only a final error.
+/// Fails if the first message is not a valid hello.
 pub async fn serve(
     state: Arc<BrokerState>,
     mut inbound: Streaming<FollowerMessage>,
-) -> Result<mpsc::Receiver<Result<LeaderMessage, Status>>, Status> {
+) -> Result<Response<ReceiverStream<Result<LeaderMessage, Status>>>, Status> {
     let first =
         inbound.message().await?.ok_or_else(|| invalid_request("the stream ended before its hello"))?;
     let hello = first.hello.clone().ok_or_else(|| invalid_request("the first message must carry a hello"))?;
     let follower = check_hello(&state, &hello)?;
-    let (out, responses) = mpsc::channel(OUT_QUEUE);
+    let (out, messages) = mpsc::channel(OUT_QUEUE);
+    let (fail, failure) = mpsc::channel(1);
     let (joins, joined) = mpsc::channel(JOIN_QUEUE);
     let wake = Arc::new(WakeSet::default());
     let credit = Arc::new(Credit::default());
     let in_flight = Arc::new(InFlightCopies::new(first.grant_bytes));
     let copier = Copier::new(state.clone(), follower.node, in_flight.clone());
-    let sender = Sender::new(wake.clone(), credit.clone(), copier, out.clone());
+    let sender = Sender::new(wake.clone(), credit.clone(), copier, out);
     let sending = tokio::spawn(sender.run(joined));
     let reader = StreamReader { state, follower, wake, credit, in_flight, joins, slots: BTreeMap::new() };
     tokio::spawn(async move {
@@ -74,10 +78,12 @@ pub async fn serve(
         if let Err(status) = ended {
             tracing::debug!(%status, "replication stream ended");
             // Best effort: the peer may be gone.
-            let _ = out.try_send(Err(status));
+            let _ = fail.try_send(Err(status));
         }
     });
-    Ok(responses)
+    let mut response = Response::new(ReceiverStream::new(failure));
+    response.extensions_mut().insert(EncodedMessages::new(messages));
+    Ok(response)
 }
 
 fn invalid_request(message: &str) -> Status {
@@ -169,8 +175,9 @@ impl StreamReader {
             self.follow(follow).await?;
         }
         let is_short = message.progress.len() <= INLINE_REPORTS_MAX;
+        let mut burst = CommandBurst::default();
         for progress in message.progress {
-            self.progress(progress, is_short).await;
+            self.progress(progress, is_short, &mut burst).await;
         }
         Ok(())
     }
@@ -212,7 +219,7 @@ impl StreamReader {
         .await
     }
 
-    async fn progress(&self, progress: Progress, is_short_message: bool) {
+    async fn progress(&self, progress: Progress, is_short_message: bool, burst: &mut CommandBurst) {
         // An unknown slot was just unfollowed.
         let Some(accepted) = self.slots.get(&progress.slot) else { return };
         // Usually no copy is running.
@@ -232,10 +239,10 @@ impl StreamReader {
         };
         let partition = accepted.handle.partition();
         let command = Command::FollowerProgress { partition, progress, log_start, reads };
-        if is_short_message {
-            accepted.handle.run_or_send(command).await;
-        } else {
-            accepted.handle.send_waiting(command).await;
+        let shard = accepted.handle.shard();
+        let unhandled = if is_short_message { shard.try_run(command) } else { Some(command) };
+        if let Some(command) = unhandled {
+            burst.send(shard, command).await;
         }
     }
 

@@ -51,7 +51,8 @@ impl ShardHandle {
         assert!(self.inner.runner.set(runner).is_ok(), "a shard starts once");
     }
 
-    fn try_run(&self, command: Command) -> Option<Command> {
+    /// Runs a command that needs no I/O on the caller's thread if the shard is idle, and otherwise returns it.
+    pub fn try_run(&self, command: Command) -> Option<Command> {
         match self.inner.runner.get().and_then(Weak::upgrade) {
             Some(runner) => runner.try_run(command),
             None => Some(command),
@@ -111,6 +112,35 @@ impl ShardHandle {
     }
 }
 
+/// Queues the commands of one replication message, and wakes each of their shards once, when it is dropped. A shard
+/// that woke at the first command would fsync that alone, and report it in a message of its own.
+#[derive(Default)]
+pub struct CommandBurst {
+    unwoken: Vec<ShardHandle>,
+}
+
+impl CommandBurst {
+    /// Waits while the queue is full, as [`ShardHandle::send_waiting`] does.
+    pub async fn send(&mut self, shard: &ShardHandle, command: Command) {
+        if let Err(SendError::Full(command)) = shard.inner.queue.send_without_wake(command) {
+            self.wake();
+            shard.send_waiting(command).await;
+        } else if !self.unwoken.iter().any(|known| Arc::ptr_eq(&known.inner, &shard.inner)) {
+            self.unwoken.push(shard.clone());
+        }
+    }
+
+    fn wake(&mut self) {
+        self.unwoken.drain(..).for_each(|shard| shard.inner.queue.wake());
+    }
+}
+
+impl Drop for CommandBurst {
+    fn drop(&mut self) {
+        self.wake();
+    }
+}
+
 vltava_model::send_and_sync! {
     /// A partition's shared state, and the shard that owns it.
     #[derive(Clone)]
@@ -149,21 +179,34 @@ impl PartitionHandle {
         self.shard.send_waiting(command).await;
     }
 
-    /// Like [`Self::send_waiting`], but an idle shard is not woken for a command that needs no I/O: that runs on
-    /// the caller's thread.
-    pub async fn run_or_send(&self, command: Command) {
-        if let Some(command) = self.shard.try_run(command) {
-            self.shard.send_waiting(command).await;
-        }
+    pub fn shard(&self) -> &ShardHandle {
+        &self.shard
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
     use vltava_model::DirectoryId;
     use vltava_threads::{Notifier, queue};
 
     use super::*;
+
+    #[tokio::test]
+    async fn the_commands_of_a_message_wake_their_shard_at_its_end_or_when_the_queue_is_full() {
+        let (queue, _commands) = queue::bounded(&Notifier::new(), 2);
+        let shard = ShardHandle::new(queue);
+        let command = || Command::DirectoryFailed { directory: DirectoryId::new(1) };
+        shard.standby().activate(Instant::now());
+        shard.standby().take_wake();
+        CommandBurst::default().send(&shard, command()).await;
+        assert!(shard.standby().take_wake());
+        let mut burst = CommandBurst::default();
+        burst.send(&shard, command()).await;
+        assert!(!shard.standby().take_wake());
+        assert!(burst.send(&shard, command()).now_or_never().is_none());
+        assert!(shard.standby().take_wake());
+    }
 
     /// A shard that missed a wake-up would serve the request only at its next timer.
     #[tokio::test]

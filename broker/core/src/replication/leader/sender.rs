@@ -13,7 +13,6 @@ use bytes::Bytes;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tonic::Status;
 use vltava_commitlog::log::{ReadBatches, ReadError};
 use vltava_model::thresholds::Threshold;
 use vltava_model::{Backoff, ErrorCode, Offset};
@@ -24,6 +23,7 @@ use super::SLOTS_MAX;
 use super::backlog::Backlog;
 use super::congestion_window::SendPermission;
 use super::copier::Copier;
+use super::encoding::encode;
 use super::subscription::Subscription;
 use crate::wake_set::WakeSet;
 
@@ -91,7 +91,7 @@ pub(super) struct Sender {
     wake: Arc<WakeSet>,
     credit: Arc<Credit>,
     copier: Copier,
-    out: mpsc::Sender<Result<LeaderMessage, Status>>,
+    out: mpsc::Sender<Vec<Bytes>>,
 }
 
 /// A disk read in flight for a slot that has fallen behind.
@@ -102,7 +102,7 @@ impl Sender {
         wake: Arc<WakeSet>,
         credit: Arc<Credit>,
         copier: Copier,
-        out: mpsc::Sender<Result<LeaderMessage, Status>>,
+        out: mpsc::Sender<Vec<Bytes>>,
     ) -> Self {
         let slots = BTreeMap::new();
         let backlog = Backlog::default();
@@ -163,7 +163,7 @@ impl Sender {
                 }
                 flush_at = Some(flush_at.map_or(poll_at, |at| at.min(poll_at)));
             }
-            if message != LeaderMessage::default() && self.out.send(Ok(message)).await.is_err() {
+            if message != LeaderMessage::default() && self.out.send(encode(message)).await.is_err() {
                 return;
             }
         }

@@ -41,10 +41,10 @@ fn led(tail_bytes: usize) -> (Log, Arc<PartitionShared>) {
     (log, shared)
 }
 
-async fn next(responses: &mut mpsc::Receiver<Result<LeaderMessage, Status>>) -> Option<LeaderMessage> {
+async fn next(responses: &mut mpsc::Receiver<Vec<Bytes>>) -> Option<LeaderMessage> {
     let message =
         tokio::time::timeout(TIMEOUT, responses.recv()).await.expect("a message arrives, or the stream ends");
-    message.map(|message| message.expect("the stream has no error"))
+    message.map(|pieces| prost::Message::decode(&pieces.concat()[..]).expect("the message decodes"))
 }
 
 /// A stream to a follower of that partition, in slot 3, which has the record but not the watermark.
@@ -52,7 +52,7 @@ struct TestStream {
     log: Log,
     shared: Arc<PartitionShared>,
     wake: Arc<WakeSet>,
-    responses: mpsc::Receiver<Result<LeaderMessage, Status>>,
+    responses: mpsc::Receiver<Vec<Bytes>>,
     joins: mpsc::Sender<SenderCommand>,
     sending: JoinHandle<()>,
 }
