@@ -4,15 +4,22 @@
 //! The number of sessions and that of their partitions are limited. A client that gets no session sends full
 //! fetch requests. Pure: time and new ids are arguments.
 
-use std::collections::{BTreeMap, HashMap};
+mod partitions;
+
+use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vltava_kafka::messages::fetch_response::PartitionData;
-use vltava_model::ErrorCode;
+use vltava_access::Caller;
+use vltava_broker_core::requests::read::Isolation;
+use vltava_broker_core::wake_set::WakeSet;
+use vltava_model::{ErrorCode, MetadataOffset};
+use vltava_security::principal::Principal;
 
-use super::errors::NONE;
+use self::partitions::CachedPartitions;
+pub use self::partitions::{FetchParams, FetchTarget, PartitionKey, TargetResponse, TopicKey};
 
 /// Kafka's default for `max.incremental.fetch.session.cache.slots`.
 const SESSIONS_MAX: usize = 1000;
@@ -30,131 +37,70 @@ const NAME_MAX: usize = 249;
 /// A session that is idle this long may be evicted for any other; one that is this old, for a larger one.
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 
+/// Parked partitions are read this often, for what wakes no reader: the log start of a tiered topic and the retry of a
+/// redirect. It also shows a follower, well within its timeout, that the partition still has a consumer.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The epoch of a request that starts a session.
 const INITIAL_EPOCH: i32 = 0;
 /// The epoch of a request without a session.
 const FINAL_EPOCH: i32 = -1;
 
-/// A topic as the client names it: by id from version 13 on, else by name.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TopicKey {
-    /// Zeroes if the topic is given by name.
-    pub id: [u8; 16],
-    /// Empty if the topic is given by id.
-    pub name: String,
-}
-
-pub type PartitionKey = (Arc<TopicKey>, i32);
-
-/// The fields of a fetch request for one partition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FetchParams {
-    pub offset: i64,
-    pub max_bytes: i32,
-    /// The leader epoch that the client expects.
-    pub leader_epoch: i32,
-    /// The leader epoch of the last record that it has read.
-    pub last_epoch: i32,
-}
-
 #[derive(Clone, Copy, Debug)]
-pub struct SessionRequest {
+pub struct SessionRequest<'a> {
     /// The session id; 0 for none.
     pub session: i32,
     /// The request's sequence number in the session.
     pub epoch: i32,
     /// Whether the request names topics by id.
     pub by_id: bool,
+    pub caller: &'a Caller,
+    pub conditions: ReadConditions,
+}
+
+/// What a partition's result depends on, apart from its log and its [`FetchParams`]. A change unparks all partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadConditions {
+    /// Covers topics, leaders and ACLs.
+    pub metadata: MetadataOffset,
+    pub isolation: Isolation,
 }
 
 /// A request, resolved against its session.
-#[derive(Debug)]
-pub struct FetchContext {
-    /// All partitions to read, in order.
-    pub partitions: Vec<(PartitionKey, FetchParams)>,
-    kind: FetchKind,
+pub struct FetchContext<'a> {
+    /// The partitions to read, in order.
+    pub targets: Vec<FetchTarget>,
+    /// In an incremental fetch, the parked partitions that have changed.
+    pub changed: Option<Arc<WakeSet<u64>>>,
+    request: SessionRequest<'a>,
 }
 
-#[derive(Debug)]
-enum FetchKind {
-    /// No session.
-    Sessionless,
-    /// Starts a session, if there is room.
-    Full { by_id: bool },
-    /// Continues a session, which now has this epoch.
-    Incremental { session: i32, epoch: i32 },
+/// The client that may use a session. It may reconnect.
+struct SessionOwner {
+    principal: Principal,
+    host: IpAddr,
+    listener: Arc<str>,
 }
 
-/// The offsets in the last response for a partition.
-#[derive(Clone, Copy, Debug)]
-struct SentOffsets {
-    high_watermark: i64,
-    log_start: i64,
-}
+impl SessionOwner {
+    fn of(caller: &Caller) -> Self {
+        Self { principal: caller.principal.clone(), host: caller.host, listener: caller.listener.clone() }
+    }
 
-impl SentOffsets {
-    const UNSENT: Self = Self { high_watermark: -1, log_start: -1 };
-
-    /// Records a response. Returns whether it has anything new for the client.
-    fn record_response(&mut self, response: &PartitionData) -> bool {
-        let is_failed = response.error_code != NONE;
-        let has_changed = is_failed
-            || response.records.as_ref().is_some_and(|records| !records.is_empty())
-            || response.preferred_read_replica != -1
-            || response.diverging_epoch.end_offset != -1
-            || (self.high_watermark, self.log_start) != (response.high_watermark, response.log_start_offset);
-        // The first response after an error is always sent.
-        let high_watermark = if is_failed { -1 } else { response.high_watermark };
-        *self = Self { high_watermark, log_start: response.log_start_offset };
-        has_changed
+    fn is(&self, caller: &Caller) -> bool {
+        self.principal == caller.principal && self.host == caller.host && self.listener == caller.listener
     }
 }
 
 struct FetchSession {
+    owner: SessionOwner,
     epoch: i32,
     by_id: bool,
+    conditions: ReadConditions,
     created: Instant,
     last_used: Instant,
-    /// In read order: a partition that returned records moves to the end, so that none starves.
-    partitions: BTreeMap<u64, (PartitionKey, FetchParams, SentOffsets)>,
-    positions: BTreeMap<PartitionKey, u64>,
-    next_position: u64,
-}
-
-impl FetchSession {
-    fn set(&mut self, key: PartitionKey, params: FetchParams) {
-        if let Some(known) = self.positions.get(&key).and_then(|position| self.partitions.get_mut(position)) {
-            known.1 = params;
-            return;
-        }
-        self.put(key, params, SentOffsets::UNSENT);
-    }
-
-    fn put(&mut self, key: PartitionKey, params: FetchParams, sent: SentOffsets) {
-        self.positions.insert(key.clone(), self.next_position);
-        self.partitions.insert(self.next_position, (key, params, sent));
-        self.next_position += 1;
-    }
-
-    fn forget(&mut self, key: &PartitionKey) {
-        if let Some(position) = self.positions.remove(key) {
-            self.partitions.remove(&position);
-        }
-    }
-
-    fn record_response(&mut self, key: &PartitionKey, response: &PartitionData) -> bool {
-        // A partition that the client names twice gets two responses.
-        let Some(position) = self.positions.get(key).copied() else { return true };
-        let Some((_, params, sent)) = self.partitions.get_mut(&position) else { return true };
-        let has_changed = sent.record_response(response);
-        if response.records.as_ref().is_some_and(|records| !records.is_empty()) {
-            let params = *params;
-            let sent = *sent;
-            self.partitions.remove(&position);
-            self.put(key.clone(), params, sent);
-        }
-        has_changed
-    }
+    last_refreshed: Instant,
+    partitions: CachedPartitions,
 }
 
 /// All sessions of a broker.
@@ -184,106 +130,128 @@ impl FetchSessions {
         PARTITIONS_MAX.max(self.slots.saturating_mul(PARTITIONS_PER_SLOT))
     }
 
-    /// Applies a request's added and forgotten partitions to its session. Fails if the session is unknown, or
-    /// its epoch or use of topic ids differs.
-    pub fn open(
+    /// Applies a request's added and forgotten partitions to its session. Fails if the session is unknown or another
+    /// client's, or its epoch or use of topic ids differs.
+    pub fn open<'a>(
         &mut self,
-        request: SessionRequest,
-        added: Vec<(PartitionKey, FetchParams)>,
+        request: SessionRequest<'a>,
+        added: Vec<FetchTarget>,
         forgotten: &[PartitionKey],
         now: Instant,
-    ) -> Result<FetchContext, ErrorCode> {
+    ) -> Result<FetchContext<'a>, ErrorCode> {
+        let partitions_max = self.partitions_max();
+        let session = self.by_session_id.get_mut(&request.session).filter(|it| it.owner.is(request.caller));
         if matches!(request.epoch, INITIAL_EPOCH | FINAL_EPOCH) {
             // Such a request closes the session that it names.
-            self.remove(request.session);
-            let is_first = request.epoch == INITIAL_EPOCH && !added.is_empty();
-            let kind =
-                if is_first { FetchKind::Full { by_id: request.by_id } } else { FetchKind::Sessionless };
-            return Ok(FetchContext { partitions: added, kind });
+            if session.is_some() {
+                self.remove(request.session);
+            }
+            return Ok(FetchContext { targets: added, changed: None, request });
         }
-        let partitions_max = self.partitions_max();
-        let session =
-            self.by_session_id.get_mut(&request.session).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch != request.epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
         if session.by_id != request.by_id {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        let before = session.positions.len();
-        if self.partitions + added.len() > partitions_max || !added.iter().all(|(key, _)| has_valid_name(key))
-        {
+        let before = session.partitions.len();
+        if self.partitions + added.len() > partitions_max || !added.iter().all(has_valid_name) {
             // The client starts over, and then gets no session.
             self.remove(request.session);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
-        added.into_iter().for_each(|(key, params)| session.set(key, params));
-        forgotten.iter().for_each(|key| session.forget(key));
-        self.partitions = self.partitions - before + session.positions.len();
-        if session.positions.is_empty() {
+        for target in added {
+            session.partitions.set(target.key, target.params);
+        }
+        forgotten.iter().for_each(|key| session.partitions.forget(key));
+        self.partitions = self.partitions - before + session.partitions.len();
+        if session.partitions.len() == 0 {
             self.remove(request.session);
-            return Ok(FetchContext { partitions: Vec::new(), kind: FetchKind::Sessionless });
+            return Ok(FetchContext { targets: Vec::new(), changed: None, request });
         }
         session.last_used = now;
         session.epoch = next_epoch(request.epoch);
-        let partitions = session.partitions.values().map(|(key, params, _)| (key.clone(), *params)).collect();
-        Ok(FetchContext {
-            partitions,
-            kind: FetchKind::Incremental { session: request.session, epoch: session.epoch },
-        })
+        if session.conditions != request.conditions || now - session.last_refreshed >= REFRESH_INTERVAL {
+            session.conditions = request.conditions;
+            session.last_refreshed = now;
+            session.partitions.unpark_all();
+        }
+        let targets = session.partitions.begin_fetch();
+        Ok(FetchContext { targets, changed: Some(session.partitions.changed.clone()), request })
     }
 
-    /// Records the responses: one per partition, or none if the client is throttled. Returns the session id
-    /// (0 for none) and the responses that are new to the client. `new_id` generates ids for a new session.
-    /// Fails if another request has advanced the session in the meantime.
+    /// Adds the parked partitions that have changed to a waiting fetch. Returns `false` if the fetch must stop waiting,
+    /// because its session has ended or another request has advanced it.
+    pub fn add_changed(&mut self, opened: &mut FetchContext<'_>) -> bool {
+        let Some(session) = self.session_of(opened) else { return false };
+        if session.epoch != next_epoch(opened.request.epoch) {
+            // The wake-up was meant for that request.
+            session.partitions.changed.wake();
+            return false;
+        }
+        opened.targets.extend(session.partitions.continue_fetch());
+        true
+    }
+
+    /// The session of an incremental fetch, unless it has ended. Its id may belong to another one by then.
+    fn session_of(&mut self, opened: &FetchContext<'_>) -> Option<&mut FetchSession> {
+        let changed = opened.changed.as_ref()?;
+        let session = self.by_session_id.get_mut(&opened.request.session)?;
+        Arc::ptr_eq(changed, &session.partitions.changed).then_some(session)
+    }
+
+    /// Records the responses: one per target, or none if the client is throttled. Removes the targets and responses
+    /// that are not new to the client, and returns the session id (0 for none). `new_id` generates ids for a new
+    /// session. Fails if another request has advanced the session in the meantime.
     pub fn close(
         &mut self,
-        opened: FetchContext,
-        responses: Vec<PartitionData>,
+        opened: &mut FetchContext<'_>,
+        responses: &mut Vec<TargetResponse>,
         new_id: impl FnMut() -> i32,
         now: Instant,
-    ) -> Result<(i32, Vec<(PartitionKey, PartitionData)>), ErrorCode> {
-        let FetchContext { partitions, kind } = opened;
-        let results = partitions.into_iter().zip(responses);
-        match kind {
-            FetchKind::Full { .. } if results.len() == 0 => Ok((0, Vec::new())),
-            FetchKind::Sessionless => Ok((0, results.map(|((key, _), response)| (key, response)).collect())),
-            FetchKind::Full { by_id } => {
-                let results: Vec<_> = results.collect();
-                let id = self.begin(by_id, &results, new_id, now).unwrap_or(0);
-                Ok((id, results.into_iter().map(|((key, _), response)| (key, response)).collect()))
+    ) -> Result<i32, ErrorCode> {
+        let request = opened.request;
+        if request.epoch == INITIAL_EPOCH && !responses.is_empty() {
+            return Ok(self.begin(opened, responses, new_id, now).unwrap_or(0));
+        }
+        if opened.changed.is_none() {
+            return Ok(0);
+        }
+        // If the session was evicted, everything that was read is sent.
+        if let Some(session) = self.session_of(opened) {
+            if session.epoch != next_epoch(request.epoch) {
+                return Err(ErrorCode::InvalidFetchSessionEpoch);
             }
-            FetchKind::Incremental { session: id, epoch } => {
-                let mut session = self.by_session_id.get_mut(&id);
-                if session.as_ref().is_some_and(|session| session.epoch != epoch) {
-                    return Err(ErrorCode::InvalidFetchSessionEpoch);
+            for (target, mut response) in
+                std::mem::take(&mut opened.targets).into_iter().zip(std::mem::take(responses))
+            {
+                if session.partitions.record_response(target.slot, &mut response) {
+                    opened.targets.push(target);
+                    responses.push(response);
                 }
-                let mut has_changed = |key: &PartitionKey, response: &PartitionData| {
-                    // If the session was evicted, everything is sent.
-                    session.as_mut().is_none_or(|session| session.record_response(key, response))
-                };
-                let results = results.map(|((key, _), response)| (key, response));
-                Ok((id, results.filter(|(key, response)| has_changed(key, response)).collect()))
             }
         }
+        Ok(request.session)
     }
 
     fn begin(
         &mut self,
-        by_id: bool,
-        results: &[((PartitionKey, FetchParams), PartitionData)],
+        opened: &FetchContext<'_>,
+        responses: &mut [TargetResponse],
         mut new_id: impl FnMut() -> i32,
         now: Instant,
     ) -> Option<i32> {
+        let FetchContext { targets, request, .. } = opened;
         let has_room = |sessions: &Self| {
             sessions.by_session_id.len() < sessions.slots
-                && sessions.partitions + results.len() <= sessions.partitions_max()
+                && sessions.partitions + targets.len() <= sessions.partitions_max()
         };
-        if !results.iter().all(|((key, _), _)| has_valid_name(key)) {
+        if !targets.iter().all(has_valid_name) {
             return None;
         }
         if !has_room(self) {
-            self.evict(results.len(), now);
+            self.evict(targets.len(), now);
         }
         if !has_room(self) {
             return None;
@@ -294,23 +262,22 @@ impl FetchSessions {
                 break id;
             }
         };
-        let partitions = BTreeMap::new();
-        let positions = BTreeMap::new();
-        let epoch = next_epoch(INITIAL_EPOCH);
-        let mut session = FetchSession {
-            epoch,
-            by_id,
+        let mut partitions = CachedPartitions::default();
+        for (target, response) in targets.iter().zip(responses) {
+            let slot = partitions.set(target.key.clone(), target.params);
+            partitions.record_response(slot, response);
+        }
+        self.partitions += partitions.len();
+        let session = FetchSession {
+            owner: SessionOwner::of(request.caller),
+            epoch: next_epoch(INITIAL_EPOCH),
+            by_id: request.by_id,
+            conditions: request.conditions,
             created: now,
             last_used: now,
+            last_refreshed: now,
             partitions,
-            positions,
-            next_position: 0,
         };
-        for ((key, params), response) in results {
-            session.set(key.clone(), *params);
-            session.record_response(key, response);
-        }
-        self.partitions += session.positions.len();
         self.by_session_id.insert(id, session);
         Some(id)
     }
@@ -322,8 +289,8 @@ impl FetchSessions {
         let idle = sessions.clone().min_by_key(|(id, session)| (session.last_used, **id));
         let idle = idle.filter(|(_, session)| now - session.last_used > EVICTION_AGE);
         let old = sessions.filter(|(_, session)| now - session.created > EVICTION_AGE);
-        let small = old.min_by_key(|(id, session)| (session.positions.len(), **id));
-        let small = small.filter(|(_, session)| session.positions.len() < partitions);
+        let small = old.min_by_key(|(id, session)| (session.partitions.len(), **id));
+        let small = small.filter(|(_, session)| session.partitions.len() < partitions);
         let id = idle.or(small).map(|(id, _)| *id);
         if let Some(id) = id {
             self.remove(id);
@@ -332,13 +299,15 @@ impl FetchSessions {
 
     fn remove(&mut self, id: i32) {
         if let Some(session) = self.by_session_id.remove(&id) {
-            self.partitions -= session.positions.len();
+            self.partitions -= session.partitions.len();
+            // A waiting fetch would no longer hear of its parked partitions.
+            session.partitions.changed.mark(0);
         }
     }
 }
 
-fn has_valid_name((topic, _): &PartitionKey) -> bool {
-    topic.name.len() <= NAME_MAX
+fn has_valid_name(target: &FetchTarget) -> bool {
+    target.key.topic.name.len() <= NAME_MAX
 }
 
 /// The epoch of the next request.

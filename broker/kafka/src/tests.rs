@@ -6,6 +6,7 @@ mod authorisation;
 mod broker;
 mod disabled_features;
 mod errors;
+mod incremental_fetch;
 mod loggers;
 mod quotas;
 mod streamed_fetch;

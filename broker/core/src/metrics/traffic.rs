@@ -146,6 +146,13 @@ impl Traffic {
         self.bytes.add(bytes as u64);
     }
 
+    /// Counts the fetches of a session that skipped this partition because it had nothing new.
+    pub fn skipped(&self, fetches: u64) {
+        if fetches > 0 {
+            self.topic().add(Figure::Fetches, fetches);
+        }
+    }
+
     /// Counts what a search scanned. A search is no sign of a consumer, and too brief to justify moving leaders.
     pub fn searched(&self, records: u64, bytes: u64) {
         let topic = self.topic();

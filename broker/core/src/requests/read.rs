@@ -8,7 +8,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::select_ok;
+use futures_util::future::{OptionFuture, select_ok};
 use tokio::time::Instant;
 use vltava_commitlog::log::{AbortedTransaction, LogReader, ReadError};
 use vltava_model::batch::BatchHeader;
@@ -21,6 +21,7 @@ use super::{offsets, remote};
 use crate::shard::handle::PartitionHandle;
 pub use crate::shard::shared::{Isolation, ReadRole};
 use crate::state::BrokerState;
+use crate::wake_set::WakeSet;
 
 /// A read from several partitions lets the worker's other connections run after so many bytes.
 pub const YIELD_BYTES: usize = 512 << 10;
@@ -64,13 +65,13 @@ impl Position {
         }
     }
 
-    fn has_records(&self) -> bool {
+    pub fn has_records(&self) -> bool {
         self.offset < self.handle.shared().readable_end(self.isolation)
     }
 
     /// Whether a read would succeed without records, as it does for most partitions of a large fetch.
-    fn is_caught_up(&self) -> bool {
-        !self.has_records() && self.is_in_range() && self.check_readable().is_ok()
+    pub fn is_caught_up(&self) -> bool {
+        !self.has_records() && self.is_in_range() && self.handle.shared().is_readable(self.role, self.epoch)
     }
 
     pub fn check_readable(&self) -> Result<LogReader, ErrorCode> {
@@ -113,6 +114,21 @@ struct AvailableBytes {
     up_to: Offset,
 }
 
+/// The state of a waiting read, which its caller can resume with further positions.
+#[derive(Default)]
+pub struct ReadWait {
+    interrupt: Option<Arc<WakeSet<u64>>>,
+    measured: Vec<AvailableBytes>,
+    download_deadline: Option<Instant>,
+}
+
+impl ReadWait {
+    /// A mark in `interrupt` ends the wait without a read.
+    pub fn new(interrupt: Option<Arc<WakeSet<u64>>>) -> Self {
+        Self { interrupt, ..Self::default() }
+    }
+}
+
 /// Reads from several partitions. Returns when `min_bytes` are available, the deadline has passed, or one
 /// partition can't be read: one result per position, in order. `grant` is called before reading with the
 /// number of bytes, and may allow fewer.
@@ -125,27 +141,27 @@ pub async fn read_any(
     limits: Limits,
     grant: impl FnMut(usize) -> usize,
 ) -> Vec<Result<Slice, Refusal>> {
-    read_or_defer(state, positions, limits, grant, None).await
+    let results = read_or_defer(state, positions, limits, grant, None, &mut ReadWait::default()).await;
+    results.expect("nothing interrupts the read")
 }
 
 /// Like [`read_any`], but adds large reads from segment files to `deferred` instead of performing them. Their
-/// slices are complete except for the bytes.
+/// slices are complete except for the bytes. Returns `None` if the wait is interrupted.
 pub async fn read_or_defer(
     state: &Arc<BrokerState>,
     positions: &[Position],
     limits: Limits,
     mut grant: impl FnMut(usize) -> usize,
     mut deferred: Option<&mut DeferredReads>,
-) -> Vec<Result<Slice, Refusal>> {
-    let mut measured: Vec<_> =
-        positions.iter().map(|position| AvailableBytes { bytes: 0, up_to: position.offset }).collect();
+    wait: &mut ReadWait,
+) -> Option<Vec<Result<Slice, Refusal>>> {
     let (limits, mut download) = match state
         .remote
         .as_ref()
         .filter(|_| positions.iter().any(Position::is_remote))
     {
         Some(remote) => {
-            let deadline = Instant::now() + remote.config.fetch_wait;
+            let deadline = *wait.download_deadline.get_or_insert(Instant::now() + remote.config.fetch_wait);
             (Limits { min_bytes: 1, deadline, ..limits }, Some(Box::pin(first_download(state, positions))))
         }
         None => (limits, None),
@@ -154,16 +170,18 @@ pub async fn read_or_defer(
     let mut is_any_record_enough = limits.min_bytes <= 1 && download.is_none();
     loop {
         let is_expired = is_downloaded || limits.deadline <= Instant::now();
-        let is_ready = is_expired || (is_any_record_enough && positions.iter().any(Position::has_records));
+        let is_ready = is_expired
+            || limits.min_bytes == 0
+            || (is_any_record_enough && positions.iter().any(Position::has_records));
         // Register before checking, so that no wakeup is missed. A read that will not wait saves that cost.
         let watched = if is_ready { &[] } else { positions };
         let mut moved: Vec<_> =
             watched.iter().map(|position| Box::pin(position.handle.shared().changed())).collect();
-        if is_ready || is_enough(positions, &mut measured, limits).await {
+        if is_ready || is_enough(positions, &mut wait.measured, limits).await {
             let results = read_all(state, positions, grant(limits.max_bytes), deferred.as_deref_mut()).await;
             let has_deferred = deferred.as_ref().is_some_and(|reads| !reads.is_empty());
             if is_expired || has_deferred || limits.min_bytes == 0 || !results.iter().all(is_empty) {
-                return results;
+                return Some(results);
             }
         }
         if is_ready {
@@ -177,8 +195,13 @@ pub async fn read_or_defer(
                 download.as_mut().is_some_and(|download| download.as_mut().poll(context).is_ready());
             if has_moved || is_downloaded { Poll::Ready(()) } else { Poll::Pending }
         });
-        // After a timeout, whatever is available is read.
-        let _ = tokio::time::timeout_at(limits.deadline, any).await;
+        let interrupted = OptionFuture::from(wait.interrupt.as_deref().map(WakeSet::wait));
+        tokio::select! {
+            biased;
+            Some(()) = interrupted => return None,
+            // After a timeout, whatever is available is read.
+            _ = tokio::time::timeout_at(limits.deadline, any) => {}
+        }
     }
 }
 
@@ -200,17 +223,20 @@ fn is_empty(result: &Result<Slice, Refusal>) -> bool {
 
 /// Whether [`read_any`] would not wait for more bytes at these positions.
 pub async fn has_min_bytes(positions: &[Position], limits: Limits) -> bool {
-    let mut measured: Vec<_> =
-        positions.iter().map(|position| AvailableBytes { bytes: 0, up_to: position.offset }).collect();
-    positions.iter().any(Position::is_remote) || is_enough(positions, &mut measured, limits).await
+    positions.iter().any(Position::is_remote) || is_enough(positions, &mut Vec::new(), limits).await
 }
 
 /// Whether `min_bytes` are available, or an error must be returned at once. Bytes are measured only once.
-async fn is_enough(positions: &[Position], measured: &mut [AvailableBytes], limits: Limits) -> bool {
+async fn is_enough(positions: &[Position], measured: &mut Vec<AvailableBytes>, limits: Limits) -> bool {
+    let unmeasured = &positions[measured.len()..];
+    measured.extend(unmeasured.iter().map(|position| AvailableBytes { bytes: 0, up_to: position.offset }));
     // Never wait for more than can be returned.
     let min_bytes = limits.min_bytes.min(limits.max_bytes);
     let mut bytes = 0;
     for (position, measured) in positions.iter().zip(measured) {
+        if position.is_caught_up() {
+            continue;
+        }
         let shared = position.handle.shared();
         let Ok(reader) = position.check_readable() else { return true };
         if !position.is_in_range() {

@@ -20,6 +20,7 @@ use self::published_offsets::PublishedOffsets;
 use crate::damage_tracker::Cause;
 use crate::metrics::traffic::{TopicTraffic, Traffic};
 use crate::tier_state::{LedTier, TierState};
+use crate::wake_set::{SlotTrigger, WakeSet};
 
 /// Which records a reader gets: Kafka's `isolation.level`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -104,7 +105,7 @@ pub struct PartitionShared {
     scheduled_from: AtomicU64,
     replacements_from: AtomicU64,
     tier: TierState,
-    moved: Notify,
+    moved: Arc<Notify>,
     on_damage: DamageHook,
 }
 
@@ -125,7 +126,7 @@ impl PartitionShared {
             scheduled_from: AtomicU64::new(0),
             replacements_from: AtomicU64::new(0),
             tier: TierState::default(),
-            moved: Notify::new(),
+            moved: Arc::default(),
             on_damage,
         }
     }
@@ -289,6 +290,15 @@ impl PartitionShared {
         self.moved.notified()
     }
 
+    /// Like [`Self::changed`], but marks a slot instead of waking a task.
+    pub fn mark_when_changed<Slot: Ord + Copy + Send + Sync + 'static>(
+        &self,
+        set: Arc<WakeSet<Slot>>,
+        slot: Slot,
+    ) -> SlotTrigger {
+        SlotTrigger::new(self.moved.clone(), set, slot)
+    }
+
     /// Whether `reader` reads the log that is in service.
     pub fn is_read_by(&self, reader: &LogReader) -> bool {
         self.reader().is_some_and(|current| current.is_of_same_log(reader))
@@ -372,17 +382,31 @@ impl PartitionShared {
         role: ReadRole,
         expected: Option<LeaderEpoch>,
     ) -> Result<LogReader, ErrorCode> {
+        self.readable_log(&self.role.load(), role, expected).cloned()
+    }
+
+    /// Whether [`Self::check_readable`] succeeds. It does not touch the log, which is slow for many idle partitions.
+    pub fn is_readable(&self, role: ReadRole, expected: Option<LeaderEpoch>) -> bool {
+        self.readable_log(&self.role.load(), role, expected).is_ok()
+    }
+
+    fn readable_log<'a>(
+        &self,
+        current: &'a ReplicaRole,
+        role: ReadRole,
+        expected: Option<LeaderEpoch>,
+    ) -> Result<&'a LogReader, ErrorCode> {
         if self.is_isolated() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let ReadRole::Follower(chosen_in) = role else {
-            return self.check_leader(expected).map(|(_, _, reader)| reader);
+            return self.led_log(current, expected).map(|(_, _, reader)| reader);
         };
-        match &**self.role.load() {
+        match current {
             ReplicaRole::Following { epoch, is_readable: true, reader, .. }
                 if *epoch == chosen_in && !self.is_deleted() =>
             {
-                Ok(reader.clone())
+                Ok(reader)
             }
             _ => Err(ErrorCode::NotLeaderOrFollower),
         }
@@ -394,15 +418,23 @@ impl PartitionShared {
         &self,
         expected: Option<LeaderEpoch>,
     ) -> Result<(LeaderEpoch, Offset, LogReader), ErrorCode> {
+        self.led_log(&self.role.load(), expected).map(|(epoch, start, reader)| (epoch, start, reader.clone()))
+    }
+
+    fn led_log<'a>(
+        &self,
+        current: &'a ReplicaRole,
+        expected: Option<LeaderEpoch>,
+    ) -> Result<(LeaderEpoch, Offset, &'a LogReader), ErrorCode> {
         if self.is_deleted() {
             // Streams and waiting reads found the partition before the deletion.
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        match &**self.role.load() {
+        match current {
             ReplicaRole::Leading { epoch, epoch_start, reader, .. } => match expected {
                 Some(asked) if asked < *epoch => Err(ErrorCode::FencedLeaderEpoch),
                 Some(asked) if asked > *epoch => Err(ErrorCode::UnknownLeaderEpoch),
-                _ => Ok((*epoch, *epoch_start, reader.clone())),
+                _ => Ok((*epoch, *epoch_start, reader)),
             },
             ReplicaRole::Following { .. } => Err(ErrorCode::NotLeaderOrFollower),
             ReplicaRole::Offline => Err(ErrorCode::KafkaStorageError),

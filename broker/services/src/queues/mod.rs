@@ -4,6 +4,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`session`] | the partitions of one member on this broker: its fetches and acknowledgements |
+//! | `session_partitions` | which partitions of a session a fetch can skip |
 //! | [`delivery`] | reads the records that a member can get, and acquires them |
 //! | `trim` | removes the records that a member has not acquired from its batches |
 //! | [`downloads`] | the reads of a fetch that wait for the remote store |
@@ -24,6 +25,7 @@ pub mod metrics;
 pub mod queue;
 pub mod registry;
 pub mod session;
+mod session_partitions;
 pub mod status;
 mod trim;
 

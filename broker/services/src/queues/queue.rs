@@ -14,12 +14,13 @@ use vltava_broker_core::requests::read::Isolation;
 use vltava_broker_core::requests::target;
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_core::wake_set::{SlotTrigger, WakeSet};
 use vltava_coordinator::share_partition::{
     AcknowledgeError, Acknowledgement, SharePartition, Summary, Version,
 };
 use vltava_coordinator::{GroupId, MemberId};
 use vltava_model::configs::share::ShareConfig;
-use vltava_model::{ErrorCode, LeaderEpoch, Refusal, Time};
+use vltava_model::{ErrorCode, LeaderEpoch, Refusal, Time, TopicPartition};
 
 pub struct Queue {
     pub group: GroupId,
@@ -34,7 +35,7 @@ pub struct Queue {
     opened_at: Instant,
     phase: Mutex<Phase>,
     /// For those who wait for records, or for a state to be stored.
-    changed: Notify,
+    changed: Arc<Notify>,
     /// For the queue's task.
     has_work: Notify,
 }
@@ -58,7 +59,7 @@ impl Queue {
             dead_letter_error: ArcSwapOption::empty(),
             opened_at: Instant::now(),
             phase: Mutex::new(Phase::Loading(BTreeSet::new())),
-            changed: Notify::new(),
+            changed: Arc::default(),
             has_work: Notify::new(),
         }
     }
@@ -78,6 +79,11 @@ impl Queue {
     /// Completes at the next change. Call it before reading the state, then await it.
     pub fn changed(&self) -> Notified<'_> {
         self.changed.notified()
+    }
+
+    /// Like [`Self::changed`], but marks the partition instead of waking a task.
+    pub fn mark_when_changed(&self, set: Arc<WakeSet<TopicPartition>>) -> SlotTrigger {
+        SlotTrigger::new(self.changed.clone(), set, self.handle.partition())
     }
 
     /// Completes when there is something to store, or the next timer may be an earlier one.

@@ -1,9 +1,8 @@
 //! A share session: the partitions that one member fetches from this broker, and the records that it holds. They are
 //! released when it ends.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
@@ -13,15 +12,18 @@ use vltava_broker_core::requests::read::{self, Position, ReadRole};
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, may, target};
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_core::wake_set::WakeSet;
 use vltava_coordinator::share_partition::{Acknowledgement, Allowance, Demand, Quota, Settings, Version};
 use vltava_coordinator::{GroupId, MemberId};
 use vltava_model::configs::share::AcquirePolicy;
 use vltava_model::{ErrorCode, Refusal, TopicPartition};
+use vltava_threads::lock;
 
 use super::delivery::{self, Budget, Delivery};
 use super::downloads::{DownloadError, Downloads};
 use super::queue::{Queue, not_held};
 use super::registry::Queues;
+use super::session_partitions::SessionPartitions;
 
 const PARTITIONS_MAX: usize = 20_000;
 
@@ -31,24 +33,18 @@ pub struct ShareSession {
     /// Not the member's id: its next session must not get or lose the records of this one.
     holder: MemberId,
     /// `None` once it has ended.
-    partitions: Mutex<Option<BTreeMap<TopicPartition, SessionPartition>>>,
+    partitions: Mutex<Option<SessionPartitions>>,
+    /// The parked partitions that have changed.
+    changed: Arc<WakeSet<TopicPartition>>,
     allowance: Mutex<Allowance>,
-    /// The position of the partition that the next fetch tries first, so that a busy one starves no other.
-    turn: AtomicUsize,
+    /// The next fetch starts after this partition, so that a busy one starves no other.
+    last_served: Mutex<Option<TopicPartition>>,
     /// Whether its end says nothing about the process that works on its records.
     pub is_relay: bool,
     may_fetch: AtomicBool,
     is_interrupted: AtomicBool,
     /// One of the two has changed.
     fetching_stopped: Notify,
-}
-
-#[derive(Default)]
-struct SessionPartition {
-    /// The queue that it has joined.
-    queue: Option<Arc<Queue>>,
-    /// Set when the member no longer fetches from it. It stays while the member holds records of it.
-    is_forgotten: bool,
 }
 
 /// What a fetch has found in a partition.
@@ -94,9 +90,10 @@ impl ShareSession {
             queues,
             group,
             holder: format!("{:020}", SESSIONS.fetch_add(1, Ordering::Relaxed)).into(),
-            partitions: Mutex::new(Some(BTreeMap::new())),
+            partitions: Mutex::new(Some(SessionPartitions::default())),
+            changed: Arc::default(),
             allowance: Mutex::default(),
-            turn: AtomicUsize::new(0),
+            last_served: Mutex::default(),
             is_relay: false,
             may_fetch: AtomicBool::new(true),
             is_interrupted: AtomicBool::new(false),
@@ -104,7 +101,7 @@ impl ShareSession {
         }
     }
 
-    fn partitions(&self) -> MutexGuard<'_, Option<BTreeMap<TopicPartition, SessionPartition>>> {
+    fn partitions(&self) -> MutexGuard<'_, Option<SessionPartitions>> {
         self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -115,19 +112,19 @@ impl ShareSession {
     pub fn update(&self, added: &[TopicPartition], forgotten: &[TopicPartition]) -> Result<(), Refusal> {
         let mut partitions = self.partitions();
         let Some(partitions) = &mut *partitions else { return Ok(()) };
-        if partitions.len() + added.iter().filter(|it| !partitions.contains_key(it)).count() > PARTITIONS_MAX
-        {
+        if partitions.count_with(added) > PARTITIONS_MAX {
             let message =
                 format!("a share session can have at most {PARTITIONS_MAX} partitions: start more members");
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
         for partition in added {
-            partitions.entry(*partition).or_default().is_forgotten = false;
+            partitions.add(*partition);
         }
+        partitions.unpark(forgotten.iter().copied());
         for partition in forgotten {
-            partitions.entry(*partition).and_modify(|known| known.is_forgotten = true);
+            partitions.active.entry(*partition).and_modify(|known| known.is_forgotten = true);
         }
-        partitions.retain(|_, known| {
+        partitions.active.retain(|_, known| {
             let is_held =
                 |queue: &Arc<Queue>| queue.with(|it, _| it.is_held_by(&self.holder)) == Ok(Some(true));
             let stays = !known.is_forgotten || known.queue.as_ref().is_some_and(is_held);
@@ -149,7 +146,7 @@ impl ShareSession {
         let state = &self.queues.state;
         let handle = readable(state, caller, partition)?;
         handle.shared().check_leader(None).map_err(|code| target::explain(state, partition, code))?;
-        let queue = self.partitions().as_ref().and_then(|all| all.get(&partition)?.queue.clone());
+        let queue = self.partitions().as_ref().and_then(|all| all.queue(partition).cloned());
         let queue = queue.ok_or_else(not_held)?;
         queue.check_leader(state)?;
         let version = queue.acknowledge(&self.holder, acknowledgements)?;
@@ -167,15 +164,15 @@ impl ShareSession {
         limits: FetchLimits,
         mut grant: impl FnMut(usize) -> usize,
     ) -> Vec<Fetched> {
-        let (queues, mut results) = self.open_queues(caller);
-        // Records of partitions that are no longer fetched count towards the allowance too.
-        let joined: Vec<_> =
-            self.partitions().iter().flatten().filter_map(|(_, known)| known.queue.clone()).collect();
+        let (mut queues, mut results) = self.open_queues(caller);
         let state = &self.queues.state;
         let download_wait = state.remote.as_ref().map(|remote| remote.config.fetch_wait).unwrap_or_default();
         let download_deadline = limits.deadline.max(Instant::now() + download_wait);
         let mut has_waited = false;
         loop {
+            // Records of partitions that are no longer fetched count towards the allowance too.
+            let joined: Vec<_> =
+                self.partitions().iter().flat_map(SessionPartitions::active_queues).cloned().collect();
             // Register before checking, so that no wakeup is missed.
             let signals = joined.iter().flat_map(|queue| [queue.changed(), queue.handle.shared().changed()]);
             let mut signals: Vec<_> =
@@ -208,6 +205,13 @@ impl ShareSession {
             has_waited = true;
             tokio::select! {
                 biased;
+                () = self.changed.wait() => {
+                    let changed = self.changed.take();
+                    if let Some(partitions) = &mut *self.partitions() {
+                        queues.extend(partitions.unpark(changed));
+                        queues.sort_by_key(|queue| queue.handle.partition());
+                    }
+                }
                 () = any => {}
                 downloaded = downloads.wait_for_one(state) => {
                     if let Err(DownloadError { partition, refusal }) = downloaded {
@@ -256,14 +260,14 @@ impl ShareSession {
         downloads: &mut Downloads,
     ) -> Vec<Fetched> {
         let mut results = Vec::new();
-        let first = self.turn.load(Ordering::Relaxed).min(queues.len());
-        for position in (first..queues.len()).chain(0..first) {
-            let queue = &queues[position];
+        let last_served = *lock(&self.last_served);
+        let first = queues.partition_point(|queue| Some(queue.handle.partition()) <= last_served);
+        for queue in queues[first..].iter().chain(&queues[..first]) {
             let result =
                 delivery::acquire(&self.queues.state, queue, &self.holder, &mut budget, downloads).await;
             let Some(result) = result.transpose() else { continue };
             if results.is_empty() {
-                self.turn.store(position + 1, Ordering::Relaxed);
+                *lock(&self.last_served) = Some(queue.handle.partition());
             }
             results.push((queue.handle.partition(), result));
             if !budget.is_unused && (budget.quota.is_used_up() || budget.bytes == 0) {
@@ -273,13 +277,16 @@ impl ShareSession {
         results
     }
 
-    /// The queues of the partitions that are fetched, and the errors of those that have none.
+    /// The queues of the partitions that are fetched and not parked, in order, and the errors of those that have none.
     fn open_queues(&self, caller: &Caller) -> (Vec<Arc<Queue>>, Vec<Fetched>) {
         let state = &self.queues.state;
-        let (mut queues, mut errors) = (Vec::new(), Vec::new());
-        for (partition, known) in
-            self.partitions().iter_mut().flatten().filter(|(_, known)| !known.is_forgotten)
-        {
+        let mut queues = Vec::new();
+        let mut errors = Vec::new();
+        let mut partitions = self.partitions();
+        let Some(partitions) = &mut *partitions else { return (queues, errors) };
+        partitions.unpark_if_older(state.image.load().offset());
+        partitions.unpark(self.changed.take());
+        for (partition, known) in partitions.active.iter_mut().filter(|(_, known)| !known.is_forgotten) {
             let is_over = |queue: &mut Arc<Queue>| queue.is_closed() || queue.check_leader(state).is_err();
             if let Some(over) = known.queue.take_if(is_over) {
                 over.leave(&self.holder);
@@ -293,6 +300,7 @@ impl ShareSession {
                 Err(refusal) => errors.push((*partition, Err(refusal))),
             }
         }
+        queues.retain(|queue| !partitions.try_park(queue, &self.holder, &self.changed));
         (queues, errors)
     }
 
@@ -310,7 +318,7 @@ impl ShareSession {
 
     /// Takes back the records that the member holds, without counting their attempts.
     pub fn take_back(&self) {
-        for queue in self.partitions().iter().flatten().filter_map(|(_, known)| known.queue.as_ref()) {
+        for queue in self.partitions().iter().flat_map(SessionPartitions::active_queues) {
             // A closed queue holds none.
             let _ = queue.change(|machine, _| machine.take_back(&self.holder));
         }
@@ -323,7 +331,7 @@ impl ShareSession {
             self.take_back();
         }
         let partitions = self.partitions().take().unwrap_or_default();
-        partitions.into_values().filter_map(|known| known.queue).for_each(|queue| queue.leave(&self.holder));
+        partitions.all_queues().for_each(|queue| queue.leave(&self.holder));
     }
 }
 

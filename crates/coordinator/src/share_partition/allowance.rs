@@ -18,7 +18,7 @@ const GROWTH_MAX_WITH_RENEWALS: usize = 2;
 const HOARDING_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// What a member holds, and what it has done since the previous report. The reports of its partitions are summed.
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Usage {
     pub(super) held: usize,
     pub(super) has_isolated_record: bool,

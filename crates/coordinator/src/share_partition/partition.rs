@@ -163,6 +163,13 @@ impl SharePartition {
         self.members.get(member).is_some_and(|member| member.usage.held > 0)
     }
 
+    /// Whether all records below `log_end` are finished, and [`Self::take_usage`] has nothing to report for a member.
+    pub fn is_drained_for(&self, member: &MemberId, log_end: Offset) -> bool {
+        self.window.records.is_empty()
+            && self.window.end >= log_end
+            && self.members.get(member).is_some_and(|member| member.usage == Usage::default())
+    }
+
     /// A state of [`Self::unstored`] is durable.
     pub fn stored(&mut self, version: Version) {
         assert!(version <= self.version, "the version is of another state machine");
