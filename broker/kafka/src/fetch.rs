@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_broker_core::requests::read::{
-    self, DeferredRead, DeferredReads, Isolation, Limits, Position, ReadRole, ReadWait,
+    self, DeferredRead, DeferredReads, Isolation, Limits, Position, ReadRole, ReadWait, Slice,
 };
 use vltava_broker_core::requests::read_routing::{self, ClientLocation, Route};
 use vltava_broker_core::requests::{Operation, TopicRef, inspect, target};
@@ -166,6 +166,8 @@ async fn read(
         resolve_all(context, client, &opened.targets[resolved.len()..], isolation, &mut resolved).await;
         if !may_wait || !resolved.immediate.is_empty() {
             limits.min_bytes = 0;
+        } else if std::mem::take(&mut opened.is_refresh) {
+            park_unchanged(context, opened, &mut resolved.positions);
         }
         let deferred = may_defer.then_some(&mut deferred);
         let read =
@@ -210,6 +212,28 @@ async fn read(
         TargetResponse { data, trigger }
     });
     responses.collect()
+}
+
+/// Drops the targets that a refresh has found unchanged, with their positions. Otherwise each append during the wait
+/// would cost as much as the session has partitions.
+fn park_unchanged(context: &Context, opened: &mut FetchContext<'_>, positions: &mut Vec<Position>) {
+    let Some(changed) = &opened.changed else { return };
+    let responses = opened.targets.iter().zip(&*positions).map(|(target, position)| {
+        let trigger = park(position, changed, target.slot);
+        TargetResponse { trigger, data: responses::records(position, Slice::default()) }
+    });
+    let responses: Vec<_> = responses.collect();
+    let mut sessions = context.server.sessions();
+    let Some(partitions) = sessions.partitions_of(opened) else { return };
+    let targets = std::mem::take(&mut opened.targets).into_iter().zip(std::mem::take(positions));
+    for ((target, position), response) in targets.zip(responses) {
+        if partitions.park_if_unchanged(target.slot, response) {
+            read::count_as_fetched(&position, &[]);
+        } else {
+            opened.targets.push(target);
+            positions.push(position);
+        }
+    }
 }
 
 /// Watches a partition for its session, if the consumer has read all of it.

@@ -38,8 +38,8 @@ const NAME_MAX: usize = 249;
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 
 /// Parked partitions are read this often, for what wakes no reader: the log start of a tiered topic and the retry of a
-/// redirect. It also shows a follower, well within its timeout, that the partition still has a consumer.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// redirect. It also shows a follower that the partition still has a consumer, in time even after a wait of 5 s.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The epoch of a request that starts a session.
 const INITIAL_EPOCH: i32 = 0;
@@ -72,6 +72,8 @@ pub struct FetchContext<'a> {
     pub targets: Vec<FetchTarget>,
     /// In an incremental fetch, the parked partitions that have changed.
     pub changed: Option<Arc<WakeSet<u64>>>,
+    /// Whether all partitions of the session were unparked for it.
+    pub is_refresh: bool,
     request: SessionRequest<'a>,
 }
 
@@ -146,7 +148,7 @@ impl FetchSessions {
             if session.is_some() {
                 self.remove(request.session);
             }
-            return Ok(FetchContext { targets: added, changed: None, request });
+            return Ok(FetchContext { targets: added, changed: None, is_refresh: false, request });
         }
         let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch != request.epoch {
@@ -168,30 +170,37 @@ impl FetchSessions {
         self.partitions = self.partitions - before + session.partitions.len();
         if session.partitions.len() == 0 {
             self.remove(request.session);
-            return Ok(FetchContext { targets: Vec::new(), changed: None, request });
+            return Ok(FetchContext { targets: Vec::new(), changed: None, is_refresh: false, request });
         }
         session.last_used = now;
         session.epoch = next_epoch(request.epoch);
-        if session.conditions != request.conditions || now - session.last_refreshed >= REFRESH_INTERVAL {
+        let is_refresh =
+            session.conditions != request.conditions || now - session.last_refreshed >= REFRESH_INTERVAL;
+        if is_refresh {
             session.conditions = request.conditions;
             session.last_refreshed = now;
             session.partitions.unpark_all();
         }
         let targets = session.partitions.begin_fetch();
-        Ok(FetchContext { targets, changed: Some(session.partitions.changed.clone()), request })
+        Ok(FetchContext { targets, changed: Some(session.partitions.changed.clone()), is_refresh, request })
     }
 
     /// Adds the parked partitions that have changed to a waiting fetch. Returns `false` if the fetch must stop waiting,
     /// because its session has ended or another request has advanced it.
     pub fn add_changed(&mut self, opened: &mut FetchContext<'_>) -> bool {
-        let Some(session) = self.session_of(opened) else { return false };
-        if session.epoch != next_epoch(opened.request.epoch) {
-            // The wake-up was meant for that request.
-            session.partitions.changed.wake();
+        let Some(partitions) = self.partitions_of(opened) else {
+            // Another fetch may wait for the same wake-up.
+            opened.changed.iter().for_each(|changed| changed.wake());
             return false;
-        }
-        opened.targets.extend(session.partitions.continue_fetch());
+        };
+        opened.targets.extend(partitions.continue_fetch());
         true
+    }
+
+    /// The partitions of an incremental fetch's session, unless that has ended or another request has advanced it.
+    pub fn partitions_of(&mut self, opened: &FetchContext<'_>) -> Option<&mut CachedPartitions> {
+        let session = self.session_of(opened)?;
+        (session.epoch == next_epoch(opened.request.epoch)).then_some(&mut session.partitions)
     }
 
     /// The session of an incremental fetch, unless it has ended. Its id may belong to another one by then.

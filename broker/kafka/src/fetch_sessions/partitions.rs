@@ -101,7 +101,7 @@ struct CachedPartition {
 }
 
 #[derive(Default)]
-pub(super) struct CachedPartitions {
+pub struct CachedPartitions {
     /// In read order: a partition that returned records moves to the end, so that none starves.
     by_slot: BTreeMap<u64, CachedPartition>,
     slots: BTreeMap<PartitionKey, u64>,
@@ -172,6 +172,16 @@ impl CachedPartitions {
         has_changed
     }
 
+    /// Parks a partition if its response has nothing new for the client, and returns whether it did.
+    pub fn park_if_unchanged(&mut self, slot: u64, mut response: TargetResponse) -> bool {
+        let mut sent = self.partition(slot).sent;
+        let is_unchanged = response.trigger.is_some() && !sent.record_response(&response.data);
+        if is_unchanged {
+            self.record_response(slot, &mut response);
+        }
+        is_unchanged
+    }
+
     fn unpark_changed(&mut self) -> BTreeSet<u64> {
         let mut changed = self.changed.take();
         // A mark can outlive its slot.
@@ -183,7 +193,8 @@ impl CachedPartitions {
         let fetches = self.fetches;
         let partition = self.partition(slot);
         partition.trigger = None;
-        let skipped_fetches = fetches - std::mem::replace(&mut partition.last_fetch, fetches) - 1;
+        let skipped_fetches =
+            fetches.saturating_sub(std::mem::replace(&mut partition.last_fetch, fetches) + 1);
         FetchTarget { key: partition.key.clone(), params: partition.params, slot, skipped_fetches }
     }
 

@@ -76,7 +76,6 @@ async fn a_waiting_fetch_gets_new_records_once_they_reach_its_minimum() {
         fetch.await.unwrap()
     };
     assert_eq!(response.records.as_ref().unwrap().len(), bytes);
-    assert_eq!(log.shared().traffic().topic().read()[Figure::Fetches as usize], 5);
     // The consumer has not advanced its offset.
     assert_eq!(consumer.fetch().await, Some(response));
     consumer.broker.close().await;
@@ -87,6 +86,20 @@ async fn a_revoked_permission_fails_the_next_fetch() {
     let mut consumer = IdleConsumer::start().await;
     revoke_topic(&consumer.broker);
     assert_eq!(consumer.fetch().await.unwrap().error_code, ErrorCode::TopicAuthorizationFailed.number());
+    consumer.broker.close().await;
+}
+
+#[tokio::test]
+async fn a_refreshing_fetch_parks_its_partition_before_it_waits() {
+    let mut consumer = IdleConsumer::start().await;
+    let log = consumer.log.clone();
+    consumer.request.isolation_level = 1;
+    let produce = async {
+        assert_eq!(log.shared().traffic().topic().read()[Figure::Fetches as usize], 5);
+        testing::produce(&log, &[b"record"]).await
+    };
+    let (response, bytes) = tokio::join!(biased; consumer.fetch(), produce);
+    assert_eq!(response.unwrap().records.unwrap().len(), bytes);
     consumer.broker.close().await;
 }
 
