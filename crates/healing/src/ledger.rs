@@ -15,6 +15,8 @@ use crate::reports::{DiskReport, FillLimit, ReportedDisk};
 const COPIES_MIN: u32 = 8;
 /// It starts further copies below this backlog, so that small partitions keep it busy between two rounds.
 const BACKLOG_BYTES: u64 = 4 << 30;
+/// An empty replica must not fit on a full disk.
+pub(crate) const EMPTY_REPLICA_BYTES: u64 = 1;
 
 pub(crate) struct SpaceLedger<'a> {
     config: HealingConfig,
@@ -41,8 +43,7 @@ impl<'a> SpaceLedger<'a> {
         let mut ledger = Self { config, sizes: BTreeMap::new(), brokers: BTreeMap::new() };
         let disks = reports.values().flat_map(|report| report.disks.iter());
         for (of, replica) in disks.flat_map(|disk| &disk.replicas).filter(|(_, it)| it.is_in_sync) {
-            // At least one byte, so that an empty replica does not fit on a full disk.
-            let size = ledger.sizes.entry(*of).or_insert(1);
+            let size = ledger.sizes.entry(*of).or_insert(EMPTY_REPLICA_BYTES);
             *size = replica.bytes.max(*size);
         }
         for (node, report) in reports.iter().filter(|(_, report)| report.has_replicas) {

@@ -6,6 +6,7 @@ use vltava_model::{NodeId, TopicPartition};
 use vltava_planner::{Goal, Move};
 use vltava_proto::v1::RepairKind;
 
+use crate::ledger::EMPTY_REPLICA_BYTES;
 use crate::plan::RepairAction;
 use crate::reports::FillLimit;
 use crate::round::HealingRound;
@@ -59,8 +60,14 @@ impl AutoRebalance {
         if !round.survey.open.iter().all(|node| round.ledger.has_report(*node)) {
             return Err(unmeasured);
         }
-        let moves =
-            vltava_planner::plan(round.cluster, &Goal::Balance).map_err(|_| RepairVerdict::NoBroker)?;
+        // Otherwise a broker above its share of the bytes would shed all its empty replicas.
+        let mut cluster = round.cluster.clone();
+        cluster
+            .partitions
+            .iter_mut()
+            .filter(|it| it.bytes == EMPTY_REPLICA_BYTES)
+            .for_each(|it| it.bytes = 0);
+        let moves = vltava_planner::plan(&cluster, &Goal::Balance).map_err(|_| RepairVerdict::NoBroker)?;
         let mut reorders = Vec::new();
         for planned in moves {
             let partition = round.partition(planned.of);

@@ -55,6 +55,20 @@ fn an_empty_broker_is_filled_only_if_that_is_enabled() {
 }
 
 #[test]
+fn a_rebalance_spreads_empty_replicas_evenly() {
+    let mut it = HealedCluster::new("---", 1);
+    it.set("self.healing.rebalance.enable", "true");
+    it.topic("written", &[&[1, 2, 3][..]; 2], 1);
+    it.topic("empty", &[&[1, 2, 3][..]; 10], 0);
+    it.join(4, '-', 1);
+    it.settle();
+    assert_eq!(
+        [1, 2, 3, 4].map(|node| it.cluster.image.replica_count(vltava_model::NodeId::new(node))),
+        [9; 4]
+    );
+}
+
+#[test]
 fn any_history_settles_without_overfilling_a_disk() {
     for seed in 0..40 {
         println!("seed {seed}");
