@@ -129,7 +129,19 @@ impl Drill {
         Workload::abort_orphan(&self.standby);
         self.create_mirror();
         let flag = if truncates { " --truncate" } else { "" };
-        let report = json_of(&self.standby, &format!("mirror resync {} --yes{flag}", self.mirror));
+        let command = format!("mirror resync {} --yes{flag}", self.mirror);
+        let first = run(&self.standby, &format!("{command} --output json"));
+        // Until its topics are stopped, the former primary delivers the records that fell due while it was down.
+        let report = if first.code == Some(1) && first.err.contains("it has changed since the preview") {
+            let parts = [
+                serde_json::from_str(&first.out).expect("the report is JSON"),
+                json_of(&self.standby, &command),
+            ];
+            let topics = Vec::from_iter(parts.iter().flat_map(|part| part["topics"].as_array()).flatten());
+            serde_json::json!({ "topics": topics })
+        } else {
+            first.json()
+        };
         run(&self.primary, &format!("mirror delete {}", self.return_mirror)).ok();
 
         let mut saved = BTreeSet::new();
