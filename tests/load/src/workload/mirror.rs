@@ -150,13 +150,16 @@ impl MirrorWorkload {
         }
     }
 
+    async fn create_mirror(&self) -> Result<(), ClientError> {
+        let request = PutMirrorRequest { settings: Some(self.settings.clone()), ..Default::default() };
+        self.admin.put_mirror(request).await.map(drop)
+    }
+
     /// Creates the mirror if it does not exist.
     async fn state_of(&self, topic: &str) -> Result<MirroredTopicRecord, ClientError> {
         let mirror = self.admin.list_mirrors().await?.pop();
         if mirror.is_none() {
-            self.admin
-                .put_mirror(PutMirrorRequest { settings: Some(self.settings.clone()), ..Default::default() })
-                .await?;
+            self.create_mirror().await?;
         }
         let status = mirror.and_then(|mirror| mirror.topics.into_iter().find(|status| status.name == topic));
         status.and_then(|status| status.record).ok_or_else(|| not_yet(format!("{topic} is not mirrored")))

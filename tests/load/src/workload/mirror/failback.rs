@@ -128,7 +128,14 @@ impl MirrorWorkload {
     /// The request confirms no ends, so the topic can't be replaced instead.
     async fn truncate(&self, topic: &str) -> Result<(), ClientError> {
         let request = MirrorTopicsRequest { allow_deletion: true, ..request(topic, Vec::new()) };
-        let change = self.admin.truncate_mirror(request).await?;
+        let change = self.admin.truncate_mirror(request).await;
+        // Faults can keep the operator from creating the mirror for the whole run.
+        if self.run.is_stopped()
+            && change.as_ref().is_err_and(|error| error.code() == ErrorCode::ResourceNotFound)
+        {
+            self.create_mirror().await?;
+        }
+        let change = change?;
         match self.state_of(topic).await.map(|record| record.state()) {
             Ok(MirrorState::Following) => Ok(()),
             state => Err(not_yet(format!("it is {state:?}: {:?}", change.blockers))),
