@@ -1,13 +1,14 @@
 //! One client's view of the cluster: known brokers and topics, and a connection to each broker.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
+use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, NodeId, TopicId};
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{MetadataResponse, TopicMetadata};
@@ -149,7 +150,7 @@ impl Client {
     }
 
     fn cache(&self) -> MutexGuard<'_, MetadataCache> {
-        self.inner.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.cache.locked()
     }
 
     /// Counts deletions and recreations of cached topics. When it changes, each [`TopicIdGuard`] must be
@@ -313,7 +314,7 @@ impl Client {
         if !response.topics.is_empty() {
             self.inner.updates.send_replace(());
         }
-        let mut watcher = self.inner.watcher.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watcher = self.inner.watcher.locked();
         watcher.ensure_running(Arc::downgrade(&self.inner));
     }
 

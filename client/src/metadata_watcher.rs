@@ -5,12 +5,13 @@
 //! then, it would have no valid address left.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::MetadataRequest;
 use vltava_proto::v1::log_client::LogClient;
 
@@ -62,7 +63,7 @@ pub(crate) struct TopicWatch(#[expect(dead_code, reason = "held for its weak ref
 impl WatchedTopics {
     pub(crate) fn add(&self, topic: &str) -> TopicWatch {
         let holder = Arc::new(());
-        let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.topics.locked();
         topics.push((topic.to_owned(), Arc::downgrade(&holder)));
         drop(topics);
         self.added.notify_one();
@@ -70,7 +71,7 @@ impl WatchedTopics {
     }
 
     fn topics(&self) -> BTreeSet<String> {
-        let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.topics.locked();
         topics.retain(|(_, holder)| holder.strong_count() > 0);
         topics.iter().map(|(topic, _)| topic.clone()).collect()
     }

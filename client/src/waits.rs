@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 
 /// A snapshot of a pending operation, from [`Client::waiting`](crate::Client::waiting).
 #[derive(Debug, Clone)]
@@ -52,7 +53,7 @@ pub(crate) struct WaitRegistry(Mutex<(u64, BTreeMap<u64, Waiting>)>);
 
 impl WaitRegistry {
     fn all(&self) -> MutexGuard<'_, (u64, BTreeMap<u64, Waiting>)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     pub(crate) fn begin(self: &Arc<Self>, what: impl Into<String>) -> Wait {

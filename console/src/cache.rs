@@ -1,10 +1,11 @@
 //! A cache of one response of the cluster: however many browsers are open, the cluster is asked once.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 
 /// The shortest time that a response stays valid.
 const MIN_LIFETIME: Duration = Duration::from_secs(1);
@@ -82,7 +83,7 @@ impl<T> Cache<T> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 }
 

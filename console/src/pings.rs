@@ -1,12 +1,13 @@
 //! Which brokers have stopped answering. The cluster fences one that hangs only after its session timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 
 /// A little less than the time between a page's heartbeats: the one after an unanswered ping shows it.
 const SILENT_AFTER: Duration = Duration::from_millis(900);
@@ -27,7 +28,7 @@ impl Pings {
         &self,
         brokers: impl IntoIterator<Item = (u32, impl Future<Output = bool> + Send + 'static)>,
     ) -> BTreeSet<u32> {
-        let mut pings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pings = self.0.locked();
         let mut earlier = std::mem::take(&mut *pings);
         for (id, ping) in brokers {
             let waiting_since = match earlier.remove(&id).map(|mut last| (last.is_answered.try_recv(), last))

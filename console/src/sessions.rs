@@ -2,7 +2,7 @@
 //! see.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use axum::extract::FromRequestParts;
@@ -18,6 +18,7 @@ use vltava_health::overview::{Order, Overview, Rates};
 use vltava_health::permissions::{Decision, MissingPermission, Resource};
 use vltava_model::ErrorCode;
 use vltava_model::access::AclOperation;
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::{
     DescribeLogDirsRequest, ListTransactionsResponse, MetadataResponse, TopicDescription,
 };
@@ -149,7 +150,7 @@ impl BrowserSessions {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Arc<BrowserSession>>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.locked()
     }
 
     fn session(&self, login: Option<Login>) -> Result<Arc<BrowserSession>, ClientError> {

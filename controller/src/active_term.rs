@@ -2,12 +2,13 @@
 //! harmless: its liveness table is no longer used.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use vltava_metadata::{BrokerState, Image};
+use vltava_model::locking::MutexExt;
 use vltava_model::{BrokerEpoch, NodeId};
 use vltava_proto::v1::BrokerClock;
 
@@ -98,7 +99,7 @@ impl ActiveTerm {
     }
 
     fn clock(&self) -> MutexGuard<'_, SessionClock> {
-        self.clock.lock().unwrap_or_else(PoisonError::into_inner)
+        self.clock.locked()
     }
 
     /// Records the wall clock of a heartbeat; `None` if the broker does not send it.
@@ -118,7 +119,7 @@ impl ActiveTerm {
     }
 
     fn wall_clocks(&self) -> MutexGuard<'_, BrokerClocks> {
-        self.wall_clocks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.wall_clocks.locked()
     }
 
     /// The time until the next session expires, unless a heartbeat arrives; `None` without sessions.
@@ -156,7 +157,7 @@ impl ActiveTerm {
 
     /// Hold the lock briefly, and never across an await.
     pub(crate) fn liveness(&self) -> MutexGuard<'_, Liveness> {
-        self.liveness.lock().unwrap_or_else(PoisonError::into_inner)
+        self.liveness.locked()
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Mutex;
 use bytes::Bytes;
 use prost::Message;
 use vltava_model::MetadataOffset;
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::{FeedRecords, MetadataEntry};
 
 /// The number of `base_offset` in [`FeedRecords`] and in [`MetadataEntry`], which have the same fields.
@@ -134,7 +135,7 @@ impl Feed {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, FeedBuffer> {
-        self.buffer.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.buffer.locked()
     }
 }
 

@@ -1,13 +1,14 @@
 //! The snapshot for brokers that are too far behind the feed. It is encoded once for all that need it at the
 //! same time, as when a cluster restarts.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use prost::Message;
 use tokio::sync::OnceCell;
 use vltava_metadata::Image;
 use vltava_model::MetadataOffset;
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::MetadataSnapshot;
 
 use crate::feed::Feed;
@@ -29,7 +30,7 @@ pub(crate) struct SharedSnapshot(Mutex<Weak<FeedSnapshot>>);
 impl SharedSnapshot {
     /// A snapshot after which the feed continues.
     pub fn get(&self, published: &PublishedMetadata, feed: &Feed) -> Arc<FeedSnapshot> {
-        let mut shared = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.0.locked();
         let usable = shared.upgrade().filter(|snapshot| feed.start() <= snapshot.offset());
         let snapshot = usable
             .unwrap_or_else(|| Arc::new(FeedSnapshot { image: published.image(), parts: OnceCell::new() }));

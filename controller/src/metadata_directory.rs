@@ -2,11 +2,12 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use openraft::Vote;
 use openraft::storage::RaftLogStorage;
 use rand::RngExt;
+use vltava_model::locking::MutexExt;
 use vltava_model::{DirectoryId, NodeId};
 use vltava_raft_store::{LogEngine, OpenError, OpenedStore, StoreOptions};
 use vltava_storage::Storage;
@@ -119,7 +120,7 @@ pub(crate) fn before_first_write(
     fatal: FatalHook,
 ) -> impl Fn() -> bool + Send {
     move || {
-        let mut identity = identity.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut identity = identity.locked();
         match identity.mark_used() {
             Ok(()) => true,
             // The caller retries.

@@ -1,10 +1,11 @@
 //! Metrics of log directories and replicas. They are measured in the background, since that reads disks and a
 //! request for metrics can't wait.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use vltava_broker_core::requests::disks::Directory;
+use vltava_model::locking::MutexExt;
 use vltava_node::metrics::{MetricValue, Sample};
 
 pub const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
@@ -15,11 +16,11 @@ pub struct DiskMetrics(Arc<Mutex<Vec<Directory>>>);
 
 impl DiskMetrics {
     pub fn set(&self, directories: Vec<Directory>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = directories;
+        *self.0.locked() = directories;
     }
 
     pub fn samples(&self) -> Vec<Sample> {
-        let directories = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let directories = self.0.locked();
         let of_directories = |name, help, figure: fn(&Directory) -> u64| {
             let value = |found: &Directory| (vec![found.path.clone()], figure(found) as f64);
             let values = directories.iter().map(value).collect();

@@ -3,7 +3,7 @@
 //! `server` runs one node, `dev` several. Each component gets all of its dependencies here.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, LocalBoxFuture};
@@ -16,6 +16,7 @@ use vltava_broker::{Broker, BrokerHandle};
 use vltava_broker_core::options::{BrokerOptions, TieringOptions};
 use vltava_controller::{Controller, ControllerHandle};
 use vltava_model::NodeId;
+use vltava_model::locking::MutexExt;
 use vltava_node::bind::{self, BindError};
 use vltava_node::config::{Address, Config, ListenerName, Listeners};
 use vltava_node::fatal::FatalHandler;
@@ -81,16 +82,16 @@ impl<T> SharedComponent<T> {
     }
 
     fn set(&self, part: T) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(part);
+        *self.0.locked() = Some(part);
     }
 
     /// `None` after the component was removed.
     fn read<R>(&self, read: impl FnOnce(&T) -> R) -> Option<R> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(read)
+        self.0.locked().as_ref().map(read)
     }
 
     fn take(&self) -> Option<T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.locked().take()
     }
 }
 

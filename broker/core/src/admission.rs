@@ -5,11 +5,12 @@
 //! committed metadata. It stops when it has left the cluster, because its metadata are stale and get no more
 //! updates, and while it is isolated ([`crate::connectivity::isolation`]).
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use vltava_metadata::{BrokerState, Image};
+use vltava_model::locking::MutexExt;
 use vltava_model::{BrokerEpoch, NodeId};
 use vltava_node::outage::Outage;
 
@@ -88,7 +89,7 @@ impl Admission {
     }
 
     fn outage(&self) -> std::sync::MutexGuard<'_, Outage> {
-        self.outage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outage.locked()
     }
 }
 

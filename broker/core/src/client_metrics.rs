@@ -1,11 +1,12 @@
 //! The metrics that Kafka's clients push to this broker, and their series on `/metrics`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use vltava_metadata::image::ConfigsImage;
+use vltava_model::locking::MutexExt;
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_proto::v1::ClientTelemetry;
 use vltava_telemetry::PushError;
@@ -53,7 +54,7 @@ impl ClientMetrics {
 
     /// Compiles patterns after a change, so it must not run on a runtime worker.
     pub fn subscriptions(&self, configs: &ConfigsImage) -> Arc<Vec<Subscription>> {
-        let mut cache = lock(&self.cache);
+        let mut cache = self.cache.locked();
         if !cache.configs.has_same_subscriptions(configs) {
             let mut subscriptions = Vec::new();
             for target in configs.subscriptions() {
@@ -75,12 +76,15 @@ impl ClientMetrics {
 
     /// The lock must not be held across an await.
     pub fn reports(&self) -> MutexGuard<'_, ReportTable> {
-        lock(&self.reports)
+        self.reports.locked()
     }
 
     pub fn count_push(&self, result: Result<(), PushError>) {
-        *lock(&self.pushes_by_result).entry(result.err().map_or("accepted", PushError::name)).or_default() +=
-            1;
+        *self
+            .pushes_by_result
+            .locked()
+            .entry(result.err().map_or("accepted", PushError::name))
+            .or_default() += 1;
     }
 
     pub fn expire(&self, connections: &OpenConnections) {
@@ -108,7 +112,9 @@ impl ClientMetrics {
 
     /// Empty until a client has pushed.
     pub fn samples(&self, series_max: usize) -> Vec<Sample> {
-        let pushes: Vec<_> = lock(&self.pushes_by_result)
+        let pushes: Vec<_> = self
+            .pushes_by_result
+            .locked()
             .iter()
             .map(|(result, count)| (vec![(*result).to_owned()], *count as f64))
             .collect();
@@ -159,8 +165,4 @@ impl ClientMetrics {
             ),
         ]
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

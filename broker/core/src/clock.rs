@@ -1,11 +1,12 @@
 //! This process's clocks, and the [`ClusterTime`] made from them and the other brokers' clocks.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::sync::Notify;
 use vltava_model::NodeId;
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::BrokerClock;
 
 use crate::cluster_time::{ClusterTime, HoldReason, JUMP_MS};
@@ -68,7 +69,7 @@ impl Default for Clock {
 
 impl Clock {
     fn state(&self) -> MutexGuard<'_, ClockState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 
     /// The cluster's time, in milliseconds since 1970.

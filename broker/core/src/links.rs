@@ -1,11 +1,12 @@
 //! What this broker knows about its links to other brokers: which are slow, and which are broken.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 use vltava_model::NodeId;
+use vltava_model::locking::MutexExt;
 use vltava_node::metrics::{MetricValue, Sample};
 
 /// The shortest time between two samples of a follower, so that one slow fsync of many partitions counts once.
@@ -31,14 +32,10 @@ pub struct Links {
     suspected: Notify,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Links {
     /// Records the time from an append to a follower's acknowledgement.
     pub fn record_ack(&self, follower: NodeId, latency: Duration, now: Instant) {
-        let mut acks = lock(&self.acks);
+        let mut acks = self.acks.locked();
         let samples = acks.entry(follower).or_default();
         if samples.front().is_none_or(|last| now.duration_since(last.taken_at) >= SAMPLE_INTERVAL) {
             samples.truncate(SAMPLES_MAX - 1);
@@ -49,7 +46,7 @@ impl Links {
     /// The median latency of each follower that has enough recent samples.
     pub fn ack_latencies(&self, now: Instant) -> BTreeMap<NodeId, Duration> {
         let mut medians = BTreeMap::new();
-        lock(&self.acks).retain(|follower, samples| {
+        self.acks.locked().retain(|follower, samples| {
             samples.retain(|sample| now.duration_since(sample.taken_at) <= SAMPLE_AGE_MAX);
             if samples.len() >= SAMPLES_MIN {
                 let mut latencies: Vec<_> = samples.iter().map(|sample| sample.latency).collect();
@@ -63,21 +60,21 @@ impl Links {
 
     /// Starts probes of a broker.
     pub fn suspect(&self, node: NodeId) {
-        lock(&self.suspects).entry(node).or_default();
+        self.suspects.locked().entry(node).or_default();
         self.suspected.notify_one();
     }
 
     pub fn is_suspect(&self, node: NodeId) -> bool {
-        lock(&self.suspects).contains_key(&node)
+        self.suspects.locked().contains_key(&node)
     }
 
     pub fn clear_suspicion(&self, node: NodeId) {
-        lock(&self.suspects).remove(&node);
+        self.suspects.locked().remove(&node);
     }
 
     /// Returns whether the broker has just become unreachable.
     pub fn record_failed_probe(&self, node: NodeId) -> bool {
-        let mut suspects = lock(&self.suspects);
+        let mut suspects = self.suspects.locked();
         let failures = suspects.entry(node).or_default();
         *failures = failures.saturating_add(1);
         *failures == FAILURES_MIN
@@ -86,7 +83,7 @@ impl Links {
     /// Waits until there are brokers to probe. Only one task may wait.
     pub async fn suspects(&self) -> Vec<NodeId> {
         loop {
-            let suspects: Vec<_> = lock(&self.suspects).keys().copied().collect();
+            let suspects: Vec<_> = self.suspects.locked().keys().copied().collect();
             if !suspects.is_empty() {
                 return suspects;
             }
@@ -95,7 +92,7 @@ impl Links {
     }
 
     pub fn unreachable(&self) -> BTreeSet<NodeId> {
-        let suspects = lock(&self.suspects);
+        let suspects = self.suspects.locked();
         suspects.iter().filter(|(_, failures)| **failures >= FAILURES_MIN).map(|(node, _)| *node).collect()
     }
 

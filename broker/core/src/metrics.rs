@@ -23,10 +23,11 @@ pub mod traffic;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use tokio::time::Instant;
 use vltava_model::DirectoryId;
+use vltava_model::locking::MutexExt;
 use vltava_node::metrics::{Distribution, MetricValue, Sample};
 
 use self::compaction::CompactionBacklogs;
@@ -116,7 +117,7 @@ pub struct BrokerMetrics {
 impl BrokerMetrics {
     /// No request that writes or reads records takes this lock.
     pub fn rates(&self) -> MutexGuard<'_, Rates> {
-        self.rates.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rates.locked()
     }
 
     pub fn samples(&self) -> Vec<Sample> {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 use vltava_metadata::{Image, TopicImage};
+use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, NodeId, Refusal};
 use vltava_proto::status;
 use vltava_proto::v1::log_client::LogClient;
@@ -59,7 +60,7 @@ impl Peers {
     ) -> Result<T, Refusal> {
         let address = channel::broker_address(&self.image.load(), node);
         let address = address.ok_or_else(|| unavailable(node, "its address is not known"))?;
-        let mut all = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.connections.locked();
         let connections = all.entry(node).or_default();
         if connections.address != address {
             *connections = PeerConnections { address, ..PeerConnections::default() };

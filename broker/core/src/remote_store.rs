@@ -1,11 +1,12 @@
 //! The store of tiered topics, as all partitions of this broker share it: its caches, and the limits on background work.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 use vltava_model::tier::TierProgress;
 use vltava_model::{ClusterId, StoreId, TopicPartition};
 use vltava_node::config::TieringConfig;
@@ -138,7 +139,7 @@ impl RemoteStore {
     }
 
     pub fn catalog_status(&self) -> MutexGuard<'_, CatalogStatus> {
-        self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
+        self.catalog.locked()
     }
 
     /// Has to pass before anything is uploaded or deleted. It asks the store until it has passed once.

@@ -3,11 +3,12 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 use vltava_model::configs::Tiering;
+use vltava_model::locking::MutexExt;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{LeaderEpoch, Offset};
 use vltava_remote_log::Manifest;
@@ -78,7 +79,7 @@ pub struct LostSegment {
 
 impl TierState {
     fn lock(&self) -> MutexGuard<'_, Option<Box<Known>>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.locked()
     }
 
     /// Whether the topic has `remote.storage.enable`.

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Wake, Waker};
 
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
+use vltava_model::locking::MutexExt;
 
 pub struct WakeSet<Slot = u32> {
     marks: Mutex<Marks<Slot>>,
@@ -78,7 +79,7 @@ impl<Slot: Ord> WakeSet<Slot> {
     }
 
     fn marks(&self) -> MutexGuard<'_, Marks<Slot>> {
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.marks.locked()
     }
 
     /// Marks `slot` without waking the task; a [`Self::wake`] must follow soon. Returns whether the mark is

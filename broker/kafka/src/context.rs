@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use vltava_broker_services::groups::GroupCoordinators;
 use vltava_broker_services::transactions::TransactionCoordinators;
 use vltava_kafka::{ApiKey, Encode, Pieces, frame_response};
 use vltava_model::access::QuotaKey;
+use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, Refusal};
 
 use super::deferred_records::{DeferredRecords, ResponsePart};
@@ -99,9 +100,9 @@ impl Context {
         if wait > 0 {
             body.throttle(wait);
         }
-        let permit = self.memory.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let permit = self.memory.locked().take();
         let frame = frame_response(self.key, self.version, self.correlation_id, body);
-        let deferred = std::mem::take(&mut *self.deferred.lock().unwrap_or_else(PoisonError::into_inner));
+        let deferred = std::mem::take(&mut *self.deferred.locked());
         if deferred.is_empty() {
             Reply::Send(frame, permit)
         } else {
@@ -111,12 +112,12 @@ impl Context {
 
     /// Returns a placeholder for records that are read while the response is sent.
     pub fn defer(&self, read: DeferredRead) -> Bytes {
-        self.deferred.lock().unwrap_or_else(PoisonError::into_inner).add(read)
+        self.deferred.locked().add(read)
     }
 
     /// Shrinks the permit to `bytes` and holds it until the response is sent.
     pub fn hold_memory(&self, permit: Option<MemoryPermit>, bytes: usize) {
-        *self.memory.lock().unwrap_or_else(PoisonError::into_inner) = request_memory::shrink(permit, bytes);
+        *self.memory.locked() = request_memory::shrink(permit, bytes);
     }
 }
 

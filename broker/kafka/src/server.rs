@@ -1,8 +1,9 @@
 //! What all connections of Kafka's clients share.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use vltava_broker_services::services::Services;
+use vltava_model::locking::MutexExt;
 use vltava_transport::ConnectionLimits;
 
 use super::fetch_sessions::FetchSessions;
@@ -49,18 +50,18 @@ impl KafkaServer {
     pub fn sessions(&self) -> MutexGuard<'_, FetchSessions> {
         let state = &self.services.state;
         let slots = state.limits.borrow().fetch_sessions;
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.locked();
         sessions.set_slots(slots, state.options.connections_max);
         sessions
     }
 
     /// The lock must not be held across an await.
     pub fn redirects(&self) -> MutexGuard<'_, RedirectHistory> {
-        self.redirects.lock().unwrap_or_else(PoisonError::into_inner)
+        self.redirects.locked()
     }
 
     /// The lock must not be held across an await.
     pub fn share_sessions(&self) -> MutexGuard<'_, ShareSessions> {
-        self.share_sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.share_sessions.locked()
     }
 }

@@ -2,11 +2,12 @@
 //! others out: a new one evicts the oldest, unless that one is within its grace period.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 
 /// After this time a connection may be evicted. Honest clients log in within milliseconds, even when a
 /// thousand start at once.
@@ -56,7 +57,7 @@ impl UnauthenticatedConnections {
     }
 
     fn lock(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.locked()
     }
 }
 

@@ -1,12 +1,13 @@
 //! Logs clients that send unsupported versions: each once in a while, with the remedy.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_access::Caller;
 use vltava_kafka::ApiKey;
+use vltava_model::locking::MutexExt;
 
 /// A client that keeps retrying is logged once in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
@@ -32,7 +33,7 @@ impl UnsupportedClients {
     }
 
     fn should_warn(&self, client: (Arc<str>, i16)) -> bool {
-        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.0.locked();
         let now = Instant::now();
         logged.retain(|_, at| now - *at < LOG_INTERVAL);
         if logged.len() >= CLIENTS_MAX || logged.contains_key(&client) {

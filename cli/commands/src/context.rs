@@ -1,10 +1,11 @@
 //! The cluster connection and output settings that a command runs with.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use vltava_client::{Client, Security, Waiting};
+use vltava_model::locking::MutexExt;
 
 use crate::discovery::Discovery;
 use crate::exit::{CliError, CliResult};
@@ -38,7 +39,7 @@ pub struct Context {
 
 impl Context {
     fn clients(&self) -> MutexGuard<'_, Vec<Client>> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+        self.clients.locked()
     }
 
     /// Prepares the connections to `servers` with the settings in `command_config`. Reads files.

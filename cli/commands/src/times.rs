@@ -2,9 +2,10 @@
 //! parsed time with [`time_text`], so that the user can check it.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use chrono::{DateTime, FixedOffset, Local, SecondsFormat, TimeZone, Utc};
+use vltava_model::locking::MutexExt;
 use vltava_model::timestamps::parse_time;
 
 /// The accepted forms, for help texts.
@@ -52,7 +53,7 @@ fn time_in<Z: TimeZone>(text: &str, zone: &Z) -> Result<i64, String> {
 /// Prints only the first few distinct warnings.
 pub fn warn_once(warning: &str) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut printed = PRINTED.locked();
     if printed.len() < WARNINGS_MAX && printed.insert(warning.to_owned()) {
         eprintln!("vltava: warning: {warning}");
     }

@@ -3,12 +3,13 @@
 use std::any::Any;
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tonic::{Response, Status};
 use vltava_model::ErrorCode;
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::{DescribeQuorumRequest, MetadataRequest};
 
@@ -230,7 +231,7 @@ impl Admin {
     }
 
     fn last_server(&self) -> Option<MutexGuard<'_, Option<String>>> {
-        Some(self.last_server.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(self.last_server.as_ref()?.locked())
     }
 
     /// Waits for one response. If it is late, finds out why.

@@ -1,7 +1,8 @@
 //! All topics of a cluster, for callers that ask again and again.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::{DescribeTopicsRequest, TopicDescription};
 
@@ -24,7 +25,7 @@ impl TopicSurvey {
     /// # Errors
     /// When no server responds.
     pub async fn refresh(&self, admin: &Admin) -> Result<Arc<Vec<TopicDescription>>, ClientError> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = self.known.locked().clone();
         let request = DescribeTopicsRequest {
             names: Vec::new(),
             without_offsets: true,
@@ -36,7 +37,7 @@ impl TopicSurvey {
         }
         let topics = Arc::new(response.topics);
         let known = response.metadata_offset.map(|offset| (offset, topics.clone()));
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = known;
+        *self.known.locked() = known;
         Ok(topics)
     }
 }

@@ -5,11 +5,12 @@
 //! would be quadratic.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::watch;
 use tokio::time::Instant;
 use vltava_model::NodeId;
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::{MetadataRequest, MetadataResponse, TopicMetadata};
 
 use super::Client;
@@ -64,7 +65,7 @@ pub(crate) struct RequestCoalescer(Mutex<BTreeMap<RequestTarget, VecDeque<Queued
 
 impl RequestCoalescer {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<RequestTarget, VecDeque<QueuedRequest>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     /// Adds the topic to a queued request. Returns true if the caller has to start the sending task.

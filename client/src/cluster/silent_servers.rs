@@ -4,12 +4,13 @@
 //! responding bootstrap server with harmless requests first, and tries silent servers last.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::MetadataRequest;
 
 use super::Client;
@@ -32,7 +33,7 @@ pub(super) struct SilentServers {
 impl SilentServers {
     /// Moves silent servers to the end, the most recently tried one last.
     pub(super) fn demote(&self, addresses: &mut [String]) {
-        let mut since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.since.locked();
         since.retain(|_, at| at.elapsed() < DEMOTION);
         addresses.sort_by_key(|address| since.get(address).copied());
     }
@@ -40,7 +41,7 @@ impl SilentServers {
 
 impl Client {
     pub(crate) fn mark_silent(&self, address: &str) {
-        let mut since = self.inner.silent_servers.since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.inner.silent_servers.since.locked();
         since.insert(address.to_owned(), Instant::now());
     }
 

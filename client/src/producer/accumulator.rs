@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 use vltava_model::batch::{BatchBuilder, Compression};
+use vltava_model::locking::MutexExt;
 use vltava_model::{Offset, PartitionIndex};
 
 use super::options::ProducerOptions;
@@ -122,7 +123,7 @@ impl Accumulator {
     }
 
     fn batches(&self) -> MutexGuard<'_, AccumulatorState> {
-        self.batches.lock().unwrap_or_else(PoisonError::into_inner)
+        self.batches.locked()
     }
 
     /// Lowers the batch size to the topic's limit. A single record may still exceed it.

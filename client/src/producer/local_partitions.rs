@@ -1,8 +1,9 @@
 //! The partitions that are led in a client's rack, computed once for each version of a topic's metadata.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
+use vltava_model::locking::MutexExt;
 use vltava_model::{NodeId, PartitionIndex};
 use vltava_proto::v1::TopicMetadata;
 
@@ -29,7 +30,7 @@ impl LocalPartitions {
         rack: &str,
         topic: &Arc<TopicMetadata>,
     ) -> Arc<[PartitionIndex]> {
-        let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.topics.locked();
         match topics.get(&topic.name) {
             Some(known) if known.metadata.as_ptr() == Arc::as_ptr(topic) => return known.partitions.clone(),
             Some(_) => {}

@@ -21,11 +21,12 @@ mod sender;
 mod transaction_context;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use vltava_model::batch::{RecordHeader, record_len_bound};
+use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::TopicMetadata;
 
@@ -237,7 +238,7 @@ impl Accumulators {
 
 impl ProducerInner {
     fn open(&self) -> MutexGuard<'_, Accumulators> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.locked()
     }
 }
 

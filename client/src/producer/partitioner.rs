@@ -1,11 +1,12 @@
 //! Which partition a record goes to.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use vltava_model::PartitionIndex;
 use vltava_model::key_hash::partition_of_key;
+use vltava_model::locking::MutexExt;
 
 /// Chooses the partition of each record that does not name one.
 pub trait Partitioner: Send + Sync {
@@ -88,7 +89,7 @@ impl Partitioner for Sticky {
         if let Some(key) = key {
             return partition_of_key(key, count);
         }
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.locked();
         if let Some((partition, given)) = current.get_mut(topic)
             && *given < self.stick_bytes
             && partition.get() < count

@@ -7,9 +7,10 @@
 //! `raft/discovery.rs`.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::Notify;
+use vltava_model::locking::MutexExt;
 use vltava_raft_store::VoterId;
 
 use crate::options::ConfiguredVoter;
@@ -106,7 +107,7 @@ impl Addresses {
     }
 
     fn members(&self) -> MutexGuard<'_, BTreeMap<VoterId, MemberAddresses>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.members.locked()
     }
 }
 

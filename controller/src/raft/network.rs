@@ -5,7 +5,7 @@
 //! Nothing here retries by itself, and nothing connects to this controller itself.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use openraft::raft::{
 };
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::RaftRequest;
 use vltava_proto::v1::raft_client::RaftClient;
 use vltava_raft_store::{TypeConfig, VoterId, VoterNode};
@@ -76,7 +77,7 @@ impl Network {
         if target == self.local.voter || address == self.local.address {
             return Err("this controller does not call itself".into());
         }
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.locked();
         match channels.get(&target) {
             Some((known, channel)) if known == address => Ok(channel.clone()),
             _ => {

@@ -2,12 +2,13 @@
 //! Raft's own.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::controller_client::ControllerClient;
 use vltava_proto::v1::{IdentifyRequest, IdentifyResponse, ObserveRequest};
 use vltava_transport::Dialer;
@@ -100,7 +101,7 @@ impl Peers {
     }
 
     fn channel(&self, address: &str) -> Result<Channel, Status> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.locked();
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }

@@ -1,12 +1,13 @@
 //! The `Raft` service: calls from other controllers' Raft. Each call's sender and target are checked before
 //! Raft sees it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use openraft::error::{Fatal, InstallSnapshotError, RaftError};
 use openraft::raft::AppendEntriesResponse;
 use tonic::{Request, Response, Status};
+use vltava_model::locking::MutexExt;
 use vltava_model::{ClusterId, DirectoryId, ErrorCode};
 use vltava_proto::status;
 use vltava_proto::v1::raft_server::Raft as RaftService;
@@ -87,7 +88,7 @@ impl Server {
 
     /// Must precede any write: a directory that took part in Raft must never look like a new one.
     fn mark_used(&self) -> Result<(), Status> {
-        let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut identity = self.identity.locked();
         identity.mark_used().map_err(|error| {
             if !error.is_disk_full() {
                 (self.fatal)(format!("the metadata directory can not be written: {error}"));

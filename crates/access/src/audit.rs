@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
+use vltava_model::locking::MutexExt;
 use vltava_security::acls::{Decision, DecisionReason};
 use vltava_security::principal::Principal;
 use vltava_security::sasl::token::TokenError;
@@ -168,7 +169,7 @@ impl Audit {
     }
 
     fn period(&self) -> MutexGuard<'_, Period> {
-        self.period.lock().unwrap_or_else(PoisonError::into_inner)
+        self.period.locked()
     }
 }
 

@@ -2,12 +2,13 @@
 //! held only for the calculation. Without quotas, no lock is taken.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_model::Time;
 use vltava_model::access::QuotaKey;
+use vltava_model::locking::MutexExt;
 use vltava_security::quotas::{ClientUsage, ConnectionUsage, MutationUsage, QuotaClient, Windows};
 
 use crate::throttled::ThrottleLog;
@@ -47,16 +48,12 @@ impl Usage {
     /// Usage in bytes or time; `None` for resources that are measured otherwise.
     fn client_usage(&self, key: QuotaKey) -> Option<MutexGuard<'_, ClientUsage>> {
         match key {
-            QuotaKey::ProducerByteRate => Some(lock(&self.produced)),
-            QuotaKey::ConsumerByteRate => Some(lock(&self.fetched)),
-            QuotaKey::RequestPercentage => Some(lock(&self.requests)),
+            QuotaKey::ProducerByteRate => Some(self.produced.locked()),
+            QuotaKey::ConsumerByteRate => Some(self.fetched.locked()),
+            QuotaKey::RequestPercentage => Some(self.requests.locked()),
             QuotaKey::ControllerMutationRate | QuotaKey::ConnectionCreationRate => None,
         }
     }
-}
-
-fn lock<T>(usage: &Mutex<T>) -> MutexGuard<'_, T> {
-    usage.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn client(caller: &Caller) -> QuotaClient<'_> {
@@ -102,7 +99,7 @@ impl Access {
     pub fn admit_change(&self, caller: &Caller, partitions: f64) -> Result<(), Duration> {
         let rules = self.rules();
         let Some(limits) = &rules.limits else { return Ok(()) };
-        lock(&self.usage.changes).admit(limits, client(caller), partitions, self.usage.now())
+        self.usage.changes.locked().admit(limits, client(caller), partitions, self.usage.now())
     }
 
     /// Counts partitions that a caller creates or deletes without a check, because its protocol version has
@@ -110,7 +107,7 @@ impl Access {
     pub fn record_change(&self, caller: &Caller, partitions: f64) -> Duration {
         let rules = self.rules();
         let Some(limits) = &rules.limits else { return Duration::ZERO };
-        lock(&self.usage.changes).record(limits, client(caller), partitions, self.usage.now())
+        self.usage.changes.locked().record(limits, client(caller), partitions, self.usage.now())
     }
 
     /// Counts a new connection. If its address opens too many, the connection does not count, and has to be
@@ -118,7 +115,7 @@ impl Access {
     pub fn record_connection(&self, address: IpAddr) -> Duration {
         let rules = self.rules();
         let Some(limits) = &rules.limits else { return Duration::ZERO };
-        lock(&self.usage.connections).admit(limits, address, self.usage.now()).err().unwrap_or_default()
+        self.usage.connections.locked().admit(limits, address, self.usage.now()).err().unwrap_or_default()
     }
 }
 

@@ -4,10 +4,11 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 use vltava_security::principal::Principal;
 
 /// After such a pause, the next change begins a new series.
@@ -24,7 +25,7 @@ pub(crate) struct ChangeSeries(Mutex<HashMap<(Sender, String), Instant>>);
 impl ChangeSeries {
     /// Whether a change begins a new series.
     pub fn begins_series(&self, sender: Sender, change: String) -> bool {
-        let (mut all, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let (mut all, now) = (self.0.locked(), Instant::now());
         let key = (sender, change);
         if all.len() >= SERIES_MAX && !all.contains_key(&key) {
             all.retain(|_, last| now - *last < SERIES_GAP);

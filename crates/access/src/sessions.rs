@@ -2,10 +2,11 @@
 //! when their user is deleted, on every broker, because each one follows the metadata.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::watch;
 use vltava_metadata::AccessImage;
+use vltava_model::locking::MutexExt;
 use vltava_security::sasl::Mechanism;
 
 use crate::{Access, Caller};
@@ -74,7 +75,7 @@ impl Sessions {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Box<str>, UserSessions>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

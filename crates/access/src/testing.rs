@@ -1,7 +1,7 @@
 //! Helpers for tests of several modules.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
@@ -18,6 +18,7 @@ use vltava_model::access::acl::ANY;
 use vltava_model::access::{
     Acl, PatternType, Permission, QuotaEntity, QuotaKey, ResourceType, ScramMechanism,
 };
+use vltava_model::locking::MutexExt;
 use vltava_model::{ClusterId, Level};
 use vltava_security::acls;
 use vltava_security::principal::Principal;
@@ -196,7 +197,7 @@ impl Log {
     }
 
     pub fn lines(&self) -> Vec<String> {
-        let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = self.written.locked();
         String::from_utf8_lossy(&written).lines().map(|line| line.trim().to_owned()).collect()
     }
 }
@@ -206,7 +207,7 @@ struct Writer(Arc<Mutex<Vec<u8>>>);
 
 impl std::io::Write for Writer {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
+        self.0.locked().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 

@@ -2,10 +2,11 @@
 //! that a client is slow.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 use vltava_security::quotas::QuotaClient;
 
 use crate::Access;
@@ -33,7 +34,7 @@ impl ThrottleLog {
     /// Records a wait. If there are too many clients, the one with the oldest wait is removed.
     pub fn record(&self, client: QuotaClient<'_>, wait: Duration) {
         let (key, now) = ((client.user.to_owned(), client.id.to_owned()), Instant::now());
-        let mut waits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waits = self.0.locked();
         if waits.len() == CLIENTS_MAX && !waits.contains_key(&key) {
             let oldest = waits.iter().min_by_key(|(_, (at, _))| *at).map(|(key, _)| key.clone());
             oldest.map(|oldest| waits.remove(&oldest));
@@ -42,7 +43,7 @@ impl ThrottleLog {
     }
 
     fn recent(&self) -> Vec<ThrottledClient> {
-        let mut waits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waits = self.0.locked();
         waits.retain(|_, (at, wait)| at.elapsed() < RETENTION.max(*wait));
         let client = |((user, client_id), (_, wait)): (&(String, String), &(Instant, Duration))| {
             ThrottledClient { user: user.clone(), client_id: client_id.clone(), wait: *wait }

@@ -2,7 +2,7 @@
 //! randomness.
 
 use std::num::NonZeroU64;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
@@ -11,6 +11,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use vltava_model::Backoff;
+use vltava_model::locking::MutexExt;
 use vltava_remote_log::Store;
 
 use crate::BackupError;
@@ -84,7 +85,7 @@ impl Job {
     }
 
     fn rng(&self) -> MutexGuard<'_, StdRng> {
-        self.rng.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rng.locked()
     }
 
     /// Makes a command that holds a lock save its progress, release the lock and fail with
@@ -118,7 +119,7 @@ impl Job {
     }
 
     pub fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.locked()
     }
 
     /// The bytes of segments that the store has confirmed.
@@ -131,7 +132,7 @@ impl Job {
         self.progress().bytes_done += bytes as u64;
         let Some(rate) = self.bytes_per_second else { return };
         let resume_at = {
-            let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut busy_until = self.busy_until.locked();
             *busy_until =
                 (*busy_until).max(Instant::now()) + Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
             *busy_until

@@ -43,6 +43,8 @@ pub mod fields;
 pub mod ids;
 pub mod key_hash;
 pub mod level;
+#[doc(hidden)]
+pub mod locking;
 mod mirror_state;
 pub mod offset_ranges;
 pub mod racks;

@@ -7,12 +7,13 @@
 mod distribution;
 mod process;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 pub use distribution::{Distribution, DistributionSnapshot};
 use prometheus::core::Collector;
 use prometheus::{Encoder, HistogramOpts, Opts, Registry, TextEncoder};
 pub use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, exponential_buckets};
+use vltava_model::locking::MutexExt;
 
 /// A node's metrics. Clones share them.
 #[derive(Clone, Debug)]
@@ -173,12 +174,12 @@ impl Metrics {
     /// Adds metrics that `source` returns whenever the page is requested. It has to be quick, and must not
     /// block.
     pub fn source(&self, source: impl Fn() -> Vec<Sample> + Send + Sync + 'static) {
-        lock(&self.sources).push(Source(Box::new(source)));
+        self.sources.locked().push(Source(Box::new(source)));
     }
 
     /// Removes all sources, and with them everything that they reference.
     pub fn forget_sources(&self) {
-        lock(&self.sources).clear();
+        self.sources.locked().clear();
     }
 
     /// All metrics in Prometheus' text format.
@@ -187,7 +188,7 @@ impl Metrics {
         let mut page = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut page)?;
         let mut page = String::from_utf8_lossy(&page).into_owned();
-        for sample in lock(&self.sources).iter().flat_map(|source| (source.0)()) {
+        for sample in self.sources.locked().iter().flat_map(|source| (source.0)()) {
             sample.write(&mut page);
         }
         Ok(page)
@@ -195,8 +196,8 @@ impl Metrics {
 
     /// All metrics, sorted by name.
     pub fn descriptions(&self) -> Vec<Description> {
-        let mut descriptions = lock(&self.descriptions).clone();
-        let sources = lock(&self.sources);
+        let mut descriptions = self.descriptions.locked().clone();
+        let sources = self.sources.locked();
         descriptions.extend(sources.iter().flat_map(|source| (source.0)()).map(|sample| Description {
             name: sample.name.into(),
             kind: sample.value.kind(),
@@ -227,7 +228,7 @@ impl Metrics {
         let collector = collector.unwrap_or_else(|error| panic!("{name}: {error}"));
         let registered = self.registry.register(Box::new(collector.clone()));
         registered.unwrap_or_else(|error| panic!("{name}: {error}"));
-        lock(&self.descriptions).push(Description {
+        self.descriptions.locked().push(Description {
             name: name.into(),
             kind,
             labels: labels.iter().map(|label| (*label).to_owned()).collect(),
@@ -235,11 +236,6 @@ impl Metrics {
         });
         collector
     }
-}
-
-/// The lists are valid at any time, so a panic of another thread does no harm.
-fn lock<T>(list: &Mutex<T>) -> MutexGuard<'_, T> {
-    list.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

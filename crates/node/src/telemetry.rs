@@ -4,12 +4,13 @@ mod loggers;
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::time::SystemTime;
+use vltava_model::locking::MutexExt;
 
 pub use self::loggers::{LevelChange, LoggerError, Loggers, ROOT_LOGGER};
 
@@ -88,7 +89,7 @@ pub fn recent_log() -> String {
 }
 
 fn recent() -> MutexGuard<'static, RecentLines> {
-    RECENT.lock().unwrap_or_else(PoisonError::into_inner)
+    RECENT.locked()
 }
 
 struct RecentLines {

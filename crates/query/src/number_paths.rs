@@ -2,11 +2,12 @@
 //! strings, so this module notes their types before SQLite gets the records, and converts them.
 //! It does the same for `google.type.Decimal`, whose producer chooses the notation.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use rusqlite::Connection;
 use rusqlite::functions::Context;
 use rusqlite::types::Value;
+use vltava_model::locking::MutexExt;
 use vltava_model::value_types::ValueType;
 
 use crate::columns::Topic;
@@ -58,7 +59,7 @@ impl NumberPath {
 
 impl NumberPaths {
     fn paths(&self) -> MutexGuard<'_, Vec<NumberPath>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     /// Returns the index of the path.

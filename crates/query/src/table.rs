@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_int};
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use fallible_streaming_iterator::FallibleStreamingIterator;
 use rusqlite::types::Value;
@@ -12,6 +12,7 @@ use rusqlite::vtab::{
     Context, Filters, IndexConstraintOp, IndexInfo, Module, VTab, VTabConnection, VTabCursor,
 };
 use rusqlite::{Connection, Result, ffi};
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::Comparison;
 
 use crate::columns::{Cell, Column, Topic};
@@ -80,7 +81,7 @@ fn operator(offered: &IndexConstraintOp) -> Option<Operator> {
 
 impl Table {
     fn plans(&self) -> MutexGuard<'_, Vec<Plan>> {
-        self.plans.lock().unwrap_or_else(PoisonError::into_inner)
+        self.plans.locked()
     }
 
     fn search<'a>(

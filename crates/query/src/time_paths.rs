@@ -1,7 +1,8 @@
 //! `->>` sees only JSON text, so it assumes that a time has the same unit in all records. This module warns if it does not.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use vltava_model::locking::MutexExt;
 use vltava_model::value_types::ValueType;
 
 use crate::sample::Profile;
@@ -32,14 +33,14 @@ impl TimePaths {
     pub fn watch(&self, path: &RecordPath, profile: &Profile) {
         let Some(assumed) = profile.value_type.filter(|it| Scale::of(*it).is_some()) else { return };
         let watched = TimePath { path: path.clone(), assumed };
-        let mut paths = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paths = self.0.locked();
         if !paths.contains(&watched) {
             paths.push(watched);
         }
     }
 
     pub fn check(&self, rows: &[Row], run: &Run) {
-        let paths = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let paths = self.0.locked();
         for watched in paths.iter().filter(|it| rows.iter().any(|row| it.differs_in(row))) {
             run.warn(format!(
                 "the time unit at {} differs between records, but a path assumes that of the newest: use a field column or `vltava find`",

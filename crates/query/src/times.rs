@@ -2,7 +2,7 @@
 //! they have in JSON. The binder converts the operands of each comparison to one [`Scale`].
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use chrono::{DateTime, Datelike, NaiveDateTime, NaiveTime, Timelike};
 use rusqlite::Connection;
@@ -10,6 +10,7 @@ use rusqlite::functions::Context;
 use rusqlite::types::{Value, ValueRef};
 use vltava_filter::json::Scalar;
 use vltava_filter::times::{NANOS_PER_MS, NANOS_PER_SECOND, nanos, unit_nanos};
+use vltava_model::locking::MutexExt;
 use vltava_model::timestamps::{is_plausible_time, utc_text};
 use vltava_model::value_types::{TimeUnit, ValueType};
 
@@ -56,7 +57,7 @@ impl Times {
     }
 
     pub fn ms(&self, time: &str) -> Result<i64, String> {
-        let mut parsed = self.parsed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parsed = self.parsed.locked();
         if let Some(ms) = parsed.get(time) {
             return Ok(*ms);
         }

@@ -1,7 +1,7 @@
 //! One client of a store in memory. Its requests are delayed, fail, lose their answers, or take effect long after they
 //! have failed. Listings break off, and the whole store can appear empty or rolled back for a while.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,6 +15,7 @@ use object_store::{
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use vltava_model::locking::MutexExt;
 
 use crate::Store;
 
@@ -42,11 +43,11 @@ pub enum StoreView {
 
 impl StoreSwitch {
     pub fn set(&self, view: StoreView) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = view;
+        *self.0.locked() = view;
     }
 
     fn get(&self) -> StoreView {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.locked().clone()
     }
 }
 
@@ -81,7 +82,7 @@ pub fn switchable_store(objects: Arc<InMemory>, seed: u64, switch: StoreSwitch) 
 
 impl FaultyStore {
     fn rng(&self) -> MutexGuard<'_, StdRng> {
-        self.rng.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rng.locked()
     }
 
     async fn request<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(

@@ -4,11 +4,12 @@
 //! keys of a topic can never use up the requests that its values or other topics need.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 
 use crate::client::RegistryClient;
 use crate::process::SchemaSource;
@@ -97,7 +98,7 @@ impl SchemaCache {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 }
 

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 
 /// The limits per period, for one address and for all. Further lines are logged at level debug.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -59,7 +60,7 @@ impl LineLimiter {
 
 /// Whether another line about a client at `address` may be logged.
 pub fn admit(address: IpAddr) -> Option<SuppressedCount> {
-    LIMITER.lock().unwrap_or_else(PoisonError::into_inner).admit(address.to_canonical(), Instant::now())
+    LIMITER.locked().admit(address.to_canonical(), Instant::now())
 }
 
 /// Logs that a connection is refused, with its address and the cause.

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use vltava_model::locking::MutexExt;
 
 use crate::client_log;
 
@@ -124,7 +125,7 @@ impl ConnectionLimits {
 
     /// Whether any listener that shares these limits refuses connections because of [`Self::set_subset_max`].
     pub fn is_subset_max_reached(&self) -> bool {
-        let all = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.counts.locked();
         let open = all.values().filter(|it| it.is_in_subset).map(|it| it.open.load(Ordering::Relaxed));
         open.reduce(usize::saturating_add)
             .is_some_and(|open| open >= self.operator.subset.load(Ordering::Relaxed))
@@ -143,7 +144,7 @@ impl ConnectionLimits {
     #[must_use]
     pub fn for_listener(&self, name: &str, remedy: &'static str) -> Self {
         let max = self.subset.as_ref().map_or(self.all.max, |subset| subset.max.min(self.all.max));
-        let mut all = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.counts.locked();
         let counts = all.entry(name.to_owned()).or_insert_with(|| {
             Arc::new(ListenerCounts { max, is_in_subset: self.subset.is_some(), ..ListenerCounts::default() })
         });
@@ -152,7 +153,7 @@ impl ConnectionLimits {
 
     /// The counters of all listeners that share these limits.
     pub fn usage(&self) -> Vec<ListenerUsage> {
-        let all = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.counts.locked();
         let usage = |(listener, counts): (&String, &Arc<ListenerCounts>)| ListenerUsage {
             listener: listener.clone(),
             open: counts.open.load(Ordering::Relaxed),
@@ -170,7 +171,7 @@ impl ConnectionLimits {
             Some(_) => self.operator.subset_per_address.load(Ordering::Relaxed),
             None => self.operator.per_address.load(Ordering::Relaxed),
         };
-        let mut all = self.addresses.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.addresses.open.locked();
         let open = all.get(&address).copied().unwrap_or_default();
         if open >= max {
             drop(all);
@@ -242,7 +243,7 @@ impl Drop for ConnectionPermit {
 impl Drop for AddressPermit {
     fn drop(&mut self) {
         let Some((addresses, address)) = &self.0 else { return };
-        let mut all = addresses.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = addresses.open.locked();
         match all.get_mut(address) {
             Some(open @ 2..) => *open -= 1,
             _ => drop(all.remove(address)),

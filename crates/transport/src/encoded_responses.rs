@@ -3,7 +3,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use http_body::{Body, Frame};
 use tokio::sync::mpsc;
 use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
+use vltava_model::locking::MutexExt;
 
 /// Smaller pieces of a message are copied together, which costs less than an HTTP/2 frame for each.
 const SHARED_PIECE_BYTES_MIN: usize = 16 << 10;
@@ -26,7 +27,7 @@ impl EncodedMessages {
     }
 
     fn take(self) -> Option<mpsc::Receiver<Vec<Bytes>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.locked().take()
     }
 }
 

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Poll, Waker};
 
 use atomic_waker::AtomicWaker;
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 
 /// Longer client ids are cut: clients choose them.
 const CLIENT_ID_BYTES_MAX: usize = 100;
@@ -124,7 +125,7 @@ impl OpenConnections {
     }
 
     fn lock(&self) -> MutexGuard<'_, ConnectionTable> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 
@@ -144,7 +145,7 @@ impl OpenConnection {
     /// Notes who uses the connection. Allocates only when that changes.
     pub fn identify(&self, principal: &str, client_id: &str, is_broker: bool) {
         let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
-        let mut known = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.identity.locked();
         if (&*known.principal, &*known.client_id, known.is_broker) != (principal, client_id, is_broker) {
             *known = ClientIdentity { principal: principal.into(), client_id: client_id.into(), is_broker };
         }
@@ -163,7 +164,7 @@ impl OpenConnection {
     }
 
     pub fn identity(&self) -> ClientIdentity {
-        self.identity.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.identity.locked().clone()
     }
 
     pub fn received_bytes(&self) -> u64 {

@@ -5,13 +5,14 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
+use vltava_model::locking::MutexExt;
 
 type Guard = Box<dyn Send>;
 
@@ -27,7 +28,7 @@ impl ResponseGuards {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Guard>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

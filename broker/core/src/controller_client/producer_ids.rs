@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, ProducerId, Refusal};
 use vltava_proto::status;
 use vltava_proto::v1::AllocateProducerIdsRequest;
@@ -143,7 +144,7 @@ impl ProducerIds {
     }
 
     fn blocks(&self) -> MutexGuard<'_, Blocks> {
-        self.blocks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.blocks.locked()
     }
 }
 

@@ -4,7 +4,7 @@
 //! For requests that name a topic or an offset which is unknown here: the client may have learned of it from
 //! a broker with newer metadata.
 
-use std::sync::{Arc, Mutex as SyncMutex, PoisonError};
+use std::sync::{Arc, Mutex as SyncMutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -12,6 +12,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use vltava_access::Caller;
 use vltava_model::MetadataOffset;
+use vltava_model::locking::MutexExt;
 use vltava_proto::v1::DescribeClusterRequest;
 
 use super::controller_channel::{self, ControllerChannel};
@@ -64,7 +65,7 @@ impl ReadIndex {
     /// The same for requests that name many partitions: after a failure further calls return `false` at once
     /// for [`TIMEOUT`].
     pub async fn catch_up_once(&self) -> bool {
-        let failed_at = || self.failed_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let failed_at = || self.failed_at.locked();
         if failed_at().is_some_and(|at| at.elapsed() < TIMEOUT) {
             return false;
         }

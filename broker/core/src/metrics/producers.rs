@@ -1,9 +1,10 @@
 //! The clients that have written to a topic lately, so that an operator can be told whom a change affects.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use vltava_access::Caller;
+use vltava_model::locking::MutexExt;
 use vltava_security::principal::Principal;
 
 const PRODUCERS_MAX: usize = 16;
@@ -61,7 +62,7 @@ impl RecentProducers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<RecentProducer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

@@ -6,8 +6,9 @@
 
 use std::array;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use vltava_model::locking::MutexExt;
 use vltava_node::metrics::{MetricValue, Sample};
 
 use super::traffic::{FIGURES, Figure, Figures, TopicTraffic};
@@ -244,7 +245,7 @@ impl TopicMetrics {
 
     /// Every update leaves the state consistent, so poisoning is ignored.
     fn lock(&self) -> MutexGuard<'_, TopicTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.locked()
     }
 }
 

@@ -3,11 +3,12 @@
 //! Knows nothing of how the counters are exported; see [`super::topics`].
 
 use std::array;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use vltava_model::Time;
+use vltava_model::locking::MutexExt;
 
 use super::Counter;
 use super::load::Load;
@@ -190,7 +191,7 @@ impl Traffic {
 
     /// The fields are independent of each other, so poisoning is ignored.
     fn leading(&self) -> MutexGuard<'_, Option<LeaderStats>> {
-        self.leading.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leading.locked()
     }
 }
 

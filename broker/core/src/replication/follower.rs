@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -15,6 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use vltava_metadata::Image;
 use vltava_model::batch::{Batch, BatchError};
+use vltava_model::locking::MutexExt;
 use vltava_model::{
     Backoff, BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition,
 };
@@ -125,10 +126,6 @@ struct Stream {
     released: Arc<ReleasedBytes>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Followers {
     /// The streams' tasks will run on the caller's runtime.
     pub fn new(
@@ -147,10 +144,10 @@ impl Followers {
 
     /// Ends all streams.
     pub fn close(&self) {
-        let mut streams = lock(&self.context.streams);
+        let mut streams = self.context.streams.locked();
         streams.is_closed = true;
         for stream in std::mem::take(&mut streams.by_leader).into_values() {
-            lock(&stream.pending).ended = true;
+            stream.pending.locked().ended = true;
             stream.released.changed.notify_one();
         }
     }
@@ -177,7 +174,7 @@ impl Followers {
 
     /// Changes the pending updates for a leader, and starts a stream to it if there is none.
     fn update_or_start(&self, leader: NodeId, change: impl FnOnce(&mut PendingUpdates)) {
-        let mut streams = lock(&self.context.streams);
+        let mut streams = self.context.streams.locked();
         if streams.is_closed {
             return;
         }
@@ -187,7 +184,7 @@ impl Followers {
             self.runtime.spawn(run(stream.clone(), self.context.clone()));
             stream
         });
-        change(&mut lock(&stream.pending));
+        change(&mut stream.pending.locked());
         stream.released.changed.notify_one();
     }
 
@@ -202,11 +199,11 @@ impl Followers {
 
     /// Reports the progress of partitions; a later report replaces an earlier one. Each stream is woken once.
     pub fn progress(&self, reports: impl IntoIterator<Item = (NodeId, TopicPartition, ProgressReport)>) {
-        let streams = &lock(&self.context.streams).by_leader;
+        let streams = &self.context.streams.locked().by_leader;
         let mut woken = BTreeSet::new();
         for (leader, partition, report) in reports {
             if let Some(stream) = streams.get(&leader) {
-                lock(&stream.pending).progress.insert(partition, report);
+                stream.pending.locked().progress.insert(partition, report);
                 woken.insert(leader);
             }
         }
@@ -216,9 +213,9 @@ impl Followers {
     }
 
     fn update_existing(&self, leader: NodeId, change: impl FnOnce(&mut PendingUpdates)) {
-        let stream = lock(&self.context.streams).by_leader.get(&leader).cloned();
+        let stream = self.context.streams.locked().by_leader.get(&leader).cloned();
         if let Some(stream) = stream {
-            change(&mut lock(&stream.pending));
+            change(&mut stream.pending.locked());
             stream.released.changed.notify_one();
         }
     }
@@ -252,7 +249,7 @@ impl Slots {
 async fn run(stream: Arc<Stream>, context: Arc<FollowerContext>) {
     let mut backoff = BACKOFF;
     loop {
-        if lock(&stream.pending).ended {
+        if stream.pending.locked().ended {
             return;
         }
         let mut slots = Slots::default();
@@ -279,8 +276,8 @@ async fn run(stream: Arc<Stream>, context: Arc<FollowerContext>) {
 
 /// Removes an idle stream, unless an update was queued meanwhile.
 fn retire(stream: &Arc<Stream>, context: &FollowerContext) -> bool {
-    let streams = &mut lock(&context.streams).by_leader;
-    let pending = lock(&stream.pending);
+    let streams = &mut context.streams.locked().by_leader;
+    let pending = stream.pending.locked();
     if !pending.follow.is_empty() || !pending.suspend.is_empty() {
         return false;
     }
@@ -326,7 +323,7 @@ async fn connection(
         tokio::select! {
             biased;
             () = stream.released.changed.notified() => {
-                if lock(&stream.pending).ended {
+                if stream.pending.locked().ended {
                     return Ok(StreamEnd::Closed);
                 }
                 if context.registration.epoch() != broker_epoch {
@@ -365,7 +362,7 @@ fn hello(context: &FollowerContext, leader: NodeId, broker_epoch: BrokerEpoch) -
 
 /// Drains the pending updates into one message.
 fn collect(stream: &Stream, slots: &mut Slots) -> FollowerMessage {
-    let mut pending = lock(&stream.pending);
+    let mut pending = stream.pending.locked();
     let mut message = FollowerMessage::default();
     for partition in std::mem::take(&mut pending.unfollow) {
         message.unfollow.extend(slots.remove(partition));

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_commitlog::log::LogReader;
+use vltava_model::locking::MutexExt;
 use vltava_model::{DirectoryId, PartitionIndex, Time, TopicPartition};
 
 use crate::directories::Usage;
@@ -118,7 +119,7 @@ fn future_replicas(state: &BrokerState) -> Vec<(DirectoryId, Replica)> {
 /// Describes this broker's log directories with the size of all replicas, but without a list of them. Monitors
 /// ask for it all the time, so with many replicas that size may be a little old.
 pub async fn measure_directories(state: Arc<BrokerState>) -> Vec<Directory> {
-    let lock = || state.metrics.replica_bytes.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || state.metrics.replica_bytes.locked();
     let has_many = state.partitions().len() >= MANY_REPLICAS;
     let known = lock().clone().filter(|(measured_at, _)| has_many && measured_at.elapsed() < SAMPLE_INTERVAL);
     if let Some((_, sizes)) = known {
@@ -191,7 +192,7 @@ pub async fn watch(state: Arc<BrokerState>) {
         let task = vltava_threads::offload(move || {
             let usage = task_state.directories.usage();
             let now = Time::new(started_at.elapsed());
-            let mut known = task_state.metrics.free_space.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = task_state.metrics.free_space.locked();
             for (_, usage) in usage {
                 let free_bytes = usage.free.saturating_sub(task_state.options.min_free_bytes);
                 known.entry(usage.path).or_default().measure(free_bytes, now);
@@ -207,7 +208,7 @@ pub async fn watch(state: Arc<BrokerState>) {
 
 /// The log directories that are filling up, each with the time until it is full at the current rate.
 pub fn filling(state: &BrokerState) -> Vec<(PathBuf, Duration)> {
-    let known = state.metrics.free_space.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = state.metrics.free_space.locked();
     known.iter().filter_map(|(path, free)| Some((path.clone(), free.full_in()?))).collect()
 }
 

@@ -5,9 +5,10 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use vltava_model::batch::{BatchHeader, ProducerStamp};
+use vltava_model::locking::MutexExt;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorClass, ErrorCode, Refusal, Sequence};
 
@@ -63,7 +64,7 @@ impl RefusedBatches {
     /// Each refusal explains one gap. A producer that abandons the refused batch therefore gets the sequence error,
     /// which it needs to recover, at its next attempt.
     pub fn resolve(&self, batch: BatchSequence, refusal: &mut Refusal) {
-        let mut generations = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut generations = self.0.locked();
         let Generations { current, previous } = &mut *generations;
         if let Some(code) = current.remove(&batch.start).or(previous.remove(&batch.start))
             && matches!(refusal.code, ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId)

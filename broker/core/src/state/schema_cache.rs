@@ -1,9 +1,10 @@
 //! This broker's copy of the schema registry, as of an offset of `_schemas`.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 use vltava_model::{LeaderEpoch, Offset, Refusal, TopicId};
 use vltava_registry::{Registry, Replay};
 
@@ -56,6 +57,6 @@ impl SchemaCache {
     }
 
     pub fn last_refresh(&self) -> MutexGuard<'_, Option<LastRefresh>> {
-        self.last_refresh.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_refresh.locked()
     }
 }

@@ -5,9 +5,10 @@
 //! coordinator is then asked again.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use vltava_coordinator::transactions::Producer;
+use vltava_model::locking::MutexExt;
 use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 
 const ENTRIES_MAX: usize = 50_000;
@@ -37,7 +38,7 @@ impl VerifiedPartitions {
         producer: Producer,
         epoch: LeaderEpoch,
     ) -> Option<LogEnd> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.locked();
         let entry = all.get(&(partition, producer.id))?;
         let is_valid =
             entry.is_confirmed && entry.producer == producer.epoch && entry.requested_at.epoch == epoch;
@@ -46,12 +47,12 @@ impl VerifiedPartitions {
 
     /// Whether a verification has begun since the producer's last marker.
     pub fn contains(&self, partition: TopicPartition, producer: ProducerId) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&(partition, producer))
+        self.0.locked().contains_key(&(partition, producer))
     }
 
     /// Call before sending the verification request.
     pub fn begin_verification(&self, partition: TopicPartition, producer: Producer, requested_at: LogEnd) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.locked();
         if all.len() >= ENTRIES_MAX {
             all.clear();
         }
@@ -64,7 +65,7 @@ impl VerifiedPartitions {
     /// Records the coordinator's confirmation. Returns whether it is valid, which it is unless a marker was
     /// written meanwhile.
     pub fn confirm(&self, partition: TopicPartition, producer: Producer, requested_at: LogEnd) -> bool {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.locked();
         let entry = all.get_mut(&(partition, producer.id));
         let entry = entry.filter(|it| it.producer == producer.epoch && it.requested_at == requested_at);
         entry.is_some_and(|entry| {
@@ -75,7 +76,7 @@ impl VerifiedPartitions {
 
     /// A marker of the producer was written, or may have been.
     pub fn forget(&self, partition: TopicPartition, producer: ProducerId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&(partition, producer));
+        self.0.locked().remove(&(partition, producer));
     }
 }
 

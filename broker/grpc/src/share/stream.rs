@@ -4,7 +4,7 @@
 //! stored holds up records: one reads the client's messages, one delivers, one confirms.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -21,6 +21,7 @@ use vltava_broker_services::queues::session::{FetchLimits, PendingAcknowledgemen
 use vltava_coordinator::GroupId;
 use vltava_coordinator::share_partition::Demand;
 use vltava_model::access::QuotaKey;
+use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, Offset, Refusal, TopicPartition};
 use vltava_proto::status::from_refusal;
 use vltava_proto::v1::share_consume_request::Action;
@@ -208,7 +209,7 @@ impl MemberStream {
     fn set_partitions(&self, named: &SharedPartitions) -> Result<(), Refusal> {
         let wanted: BTreeSet<_> =
             named.partitions.iter().map(messages::partition).collect::<Result<_, _>>()?;
-        let mut partitions = self.partitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut partitions = self.partitions.locked();
         // In two steps, so that those which go don't count towards the limit.
         self.session.update(&[], &partitions.difference(&wanted).copied().collect::<Vec<_>>())?;
         self.session.update(&wanted.iter().copied().collect::<Vec<_>>(), &[])?;
@@ -218,7 +219,7 @@ impl MemberStream {
     }
 
     fn forget(&self, failed: &[TopicPartition]) -> Result<(), Refusal> {
-        let mut partitions = self.partitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut partitions = self.partitions.locked();
         failed.iter().for_each(|partition| _ = partitions.remove(partition));
         self.session.update(&[], failed)
     }

@@ -3,10 +3,11 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::oneshot;
 use vltava_coordinator::{GroupId, MemberId};
+use vltava_model::locking::MutexExt;
 
 type MemberKey = (GroupId, MemberId);
 
@@ -26,7 +27,7 @@ pub struct StreamLease {
 
 impl MemberStreams {
     fn all(&self) -> MutexGuard<'_, HashMap<MemberKey, (u64, oneshot::Sender<()>)>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.locked()
     }
 
     /// Registers a stream for a member, and replaces the previous one.

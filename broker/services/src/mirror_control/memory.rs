@@ -1,12 +1,13 @@
 //! What a broker keeps of each mirror between rounds. Losing it only delays the copy.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use vltava_kafka_client::TopicPartition as SourcePartition;
 use vltava_mirror::deferred::Deferred;
+use vltava_model::locking::MutexExt;
 use vltava_model::{Refusal, TopicId, TopicPartition};
 use vltava_proto::v1::{CatalogPartition, GroupPosition, MirrorGroupStatus, MirrorProblem};
 
@@ -81,7 +82,7 @@ pub(super) struct SourceEnd {
 
 impl Memories {
     pub fn of(&self, mirror: &Arc<str>) -> Arc<Memory> {
-        let mut all = self.by_mirror.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.by_mirror.locked();
         all.entry(mirror.clone()).or_insert_with(Memory::new).clone()
     }
 
@@ -90,7 +91,7 @@ impl Memories {
     }
 
     pub fn forget(&self, mirror: &str) {
-        self.by_mirror.lock().unwrap_or_else(PoisonError::into_inner).remove(mirror);
+        self.by_mirror.locked().remove(mirror);
     }
 }
 
@@ -105,6 +106,6 @@ impl Memory {
     }
 
     pub fn contents(&self) -> MutexGuard<'_, Contents> {
-        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
+        self.contents.locked()
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::Notify;
@@ -20,6 +20,7 @@ use vltava_coordinator::share_partition::{
 };
 use vltava_coordinator::{GroupId, MemberId};
 use vltava_model::configs::share::ShareConfig;
+use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, LeaderEpoch, Refusal, Time, TopicPartition};
 
 pub struct Queue {
@@ -65,7 +66,7 @@ impl Queue {
     }
 
     fn phase(&self) -> MutexGuard<'_, Phase> {
-        self.phase.lock().unwrap_or_else(PoisonError::into_inner)
+        self.phase.locked()
     }
 
     pub fn isolation(&self) -> Isolation {

@@ -1,7 +1,7 @@
 //! All queues that are open on this broker.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::Notify;
 use vltava_broker_core::configs;
@@ -9,6 +9,7 @@ use vltava_broker_core::requests::target;
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::{GroupId, MemberId};
+use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, PartitionIndex, Refusal, TopicId, TopicPartition};
 
 use super::queue::Queue;
@@ -40,7 +41,7 @@ impl Queues {
     }
 
     fn open(&self) -> MutexGuard<'_, OpenQueues> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.locked()
     }
 
     /// Adds a member to a queue, and opens that if necessary.

@@ -3,7 +3,7 @@
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 
 use tokio::sync::Notify;
@@ -16,6 +16,7 @@ use vltava_broker_core::wake_set::WakeSet;
 use vltava_coordinator::share_partition::{Acknowledgement, Allowance, Demand, Quota, Settings, Version};
 use vltava_coordinator::{GroupId, MemberId};
 use vltava_model::configs::share::AcquirePolicy;
+use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, Refusal, TopicPartition};
 use vltava_threads::lock;
 
@@ -102,7 +103,7 @@ impl ShareSession {
     }
 
     fn partitions(&self) -> MutexGuard<'_, Option<SessionPartitions>> {
-        self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.partitions.locked()
     }
 
     /// Changes which partitions are fetched.
@@ -245,11 +246,7 @@ impl ShareSession {
             // The member holds nothing in a closed queue.
             queue.with(|machine, _| machine.take_usage(&self.holder, log_end)).ok().flatten()
         });
-        Some(self.allowance.lock().unwrap_or_else(PoisonError::into_inner).quota(
-            usages.sum(),
-            demand,
-            &settings,
-        ))
+        Some(self.allowance.locked().quota(usages.sum(), demand, &settings))
     }
 
     /// Tries each queue once, until the budget is used up.

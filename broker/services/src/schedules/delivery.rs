@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
@@ -14,6 +14,7 @@ use vltava_broker_core::shard::shared::Isolation;
 use vltava_broker_core::state::BrokerState;
 use vltava_commitlog::log::Log;
 use vltava_metadata::Image;
+use vltava_model::locking::MutexExt;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Backoff, ErrorCode, LeaderEpoch, Offset, Refusal, TopicId};
 use vltava_schedule::{
@@ -270,14 +271,14 @@ struct Deliverer<'a> {
 
 impl Deliverer<'_> {
     fn schedule(&self) -> MutexGuard<'_, Schedule> {
-        self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
+        self.schedule.locked()
     }
 
     /// Work for the blocking pool.
     fn work<T, F: FnOnce(&mut Schedule, &LedLog) -> T>(&mut self, work: F) -> impl FnOnce() -> T + use<T, F> {
         self.is_maintained = false;
         let (schedule, log) = (self.schedule.clone(), self.log.clone());
-        move || work(&mut schedule.lock().unwrap_or_else(PoisonError::into_inner), &log)
+        move || work(&mut schedule.locked(), &log)
     }
 
     async fn run(mut self) -> Result<Infallible, Interruption> {

@@ -22,11 +22,12 @@ pub mod target;
 pub mod tasks;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::time::Instant;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::TopicPartition;
+use vltava_model::locking::MutexExt;
 use vltava_schedule::Summary;
 
 use self::state_host::{StateHost, States, TOPIC};
@@ -82,7 +83,7 @@ impl Schedules {
     }
 
     fn statuses(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Status>> {
-        self.statuses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.statuses.locked()
     }
 
     /// Starts and stops the keepers of states as the leadership of `__schedule_state` changes.

@@ -21,12 +21,13 @@ mod store;
 mod topic;
 mod writer;
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use futures_util::future::BoxFuture;
 use tokio::sync::{Semaphore, mpsc};
 use vltava_broker_core::requests::Caller;
 use vltava_broker_core::state::BrokerState;
+use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::{CallSchemaRegistryRequest, CallSchemaRegistryResponse};
 use vltava_registry::Planner;
@@ -80,7 +81,7 @@ impl SchemaRegistry {
 
     /// Runs for as long as the broker does.
     pub async fn run(self: Arc<Self>) {
-        let jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let jobs = self.jobs.locked().take();
         let jobs = jobs.expect("a broker runs its registry once");
         tokio::join!(
             reader::run(&self.state, &self.status),

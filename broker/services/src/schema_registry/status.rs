@@ -1,13 +1,14 @@
 //! The registry's metrics, and its warning for `vltava cluster health`.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::Level;
 use vltava_model::configs::table::SCHEMA_REGISTRY_WARN_FROM_OFFSET;
+use vltava_model::locking::MutexExt;
 use vltava_model::schema_registry::TOPIC;
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_registry::{Mode, RECORD_BYTES_MAX, Subject};
@@ -34,15 +35,15 @@ struct ReadFailure {
 
 impl RegistryStatus {
     pub fn count_request(&self, operation: &'static str, status: u16) {
-        *lock(&self.requests).entry((operation, status)).or_default() += 1;
+        *self.requests.locked().entry((operation, status)).or_default() += 1;
     }
 
     pub(super) fn note_success(&self) {
-        *lock(&self.failure) = None;
+        *self.failure.locked() = None;
     }
 
     pub(super) fn note_failure(&self, cause: String) {
-        let mut failure = lock(&self.failure);
+        let mut failure = self.failure.locked();
         let since = failure.as_ref().map_or_else(Instant::now, |failure| failure.since);
         *failure = Some(ReadFailure { since, cause });
     }
@@ -61,7 +62,8 @@ impl RegistryStatus {
 
     /// Why this broker has been unable to read the registry's topic for a while.
     fn read_error(&self) -> Option<String> {
-        lock(&self.failure)
+        self.failure
+            .locked()
             .as_ref()
             .filter(|it| it.since.elapsed() >= WARNING_AFTER)
             .map(|it| format!("can't read the schema registry: {}", it.cause))
@@ -71,8 +73,11 @@ impl RegistryStatus {
         let cache = &state.schemas;
         let counts = cache.registry().unwrap_or_default().counts();
         let skipped = cache.snapshot.borrow().as_ref().map_or(0, |snapshot| snapshot.skipped_records);
-        let stale = lock(&self.failure).as_ref().map_or(0.0, |failure| failure.since.elapsed().as_secs_f64());
-        let requests = lock(&self.requests)
+        let stale =
+            self.failure.locked().as_ref().map_or(0.0, |failure| failure.since.elapsed().as_secs_f64());
+        let requests = self
+            .requests
+            .locked()
             .iter()
             .map(|((operation, status), count)| {
                 (vec![(*operation).to_owned(), status.to_string()], *count as f64)
@@ -183,8 +188,4 @@ fn low_size_limit(state: &BrokerState) -> Option<String> {
 
 fn gauge(name: &'static str, help: &'static str, value: f64) -> Sample {
     Sample { name, help, value: MetricValue::Gauge(value) }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

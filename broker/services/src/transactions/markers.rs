@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -19,6 +19,7 @@ use vltava_coordinator::transactions::{Marker, Outcome, Version};
 use vltava_coordinator::{OffsetKey, TransactionalId};
 use vltava_metadata::Image;
 use vltava_model::batch::{EndMarker, TransactionResult};
+use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Refusal, TopicPartition};
 use vltava_proto::v1::transaction_peer_client::TransactionPeerClient;
 use vltava_proto::v1::{EndTransactionRequest, EndTransactionResponse};
@@ -49,7 +50,7 @@ pub struct InFlightRequests(Mutex<BTreeMap<NodeId, Arc<Semaphore>>>);
 impl InFlightRequests {
     /// A permit for a request to a broker; `None` at the limit.
     fn try_acquire(&self, node: NodeId) -> Option<OwnedSemaphorePermit> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.locked();
         let semaphore = all.entry(node).or_insert_with(|| Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
         semaphore.clone().try_acquire_owned().ok()
     }

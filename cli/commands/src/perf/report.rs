@@ -1,12 +1,13 @@
 //! Results of a measurement: live throughput on a terminal, and a summary with percentiles.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
+use vltava_model::locking::MutexExt;
 
 use crate::context::Context;
 use crate::exit::CliResult;
@@ -45,7 +46,7 @@ impl Meter {
 
     pub fn latency(&self, latency: Duration) {
         let us = u64::try_from(latency.as_micros()).unwrap_or(MAX_US).max(1);
-        self.latencies.lock().unwrap_or_else(PoisonError::into_inner).saturating_record(us);
+        self.latencies.locked().saturating_record(us);
     }
 
     pub fn error(&self) {
@@ -61,7 +62,7 @@ impl Meter {
     }
 
     pub fn report(&self, elapsed: Duration) -> Report {
-        let latencies = self.latencies.lock().unwrap_or_else(PoisonError::into_inner);
+        let latencies = self.latencies.locked();
         let seconds = elapsed.as_secs_f64().max(1e-6);
         let (records, bytes) = (self.records(), self.bytes.load(Ordering::Relaxed));
         Report {

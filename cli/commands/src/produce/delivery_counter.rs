@@ -1,13 +1,14 @@
 //! Counts acknowledged and failed records, for the progress bar and the summary of `produce`.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use tokio::sync::Notify;
 use vltava_client::ClientError;
+use vltava_model::locking::MutexExt;
 
 use crate::output::{grouped, shows_progress};
 
@@ -64,7 +65,7 @@ impl DeliveryCounter {
                 self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
             }
             Err(error) => {
-                let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut failure = self.failure.locked();
                 failure.get_or_insert(error);
                 self.failed.notify_one();
             }
@@ -83,11 +84,11 @@ impl DeliveryCounter {
 
     /// The error of the first failed record.
     pub fn failure(&self) -> Option<ClientError> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.failure.locked().clone()
     }
 
     pub fn has_failed(&self) -> bool {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.failure.locked().is_some()
     }
 
     pub async fn wait_for_failure(&self) {

@@ -3,12 +3,13 @@
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use vltava_client::Admin;
+use vltava_model::locking::MutexExt;
 use vltava_query::{BoxError, Chunks, QueryError, Row, Selection, Topics};
 use vltava_search::{DecodedRecord, Order, PartitionRange, Ranges, Search, SearchOptions, Searcher, Totals};
 
@@ -106,7 +107,7 @@ impl ClusterTopics {
     }
 
     fn statement(&self) -> MutexGuard<'_, Statement> {
-        self.statement.lock().unwrap_or_else(PoisonError::into_inner)
+        self.statement.locked()
     }
 
     pub fn begin(&self) {

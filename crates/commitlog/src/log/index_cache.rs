@@ -5,7 +5,9 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
+
+use vltava_model::locking::MutexExt;
 
 use super::index::SparseIndex;
 
@@ -48,7 +50,7 @@ impl IndexCache {
 
     /// Evicts indexes until the budget is met. `new` is a holder that is not in the cache yet.
     pub(crate) fn enforce(&self, new: Option<Weak<dyn IndexHolder>>) {
-        let Holders { queue, purge_at } = &mut *self.0.holders.lock().unwrap_or_else(PoisonError::into_inner);
+        let Holders { queue, purge_at } = &mut *self.0.holders.locked();
         queue.extend(new);
         if queue.len() > *purge_at {
             queue.retain(|holder| holder.strong_count() > 0);

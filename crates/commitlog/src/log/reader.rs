@@ -7,11 +7,12 @@
 use std::io;
 use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use vltava_model::batch::{Batch, BatchError, BatchHeader};
+use vltava_model::locking::MutexExt;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{LeaderEpoch, Offset, TopicPartition};
 
@@ -81,11 +82,11 @@ impl LogShared {
 
     /// The aborted transactions. The lock is never held during disk access.
     pub(crate) fn aborted(&self) -> MutexGuard<'_, AbortedIndex> {
-        self.aborted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.aborted.locked()
     }
 
     pub(crate) fn tail(&self) -> MutexGuard<'_, Tail> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tail.locked()
     }
 
     pub(crate) fn enter(&self) -> RwLockReadGuard<'_, ()> {

@@ -5,7 +5,9 @@
 //! handled like those of any other property.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use vltava_model::locking::MutexExt;
 
 use super::address::ListenerName;
 use super::property::Property;
@@ -19,7 +21,7 @@ pub(super) fn find(name: &str) -> Option<&'static Property> {
     static PROPERTIES: Mutex<BTreeMap<&'static str, &'static Property>> = Mutex::new(BTreeMap::new());
     let (listener, general) = split(name)?;
     let name = for_listener(&listener, general.name);
-    let mut known = PROPERTIES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = PROPERTIES.locked();
     if let Some(property) = known.get(name.as_str()) {
         return Some(property);
     }

@@ -8,7 +8,7 @@ use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep};
 use tokio_stream::StreamExt;
+use vltava_model::locking::MutexExt;
 use vltava_transport::{Connection, Incoming};
 
 /// Limited by the file descriptors that logs and clients leave.
@@ -82,7 +83,7 @@ impl SlotTable {
 
 impl SharedSlots {
     fn lock(&self) -> MutexGuard<'_, SlotTable> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     /// Adds a new connection, closing the idlest ones if need be. One slot always stays free for the next

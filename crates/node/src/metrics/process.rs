@@ -2,10 +2,11 @@
 //! request.
 
 use std::fs;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use prometheus::{Counter, Gauge, Opts};
+use vltava_model::locking::MutexExt;
 
 use super::Metrics;
 
@@ -70,7 +71,7 @@ impl ProcessMetrics {
     /// Updates the metrics. One that can't be read keeps its last value.
     pub(super) fn update(&self) {
         if let Some(stat) = fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(Stat::parse) {
-            let mut reported = self.cpu_reported.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut reported = self.cpu_reported.locked();
             self.cpu_seconds.inc_by((stat.cpu_seconds - *reported).max(0.0));
             *reported = stat.cpu_seconds.max(*reported);
             self.virtual_bytes.set(stat.virtual_bytes);

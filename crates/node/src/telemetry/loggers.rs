@@ -2,10 +2,11 @@
 //! `VLTAVA_LOG`, and covers all targets that begin with its name.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{EnvFilter, reload};
+use vltava_model::locking::MutexExt;
 
 use super::FILTER_VARIABLE;
 
@@ -112,7 +113,7 @@ impl Loggers {
     }
 
     fn levels(&self) -> MutexGuard<'_, Levels> {
-        self.levels.lock().unwrap_or_else(PoisonError::into_inner)
+        self.levels.locked()
     }
 }
 
@@ -199,7 +200,7 @@ pub(super) mod tests {
     pub fn with_loggers(directives: &str, test: impl FnOnce(&Loggers)) {
         // The subscribers of all threads share one cache of what is enabled.
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-        let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = ONE_AT_A_TIME.locked();
         let filter = crate::telemetry::filter(Some(directives), "info").unwrap();
         let directives = filter.to_string();
         let builder = tracing_subscriber::fmt().with_env_filter(filter).with_filter_reloading();

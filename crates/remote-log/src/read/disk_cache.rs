@@ -4,9 +4,10 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use vltava_model::locking::MutexExt;
 use vltava_storage::Storage;
 
 use super::lru::Lru;
@@ -43,7 +44,7 @@ impl<K: Ord + Clone> DiskCache<K> {
     }
 
     fn files(&self) -> MutexGuard<'_, Lru<K, u64>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.locked()
     }
 
     fn path(&self, file: u64) -> PathBuf {

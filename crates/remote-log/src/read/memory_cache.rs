@@ -1,11 +1,12 @@
 //! Values that are loaded once, however many wait for them, and whether or not anybody still does.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
+use vltava_model::locking::MutexExt;
 
 use super::lru::Lru;
 use crate::store::StoreError;
@@ -25,10 +26,6 @@ struct State<K, V> {
     loading: BTreeMap<K, Loading<V>>,
 }
 
-fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl<K: Ord + Clone + Send + 'static, V: Clone + Send + Sync + 'static> MemoryCache<K, V> {
     pub fn new(bytes_max: u64) -> Self {
         Self {
@@ -39,12 +36,12 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + Sync + 'static> MemoryCa
 
     /// How many are being loaded, or have just failed.
     pub fn loading(&self) -> usize {
-        lock(&self.state).loading.len()
+        self.state.locked().loading.len()
     }
 
     /// Also if it is being loaded.
     pub fn contains(&self, key: &K) -> bool {
-        let state = lock(&self.state);
+        let state = self.state.locked();
         state.loaded.contains(key) || state.loading.contains_key(key)
     }
 
@@ -54,7 +51,7 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + Sync + 'static> MemoryCa
         (key, bytes): (K, u64),
         load: impl FnOnce() -> BoxFuture<'static, Result<V, StoreError>>,
     ) -> BoxFuture<'static, Result<V, StoreError>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.locked();
         if let Some(value) = state.loaded.get(&key) {
             return Box::pin(std::future::ready(Ok(value)));
         }
@@ -79,7 +76,7 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + Sync + 'static> MemoryCa
             if result.is_err() {
                 tokio::time::sleep(ERROR_KEPT).await;
             }
-            let mut state = lock(&state);
+            let mut state = state.locked();
             state.loading.remove(&key);
             if let Ok(value) = result {
                 // First, so that one which is larger than the limit is served, too.

@@ -1,11 +1,12 @@
 //! Starts decoder processes on demand, and attributes the death of one to a single schema or payload.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Once, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::Semaphore;
+use vltava_model::locking::MutexExt;
 
 use super::budget::DecoderBudget;
 use super::protocol::{BATCH_OUTPUT_BYTES, Item, Outcome, Request};
@@ -170,5 +171,5 @@ async fn stop_idle_workers(idle: Weak<Mutex<Vec<Worker>>>) {
 }
 
 fn lock(workers: &Mutex<Vec<Worker>>) -> MutexGuard<'_, Vec<Worker>> {
-    workers.lock().unwrap_or_else(PoisonError::into_inner)
+    workers.locked()
 }

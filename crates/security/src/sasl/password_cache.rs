@@ -6,10 +6,11 @@
 //! when the password changes or the user is deleted.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use ring::hmac;
 use vltava_model::access::ScramCredential;
+use vltava_model::locking::MutexExt;
 
 /// The maximum number of remembered passwords. Then the oldest is removed.
 const CAPACITY: usize = 4096;
@@ -64,7 +65,7 @@ impl PasswordCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.locked()
     }
 }
 

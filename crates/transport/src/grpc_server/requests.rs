@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use h2::{FlowControl, Reason, RecvStream};
 use http_body::{Body, Frame};
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 
 /// Shared by a connection's task and the bodies of its requests.
 pub(super) struct OpenRequests(Mutex<RequestState>);
@@ -38,7 +39,7 @@ impl OpenRequests {
     }
 
     fn state(&self) -> MutexGuard<'_, RequestState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     /// The stream counts as open until its body is dropped.

@@ -3,10 +3,11 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
+use vltava_model::locking::MutexExt;
 
 use super::error::{Problem, TlsError};
 use super::java_stores::Format;
@@ -157,7 +158,7 @@ impl<T> Reloadable<T> {
     /// Makes the settings again if a file has changed; returns whether it has. After an error the settings
     /// stay, and the next call tries again.
     pub fn refresh(&self) -> Result<bool, TlsError> {
-        let mut texts = self.texts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut texts = self.texts.locked();
         let now = self.stores.read(&texts)?;
         let has_changed = now != *texts;
         if has_changed {

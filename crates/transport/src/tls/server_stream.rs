@@ -4,10 +4,11 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Wake, Waker, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use vltava_model::locking::MutexExt;
 
 use super::accept::{HandshakeResult, accept};
 use super::{ServerTls, Session};
@@ -40,15 +41,14 @@ enum Side {
 
 impl HandshakeWakers {
     fn add(&self, side: Side, waker: &Waker) {
-        let before =
-            self.0.lock().unwrap_or_else(PoisonError::into_inner)[side as usize].replace(waker.clone());
+        let before = self.0.locked()[side as usize].replace(waker.clone());
         drop(before);
     }
 }
 
 impl Wake for HandshakeWakers {
     fn wake(self: Arc<Self>) {
-        let wakers = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let wakers = std::mem::take(&mut *self.0.locked());
         wakers.into_iter().flatten().for_each(Waker::wake);
     }
 }

@@ -24,6 +24,7 @@ use std::sync::{
 
 use vltava_model::Offset;
 use vltava_model::batch::{BatchHeader, HEADER_BYTES as BATCH_HEADER_BYTES};
+use vltava_model::locking::MutexExt;
 use vltava_storage::StorageFile;
 
 use files::ReadMode;
@@ -245,7 +246,7 @@ impl Segment {
     }
 
     fn lock_files(&self) -> MutexGuard<'_, Option<Arc<SegmentFiles>>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.locked()
     }
 
     /// The open files of a segment that has some. No lock is held while they are opened: that may wait until

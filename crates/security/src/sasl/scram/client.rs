@@ -2,9 +2,10 @@
 
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use vltava_model::access::ScramMechanism;
+use vltava_model::locking::MutexExt;
 use zeroize::Zeroizing;
 
 use super::keys::{Hash, Keys, SaltedPassword, prove, same};
@@ -47,7 +48,7 @@ impl Password {
     /// The keys for a salt. Locked while they are derived, so that many concurrent logins derive them only
     /// once.
     fn keys(&self, salt: &[u8], iterations: NonZeroU32) -> Arc<Keys> {
-        let mut derived = self.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut derived = self.derived.locked();
         if let Some(last) = &*derived
             && last.salt == salt
             && last.iterations == iterations
