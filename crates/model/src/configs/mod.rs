@@ -254,6 +254,17 @@ impl ConfigKey {
 }
 
 impl ConfigKind {
+    /// Describes the valid values of the config `name`, which is of this kind.
+    pub fn describe(self, name: &str) -> String {
+        match self {
+            // This enum is exhaustive, so the cleaner's rate cannot have a variant of its own.
+            Self::Limit { min } if name == table::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND.cluster_name => {
+                format!("a number of at least {min}, or -1 for an automatic value")
+            }
+            _ => self.to_string(),
+        }
+    }
+
     /// Parses a trimmed value; `None` if it is invalid.
     fn parse(self, trimmed: &str, is_double: bool) -> Option<ConfigValue> {
         // The cast saturates, because Kafka's value for "no limit" is the largest double.

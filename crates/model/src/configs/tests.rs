@@ -457,7 +457,7 @@ fn only_kafkas_doubles_may_have_an_exponent() {
     assert_eq!(rate.parse("1.0E8"), Ok(ConfigValue::Integer(100_000_000)));
     assert_eq!(rate.parse("1.7976931348623157E308"), Ok(ConfigValue::Integer(i64::MAX)));
     for invalid in ["NaN", "inf", "1E999", "-1.5", "1E3"] {
-        assert!(rate.parse(invalid).unwrap_err().to_string().ends_with("-1 for no limit"));
+        assert!(rate.parse(invalid).unwrap_err().to_string().ends_with("-1 for an automatic value"));
     }
     assert_eq!(table::MIN_CLEANABLE_DIRTY_RATIO.parse("1.0E-4"), Ok(ConfigValue::Ratio(100)));
     assert!(table::RETENTION_MS.parse("1.0E8").is_err());

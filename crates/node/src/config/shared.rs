@@ -24,10 +24,11 @@ pub(super) fn properties() -> impl Iterator<Item = Property> {
 
 /// Describes the values of such a property.
 pub(super) fn describe(key: &ConfigKey) -> String {
+    let values = key.kind.describe(key.name());
     match unit(key) {
-        None => key.kind.to_string(),
-        Some(Unit::Millis) => format!("{}, or a duration as in \"30s\"", key.kind),
-        Some(Unit::Bytes) => format!("{}, or a size as in \"64MiB\"", key.kind),
+        None => values,
+        Some(Unit::Millis) => format!("{values}, or a duration as in \"30s\""),
+        Some(Unit::Bytes) => format!("{values}, or a size as in \"64MiB\""),
     }
 }
 
