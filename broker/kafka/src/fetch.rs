@@ -22,8 +22,8 @@ use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset, Refusal, TopicId};
 
 use super::context::Context;
 use super::fetch_sessions::{
-    FetchContext, FetchParams, FetchTarget, PartitionKey, ReadConditions, SessionRequest, TargetResponse,
-    TopicKey,
+    FetchContext, FetchTarget, PartitionFetchParams, PartitionKey, ReadConditions, SessionRequest,
+    TargetResponse, TopicKey,
 };
 use super::fields::{epoch, isolation, partition};
 use super::redirect_history::ReaderKey;
@@ -109,7 +109,7 @@ fn requested_partitions(request: &mut FetchRequest) -> Vec<FetchTarget> {
     for topic in std::mem::take(&mut request.topics) {
         let key = Arc::new(TopicKey { id: topic.topic_id, name: topic.topic });
         partitions.extend(topic.partitions.iter().map(|requested| {
-            let params = FetchParams {
+            let params = PartitionFetchParams {
                 offset: requested.fetch_offset,
                 max_bytes: requested.partition_max_bytes,
                 leader_epoch: requested.current_leader_epoch,
@@ -364,7 +364,7 @@ fn is_same_topic(one: &FetchTarget, other: &FetchTarget) -> bool {
 
 fn position(
     handle: PartitionHandle,
-    params: &FetchParams,
+    params: &PartitionFetchParams,
     isolation: Isolation,
 ) -> Result<Position, Refusal> {
     Ok(Position {

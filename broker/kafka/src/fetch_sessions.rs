@@ -19,7 +19,7 @@ use vltava_model::{ErrorCode, MetadataOffset};
 use vltava_security::principal::Principal;
 
 use self::partitions::CachedPartitions;
-pub use self::partitions::{FetchParams, FetchTarget, PartitionKey, TargetResponse, TopicKey};
+pub use self::partitions::{FetchTarget, PartitionFetchParams, PartitionKey, TargetResponse, TopicKey};
 
 /// Kafka's default for `max.incremental.fetch.session.cache.slots`.
 const SESSIONS_MAX: usize = 1000;
@@ -58,7 +58,7 @@ pub struct SessionRequest<'a> {
     pub conditions: ReadConditions,
 }
 
-/// What a partition's result depends on, apart from its log and its [`FetchParams`]. A change unparks all partitions.
+/// What a partition's result depends on, apart from its log and its [`PartitionFetchParams`]. A change unparks all partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadConditions {
     /// Covers topics, leaders and ACLs.

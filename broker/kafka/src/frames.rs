@@ -178,6 +178,13 @@ mod tests {
         assert!(matches!(whole(b"abcdefghi", 7).await, Err(FrameError::TooShort(7))));
     }
 
+    #[tokio::test]
+    async fn a_request_of_the_clients_default_size_gets_one_exact_buffer() {
+        let length = (1 << 20) + 100;
+        let body = read_body(&mut tokio::io::repeat(7), 0, length, PREFIX_BYTES).await.unwrap();
+        assert_eq!(body.capacity(), length + PREFIX_BYTES);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_request_that_stalls_times_out() {
         let (mut server, mut client) = tokio::io::duplex(100);

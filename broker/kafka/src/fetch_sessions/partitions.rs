@@ -28,7 +28,7 @@ pub struct PartitionKey {
 
 /// The fields of a fetch request for one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FetchParams {
+pub struct PartitionFetchParams {
     pub offset: i64,
     pub max_bytes: i32,
     /// The leader epoch that the client expects.
@@ -41,7 +41,7 @@ pub struct FetchParams {
 #[derive(Clone, Debug)]
 pub struct FetchTarget {
     pub key: PartitionKey,
-    pub params: FetchParams,
+    pub params: PartitionFetchParams,
     /// Its place in the session's read order, which also names it in the session's [`WakeSet`].
     pub slot: u64,
     /// The fetches that skipped it while it was parked. The metrics count them as empty ones.
@@ -49,7 +49,7 @@ pub struct FetchTarget {
 }
 
 impl FetchTarget {
-    pub const fn new(key: PartitionKey, params: FetchParams) -> Self {
+    pub const fn new(key: PartitionKey, params: PartitionFetchParams) -> Self {
         Self { key, params, slot: 0, skipped_fetches: 0 }
     }
 }
@@ -92,7 +92,7 @@ fn has_records(response: &PartitionData) -> bool {
 
 struct CachedPartition {
     key: PartitionKey,
-    params: FetchParams,
+    params: PartitionFetchParams,
     sent: SentOffsets,
     /// The number of the last fetch that read it.
     last_fetch: u64,
@@ -119,7 +119,7 @@ impl CachedPartitions {
     }
 
     /// Adds or updates a partition, and returns its slot.
-    pub fn set(&mut self, key: PartitionKey, params: FetchParams) -> u64 {
+    pub fn set(&mut self, key: PartitionKey, params: PartitionFetchParams) -> u64 {
         let Some(slot) = self.slots.get(&key).copied() else {
             let last_fetch = self.fetches;
             return self.push(CachedPartition {

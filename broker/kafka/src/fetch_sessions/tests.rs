@@ -17,7 +17,10 @@ fn key(index: i32) -> PartitionKey {
 }
 
 fn partitions_of(partitions: impl IntoIterator<Item = i32>) -> Vec<FetchTarget> {
-    partitions.into_iter().map(|partition| FetchTarget::new(key(partition), FetchParams::default())).collect()
+    partitions
+        .into_iter()
+        .map(|partition| FetchTarget::new(key(partition), PartitionFetchParams::default()))
+        .collect()
 }
 
 /// A partition's response with this high watermark and this many bytes of records.

@@ -12,7 +12,7 @@ use vltava_model::{MetadataOffset, TopicPartition};
 use super::queue::Queue;
 
 #[derive(Default)]
-pub struct SessionPartition {
+pub struct ActivePartition {
     /// The queue that it has joined.
     pub queue: Option<Arc<Queue>>,
     /// Set when the member no longer fetches from it. It stays while the member holds records of it.
@@ -26,7 +26,7 @@ struct ParkedQueue {
 
 #[derive(Default)]
 pub struct SessionPartitions {
-    pub active: BTreeMap<TopicPartition, SessionPartition>,
+    pub active: BTreeMap<TopicPartition, ActivePartition>,
     parked: BTreeMap<TopicPartition, ParkedQueue>,
     /// The metadata under which the parked partitions were authorized.
     metadata: MetadataOffset,
@@ -67,7 +67,7 @@ impl SessionPartitions {
         let unparked = partitions.into_iter().filter_map(|partition| {
             let queue = self.parked.remove(&partition)?.queue;
             self.active
-                .insert(partition, SessionPartition { queue: Some(queue.clone()), is_forgotten: false });
+                .insert(partition, ActivePartition { queue: Some(queue.clone()), is_forgotten: false });
             Some(queue)
         });
         unparked.collect()
