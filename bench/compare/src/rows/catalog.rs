@@ -1,6 +1,6 @@
 //! The list of all rows, with their systems and figures. Records have 1 KiB unless a row says otherwise.
 
-use super::faults::Victim;
+use super::faults::FaultTarget;
 use super::figures::{
     BACKLOG_FIGURES, GRPC_FIGURES, LIGHT_FIGURES, MIX_FIGURES, SHARE_RATE_FIGURES, SHARE_WORK_FIGURES,
     TLS_FIGURES, background_figures, figure, gap_figures, mirror_backlog_figures, ratio_figures, unpublished,
@@ -555,37 +555,37 @@ pub const ALL: &[Row] = &[
         id: "kill-leader",
         about: "kill -9 of a leader",
         figures: &gap_figures(1.0),
-        ..new_nodes(3, |load| faults::kill(load, Victim::Leader))
+        ..new_nodes(3, |load| faults::kill(load, FaultTarget::Leader))
     },
     Row {
         id: "kill-follower",
         about: "kill -9 of a follower",
         figures: &gap_figures(1.0),
-        ..new_nodes(3, |load| faults::kill(load, Victim::Follower))
+        ..new_nodes(3, |load| faults::kill(load, FaultTarget::Follower))
     },
     Row {
         id: "kill-leader-controller",
         about: "kill -9 of a leader that is the active controller",
         figures: &gap_figures(3.0),
-        ..new_nodes(3, |load| faults::kill(load, Victim::LeaderAndController))
+        ..new_nodes(3, |load| faults::kill(load, FaultTarget::LeaderAndController))
     },
     Row {
         id: "stop-leader",
         about: "SIGSTOP of a leader",
         figures: &gap_figures(4.0),
-        ..new_nodes(3, |load| faults::stop(load, Victim::Leader))
+        ..new_nodes(3, |load| faults::stop(load, FaultTarget::Leader))
     },
     Row {
         id: "stop-follower",
         about: "SIGSTOP of a follower",
         figures: &gap_figures(3.0),
-        ..new_nodes(3, |load| faults::stop(load, Victim::Follower))
+        ..new_nodes(3, |load| faults::stop(load, FaultTarget::Follower))
     },
     Row {
         id: "stop-leader-controller",
         about: "SIGSTOP of a leader that is the active controller",
         figures: &gap_figures(6.0),
-        ..new_nodes(3, |load| faults::stop(load, Victim::LeaderAndController))
+        ..new_nodes(3, |load| faults::stop(load, FaultTarget::LeaderAndController))
     },
     Row {
         id: "kill-controller",

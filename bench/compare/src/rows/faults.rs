@@ -63,32 +63,32 @@ fn controller_first(cluster: &Cluster<'_>) -> Fallible<Vec<usize>> {
 }
 
 #[derive(Clone, Copy)]
-pub enum Victim {
+pub enum FaultTarget {
     Leader,
     Follower,
     /// A leader that is also the active controller.
     LeaderAndController,
 }
 
-pub fn kill(load: &mut Load<'_, '_>, victim: Victim) -> Fallible<Vec<f64>> {
+pub fn kill(load: &mut Load<'_, '_>, victim: FaultTarget) -> Fallible<Vec<f64>> {
     fail(load, victim, |cluster, id| {
         cluster.kill(id);
         Ok(())
     })
 }
 
-pub fn stop(load: &mut Load<'_, '_>, victim: Victim) -> Fallible<Vec<f64>> {
+pub fn stop(load: &mut Load<'_, '_>, victim: FaultTarget) -> Fallible<Vec<f64>> {
     fail(load, victim, |cluster, id| cluster.pause(id, true))
 }
 
 fn fail(
     load: &mut Load<'_, '_>,
-    victim: Victim,
+    victim: FaultTarget,
     fault: fn(&mut Cluster<'_>, usize) -> Fallible<()>,
 ) -> Fallible<Vec<f64>> {
     let nodes = controller_first(load.cluster)?;
-    let leader = if matches!(victim, Victim::LeaderAndController) { nodes[0] } else { nodes[1] };
-    let failing = if matches!(victim, Victim::Follower) { nodes[2] } else { leader };
+    let leader = if matches!(victim, FaultTarget::LeaderAndController) { nodes[0] } else { nodes[1] };
+    let failing = if matches!(victim, FaultTarget::Follower) { nodes[2] } else { leader };
     let topic = Topic::create_assigned(load.cluster, "probed", &[led_by(leader)])?;
     Ok(vec![longest_gap(load, &topic, |cluster| fault(cluster, failing))?])
 }

@@ -28,7 +28,7 @@ const SLICES: usize = 40;
 const SERIES: u32 = 200;
 const PARTITIONS: usize = 6;
 
-struct TelemetryClient {
+struct MetricsPusher {
     connection: Connection,
     push: Vec<u8>,
 }
@@ -75,7 +75,7 @@ pub fn throughput(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
 }
 
 /// The CPU time of otherwise idle brokers for a push in microseconds, and for a scrape in milliseconds.
-fn idle_costs(cluster: &Cluster<'_>, clients: &mut [TelemetryClient]) -> Fallible<Vec<f64>> {
+fn idle_costs(cluster: &Cluster<'_>, clients: &mut [MetricsPusher]) -> Fallible<Vec<f64>> {
     let meter = Meter::start(cluster)?;
     std::thread::sleep(INTERVAL / 5);
     let idle = meter.stop()?;
@@ -93,7 +93,7 @@ fn scrape(cluster: &Cluster<'_>, node: usize) -> Fallible<()> {
     cluster.metric(node, "vltava_telemetry_clients").map(drop)
 }
 
-fn connect(cluster: &Cluster<'_>) -> Fallible<Vec<TelemetryClient>> {
+fn connect(cluster: &Cluster<'_>) -> Fallible<Vec<MetricsPusher>> {
     let gauges = (0..SERIES).flat_map(|number| {
         let name = format!("org.apache.kafka.producer.node.request.latency.{}", number * 37 % SERIES);
         encode_gauge(&name, &[("node_id", "node-1"), ("topic", "flood")], f64::from(number).sqrt())
@@ -113,13 +113,13 @@ fn connect(cluster: &Cluster<'_>) -> Fallible<Vec<TelemetryClient>> {
             compression_type: Compression::Gzip.number().cast_signed(),
             metrics: Some(payload.clone().into()),
         };
-        Ok(TelemetryClient { connection, push: connection::frame(0, &push) })
+        Ok(MetricsPusher { connection, push: connection::frame(0, &push) })
     };
     cluster.bootstrap().split(',').cycle().take(CLIENTS).map(subscribe).collect()
 }
 
 /// Spreads the pushes evenly. Responses are read later, so that slow ones do not lower the load.
-fn push(clients: &mut [TelemetryClient]) -> Fallible<()> {
+fn push(clients: &mut [MetricsPusher]) -> Fallible<()> {
     let began = Instant::now();
     (0..).zip(clients).try_for_each(|(number, client)| {
         std::thread::sleep((INTERVAL * number / CLIENTS as u32).saturating_sub(began.elapsed()));
@@ -127,7 +127,7 @@ fn push(clients: &mut [TelemetryClient]) -> Fallible<()> {
     })
 }
 
-fn accepted_share(clients: &mut [TelemetryClient]) -> Fallible<f64> {
+fn accepted_share(clients: &mut [MetricsPusher]) -> Fallible<f64> {
     let each = clients.iter_mut().map(|client| {
         client
             .connection

@@ -23,7 +23,7 @@ const TOPIC: &str = "measured";
 const ENTRY_NODE: usize = 2;
 
 #[derive(Clone, Copy)]
-enum Route {
+enum AccessPath {
     Direct,
     PubSub,
 }
@@ -69,8 +69,8 @@ impl<'a> TopicCluster<'a> {
 }
 
 /// The ratio of `PubSub` to direct access, and the figure of each.
-fn compare(measure: impl Fn(Route) -> Fallible<f64>) -> Fallible<Vec<f64>> {
-    Ok(alternate(2, |is_pubsub| measure(if is_pubsub { Route::PubSub } else { Route::Direct }))?
+fn compare(measure: impl Fn(AccessPath) -> Fallible<f64>) -> Fallible<Vec<f64>> {
+    Ok(alternate(2, |is_pubsub| measure(if is_pubsub { AccessPath::PubSub } else { AccessPath::Direct }))?
         .ratio_and_means())
 }
 

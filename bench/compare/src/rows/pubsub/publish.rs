@@ -15,7 +15,7 @@ use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::produce_request::Payload;
 use vltava_proto::v1::{InitProducerRequest, PlainRecords, ProduceRequest, Record};
 
-use super::{Route, TOPIC, TopicCluster, compare, megabytes};
+use super::{AccessPath, TOPIC, TopicCluster, compare, megabytes};
 use crate::Fallible;
 use crate::rows::{Load, bare};
 use crate::runtime::run_step;
@@ -56,7 +56,7 @@ pub fn latency(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
 /// Writes to all partitions, and verifies that the topic has grown by the acknowledged records.
 pub(super) fn write(
     nodes: &TopicCluster,
-    route: Route,
+    route: AccessPath,
     window: SendWindow,
     time: Duration,
 ) -> Fallible<Vec<StreamResult>> {
@@ -64,12 +64,12 @@ pub(super) fn write(
     let streams: Vec<StreamResult> = run_step(async {
         let mut tasks = JoinSet::new();
         match route {
-            Route::Direct => {
+            AccessPath::Direct => {
                 for (partition, record) in (0..).zip(nodes.records()) {
                     tasks.spawn(produce(nodes.leader(partition)?, partition, record, window, time));
                 }
             }
-            Route::PubSub => {
+            AccessPath::PubSub => {
                 tasks.spawn(publish(nodes.connect_pubsub()?, nodes.records(), window, time));
             }
         }

@@ -19,7 +19,7 @@ use vltava_proto::v1::{
     Record, new_group_offset,
 };
 
-use super::{Route, TOPIC, TopicCluster, compare, megabytes, publish};
+use super::{AccessPath, TOPIC, TopicCluster, compare, megabytes, publish};
 use crate::Fallible;
 use crate::rows::Load;
 use crate::runtime::run_step;
@@ -34,7 +34,7 @@ const QUEUED_REQUESTS_MAX: usize = 64;
 
 pub fn throughput(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let nodes = TopicCluster::new(load.cluster, PARTITIONS)?;
-    let streams = publish::write(&nodes, Route::Direct, publish::FULL_WINDOW, load.span.time / 2)?;
+    let streams = publish::write(&nodes, AccessPath::Direct, publish::FULL_WINDOW, load.span.time / 2)?;
     let backlog = streams.iter().map(|stream| stream.acked_records).sum();
     rustix::fs::sync();
     let rate_during = |route, duration| -> Fallible<f64> {
@@ -97,15 +97,15 @@ impl ReadProgress {
 }
 
 /// Rewinds the group, reads the topic once, and verifies that all records are committed.
-async fn read_backlog(nodes: &TopicCluster<'_>, route: Route, backlog: u64) -> Fallible<ReadProgress> {
+async fn read_backlog(nodes: &TopicCluster<'_>, route: AccessPath, backlog: u64) -> Fallible<ReadProgress> {
     let admin = Admin::new(nodes.client.clone());
     let to = Some(new_group_offset::To::Offset(0));
     let starts = (0..PARTITIONS).map(|partition| NewGroupOffset { topic: TOPIC.to_owned(), partition, to });
     admin.alter_group_offsets(GROUP, starts.collect(), false).await?;
     let group = admin.describe_group(GROUP).await?.group.ok_or("the group is not described")?;
     let progress = match route {
-        Route::Direct => consume(nodes, group.coordinator_id, backlog).await?,
-        Route::PubSub => subscribe(nodes, backlog).await?,
+        AccessPath::Direct => consume(nodes, group.coordinator_id, backlog).await?,
+        AccessPath::PubSub => subscribe(nodes, backlog).await?,
     };
     let partitions = admin.describe_group(GROUP).await?.partitions;
     let committed: u64 = partitions.iter().filter_map(|partition| partition.committed_offset).sum();
