@@ -47,7 +47,7 @@ const fn new_nodes(nodes: usize, take: LoadFn) -> Row {
     Row { nodes, columns: VLTAVA_ALONE, warm_up: WarmUp::NewCluster, ..one_node(take) }
 }
 
-/// The rows of `--headline`, which has a budget of 45 minutes on two cores.
+/// The rows of `--headline`.
 pub const HEADLINE: &[&str] = &[
     "batches",
     "backlog-many",
@@ -260,7 +260,7 @@ pub const ALL: &[Row] = &[
     },
     Row {
         id: "fetch-session",
-        about: "an incremental fetch without changes",
+        about: "back-to-back incremental fetches without changes",
         figures: &ratio_figures("CPU with 2,000 partitions", "CPU with 20", "µs", Target::AtMost(3.0)),
         settings: KEPT_TOPIC_SETTINGS,
         ..one_node(wide::incremental_fetches)
@@ -691,7 +691,7 @@ pub const ALL: &[Row] = &[
             figure("memory per partition", "KB", Target::Unset),
             figure("memory per segment", "KB", Target::Unset),
             figure("memory per connection", "KB", Target::Unset),
-            figure("start after kill -9", "s", Target::AtMost(30.0)),
+            figure("start after kill -9 of the idle node", "s", Target::AtMost(30.0)),
         ],
         ..new_nodes(1, memory::reference_broker)
     },

@@ -1,5 +1,6 @@
 //! The gaps that failures leave in a steady stream of acknowledgements.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -43,7 +44,7 @@ pub fn longest_gap(
     };
     let disturbed_at = std::thread::scope(|scope| {
         let sending = scope.spawn(send);
-        std::thread::sleep(load.span.time);
+        wait_before_fault(load);
         let began = Instant::now();
         let disturbed = disturb(load.cluster);
         std::thread::sleep(OBSERVED_TIME);
@@ -54,6 +55,12 @@ pub fn longest_gap(
     bare::expect(&Topic::wait_for(load.cluster, &topic.name, 1)?, acks.len() as u64)?;
     let gaps = acks.windows(2).filter(|pair| pair[1] > disturbed_at).map(|pair| pair[1] - pair[0]);
     Ok(gaps.max().ok_or("nothing was acknowledged")?.as_secs_f64())
+}
+
+/// The jitter keeps the fault from always coming at the same point between two heartbeats.
+fn wait_before_fault(load: &Load<'_, '_>) {
+    let jitter = Duration::from_millis(RandomState::new().hash_one(0) % 500);
+    std::thread::sleep(load.span.time + jitter);
 }
 
 /// The three nodes, starting with the active controller.
@@ -109,7 +116,7 @@ pub fn rolling_restart(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
 pub fn kill_controller(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let admin = Admin::new(load.cluster.client()?);
     run_step(admin.describe_cluster())?;
-    std::thread::sleep(load.span.time);
+    wait_before_fault(load);
     let controller = controller_first(load.cluster)?[0];
     let began = Instant::now();
     load.cluster.kill(controller);

@@ -48,7 +48,8 @@ pub const MIX_FIGURES: &[Figure] = &[
     unpublished("end-to-end p50", "ms", Target::Unset),
     unpublished("end-to-end p99", "ms", Target::Unset),
     figure("memory per broker", "MB", Target::RatioAtMost(0.25)),
-    figure("time to catch up", "s", Target::Unset),
+    // The reader is paced, so this only shows whether a system keeps up.
+    unpublished("time to catch up", "s", Target::Unset),
 ];
 
 pub const GRPC_FIGURES: &[Figure] = &[
