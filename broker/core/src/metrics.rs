@@ -80,6 +80,8 @@ pub struct BrokerMetrics {
     pub refused_full_disk: Counter,
     /// Appends refused because no file could be opened.
     pub refused_no_descriptors: Counter,
+    /// Fetches that asked for a session and got none.
+    pub refused_fetch_sessions: Counter,
     /// Changes of an ISR that were proposed.
     pub isr_proposals: Counter,
     /// Elections that made this broker a leader.
@@ -168,6 +170,11 @@ impl BrokerMetrics {
                 "vltava_broker_refused_no_descriptors_total",
                 "Appends refused because no file could be opened.",
                 &self.refused_no_descriptors,
+            ),
+            counter(
+                "vltava_broker_refused_fetch_sessions_total",
+                "Fetches that got no session because of max.incremental.fetch.session.cache.slots.",
+                &self.refused_fetch_sessions,
             ),
             counter(
                 "vltava_broker_isr_proposals_total",

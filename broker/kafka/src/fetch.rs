@@ -22,8 +22,8 @@ use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset, Refusal, TopicId};
 
 use super::context::Context;
 use super::fetch_sessions::{
-    FetchContext, FetchTarget, PartitionFetchParams, PartitionKey, ReadConditions, SessionRequest,
-    TargetResponse, TopicKey,
+    FetchContext, FetchTarget, INITIAL_EPOCH, PartitionFetchParams, PartitionKey, ReadConditions,
+    SessionRequest, TargetResponse, TopicKey,
 };
 use super::fields::{epoch, isolation, partition};
 use super::redirect_history::ReaderKey;
@@ -89,6 +89,9 @@ pub async fn handle(context: &Context, mut request: FetchRequest) -> FetchRespon
         Ok(session_id) => session_id,
         Err(code) => return error_response(code),
     };
+    if session_id == 0 && request.session_epoch == INITIAL_EPOCH && !responses.is_empty() {
+        context.state.metrics.refused_fetch_sessions.add(1);
+    }
     let leaders = responses.iter().filter_map(|it| u32::try_from(it.data.current_leader.leader_id).ok());
     let leaders: Vec<_> = leaders.map(NodeId::new).collect();
     let node_endpoints = metadata::endpoints(context, &leaders).map(Into::into).collect();

@@ -37,12 +37,15 @@ const NAME_MAX: usize = 249;
 /// A session that is idle this long may be evicted for any other; one that is this old, for a larger one.
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 
+/// Twice the longest wait of a fetch. A client that returns even later starts a new session.
+const ABANDONED_AGE: Duration = Duration::from_secs(600);
+
 /// Parked partitions are read this often, for what wakes no reader: the log start of a tiered topic and the retry of a
 /// redirect. It also shows a follower that the partition still has a consumer, in time even after a wait of 5 s.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The epoch of a request that starts a session.
-const INITIAL_EPOCH: i32 = 0;
+pub const INITIAL_EPOCH: i32 = 0;
 /// The epoch of a request without a session.
 const FINAL_EPOCH: i32 = -1;
 
@@ -158,7 +161,8 @@ impl FetchSessions {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         let before = session.partitions.len();
-        if self.partitions + added.len() > partitions_max || !added.iter().all(has_valid_name) {
+        let new = added.iter().filter(|target| !session.partitions.contains(&target.key)).count();
+        if (new > 0 && self.partitions + new > partitions_max) || !added.iter().all(has_valid_name) {
             // The client starts over, and then gets no session.
             self.remove(request.session);
             return Err(ErrorCode::FetchSessionIdNotFound);
@@ -258,6 +262,10 @@ impl FetchSessions {
         };
         if !targets.iter().all(has_valid_name) {
             return None;
+        }
+        // A consumer in a crash loop would otherwise fill the cache. Freeing only one keeps the lock short.
+        if let Some((&id, _)) = self.by_session_id.iter().find(|(_, it)| now - it.last_used > ABANDONED_AGE) {
+            self.remove(id);
         }
         if !has_room(self) {
             self.evict(targets.len(), now);

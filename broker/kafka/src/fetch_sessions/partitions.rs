@@ -118,6 +118,10 @@ impl CachedPartitions {
         self.slots.len()
     }
 
+    pub fn contains(&self, key: &PartitionKey) -> bool {
+        self.slots.contains_key(key)
+    }
+
     /// Adds or updates a partition, and returns its slot.
     pub fn set(&mut self, key: PartitionKey, params: PartitionFetchParams) -> u64 {
         let Some(slot) = self.slots.get(&key).copied() else {

@@ -293,3 +293,24 @@ fn a_waiting_fetch_stops_when_it_is_overtaken_or_its_session_ends() {
     assert!(!newest.changed.as_ref().unwrap().take().is_empty());
     assert!(!it.sessions.add_changed(&mut newest));
 }
+
+#[test]
+fn a_full_cache_accepts_new_offsets_but_no_new_partitions() {
+    let mut sessions = FetchSessions::default();
+    let now = Instant::now();
+    let id = begin(&mut sessions, 0..2, now);
+    sessions.partitions = PARTITIONS_MAX;
+    assert!(sessions.open(request(id, 1), partitions_of([1]), &[], now).is_ok());
+    let grown = sessions.open(request(id, 2), partitions_of([2]), &[], now);
+    assert_eq!(grown.err(), Some(ErrorCode::FetchSessionIdNotFound));
+}
+
+#[test]
+fn a_crash_loop_does_not_fill_the_cache() {
+    let mut sessions = FetchSessions::default();
+    let start = Instant::now();
+    for minute in 0..100 {
+        begin(&mut sessions, 0..2, start + Duration::from_secs(60 * minute));
+    }
+    assert_eq!((sessions.by_session_id.len(), sessions.partitions), (11, 22));
+}

@@ -147,3 +147,18 @@ async fn a_share_session_notices_a_revoked_permission_and_new_records() {
     assert_eq!(response.acquired_records.len(), 1);
     broker.close().await;
 }
+
+#[tokio::test]
+async fn only_a_fetch_that_wants_a_session_counts_as_refused() {
+    let IdleConsumer { broker, caller, .. } = IdleConsumer::start().await;
+    let state = broker.server.services.state.clone();
+    state.limits.send_modify(|limits| limits.fetch_sessions = Some(1));
+    for (session_epoch, refused) in [(-1, 0), (0, 1)] {
+        let partitions = vec![FetchPartition::default()];
+        let topics = vec![FetchTopic { topic: ORDERS.name().to_owned(), partitions, ..Default::default() }];
+        let request = FetchRequest { topics, session_epoch, ..Default::default() };
+        assert_eq!(broker.call(&caller, VERSION, &request).await.session_id, 0);
+        assert_eq!(state.metrics.refused_fetch_sessions.get(), refused);
+    }
+    broker.close().await;
+}

@@ -108,3 +108,37 @@ impl SessionPartitions {
         true
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use vltava_broker_testing as testing;
+    use vltava_coordinator::share_partition::SharePartition;
+    use vltava_model::Offset;
+    use vltava_model::configs::share::ShareConfig;
+    use vltava_storage::MemoryStorage;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_drained_queue_is_parked_until_its_log_grows() {
+        let (_state, handle) = testing::lead_internal(&MemoryStorage::new(), "jobs").await;
+        let (epoch, ..) = handle.shared().check_leader(None).unwrap();
+        let queue = Arc::new(Queue::new("workers".into(), handle.clone(), epoch, ShareConfig::default()));
+        let holder = MemberId::from("worker");
+        let changed = Arc::default();
+        let mut partitions = SessionPartitions::default();
+        partitions.add(handle.partition());
+        assert!(!partitions.try_park(&queue, &holder, &changed), "its state is still loading");
+
+        queue.begin(SharePartition::starting_at(Offset::ZERO, (&ShareConfig::default()).into()));
+        queue.with(|machine, _| machine.join(&holder)).unwrap();
+        assert!(partitions.try_park(&queue, &holder, &changed));
+        assert!(partitions.active.is_empty() && changed.wait().now_or_never().is_none());
+
+        testing::produce(&handle, &[b"job"]).await;
+        tokio::time::timeout(std::time::Duration::from_secs(60), changed.wait()).await.unwrap();
+        assert_eq!(partitions.unpark([handle.partition()]).len(), 1);
+        assert!(!partitions.try_park(&queue, &holder, &changed));
+    }
+}
