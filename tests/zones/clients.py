@@ -60,7 +60,16 @@ DEFAULTS = [Profile("Java"), LIBRDKAFKA, Profile("franz-go"), RUST]
 ACKS_1 = Profile("librdkafka", "acks-1", {"acks": "1"})
 # The settings that docs/operating/client-failover.md recommends.
 TUNED = [
-    Profile("Java", "tuned", {"request.timeout.ms": "5000", "socket.connection.setup.timeout.ms": "2000"}),
+    Profile(
+        "Java",
+        "tuned",
+        {
+            "request.timeout.ms": "5000",
+            "socket.connection.setup.timeout.ms": "2000",
+            "reconnect.backoff.ms": "250",
+            "retry.backoff.max.ms": "100",
+        },
+    ),
     Profile(
         "librdkafka",
         "tuned",
