@@ -51,6 +51,7 @@ pub mod racks;
 pub mod refusal;
 mod renamed;
 pub mod schema_registry;
+#[doc(hidden)]
 pub mod seeded;
 mod send_and_sync;
 pub mod store_url;
