@@ -107,6 +107,15 @@ fn cpu_seconds(stat: &str) -> Fallible<f64> {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        // An instrumented node writes its profile when it exits. A repeated SIGTERM skips the controlled shutdown.
+        if std::env::var_os("LLVM_PROFILE_FILE").is_some() {
+            for _ in 0..100 {
+                if !matches!(self.0.try_wait(), Ok(None)) || self.signal(Signal::TERM).is_err() {
+                    break;
+                }
+                std::thread::sleep(std::time::Duration::from_millis(100));
+            }
+        }
         // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
