@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::{AuthContext, Authorization};
@@ -81,10 +81,6 @@ pub struct Run {
     kept_bytes: AtomicUsize,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.locked()
-}
-
 impl From<rusqlite::Error> for QueryError {
     fn from(error: rusqlite::Error) -> Self {
         use rusqlite::ErrorCode::{CannotOpen, DiskFull, SystemIoFailure};
@@ -105,17 +101,17 @@ impl From<rusqlite::Error> for QueryError {
 impl Run {
     pub fn fail(&self, error: QueryError) -> rusqlite::Error {
         let message = error.to_string();
-        locked(&self.failure).get_or_insert(error);
+        self.failure.locked().get_or_insert(error);
         rusqlite::Error::ModuleError(message)
     }
 
     fn check<T>(&self, result: rusqlite::Result<T>) -> Result<T, QueryError> {
         let interrupted = self.engine.is_interrupted.load(Relaxed).then_some(QueryError::Interrupted);
-        interrupted.or_else(|| locked(&self.failure).take()).map_or_else(|| Ok(result?), Err)
+        interrupted.or_else(|| self.failure.locked().take()).map_or_else(|| Ok(result?), Err)
     }
 
     pub fn count_null(&self, value: &[u8], found: Lookup<'_>) {
-        locked(&self.nulls).count(self.is_reading().then(|| self.rows.load(Relaxed)), value, found);
+        self.nulls.locked().count(self.is_reading().then(|| self.rows.load(Relaxed)), value, found);
     }
 
     pub fn note_row(&self) {
@@ -146,7 +142,7 @@ impl Run {
     }
 
     pub fn warn(&self, warning: impl AsRef<str>) {
-        let mut warnings = locked(&self.warnings);
+        let mut warnings = self.warnings.locked();
         if warnings.len() < WARNINGS_MAX && !warnings.iter().any(|it| it == warning.as_ref()) {
             warnings.push(warning.as_ref().to_owned());
         }
@@ -173,7 +169,7 @@ fn connect(run: &Arc<Run>, topics: &[Arc<Topic>]) -> rusqlite::Result<Connection
     let checking = run.clone();
     let authorising = run.clone();
     let has_to_end =
-        move || checking.engine.is_interrupted.load(Relaxed) || locked(&checking.failure).is_some();
+        move || checking.engine.is_interrupted.load(Relaxed) || checking.failure.locked().is_some();
     connection.progress_handler(STEPS_BETWEEN_CHECKS, Some(has_to_end))?;
     connection.authorizer(Some(move |asked: AuthContext<'_>| {
         let refusal = permitted::refusal(&asked.action).map(|why| authorising.fail(QueryError::Invalid(why)));
@@ -242,14 +238,14 @@ impl Engine {
         output.columns(&column_names.iter().map(String::as_str).collect::<Vec<_>>());
         execute(&run, statement, &binding.results, output)?;
         binding.checks.iter().filter_map(|check| check.warning(&sql)).for_each(|warning| run.warn(warning));
-        let nulls = locked(&run.nulls).nulls;
+        let nulls = run.nulls.locked().nulls;
         if nulls.values_not_json > 0 {
             topics
                 .iter()
                 .filter_map(|topic| advice::about_encoding(topic))
                 .for_each(|warning| run.warn(warning));
         }
-        let warnings = std::mem::take(&mut *locked(&run.warnings));
+        let warnings = std::mem::take(&mut *run.warnings.locked());
         Ok(Summary { nulls, warnings })
     }
 

@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::dirty::DirtySegments;
@@ -18,7 +18,6 @@ use super::file::JournalFile;
 use super::metrics::JournalMetrics;
 use super::options::{JournalObserver, JournalOptions};
 use super::sizing::{CheckpointPace, JournalSizing};
-use vltava_model::locking::MutexExt;
 use vltava_storage::{Storage, StorageFile};
 use vltava_threads::{ChangeSignal, lock};
 
@@ -292,7 +291,7 @@ impl JournalShared {
     }
 
     pub fn state(&self) -> MutexGuard<'_, JournalState> {
-        self.state.locked()
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes the state, and wakes the threads that wait for a change.
