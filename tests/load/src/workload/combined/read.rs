@@ -111,14 +111,21 @@ impl CombinedTopic {
     pub(super) async fn scan_periodically(&self) {
         let admin = self.admin();
         let mut interval = SCAN_INTERVAL;
-        while self.run.sleep(interval).await {
-            interval = interval.mul_f64(1.2);
+        let mut pause = interval;
+        while self.run.sleep(pause).await {
             let scan = async {
                 let scans = self.scan(&admin).await?;
                 self.history().scans.extend(scans);
                 self.read_dead_letters(&admin).await
             };
             if let Some(result) = self.run.until_stopped(scan).await {
+                // Retention often overtakes a scan on a busy machine, so rare attempts might all fail.
+                if result.as_ref().is_err_and(|error| error.code() == ErrorCode::OffsetOutOfRange) {
+                    pause = POLL_INTERVAL;
+                } else {
+                    interval = interval.mul_f64(1.2);
+                    pause = interval;
+                }
                 self.note_error("scan", result);
             }
         }
