@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::Fallible;
 use crate::systems::Cluster;
-use crate::{Fallible, process};
 
 /// A load ends at whichever limit it reaches first.
 #[derive(Clone, Copy, Debug)]
@@ -39,12 +39,6 @@ pub struct Plan {
     /// The limits of each repetition, and of the uncounted ones before them.
     pub measured: Span,
     pub repetitions: u32,
-}
-
-impl fmt::Display for Plan {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} for each row and system, of {}", self.repetitions, self.measured)
-    }
 }
 
 /// The requests that all threads of a load may still send.
@@ -88,7 +82,6 @@ pub struct Meter<'a> {
     cluster: &'a Cluster<'a>,
     began: Instant,
     cpu: CpuTime,
-    idle_seconds: f64,
 }
 
 /// The elapsed time and CPU time of a load.
@@ -97,33 +90,30 @@ pub struct Cost {
     pub seconds: f64,
     /// Summed over all brokers.
     pub cpu_seconds: f64,
-    /// How busy the whole machine was, clients included. Near 100, latencies only measure a queue.
-    pub busy_percent: f64,
 }
 
 impl<'a> Meter<'a> {
     pub fn start(cluster: &'a Cluster<'a>) -> Fallible<Self> {
-        Ok(Self {
-            cluster,
-            cpu: cluster.cpu_time()?,
-            idle_seconds: process::idle_seconds()?,
-            began: Instant::now(),
-        })
+        Ok(Self { cluster, cpu: cluster.cpu_time()?, began: Instant::now() })
     }
 
     pub fn stop(self) -> Fallible<Cost> {
         let seconds = self.began.elapsed().as_secs_f64();
-        let busy_percent = 100.0 * (1.0 - (process::idle_seconds()? - self.idle_seconds) / seconds);
         let used = self.cluster.cpu_time()?.since(self.cpu);
         let mut metered = self.cluster.metered();
         let sum = metered.get_or_insert_default();
         sum.total += used.total;
         sum.jit += used.jit;
-        Ok(Cost { seconds, cpu_seconds: used.total, busy_percent })
+        Ok(Cost { seconds, cpu_seconds: used.total })
     }
 }
 
 impl Cost {
+    /// The CPU use of all brokers.
+    pub fn percent_of_core(self) -> f64 {
+        100.0 * self.cpu_seconds / self.seconds
+    }
+
     /// CPU seconds per gigabyte, and megabytes per second.
     pub fn of_bytes(self, bytes: u64) -> Vec<f64> {
         vec![self.cpu_seconds / (bytes as f64 / 1e9), bytes as f64 / 1e6 / self.seconds]

@@ -66,8 +66,8 @@ The mirror rows copy from one Kafka node into three Vltava replicas, with Vltava
 with MirrorMaker 2, which is tuned: 3 tasks, fetches of 8 MiB, an idempotent producer with five
 requests in flight and batches of 256 KiB, and group offsets every 5 s.
 
-Needs a JDK of Java 17 or later, Maven, a C++ compiler, Perl, 8 GB of memory, 10 GB of disk, and a machine that
-does nothing else.
+Needs a JDK of Java 17 or later, Maven, a C++ compiler, Perl, 8 GB of memory, 10 GB of disk, and a
+machine that does nothing else.
 
 Examples, in the project's folder:
   cargo build --release -p vltava-cli                             the binary that is measured
@@ -221,7 +221,7 @@ fn plan(args: &Args) -> Plan {
     }
 }
 
-/// What must stay the same within one result file. The warm-up limit may be raised for a marked row.
+/// What must stay the same within one result file. The warm-up limit and the repetitions may differ by row.
 fn conditions(sites: &Contenders<&Site>, plan: &Plan) -> Fallible<Conditions> {
     let site = sites.vltava;
     let cpus = std::fs::read_to_string("/proc/cpuinfo")?;
@@ -232,7 +232,7 @@ fn conditions(sites: &Contenders<&Site>, plan: &Plan) -> Fallible<Conditions> {
         ("Binary", identify(&site.vltava)?),
         ("Baseline", sites.baseline.map(|site| identify(&site.vltava)).transpose()?.unwrap_or_default()),
         ("Host", format!("{}, {kernel}", cpu.unwrap_or("unknown CPU"))),
-        ("Counted loads", plan.to_string()),
+        ("Each load", plan.measured.to_string()),
         (
             "Kafka settings",
             sites.kafka.map_or("not measured".to_owned(), |site| site.kafka_config.join("; ")),

@@ -3,7 +3,7 @@
 //! The page says where they go: `<!-- rows ID ... -->` or `<!-- conditions -->` starts a generated block, and
 //! `<!-- end -->` ends it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use crate::Fallible;
@@ -35,6 +35,7 @@ fn fill(page: &str, results: &Results) -> Fallible<String> {
         match line.split(' ').collect::<Vec<_>>().as_slice() {
             ["<!--", "conditions", "-->"] => {
                 filled.extend(results.conditions.iter().map(|(name, value)| format!("- {name}: {value}")));
+                filled.extend(load_counts(&results.rows));
                 filled.extend(report::warm_up_notes(&results.rows));
             }
             ["<!--", "rows", ids @ .., "-->"] => {
@@ -52,6 +53,16 @@ fn fill(page: &str, results: &Results) -> Fallible<String> {
         Some(id) => Err(format!("row '{id}' is in no '<!-- rows ID ... -->' block: add it to one").into()),
         None => Ok(filled.join("\n")),
     }
+}
+
+/// A line for each number of counted loads, which names its rows.
+fn load_counts(rows: &[RowResult]) -> impl Iterator<Item = String> {
+    let mut by_count = BTreeMap::<usize, Vec<String>>::new();
+    for result in rows {
+        let count = result.samples.last().map_or(0, Vec::len);
+        by_count.entry(count).or_default().push(format!("`{}`", result.row.id));
+    }
+    by_count.into_iter().map(|(count, ids)| format!("- Counted loads: {count} for {}", ids.join(", ")))
 }
 
 fn find<'a>(results: &'a Results, id: &str) -> Fallible<&'a RowResult> {
@@ -109,6 +120,7 @@ mod tests {
         {
             assert_eq!(page.matches(expected).count(), 1, "{expected} in {page}");
         }
+        assert!(page.contains("- Counted loads: 1 for `batches`\n"), "{page}");
         assert!(!page.contains("stale"));
         assert_eq!(fill(&page, &results()).unwrap(), page);
     }

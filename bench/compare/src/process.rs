@@ -82,13 +82,6 @@ impl Process {
     }
 }
 
-/// How long the machine's average processor has been idle or waiting for a disk.
-pub fn idle_seconds() -> Fallible<f64> {
-    let stat = fs::read_to_string("/proc/stat")?;
-    let ticks = stat.split_whitespace().skip(4).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()?;
-    Ok(ticks / TICKS_PER_SECOND / stat.matches("\ncpu").count() as f64)
-}
-
 /// The last lines of a log, for an error message.
 pub fn log_end(log: &Path) -> String {
     let log = fs::read_to_string(log).unwrap_or_default();

@@ -168,10 +168,10 @@ pub fn open_5k(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     Ok(bare::quantiles(&steady(load, 5_000, PARTITIONS, &|elapsed| elapsed < load.span.time)?.latencies))
 }
 
-/// Latencies of 500 records a second, and how busy the machine is.
+/// Latencies of 500 records a second, and the brokers' CPU use.
 pub fn open_light(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let measured = steady(load, 500, PARTITIONS, &|elapsed| elapsed < 2 * load.span.time)?;
-    Ok([bare::quantiles(&measured.latencies), vec![measured.cost.busy_percent]].concat())
+    Ok([bare::quantiles(&measured.latencies), vec![measured.cost.percent_of_core()]].concat())
 }
 
 /// What an open loop has measured.

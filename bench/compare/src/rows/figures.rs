@@ -73,7 +73,7 @@ pub const fn mirror_backlog_figures(speedup: f64) -> [Figure; 5] {
 pub const LIGHT_FIGURES: &[Figure] = &[
     figure("p50", "ms", Target::Unset),
     figure("p99", "ms", Target::RatioAtMost(1.0)),
-    figure("machine utilization", "%", Target::Unset),
+    figure("CPU", "% of a core", Target::Unset),
 ];
 
 pub const fn gap_figures(seconds: f64) -> [Figure; 1] {

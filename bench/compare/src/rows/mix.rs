@@ -30,7 +30,7 @@ pub fn secured(load: &mut Load<'_, '_>, rate: usize) -> Fallible<Vec<f64>> {
 }
 
 /// CPU per gigabyte of produced values, end-to-end p50 and p99, memory per broker, and the time to catch up.
-/// At the light rate: the p50, the p99, and how busy the machine is.
+/// At the light rate: the p50, the p99, and the brokers' CPU use.
 fn mix(load: &Load<'_, '_>, rate: usize, config: &ClientConfig) -> Fallible<Vec<f64>> {
     let topic = Topic::create(load.cluster, "mix", load.span.scale(PARTITIONS), load.is_synced)?;
     let lead_in = rate * load.span.time.as_secs() as usize;
@@ -64,7 +64,7 @@ fn mix(load: &Load<'_, '_>, rate: usize, config: &ClientConfig) -> Fallible<Vec<
     drop((current, late));
     topic.delete(load.cluster)?;
     if rate == LIGHT_RATE {
-        return Ok(vec![latencies[0], latencies[1], cost.busy_percent]);
+        return Ok(vec![latencies[0], latencies[1], cost.percent_of_core()]);
     }
     let cpu = cost.of_bytes((measured * events::RECORD) as u64)[0];
     Ok(vec![cpu, latencies[0], latencies[1], memory, cost.seconds])

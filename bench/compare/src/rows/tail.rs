@@ -80,7 +80,7 @@ pub fn waiting(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     }
     drop(consumers);
     topic.delete(load.cluster)?;
-    Ok(vec![100.0 * cost.cpu_seconds / cost.seconds])
+    Ok(vec![cost.percent_of_core()])
 }
 
 /// The broker's CPU for each record that a consumer gets, and how long a record takes from its producer.

@@ -108,7 +108,7 @@ pub fn java_consumer(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
         let cost = meter.stop()?;
         let records = topic.records()?;
         wait_until("the consumer", || Ok(member.count()?.records == records))?;
-        Ok(100.0 * cost.cpu_seconds / cost.seconds)
+        Ok(cost.percent_of_core())
     };
     // Warms up the consumer.
     follow(load.span.time)?;
@@ -125,5 +125,5 @@ pub fn idle_percent(cluster: &Cluster<'_>) -> Fallible<f64> {
     let meter = Meter::start(cluster)?;
     std::thread::sleep(WINDOW);
     let cost = meter.stop()?;
-    Ok(100.0 * cost.cpu_seconds / cost.seconds / cluster.count() as f64)
+    Ok(cost.percent_of_core() / cluster.count() as f64)
 }
