@@ -74,7 +74,9 @@ impl EmptiedVoter {
     async fn restart_from_snapshots(&mut self) {
         for seconds in 1..=40 {
             let value = seconds.to_string();
-            alter(&self.cluster, &[("leader.imbalance.check.interval.seconds", &value)]).await.unwrap();
+            let configs = [("leader.imbalance.check.interval.seconds", value.as_str())];
+            // With one voter down, a pause of either other one interrupts a write.
+            until("a write succeeds", async || alter(&self.cluster, &configs).await.ok()).await;
         }
         let others: Vec<_> = (1..=3).filter(|id| *id != self.id).collect();
         for id in &others {
