@@ -90,10 +90,7 @@ impl Context {
     /// Encodes a response, with error codes that its client handles, and starts the throttle time, if any.
     pub fn reply(&self, body: &mut dyn Encode) -> Reply {
         body.map_errors(&mut |depth, number| match ErrorCode::from_number(number) {
-            Some(code) => {
-                let code = handled_errors::code_in_version(self.key, self.version, code);
-                handled_errors::client_code(self.key, depth, code).number()
-            }
+            Some(code) => handled_errors::client_code(self.key, self.version, depth, code).number(),
             None => number,
         });
         let wait = self.throttle.begin();

@@ -35,6 +35,8 @@ const _: () = assert!(MAX_BYTES <= deferred_records::READS_MAX * DeferredRead::B
 
 pub const MAX_WAIT: Duration = Duration::from_secs(300);
 
+/// The first version that has an error for the request as a whole.
+const REQUEST_ERROR: i16 = 7;
 /// The first version that names topics by id.
 const BY_ID: i16 = 13;
 
@@ -60,11 +62,11 @@ impl ResolvedTargets {
 pub async fn handle(context: &Context, mut request: FetchRequest) -> FetchResponse {
     let replica = if context.version >= 15 { request.replica_state.replica_id } else { request.replica_id };
     if replica != CONSUMER_REPLICA_ID {
-        return error_response(ErrorCode::InvalidRequest);
+        return refuse(context, request, ErrorCode::InvalidRequest);
     }
     let isolation = match isolation(request.isolation_level) {
         Ok(isolation) => isolation,
-        Err(refusal) => return error_response(refusal.code),
+        Err(refusal) => return refuse(context, request, refusal.code),
     };
     let session = SessionRequest {
         session: request.session_id,
@@ -105,6 +107,24 @@ fn new_session_id() -> i32 {
 
 fn error_response(code: ErrorCode) -> FetchResponse {
     FetchResponse { error_code: code.number(), ..FetchResponse::default() }
+}
+
+/// Versions without a top-level error code carry it in each partition, or the refusal would look like success.
+fn refuse(context: &Context, request: FetchRequest, code: ErrorCode) -> FetchResponse {
+    if context.version >= REQUEST_ERROR {
+        return error_response(code);
+    }
+    let refused = responses::refused(&Refusal::new(code, ""));
+    let topics = request.topics.into_iter().map(|topic| FetchableTopicResponse {
+        topic: topic.topic,
+        topic_id: topic.topic_id,
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|requested| PartitionData { partition_index: requested.partition, ..refused.clone() })
+            .collect(),
+    });
+    FetchResponse { responses: topics.collect(), ..FetchResponse::default() }
 }
 
 fn requested_partitions(request: &mut FetchRequest) -> Vec<FetchTarget> {

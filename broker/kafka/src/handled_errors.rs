@@ -1,4 +1,4 @@
-//! The error codes that Kafka's clients handle, by API.
+//! The error codes that Kafka's clients handle, by API and version.
 //!
 //! A code that is retriable for one API is fatal for another: Java's consumer, for example, throws an
 //! `IllegalStateException` out of `poll()` when Fetch returns LEADER_NOT_AVAILABLE. So every response passes
@@ -28,7 +28,7 @@ struct RetriableErrors {
 }
 
 /// `depth` is 0 for a code about the whole request.
-fn retriable_errors(key: ApiKey, depth: usize) -> RetriableErrors {
+fn retriable_errors(key: ApiKey, version: i16, depth: usize) -> RetriableErrors {
     let (known, fallback): (&[_], _) = match key {
         ApiKey::Produce => (
             &[
@@ -87,7 +87,7 @@ fn retriable_errors(key: ApiKey, depth: usize) -> RetriableErrors {
             ],
             LeaderNotAvailable,
         ),
-        _ => return coordinator_errors(key, depth).unwrap_or_else(|| controller_errors(key)),
+        _ => return coordinator_errors(key, version, depth).unwrap_or_else(|| controller_errors(key)),
     };
     RetriableErrors { known, fallback }
 }
@@ -121,15 +121,16 @@ const SHARE_PARTITION_ERRORS: &[ErrorCode] = &[
     InvalidRequest,
 ];
 
-fn coordinator_errors(key: ApiKey, depth: usize) -> Option<RetriableErrors> {
+fn coordinator_errors(key: ApiKey, version: i16, depth: usize) -> Option<RetriableErrors> {
     const LOADING: ErrorCode = CoordinatorLoadInProgress;
     let (known, fallback): (&[_], _) = match key {
         ApiKey::FindCoordinator => (&[CoordinatorNotAvailable], CoordinatorNotAvailable),
         ApiKey::ListGroups | ApiKey::ListTransactions => (&[LOADING, CoordinatorNotAvailable], LOADING),
+        // Sarama retries neither JoinGroup nor SyncGroup after COORDINATOR_NOT_AVAILABLE.
+        ApiKey::JoinGroup => (&[LOADING, NotCoordinator], NotCoordinator),
         // In a rebalance, members don't wait for a loading coordinator: they look it up again and rejoin.
-        ApiKey::SyncGroup | ApiKey::Heartbeat => (&[CoordinatorNotAvailable, NotCoordinator], NotCoordinator),
-        ApiKey::JoinGroup
-        | ApiKey::LeaveGroup
+        ApiKey::SyncGroup | ApiKey::Heartbeat => (&[NotCoordinator], NotCoordinator),
+        ApiKey::LeaveGroup
         | ApiKey::DescribeGroups
         | ApiKey::DeleteGroups
         | ApiKey::ConsumerGroupHeartbeat
@@ -153,15 +154,21 @@ fn coordinator_errors(key: ApiKey, depth: usize) -> Option<RetriableErrors> {
             ],
             NotCoordinator,
         ),
-        // Codes about a group are less deeply nested than those about its partitions.
-        ApiKey::OffsetFetch if depth < 2 => {
-            (&[LOADING, CoordinatorNotAvailable, NotCoordinator, StaleMemberEpoch], NotCoordinator)
+        // Codes about a group are less deeply nested than those about its partitions, except in version 1.
+        // Before version 7, partitions have no transient errors of their own. COORDINATOR_NOT_AVAILABLE is
+        // fatal to aiokafka, and to Java's consumer before 3.9.
+        ApiKey::OffsetFetch if depth < 2 || version < 7 => {
+            (&[LOADING, NotCoordinator, StaleMemberEpoch], NotCoordinator)
         }
         ApiKey::OffsetFetch => {
             (&[UnknownTopicOrPartition, UnknownTopicId, UnstableOffsetCommit], UnstableOffsetCommit)
         }
         ApiKey::OffsetDelete | ApiKey::AlterShareGroupOffsets | ApiKey::DeleteShareGroupOffsets => {
             (&[LOADING, CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition], NotCoordinator)
+        }
+        // A loading coordinator is fatal to the first Java producers with transactions (KAFKA-7296).
+        ApiKey::TxnOffsetCommit if version < 2 => {
+            (&[CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition], CoordinatorNotAvailable)
         }
         ApiKey::TxnOffsetCommit => (
             &[LOADING, CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition, UnknownTopicId],
@@ -226,12 +233,10 @@ fn controller_errors(key: ApiKey) -> RetriableErrors {
 
 /// The code to send for an error. A retriable error must not be fatal to the client; final ones are sent
 /// unchanged. `depth` is as for [`map_errors`](vltava_kafka::Encode::map_errors).
-pub fn client_code(key: ApiKey, depth: usize, code: ErrorCode) -> ErrorCode {
-    let RetriableErrors { known, fallback } = retriable_errors(key, depth);
-    match code {
+pub fn client_code(key: ApiKey, version: i16, depth: usize, code: ErrorCode) -> ErrorCode {
+    let RetriableErrors { known, fallback } = retriable_errors(key, version, depth);
+    match code_in_version(key, version, code) {
         code if known.contains(&code) => code,
-        // For transactions, clients know only the classic protocol's code.
-        StaleMemberEpoch if key == ApiKey::TxnOffsetCommit => ErrorCode::IllegalGeneration,
         code if code.class() != ErrorClass::GiveUp => fallback,
         _ if matches!(key, ApiKey::Fetch | ApiKey::ShareFetch) && depth > 0 => UnknownServerError,
         code => code,
@@ -239,15 +244,31 @@ pub fn client_code(key: ApiKey, depth: usize, code: ErrorCode) -> ErrorCode {
 }
 
 /// Replaces a code that this version of a request does not have, or for which it has a more precise one.
-pub fn code_in_version(key: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
-    use ApiKey::{AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, InitProducerId, Produce, TxnOffsetCommit};
-    use ErrorCode::{InvalidProducerEpoch, InvalidTxnState, ProducerFenced, TransactionAbortable};
+fn code_in_version(key: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
+    use ApiKey::{
+        AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, Fetch, InitProducerId, ListOffsets, Metadata,
+        OffsetCommit, Produce, TxnOffsetCommit,
+    };
+    use ErrorCode::{
+        IllegalGeneration, InvalidProducerEpoch, InvalidTxnState, ProducerFenced, TransactionAbortable,
+    };
     match (key, version, code) {
         (InitProducerId, ..4, ProducerFenced)
         | (AddPartitionsToTxn | AddOffsetsToTxn | EndTxn, ..2, ProducerFenced)
         | (Produce | TxnOffsetCommit, _, ProducerFenced) => InvalidProducerEpoch,
         (TxnOffsetCommit, 4.., InvalidTxnState) => TransactionAbortable,
-        (Produce, ..13, UnknownTopicId | InconsistentTopicId) => UnknownTopicOrPartition,
+        (Produce | Fetch, ..13, UnknownTopicId | InconsistentTopicId) => UnknownTopicOrPartition,
+        // Kafka replaces a storage error only up to Produce 3 and Fetch 5. But kafka-python 2.0, aiokafka and
+        // librdkafka 1.5 fail on it in Produce 7, kafka-go in Fetch 10, and both Python clients in
+        // ListOffsets 1.
+        (Produce, ..8, KafkaStorageError)
+        | (Fetch, ..11, KafkaStorageError | OffsetNotAvailable)
+        | (ListOffsets, ..3, KafkaStorageError) => NotLeaderOrFollower,
+        (Fetch, ..9, FencedLeaderEpoch | UnknownLeaderEpoch)
+        | (ListOffsets, ..4, FencedLeaderEpoch | UnknownLeaderEpoch) => NotLeaderOrFollower,
+        (ListOffsets, ..5, OffsetNotAvailable) | (Metadata, ..6, ListenerNotFound) => LeaderNotAvailable,
+        // For transactions, all clients handle the classic protocol's code, so every version gets that.
+        (OffsetCommit, ..9, StaleMemberEpoch) | (TxnOffsetCommit, _, StaleMemberEpoch) => IllegalGeneration,
         _ => code,
     }
 }

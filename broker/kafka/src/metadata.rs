@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, admin, may, target};
 use vltava_broker_services::mirror_control::view::TopicFilter;
-use vltava_kafka::ApiKey;
 use vltava_kafka::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use vltava_kafka::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
@@ -31,9 +30,6 @@ const PARTITIONS_MAX: usize = 2000;
 
 /// No version of Metadata has an error for the mutation quota.
 const NEVER_STRICT: i16 = i16::MAX;
-
-/// The first version of Metadata whose clients know LISTENER_NOT_FOUND.
-const KNOWS_LISTENERS: i16 = 6;
 
 /// A broker's address on one listener.
 pub struct BrokerEndpoint {
@@ -274,11 +270,9 @@ struct PartitionStatus {
 /// A leader without an address on the client's listener counts as unavailable.
 fn leader(context: &Context, image: &Image, partition: &PartitionImage) -> Result<NodeId, ErrorCode> {
     let leader = partition.leader.ok_or(ErrorCode::LeaderNotAvailable)?;
-    let knows_listeners = context.key != ApiKey::Metadata || context.version >= KNOWS_LISTENERS;
     match image.broker(leader).and_then(|broker| broker.endpoint(&context.caller.listener)) {
         Some(_) => Ok(leader),
-        None if knows_listeners => Err(ErrorCode::ListenerNotFound),
-        None => Err(ErrorCode::LeaderNotAvailable),
+        None => Err(ErrorCode::ListenerNotFound),
     }
 }
 

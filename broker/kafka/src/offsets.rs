@@ -33,19 +33,6 @@ fn parse_timestamp(timestamp: i64) -> Result<OffsetSpec, Refusal> {
     }
 }
 
-/// The first version of ListOffsets whose clients know `OFFSET_NOT_AVAILABLE`.
-const KNOWS_NOT_AVAILABLE: i16 = 5;
-
-/// The code that a client of this version of ListOffsets retries.
-fn code(version: i16, refusal: &Refusal) -> i16 {
-    match refusal.code {
-        ErrorCode::OffsetNotAvailable if version < KNOWS_NOT_AVAILABLE => {
-            ErrorCode::LeaderNotAvailable.number()
-        }
-        _ => errors::code(refusal),
-    }
-}
-
 /// Each partition succeeds or fails independently.
 pub async fn list(context: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let isolation = isolation(request.isolation_level);
@@ -57,7 +44,7 @@ pub async fn list(context: &Context, request: ListOffsetsRequest) -> ListOffsets
                 Ok(isolation) => find(context, TopicRef::named(&topic.name), requested, *isolation).await,
                 Err(refusal) => Err(refusal.clone()),
             };
-            let error_code = found.as_ref().map_or_else(|refusal| code(context.version, refusal), |_| NONE);
+            let error_code = found.as_ref().map_or_else(errors::code, |_| NONE);
             let found = found.unwrap_or_default();
             partitions.push(ListOffsetsPartitionResponse {
                 partition_index: requested.partition_index,
@@ -116,16 +103,4 @@ pub async fn delete_records(context: &Context, request: DeleteRecordsRequest) ->
         topics.push(DeleteRecordsTopicResult { name: topic.name, partitions });
     }
     DeleteRecordsResponse { topics, ..DeleteRecordsResponse::default() }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn older_clients_get_a_code_that_they_retry() {
-        let code_for = |version| code(version, &Refusal::new(ErrorCode::OffsetNotAvailable, ""));
-        assert_eq!(code_for(4), ErrorCode::LeaderNotAvailable.number());
-        assert_eq!(code_for(5), ErrorCode::OffsetNotAvailable.number());
-    }
 }

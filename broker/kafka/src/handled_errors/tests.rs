@@ -116,7 +116,7 @@ const WRITES: [ApiKey; 7] =
 
 /// The reactions of librdkafka, Java and franz-go to the code that each is sent for a refusal.
 fn reactions(key: ApiKey, refusal: ErrorCode) -> [Reaction; 3] {
-    let sent = |version| client_code(key, 2, code_in_version(key, version, refusal));
+    let sent = |version| client_code(key, version, 2, refusal);
     let librdkafka_version = match key {
         Produce => 10,
         OffsetCommit => 9,
@@ -224,6 +224,10 @@ fn codes_change_with_the_version_that_introduced_them() {
         (EndTxn, 2, ProducerFenced, [InvalidProducerEpoch, ProducerFenced]),
         (TxnOffsetCommit, 4, InvalidTxnState, [InvalidTxnState, TransactionAbortable]),
         (Produce, 13, UnknownTopicId, [UnknownTopicOrPartition, UnknownTopicId]),
+        (ApiKey::Fetch, 13, UnknownTopicId, [UnknownTopicOrPartition, UnknownTopicId]),
+        (ApiKey::Fetch, 11, OffsetNotAvailable, [NotLeaderOrFollower, OffsetNotAvailable]),
+        (ApiKey::Fetch, 9, FencedLeaderEpoch, [NotLeaderOrFollower, FencedLeaderEpoch]),
+        (ApiKey::ListOffsets, 4, UnknownLeaderEpoch, [NotLeaderOrFollower, UnknownLeaderEpoch]),
     ] {
         assert_eq!([first - 1, first].map(|version| code_in_version(key, version, refusal)), expected);
     }
@@ -235,20 +239,20 @@ const DEPTHS: [usize; 3] = [0, 1, 2];
 #[test]
 fn clients_are_sent_only_what_they_handle() {
     for key in SERVED {
-        for depth in DEPTHS {
-            let RetriableErrors { known, fallback } = retriable_errors(*key, depth);
+        for (version, depth) in key.versions().flat_map(|version| DEPTHS.map(|depth| (version, depth))) {
+            let RetriableErrors { known, fallback } = retriable_errors(*key, version, depth);
             assert!(
                 known.contains(&fallback) || fallback == UnknownServerError,
                 "{}: {fallback}",
                 key.name()
             );
             for code in ErrorCode::ALL {
-                let client_code = client_code(*key, depth, *code);
+                let client_code = client_code(*key, version, depth, *code);
                 let is_final =
                     client_code.class() == ErrorClass::GiveUp && (*key != ApiKey::Fetch || depth == 0);
                 assert!(
                     known.contains(&client_code) || is_final,
-                    "{} {depth}: {code} as {client_code}",
+                    "{} version {version}, depth {depth}: {code} as {client_code}",
                     key.name()
                 );
                 let is_kept = code.class() == ErrorClass::GiveUp || client_code != UnknownServerError;
@@ -264,12 +268,12 @@ fn clients_are_sent_only_what_they_handle() {
 
 #[test]
 fn a_missing_controller_is_fatal_to_no_client() {
-    let code_for = |key| client_code(key, 2, BrokerNotAvailable);
+    let code_for = |key| client_code(key, i16::MAX, 2, BrokerNotAvailable);
     assert_eq!(code_for(ApiKey::InitProducerId), CoordinatorLoadInProgress);
     assert_eq!(code_for(ApiKey::OffsetCommit), NotCoordinator);
     assert_eq!(code_for(ApiKey::CreateTopics), NotController);
     assert_eq!(code_for(ApiKey::DescribeQuorum), RequestTimedOut);
-    assert_eq!(client_code(ApiKey::OffsetCommit, 2, LeaderNotAvailable), NotCoordinator);
-    assert_eq!(client_code(ApiKey::Fetch, 2, LeaderNotAvailable), NotLeaderOrFollower);
-    assert_eq!(client_code(ApiKey::Fetch, 2, InvalidRequest), UnknownServerError);
+    assert_eq!(client_code(ApiKey::OffsetCommit, 9, 2, LeaderNotAvailable), NotCoordinator);
+    assert_eq!(client_code(ApiKey::Fetch, 12, 2, LeaderNotAvailable), NotLeaderOrFollower);
+    assert_eq!(client_code(ApiKey::Fetch, 12, 2, InvalidRequest), UnknownServerError);
 }
