@@ -1,10 +1,18 @@
-//! Tests of the Kafka listener as a whole: authorisation of each API, quotas, errors without a controller,
-//! and connection setup.
+//! Tests of the Kafka listener as a whole: authorisation of each API, quotas, error codes, and connection
+//! setup.
+
+/// A message with these fields, and defaults for the others.
+macro_rules! message {
+    ($module:ident::$name:ident { $($field:ident: $value:expr),* $(,)? }) => {
+        vltava_kafka::messages::$module::$name { $($field: $value,)* ..Default::default() }
+    };
+}
 
 mod authentication;
 mod authorisation;
 mod broker;
 mod disabled_features;
+mod error_codes;
 mod errors;
 mod incremental_fetch;
 mod loggers;

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::net::TcpListener;
+use tonic::transport::Channel;
+use tonic::transport::server::TcpIncoming;
 use vltava_access::Caller;
 use vltava_broker_core::controller_client::controller_channel::ControllerTarget;
 use vltava_broker_core::requests::{Operation, Resource};
@@ -32,8 +34,9 @@ use vltava_kafka::messages::streams_group_heartbeat_request::{
 };
 use vltava_model::access::acl::ANY;
 use vltava_model::access::{PatternType, Permission};
+use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{
-    MetadataOffset, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition,
+    MetadataOffset, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,
 };
 use vltava_security::principal::Principal;
 use vltava_transport::Dialer;
@@ -61,6 +64,18 @@ pub(super) const KNOWN: Resource<'static> = Resource::TransactionalId("known");
 pub(super) const PRODUCER: Producer = Producer { id: ProducerId::new(7), epoch: ProducerEpoch::ZERO };
 
 pub(super) type Grant = (Operation, Resource<'static>);
+
+pub(super) fn text(resource: Resource<'_>) -> String {
+    resource.name().to_owned()
+}
+
+pub(super) fn batch(transactional: bool) -> Option<Bytes> {
+    let stamp = ProducerStamp { id: PRODUCER.id, epoch: PRODUCER.epoch, base_sequence: Sequence::new(0) };
+    let builder = BatchBuilder::new(Compression::None);
+    let mut builder = if transactional { builder.transactional(stamp) } else { builder };
+    builder.append(1_000, None, Some(b"v"), &[]).expect("it fits");
+    Some(builder.build())
+}
 
 pub(super) fn commit(group: Resource<'_>) -> OffsetCommitRequest {
     let partitions = vec![OffsetCommitRequestPartition::default()];
@@ -117,8 +132,10 @@ pub(super) struct Broker {
 impl Broker {
     pub(super) async fn start() -> Self {
         let access = Access::new(settings());
-        let state =
-            state_with(&access, |options| options.groups.settings.streams.initial_delay = Duration::ZERO);
+        let state = state_with(&access, |options| {
+            options.groups.settings.initial_delay = Duration::ZERO;
+            options.groups.settings.streams.initial_delay = Duration::ZERO;
+        });
         let topics = [(1, "orders", false), (2, OFFSETS.name, true), (3, TRANSACTIONS.name, true)];
         let mut records = vec![record::cluster(ClusterId::new(5)), record::level(Level::HIGHEST)];
         for (id, name, internal) in topics {
@@ -263,12 +280,18 @@ impl Broker {
 }
 
 /// A gRPC server without any of the controller's services.
-async fn controller(forwarded: &Arc<AtomicUsize>) -> tonic::transport::Channel {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("there is a port");
-    let address = listener.local_addr().expect("it has one").to_string();
-    let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
+async fn controller(forwarded: &Arc<AtomicUsize>) -> Channel {
+    let (incoming, channel) = listen().await;
     let (_, health) = tonic_health::server::health_reporter();
     let mut server = tonic::transport::Server::builder().layer(testing::count_forwarded(forwarded));
     tokio::spawn(server.add_service(health).serve_with_incoming(incoming));
-    vltava_broker_core::channel::lazy(&Dialer::default(), &address).expect("it is an address")
+    channel
+}
+
+/// A free port for a gRPC server, and a channel to it.
+pub(super) async fn listen() -> (TcpIncoming, Channel) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("there is a port");
+    let address = listener.local_addr().expect("it has one").to_string();
+    let channel = vltava_broker_core::channel::lazy(&Dialer::default(), &address).expect("it is an address");
+    (TcpIncoming::from(listener).with_nodelay(Some(true)), channel)
 }

@@ -8,14 +8,12 @@ use bytes::Bytes;
 use vltava_broker_core::requests::{Operation, Resource};
 use vltava_kafka::ApiKey;
 use vltava_kafka::client::{Call, decode_response, frame_request};
-use vltava_kafka::messages as m;
 use vltava_model::access::acl::ANY;
-use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
-use vltava_model::{ErrorCode, Sequence, TopicId};
+use vltava_model::{ErrorCode, TopicId};
 
 use super::broker::{
-    COUNTERS, Grant, IDLE, KNOWN, ORDERS, PRODUCER, READERS, SHARERS, WORKERS, commit, join,
-    join_share_group, join_streams_group,
+    COUNTERS, Grant, IDLE, KNOWN, ORDERS, READERS, SHARERS, WORKERS, batch, commit, join, join_share_group,
+    join_streams_group, text,
 };
 
 /// A topic that does not exist.
@@ -101,25 +99,6 @@ pub(super) fn rule<R: Call<Response: Debug>>(
         format!("{response:?}")
     };
     Rule { key: R::KEY, version, frame: frame.slice(4..), show, requirements: requirements.into() }
-}
-
-/// A message with these fields, and defaults for the others.
-macro_rules! message {
-    ($module:ident::$name:ident { $($field:ident: $value:expr),* $(,)? }) => {
-        m::$module::$name { $($field: $value,)* ..Default::default() }
-    };
-}
-
-fn text(resource: Resource<'_>) -> String {
-    resource.name().to_owned()
-}
-
-fn batch(transactional: bool) -> Option<Bytes> {
-    let stamp = ProducerStamp { id: PRODUCER.id, epoch: PRODUCER.epoch, base_sequence: Sequence::new(0) };
-    let builder = BatchBuilder::new(Compression::None);
-    let mut builder = if transactional { builder.transactional(stamp) } else { builder };
-    builder.append(1_000, None, Some(b"v"), &[]).expect("it fits");
-    Some(builder.build())
 }
 
 pub(super) fn rules() -> Vec<Rule> {

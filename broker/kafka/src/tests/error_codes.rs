@@ -1,0 +1,127 @@
+//! The error codes that are encoded in every advertised version of every API.
+//!
+//! Each [`Row`] has a request, and the codes that it must get after a [`Fault`]. The expected codes are those
+//! that the clients of a version handle, according to their sources and to Kafka's message definitions.
+
+#![allow(clippy::needless_update, reason = "some requests have few fields")]
+
+mod admin_rows;
+mod coordinator_rows;
+mod fault;
+mod partition_rows;
+mod row;
+
+use std::collections::BTreeSet;
+
+use vltava_access::Caller;
+use vltava_kafka::ApiKey;
+use vltava_model::ErrorCode;
+
+use self::coordinator_rows::offset_fetch;
+use self::fault::Fault;
+use self::row::Row;
+use super::broker::Broker;
+use crate::errors::NONE;
+use crate::versions::SERVED;
+
+fn rows() -> Vec<Row> {
+    let groups = [
+        partition_rows::records(),
+        partition_rows::lookups(),
+        coordinator_rows::classic_groups(),
+        coordinator_rows::offsets(),
+        coordinator_rows::newer_groups(),
+        coordinator_rows::transactions(),
+        admin_rows::topics(),
+        admin_rows::security(),
+        admin_rows::cluster(),
+    ];
+    groups.into_iter().flatten().collect()
+}
+
+#[test]
+fn every_advertised_version_has_a_row() {
+    let rows = rows();
+    for key in SERVED {
+        for version in key.versions() {
+            let is_covered = |row: &Row| {
+                row.key == *key && row.faults().any(|fault| row.expected(fault, version).is_some())
+            };
+            assert!(rows.iter().any(is_covered), "add the error codes of {} version {version}", key.name());
+        }
+    }
+}
+
+/// Describes each response that has other error codes than its row expects after this fault.
+async fn wrong_responses(rows: &[Row], fault: Fault) -> Vec<String> {
+    let mut broker = Broker::start().await;
+    let caller = fault.inject(&mut broker).await;
+    let mut wrong = Vec::new();
+    for row in rows {
+        for version in row.key.versions() {
+            let Some(code) = row.expected(fault, version) else { continue };
+            let expected: BTreeSet<i16> = (code != NONE).then_some(code).into_iter().collect();
+            let sent = row.call(&broker, &caller, version).await;
+            if sent != expected {
+                let name = row.key.name();
+                wrong.push(format!("{name} version {version} after {fault:?}: {sent:?}, not {expected:?}"));
+            }
+        }
+    }
+    broker.close().await;
+    wrong
+}
+
+#[test]
+fn every_version_gets_the_codes_that_its_clients_handle() {
+    let rows = rows();
+    let mut faults = Vec::new();
+    let mut wrong = Vec::new();
+    for fault in rows.iter().flat_map(|row| row.faults()) {
+        if faults.contains(&fault) {
+            continue;
+        }
+        faults.push(fault);
+        // A broker's tasks end only with their runtime.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        wrong.extend(runtime.expect("it starts").block_on(wrong_responses(&rows, fault)));
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Clients look for a new coordinator only if the error is where their version has the group's.
+#[tokio::test]
+async fn offset_fetch_reports_a_moved_coordinator_at_the_depth_of_its_version() {
+    let mut broker = Broker::start().await;
+    let caller = Fault::Coordinator(ErrorCode::NotCoordinator).inject(&mut broker).await;
+    for version in ApiKey::OffsetFetch.versions() {
+        let response = broker.call(&caller, version, &offset_fetch()).await;
+        let code = match version {
+            1 => response.topics[0].partitions[0].error_code,
+            2..=7 => response.error_code,
+            _ => response.groups[0].error_code,
+        };
+        assert_eq!(code, ErrorCode::NotCoordinator.number(), "version {version}");
+    }
+    broker.close().await;
+}
+
+/// This is not a row, because each version needs a group of its own: a second member would wait for the first.
+#[tokio::test]
+async fn only_clients_that_know_member_id_required_must_join_twice() {
+    let broker = Broker::start().await;
+    for version in ApiKey::JoinGroup.versions() {
+        let request = message!(join_group_request::JoinGroupRequest {
+            group_id: format!("joiners-{version}"),
+            session_timeout_ms: 10_000,
+            protocol_type: "consumer".to_owned(),
+            protocols: vec![message!(join_group_request::JoinGroupRequestProtocol {
+                name: "range".to_owned()
+            })],
+        });
+        let expected = if version < 4 { NONE } else { ErrorCode::MemberIdRequired.number() };
+        let response = broker.call(&Caller::node(), version, &request).await;
+        assert_eq!(response.error_code, expected, "version {version}");
+    }
+    broker.close().await;
+}
