@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
+use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::shard::shared::{PartitionShared, ReplicaRole};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::{Offset, TopicPartition};
@@ -18,7 +19,8 @@ pub struct FollowerReads {
     /// The highest high watermark of any leader.
     committed: BTreeMap<TopicPartition, Offset>,
     /// The replicas that each machine led after its last step. Within one step, a leader can commit records
-    /// and then resign, close the replica or exit.
+    /// and then resign, close the replica or exit. A removed replica stays here until it resigns, because the
+    /// broker stops listing it while its shard may still have followers' progress in its queue.
     leaders: BTreeMap<HostId, Vec<Arc<PartitionShared>>>,
 }
 
@@ -29,22 +31,40 @@ impl FollowerReads {
 
     /// `broker` is `None` while no process runs on the machine.
     pub fn check_broker(&mut self, host: HostId, broker: Option<&BrokerState>) -> CheckResult {
-        for replica in self.leaders.remove(&host).unwrap_or_default() {
+        let Some(broker) = broker else {
+            for replica in self.leaders.remove(&host).unwrap_or_default() {
+                self.commit(replica.partition(), replica.high_watermark());
+            }
+            return Ok(());
+        };
+        let hosted = broker.partitions();
+        self.check_replicas(host, hosted.values().map(PartitionHandle::shared))
+    }
+
+    fn check_replicas<'a>(
+        &mut self,
+        host: HostId,
+        hosted: impl IntoIterator<Item = &'a Arc<PartitionShared>>,
+    ) -> CheckResult {
+        let mut leaders = self.leaders.remove(&host).unwrap_or_default();
+        for replica in &leaders {
             self.commit(replica.partition(), replica.high_watermark());
         }
-        let Some(broker) = broker else { return Ok(()) };
-        for handle in broker.partitions().values() {
-            let partition = handle.partition();
-            let replica = handle.shared();
+        leaders.retain(|replica| replica.leader_epoch().is_some());
+        for replica in hosted {
+            let partition = replica.partition();
             match &*replica.role() {
                 ReplicaRole::Leading { .. } => {
                     self.commit(partition, replica.high_watermark());
-                    self.leaders.entry(host).or_default().push(replica.clone());
+                    if !leaders.iter().any(|leader| Arc::ptr_eq(leader, replica)) {
+                        leaders.push(replica.clone());
+                    }
                 }
                 ReplicaRole::Following { .. } => self.check_end(host, partition, replica.high_watermark())?,
                 ReplicaRole::Offline => {}
             }
         }
+        self.leaders.insert(host, leaders);
         Ok(())
     }
 
@@ -72,9 +92,57 @@ impl FollowerReads {
 
 #[cfg(test)]
 mod tests {
-    use vltava_model::{PartitionIndex, TopicId};
+    use vltava_broker_core::metrics::traffic::TopicTraffic;
+    use vltava_commitlog::log::{IndexCache, Log, LogConfig, LogContext, RecoveryInput, TailBudget};
+    use vltava_model::{LeaderEpoch, PartitionIndex, TopicId};
+    use vltava_storage::{FilePool, MemoryStorage};
 
     use super::*;
+
+    fn leader(partition: TopicPartition) -> Arc<PartitionShared> {
+        let context = LogContext {
+            files: FilePool::new(Arc::new(MemoryStorage::new()), 100, std::thread::sleep),
+            dir: "/data/t-0".into(),
+            partition,
+            topic_name: "t".to_owned(),
+            tail_budget: TailBudget::new(1 << 20),
+            index_cache: IndexCache::new(1 << 20),
+        };
+        let log = Log::open(context, LogConfig::default(), RecoveryInput::default()).unwrap();
+        let replica =
+            PartitionShared::new(partition, TopicTraffic::new("t".into()), Box::new(|_, _, _, _| ()));
+        replica.set_role(ReplicaRole::Leading {
+            epoch: LeaderEpoch::new(1),
+            epoch_start: Offset::ZERO,
+            stable_at_start: Offset::ZERO,
+            reader: log.reader(),
+        });
+        Arc::new(replica)
+    }
+
+    #[test]
+    fn a_removed_leader_commits_until_it_resigns() {
+        let host = HostId(1);
+        let partition = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
+        let clients = ClientWatermarks::default();
+        let mut reads = FollowerReads::new(clients.clone());
+        let replica = leader(partition);
+        let publish = |watermark| replica.set_offsets(Offset::ZERO, Offset::new(watermark), Offset::new(20));
+        publish(12);
+        reads.check_replicas(host, [&replica]).unwrap();
+        // The broker no longer lists the replica, a step before its shard closes it.
+        reads.check_replicas(host, []).unwrap();
+        publish(14);
+        replica.set_role(ReplicaRole::Offline);
+        reads.check_replicas(host, []).unwrap();
+        clients.observe(partition, Offset::new(14));
+        reads.check_clients().unwrap();
+
+        publish(15);
+        reads.check_replicas(host, []).unwrap();
+        clients.observe(partition, Offset::new(15));
+        assert!(reads.check_clients().unwrap_err().starts_with("uncommitted read"));
+    }
 
     #[test]
     fn a_client_that_is_ahead_of_all_leaders_is_reported() {
