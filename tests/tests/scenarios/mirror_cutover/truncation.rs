@@ -59,6 +59,30 @@ fn a_replica_that_was_offline_during_the_cut_serves_the_sources_records() {
 }
 
 #[test]
+fn the_surplus_is_saved_on_the_remaining_brokers_after_one_was_unregistered() {
+    let mut sites = Sites::start(3);
+    let Sites { east, west, .. } = &mut sites;
+    create(east, "orders", 1, 3, &[]);
+    produce(east, "orders", numbered(0..10));
+    copy_and_fail_over(west);
+    produce(east, "orders", numbered(10..15));
+    produce(west, "orders", numbered(100..110));
+    let surplus = records(east, "orders").split_off(10);
+    run(east, "mirror create west --topics .*").ok();
+    east.kill(3);
+    east.eventually("the broker to be fenced and unregistered", || {
+        let output = run(east, "brokers unregister 3 --force");
+        (output.code == Some(0)).then_some(()).ok_or(output.err)
+    });
+
+    let output = run(east, &format!("{TRUNCATE} --output json"));
+    assert!(output.out.contains("a replication factor of 2 instead of 3"), "{output:?}");
+    assert_eq!(saved(east, &output.json(), "orders"), surplus);
+    catch_up(east, "west");
+    assert_eq!(records(east, "orders"), records(west, "orders"));
+}
+
+#[test]
 fn groups_and_queues_skip_none_of_the_records_that_replace_the_surplus() {
     let sites = Sites::start(1);
     let Sites { east, west, .. } = &sites;

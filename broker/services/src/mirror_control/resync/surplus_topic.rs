@@ -26,8 +26,8 @@ pub(super) struct SurplusTopic<'a> {
 }
 
 impl SurplusTopic<'_> {
-    /// Returns once the topic is readable and all its in-sync replicas have fsynced the ranges.
-    pub async fn save(&self, caller: &Caller, mirror: &str) -> Result<(), Refusal> {
+    /// Returns the topic once it is readable and all its in-sync replicas have fsynced the ranges.
+    pub async fn save(&self, caller: &Caller, mirror: &str) -> Result<Arc<TopicImage>, Refusal> {
         let topic = self.find_or_create(caller).await?;
         if self.state.topic_config(topic.id).is_restoring {
             for range in &self.ranges {
@@ -45,7 +45,7 @@ impl SurplusTopic<'_> {
                 && ends.get(index) == Some(&range.end)
         });
         if is_complete {
-            Ok(())
+            Ok(topic)
         } else {
             Err(blocked("that topic holds a different range of offsets: delete it, and repeat the command"))
         }
@@ -55,11 +55,15 @@ impl SurplusTopic<'_> {
         if let Some(topic) = self.state.image().topic_named(self.name) {
             return Ok(topic.clone());
         }
+        // The original keeps the assignment of a broker that was unregistered, but has no copy there. A broker that is
+        // only down still counts, so an outage does not cost the surplus a replica.
+        let broker_count = self.state.image().brokers().count() as u32;
+        let replication_factor = self.original.replication_factor().min(broker_count);
         let topic = NewTopic {
             name: self.name.to_owned(),
             partition_count: self.original.partition_count(),
-            replication_factor: self.original.replication_factor(),
-            configs: self.configs(),
+            replication_factor,
+            configs: self.configs(replication_factor),
             ..NewTopic::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
@@ -71,9 +75,9 @@ impl SurplusTopic<'_> {
     }
 
     /// It holds the only copy, so it inherits no default that could lose a record.
-    fn configs(&self) -> HashMap<String, String> {
+    fn configs(&self, replication_factor: u32) -> HashMap<String, String> {
         let original = self.state.topic_config(self.original.id);
-        let min_replicas = original.min_in_sync(self.original.replication_factor() as usize).to_string();
+        let min_replicas = original.min_in_sync(replication_factor as usize).to_string();
         let min_racks = original.min_insync_racks.to_string();
         let configs = [
             (table::RESTORE_IN_PROGRESS.name(), "true"),

@@ -99,13 +99,23 @@ impl Resync<'_> {
                 let name = &plan.surplus_topic;
                 let ranges = surplus(&plan.ends, &cutover.ends);
                 let topic = SurplusTopic { state: &self.control.state, name, original, ranges };
-                if let Err(refusal) = topic.save(self.caller, &self.request.name).await {
-                    let cause = refusal.message;
-                    self.block(
-                        &plan.name,
-                        &format!("it is not truncated, because the records that exist only here could not be saved in {name}: {cause}"),
-                    );
-                    continue;
+                let replicas = match topic.save(self.caller, &self.request.name).await {
+                    Ok(saved) => saved.replication_factor(),
+                    Err(refusal) => {
+                        let cause = refusal.message;
+                        self.block(
+                            &plan.name,
+                            &format!("it is not truncated, because the records that exist only here could not be saved in {name}: {cause}"),
+                        );
+                        continue;
+                    }
+                };
+                let wanted = original.replication_factor();
+                if replicas < wanted {
+                    self.change.warnings.push(format!(
+                        "topic {name} has a replication factor of {replicas} instead of {wanted}, because too few brokers are \
+                         registered: add a broker, and run `vltava topics alter {name} --replication-factor {wanted}`"
+                    ));
                 }
             }
             self.change.topics.push(plan);
