@@ -44,6 +44,7 @@ impl Fixture {
     }
 
     /// The node's `config` lines, and the `reads` that the release answered, each with its `command` and `output`.
+    /// From 0.5.0 on, `is_in_backup` is false for a read whose answer a restore changes.
     pub fn manifest(&self) -> Value {
         let text = fs::read(self.path("manifest.json")).expect("the fixture has a manifest");
         serde_json::from_slice(&text).expect("the manifest is JSON")

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, UNIX_EPOCH};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use vltava_tests::releases::Fixture;
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
@@ -41,12 +41,18 @@ fn backups_and_remote_stores_restore() {
         cluster.cli(&["backup", "verify", "--from", &backup]).ok();
         cluster.cli(&["backup", "restore", "--from", &backup]).ok();
         // A backup has no deleted topics and no mirrors.
-        check_reads(&cluster, &fixture, |command| {
-            command != "topics list --deleted" && !command.starts_with("mirror ")
+        check_reads(&cluster, &fixture, |read| {
+            let command = command_of(read);
+            read["is_in_backup"] != false
+                && command != "topics list --deleted"
+                && !command.starts_with("mirror ")
         });
         check_queue_and_schedule(&cluster);
         if has_level_4(&fixture) {
             check_registry(&cluster);
+        }
+        if has_level_5(&fixture) {
+            check_schema_governance(&cluster);
         }
 
         let store = fixture.path("store").display().to_string();
@@ -87,6 +93,11 @@ fn check_every_release(variant: &str) {
             cluster.cli_with(&["produce", "east.failover"], b"new\n").ok();
             check_store_identity(&cluster, &fixture);
         }
+        if has_level_5(&fixture) {
+            check_schema_governance(&cluster);
+            check_mirror_evidence(&cluster);
+            cluster.cli_with(&["produce", "moved"], b"new\n").ok();
+        }
         cluster.assert_healthy();
     }
 }
@@ -107,12 +118,16 @@ fn values(cluster: &Cluster, topic: &str) -> String {
     cluster.cli(&["consume", topic, "--from-beginning", "--to-end"]).ok()
 }
 
-fn check_reads(cluster: &Cluster, fixture: &Fixture, applies: impl Fn(&str) -> bool) {
+fn command_of(read: &Value) -> &str {
+    read["command"].as_str().expect("a command is text")
+}
+
+fn check_reads(cluster: &Cluster, fixture: &Fixture, applies: impl Fn(&Value) -> bool) {
     for read in fixture.manifest()["reads"].as_array().expect("the reads are a list") {
-        let command = read["command"].as_str().expect("a command is text");
-        if !applies(command) {
+        if !applies(read) {
             continue;
         }
+        let command = command_of(read);
         let mut args: Vec<&str> = command.split(' ').chain(["--output", "json"]).collect();
         if args[0] == "consume" {
             args.push("--to-end");
@@ -175,6 +190,12 @@ fn has_level_4(fixture: &Fixture) -> bool {
     fixture.path("former-identity.json").exists()
 }
 
+fn has_level_5(fixture: &Fixture) -> bool {
+    let manifest = fixture.manifest();
+    let reads = manifest["reads"].as_array().expect("the reads are a list");
+    reads.iter().any(|read| command_of(read) == "healing status")
+}
+
 /// The command's input serves both as an Avro schema and as a record without a schema id.
 fn assert_refused(cluster: &Cluster, args: &[&str], reason: &str) {
     let ran = cluster.cli_with(args, b"\"int\"\n");
@@ -193,6 +214,26 @@ fn check_registry(cluster: &Cluster) {
     assert_refused(cluster, &["schemas", "register", "address", "-", "--type", "avro"], "read-only");
     assert_refused(cluster, &["produce", "orders"], "INVALID_RECORD");
     cluster.cli_with(&["produce", "orders", "--value-format", "registry"], br#"{"to":{"city":"Brno"}}"#).ok();
+}
+
+/// A reserved field is refused, and the next version inherits a stored tag.
+fn check_schema_governance(cluster: &Cluster) {
+    let register = |field: &str| {
+        let fields = json!([{"name": "ssn", "type": "string"}, {"name": field, "type": "int", "default": 0}]);
+        let schema = json!({"type": "record", "name": "Person", "fields": fields}).to_string();
+        let args = ["schemas", "register", ":.governed:people", "-", "--type", "avro", "--propagate-tags"];
+        cluster.cli_with(&args, schema.as_bytes())
+    };
+    let refused = register("pin");
+    assert!(refused.code == Some(1) && refused.err.contains("reserved"), "{refused:?}");
+    register("age").ok();
+    let shown = cluster.cli(&["schemas", "show", ":.governed:people", "--version", "2"]).ok();
+    assert!(shown.contains("PII"), "{shown}");
+}
+
+fn check_mirror_evidence(cluster: &Cluster) {
+    let status = cluster.cli(&["mirror", "status", "drill", "--output", "json"]).ok();
+    assert!(status.contains("tombstones may be missing"), "{status}");
 }
 
 fn check_store_identity(cluster: &Cluster, fixture: &Fixture) {
