@@ -256,9 +256,11 @@ async fn maintain(groups: Arc<GroupCoordinators>, shards: Shards) {
             shard.send_waiting(Command::Maintain { retention }).await;
         }
         let journal_bytes = state.limits().journal_bytes;
+        let journal_age = state.limits().journal_age;
         let directories = state.directories.clone();
         let reserving = vltava_threads::offload_waiting(move || {
             directories.limit_journals(journal_bytes);
+            directories.erase_journals(journal_age);
             directories.set_room_aside();
         });
         if let Err(error) = reserving.await {

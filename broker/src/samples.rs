@@ -116,6 +116,11 @@ fn journal_samples(state: &BrokerState) -> Vec<Sample> {
             "Disk space of all journals.",
             sum(|m| m.size_bytes) as f64,
         ),
+        Sample::gauge(
+            "vltava_journal_data_age_seconds",
+            "The age of the oldest data in any journal, which may be a copy of a deleted record.",
+            state.directories.journal_data_age().as_secs_f64(),
+        ),
     ]
 }
 

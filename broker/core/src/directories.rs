@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use vltava_commitlog::directory::LogDirectory;
@@ -241,6 +241,13 @@ impl Directories {
             lock(&directory.journal).as_ref().map(|journal| (*id, journal.metrics()))
         };
         self.all.iter().filter_map(of).collect()
+    }
+
+    /// The age of the oldest data in the journals of the working directories.
+    pub fn journal_data_age(&self) -> Duration {
+        let now = Instant::now();
+        let age = |id| lock(&self.get(id).journal).as_ref().map(|journal| journal.oldest_data_age(now));
+        self.working().into_iter().filter_map(age).max().unwrap_or_default()
     }
 
     /// A log was closed, but there was no space to record that: the next start recovers the whole directory

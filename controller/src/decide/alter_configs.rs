@@ -275,6 +275,7 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     streams_config(&configs::streams::ASSIGNMENT_INTERVAL_MS),
     streams_config(&configs::streams::INITIAL_REBALANCE_DELAY_MS),
     streams_config(&configs::streams::NUM_STANDBY_REPLICAS),
+    GatedConfig { key: &table::LOG_JOURNAL_MAX_AGE_MS, level: Level::JOURNAL_AGE, is_readable: |_, _| false },
     GatedConfig {
         key: &table::SELF_HEALING_MODE,
         level: Level::SELF_HEALING,

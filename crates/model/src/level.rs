@@ -11,7 +11,7 @@ use std::fmt;
 pub struct Level(u32);
 
 /// The first release that can read each level, from level 1 on.
-const RELEASES: &[&str] = &["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
+const RELEASES: &[&str] = &["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
 
 impl Level {
     /// The level of release 0.1.0, and of a node that has no metadata yet.
@@ -112,6 +112,8 @@ impl Level {
     pub const CLIENT_METRICS: Self = Self(5);
     /// Dynamic values of `sasl.kerberos.*`, which earlier releases do not know.
     pub const KERBEROS_CONFIGS: Self = Self(5);
+    /// A dynamic value of `log.journal.max.age.ms`, which earlier releases do not know.
+    pub const JOURNAL_AGE: Self = Self(6);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

@@ -40,7 +40,8 @@ const SCRUB_INTERVAL: Duration = Duration::from_secs(10);
 const RETENTION_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The brokers' config file. Even with few writes, a compacted topic's segments are sealed within seconds.
-const STATIC_CONFIGS: [(&str, &str); 6] = [
+const STATIC_CONFIGS: [(&str, &str); 7] = [
+    ("log.journal.max.age.ms", "12000"),
     ("log.scrubber.io.max.bytes.per.second", "1048576"),
     ("log.cleaner.backoff.ms", "5000"),
     ("log.cleaner.io.max.bytes.per.second", "16777216"),

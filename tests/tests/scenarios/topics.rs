@@ -15,7 +15,7 @@ use vltava_tests::fixtures::api::{Api, append};
 use vltava_tests::fixtures::support::{RECOVERY, conclude, create, progress, three, wait_in_sync};
 use vltava_tests::fixtures::topics::{TOPIC, partition_dirs};
 use vltava_tests::load::{Load, LoadOptions};
-use vltava_tests::{Cluster, cli, machine, wait};
+use vltava_tests::{Cluster, ClusterOptions, Role, cli, machine, wait};
 
 fn id_of(cluster: &Cluster, topic: &str) -> TopicId {
     let described = cluster.describe(topic).expect("it is there");
@@ -209,4 +209,29 @@ fn topics_are_deleted_while_they_are_written() {
         });
     gone.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
     conclude(&mut cluster, load, "deleted under load", TOPIC, 3);
+}
+
+/// Users rely on retention and deletion to erase personal data.
+#[test]
+fn deleted_records_leave_the_disk_of_an_idle_broker() {
+    let extra = "log.retention.check.interval.ms = 1000".to_owned();
+    let cluster =
+        Cluster::with(ClusterOptions { nodes: vec![Role::Both], extra, ..ClusterOptions::default() });
+    create(&cluster, TOPIC, 1, 1, &["file.delete.delay.ms=0"]);
+    cluster.cli_with(&["produce", TOPIC], b"erase-me\n").ok();
+    let copies = || {
+        let found =
+            std::process::Command::new("grep").args(["-rls", "erase-me"]).arg(cluster.data(1)).output();
+        String::from_utf8(found.expect("grep runs").stdout).expect("paths are text")
+    };
+    cluster.cli(&["configs", "alter", "--topic", TOPIC, "--add-config", "retention.ms=1"]).ok();
+    cluster.eventually("only the journal to have the record", || match copies() {
+        files if files.contains(".journal") && !files.contains(".log") => Ok(()),
+        files => Err(files),
+    });
+    cluster.cli(&["configs", "alter", "--cluster", "--add-config", "log.journal.max.age.ms=1000"]).ok();
+    cluster.eventually("no file to have the record", || match copies() {
+        files if files.is_empty() => Ok(()),
+        files => Err(files),
+    });
 }

@@ -148,6 +148,16 @@ impl Directories {
         }
     }
 
+    /// Has each journal erase its files once they hold data older than `max_age`. That needs a new file, so it
+    /// waits while the disk is full.
+    pub fn erase_journals(&self, max_age: Duration) {
+        for id in self.working().into_iter().filter(|id| self.has_room(*id)) {
+            if let Some(journal) = &*lock(&self.get(id).journal) {
+                journal.erase_older_than(max_age, Instant::now());
+            }
+        }
+    }
+
     /// Restores the space reserve where it was used.
     pub fn set_room_aside(&self) {
         for (id, directory) in self.all.iter().filter(|(id, _)| !self.has_failed(**id)) {

@@ -32,8 +32,12 @@ fn wait_until_due(shared: &JournalShared) -> Option<usize> {
     while state.stage != Stage::Stopping && shared.check().is_ok() {
         let full = state.sealed.len();
         let is_urgent = state.stage == Stage::Emptying || state.spare == SpareDemand::OnlyFreed;
-        let is_due =
-            state.has_unsynced_replay || (is_urgent && full > 0) || state.sizing.is_checkpoint_due(full);
+        let frames: u64 = state.sealed.iter().map(|sealed| sealed.groups.frames).sum();
+        let is_due = state.has_unsynced_replay
+            || (is_urgent && full > 0)
+            || state.sizing.is_checkpoint_due(full)
+            || frames >= shared.options.checkpoint_frames
+            || state.sealed.iter().any(|sealed| state.erasure.covers(sealed.contents()));
         if is_due && state.replay == ReplayStatus::Done {
             state.has_unsynced_replay = false;
             return Some(full);
@@ -96,15 +100,18 @@ fn sync_partition(
     Ok(())
 }
 
-/// Empties the oldest full file so that it can be reused, or removes it if there are too many.
+/// Empties the oldest full file so that it can be reused, or removes it if there are too many or it is too old.
 fn free_oldest_file(shared: &JournalShared) -> Result<(), JournalError> {
     vltava_model::mark_branch!(JournalCheckpoint);
     let state = shared.state();
     assert!(state.replay == ReplayStatus::Done, "a file is freed before it was replayed");
     let sealed = state.sealed.front().expect("only the checkpoint removes full files").clone();
     let is_surplus = state.files > state.sizing.files_allowed();
+    // A committer that waits for a file gets this one, because the disk may have no space for another.
+    let must_erase = state.erasure.covers(sealed.contents()) && state.has_current_file();
+    let is_running = state.stage == Stage::Running;
     drop(state);
-    if is_surplus {
+    if is_surplus || must_erase {
         shared.remove_file(&sealed.file)?;
         shared.change(|state| {
             state.sealed.pop_front();
@@ -112,9 +119,16 @@ fn free_oldest_file(shared: &JournalShared) -> Result<(), JournalError> {
         });
         return Ok(());
     }
+    // The end of a full file may never be overwritten. Clearing it spares a busy journal every erasure.
+    let has_older_end = sealed.file.contents < sealed.groups.contents;
+    let mut contents = sealed.contents();
+    if is_running && has_older_end {
+        sealed.file.clear_from(sealed.groups.end)?;
+        contents = sealed.groups.contents;
+    }
     shared.next_generation(|generation| {
         let header = FileHeader { salt: shared.salt, generation, floor: sealed.end_sequence };
-        let file = sealed.file.reuse(header)?;
+        let file = sealed.file.reuse(header, contents)?;
         shared.metrics.file_recycled();
         shared.change(|state| {
             state.sealed.pop_front();

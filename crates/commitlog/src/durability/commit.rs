@@ -15,12 +15,13 @@ use vltava_model::{Offset, TopicPartition};
 
 use super::dirty::add_segment;
 use super::entry::{EntryBody, JournalEntry};
+use super::erasure::FileContents;
 use super::error::{CompletionCallback, JournalError, failed};
 use super::file::JournalFile;
 use super::format::{FILE_HEADER_BYTES, FRAME_HEADER_BYTES};
 use super::group::{GroupBuilder, block_filler, group_len};
 use super::queue::Reservation;
-use super::shared::{GrowthRequest, JournalShared, SealedFile, SpareDemand, Stage};
+use super::shared::{GroupSummary, GrowthRequest, JournalShared, SealedFile, SpareDemand, Stage};
 use super::sizing::SYNC_THREADS_MAX;
 use vltava_threads::queue::{Disconnected, Receiver};
 use vltava_threads::{lock, try_for_each_concurrently};
@@ -30,6 +31,9 @@ pub(super) struct Submission {
     pub entries: Vec<JournalEntry>,
     pub done: CompletionCallback,
     pub reservation: Reservation,
+    /// Whether the committer is to leave the current file afterwards, so that it can be erased. The submission's
+    /// group keeps that file from being empty, which recovery would report as corruption.
+    pub is_for_erasure: bool,
 }
 
 /// Writes groups into the current file.
@@ -39,8 +43,10 @@ pub(super) struct Committer {
     /// Taken from the queue, but too large for the previous group.
     deferred: Option<Submission>,
     current: Arc<JournalFile>,
-    /// Where the next group begins in the current file.
-    pos: u64,
+    /// The groups in the current file. The next one begins at their end.
+    groups: GroupSummary,
+    /// See [`Submission::is_for_erasure`].
+    is_erasure_requested: bool,
     next_sequence: u64,
     /// The capacity at which space was last requested.
     requested_at: Option<u64>,
@@ -71,12 +77,14 @@ impl Committer {
         pos: u64,
         next_sequence: u64,
     ) -> Self {
+        let groups = if pos == FILE_HEADER_BYTES { GroupSummary::NONE } else { GroupSummary::RECOVERED };
         let mut committer = Self {
             shared,
             queue,
             deferred: None,
             current: Arc::new(current),
-            pos,
+            groups: GroupSummary { end: pos, ..groups },
+            is_erasure_requested: false,
             next_sequence,
             requested_at: None,
             builder: GroupBuilder::default(),
@@ -107,6 +115,7 @@ impl Committer {
         }
         let entries = mem::take(&mut self.entries);
         let outcome = self.shared.check().and_then(|()| self.commit(&entries));
+        let outcome = outcome.and_then(|()| self.retire_file_if_requested());
         self.entries = entries;
         if let Err(error) = &outcome {
             self.shared.fail(error);
@@ -123,6 +132,15 @@ impl Committer {
         Ok(())
     }
 
+    fn retire_file_if_requested(&mut self) -> Result<(), JournalError> {
+        if self.is_erasure_requested && self.shared.state().can_retire_current_file() {
+            self.seal();
+            self.take_spare()?;
+            self.request_space();
+        }
+        Ok(())
+    }
+
     /// Ends the current file if the journal is being emptied.
     pub fn finish(&mut self) {
         if self.shared.state().stage == Stage::Closing && self.shared.check().is_ok() {
@@ -134,6 +152,7 @@ impl Committer {
     fn collect_group(&mut self, first: Submission) {
         let options = &self.shared.options;
         let mut bytes = first.reservation.bytes();
+        self.is_erasure_requested = first.is_for_erasure;
         self.entries.extend(first.entries);
         self.callbacks.push((first.done, first.reservation));
         while let Ok(Some(next)) = self.queue.try_recv() {
@@ -144,6 +163,7 @@ impl Committer {
                 self.deferred = Some(next);
                 return;
             }
+            self.is_erasure_requested |= next.is_for_erasure;
             self.entries.extend(next.entries);
             self.callbacks.push((next.done, next.reservation));
         }
@@ -167,10 +187,16 @@ impl Committer {
         let synced = self.sync_segments(entries, &plan.by_segment)?;
         let len = group_len(entries.len(), plan.payload);
         self.ensure_space(len)?;
-        assert!(self.pos + len <= self.current.capacity(), "a group exceeds the prepared space");
+        assert!(self.groups.end + len <= self.current.capacity(), "a group exceeds the prepared space");
         assert!(self.next_sequence >= self.current.header.floor, "recovery would skip this group");
+        if self.groups.contents == FileContents::Zeroes {
+            let contents = FileContents::WrittenAt(began);
+            self.groups.contents = contents;
+            self.shared.change(|state| state.current_contents = state.current_contents.min(contents));
+        }
         let sync = self.write_group(entries, &plan.by_segment, len)?;
-        self.pos += len;
+        self.groups.end += len;
+        self.groups.frames += entries.len() as u64;
         self.next_sequence += 1;
         let mut dirty = lock(&self.shared.dirty);
         let journaled = entries.iter().filter(|entry| !plan.by_segment.contains(&entry.partition));
@@ -197,7 +223,7 @@ impl Committer {
         len: u64,
     ) -> Result<Duration, JournalError> {
         let current = &self.current;
-        let pos = self.pos;
+        let pos = self.groups.end;
         let filler = block_filler(pos + len, current.capacity());
         self.builder
             .write(self.shared.salt, self.next_sequence, entries, by_segment, filler, |slices| {
@@ -289,9 +315,9 @@ impl Committer {
         Ok(synced)
     }
 
-    /// Makes sure that `len` bytes fit at `pos`, if need be in another file.
+    /// Makes sure that `len` bytes fit after the last group, if need be in another file.
     fn ensure_space(&mut self, len: u64) -> Result<(), JournalError> {
-        let end = self.pos + len;
+        let end = self.groups.end + len;
         if end <= self.current.capacity() {
             return Ok(());
         }
@@ -299,7 +325,7 @@ impl Committer {
             return Ok(());
         }
         // An empty file has space for any group.
-        assert!(self.pos > FILE_HEADER_BYTES, "a group of {len} bytes does not fit into a file");
+        assert!(self.groups.end > FILE_HEADER_BYTES, "a group of {len} bytes does not fit into a file");
         self.seal();
         self.take_spare()?;
         Ok(())
@@ -323,10 +349,15 @@ impl Committer {
 
     /// Hands over the current file, so that its segments are synced and it can be reused.
     fn seal(&mut self) {
-        let sealed = SealedFile { file: Arc::clone(&self.current), end_sequence: self.next_sequence };
+        let sealed = SealedFile {
+            file: Arc::clone(&self.current),
+            end_sequence: self.next_sequence,
+            groups: self.groups,
+        };
         let written_partitions = lock(&self.shared.dirty).written_partitions();
         self.shared.change(|state| {
             state.sealed.push_back(sealed);
+            state.current_contents = FileContents::Zeroes;
             state.sizing.written_partitions = written_partitions;
             state.spare = SpareDemand::Yes;
             state.growth = GrowthRequest::Enough;
@@ -354,10 +385,13 @@ impl Committer {
             }
             spare
         })?;
-        self.shared.change(|state| state.spare = SpareDemand::No);
+        self.shared.change(|state| {
+            state.spare = SpareDemand::No;
+            state.current_contents = spare.contents;
+        });
         assert_eq!(spare.header.generation, self.current.header.generation + 1, "a file was skipped");
         self.current = Arc::new(spare);
-        self.pos = FILE_HEADER_BYTES;
+        self.groups = GroupSummary::NONE;
         self.requested_at = None;
         Ok(())
     }
@@ -366,11 +400,11 @@ impl Committer {
     fn request_space(&mut self) {
         let options = &self.shared.options;
         let capacity = self.current.capacity();
-        if self.pos + options.ahead_bytes <= capacity || self.requested_at == Some(capacity) {
+        if self.groups.end + options.ahead_bytes <= capacity || self.requested_at == Some(capacity) {
             return;
         }
         self.requested_at = Some(capacity);
-        let bytes = (self.pos + options.ahead_bytes).min(options.file_bytes);
+        let bytes = (self.groups.end + options.ahead_bytes).min(options.file_bytes);
         self.shared.change(|state| {
             if bytes > capacity && !matches!(state.growth, GrowthRequest::Refused) {
                 state.growth = GrowthRequest::Wanted { file: Arc::clone(&self.current), bytes };

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use super::erasure::FileContents;
 use super::error::{JournalError, failed};
 use super::format::FileHeader;
 use vltava_storage::{Storage, StorageFile};
@@ -14,11 +15,16 @@ use vltava_threads::lock;
 /// A journal file's name is a unique number with this suffix.
 pub(super) const SUFFIX: &str = ".journal";
 
+/// The largest write of zeroes.
+const CLEAR_BYTES: u64 = 1 << 20;
+
 /// A journal file during one of its uses.
 pub(super) struct JournalFile {
     pub path: PathBuf,
     pub header: FileHeader,
     pub file: Arc<dyn StorageFile>,
+    /// What it held when this use began.
+    pub contents: FileContents,
     /// Up to here the file has zeroed and synced space.
     capacity: AtomicU64,
     /// The first sync that failed; locked during a sync. All uses of a file share it.
@@ -40,7 +46,8 @@ impl UnfinishedFile {
         dir: &Path,
         header: FileHeader,
     ) -> Result<JournalFile, JournalError> {
-        let made = JournalFile::existing(self.path, header, self.file, self.bytes);
+        let existing = JournalFile::existing(self.path, header, self.file, self.bytes);
+        let made = JournalFile { contents: FileContents::Zeroes, ..existing };
         made.write_header()?;
         storage.sync_dir(dir).map_err(failed("syncing", dir))?;
         Ok(made)
@@ -69,7 +76,8 @@ impl JournalFile {
 
     /// An existing file with its header.
     pub fn existing(path: PathBuf, header: FileHeader, file: Arc<dyn StorageFile>, len: u64) -> Self {
-        Self { path, header, file, capacity: AtomicU64::new(len), failure: Arc::default() }
+        let contents = FileContents::Recovered;
+        Self { path, header, file, contents, capacity: AtomicU64::new(len), failure: Arc::default() }
     }
 
     /// How far groups may reach.
@@ -85,13 +93,24 @@ impl JournalFile {
         Ok(())
     }
 
-    /// Begins the next use of the file: when this returns, all groups in it are void.
-    pub fn reuse(&self, header: FileHeader) -> Result<Self, JournalError> {
+    /// Overwrites everything from `position` on with zeroes, without a sync.
+    pub fn clear_from(&self, position: u64) -> Result<(), JournalError> {
+        let end = self.capacity();
+        let zeroes = vec![0; (end - position).min(CLEAR_BYTES) as usize];
+        for at in (position..end).step_by(CLEAR_BYTES as usize) {
+            let piece = &zeroes[..(end - at).min(CLEAR_BYTES) as usize];
+            self.file.write_at(at, piece).map_err(failed("clearing", &self.path))?;
+        }
+        Ok(())
+    }
+
+    /// Begins the next use of the file, which holds `contents`: when this returns, all groups in it are void.
+    pub fn reuse(&self, header: FileHeader, contents: FileContents) -> Result<Self, JournalError> {
         assert!(header.generation > self.header.generation && header.floor >= self.header.floor);
         let capacity = AtomicU64::new(self.capacity());
         let path = self.path.clone();
         let file = Arc::clone(&self.file);
-        let next = Self { path, header, file, capacity, failure: Arc::clone(&self.failure) };
+        let next = Self { path, header, file, contents, capacity, failure: Arc::clone(&self.failure) };
         next.write_header()?;
         Ok(next)
     }
@@ -132,7 +151,7 @@ mod tests {
             let begun = JournalFile::reserve(&storage, Path::new("/"), 1, 9000).unwrap();
             let header = FileHeader { salt: 1, generation: 1, floor: 0 };
             let file = begun.finish(&storage, Path::new("/"), header).unwrap();
-            let next = file.reuse(FileHeader { generation: 2, ..header }).unwrap();
+            let next = file.reuse(FileHeader { generation: 2, ..header }, file.contents).unwrap();
             let error = ErrorKind::Other;
             storage.inject(Fault {
                 at: FaultPoint::SyncData,

@@ -31,6 +31,7 @@ mod claim;
 mod commit;
 mod dirty;
 mod entry;
+mod erasure;
 mod error;
 mod file;
 mod format;
@@ -48,6 +49,7 @@ mod write_out;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use vltava_model::{Offset, TopicPartition};
 use vltava_threads::queue::{self as channel, Sender};
@@ -55,9 +57,12 @@ use vltava_threads::{JoinHandle, Notifier, lock};
 
 use claim::CommitterSlot;
 use commit::{Committer, Submission};
+use erasure::FileContents;
 use error::failed;
 use queue::Admission;
-use shared::{BackgroundTask, JournalShared, JournalState, ReplayStatus, SealedFile, Stage, SyncRequest};
+use shared::{
+    BackgroundTask, GroupSummary, JournalShared, JournalState, ReplayStatus, SealedFile, Stage, SyncRequest,
+};
 use vltava_storage::{Storage, StorageFile};
 
 pub use claim::CommitClaim;
@@ -78,6 +83,7 @@ pub struct Journal {
     slot: Arc<CommitterSlot>,
     committer: Option<JoinHandle>,
     background_threads: Vec<JoinHandle>,
+    started_at: Instant,
 }
 
 impl Journal {
@@ -105,9 +111,13 @@ impl Journal {
         options.first_bytes = resumed.first_bytes;
         let files = resumed.full.iter().chain(&resumed.spares).chain([&resumed.current]);
         let size_bytes = files.map(|file| file.capacity()).sum();
-        let seal = |file| SealedFile { file: Arc::new(file), end_sequence: recovered.next_sequence };
-        let state =
-            JournalState::new(&options, resumed.full.into_iter().map(seal).collect(), resumed.spares.into());
+        let seal = |file| SealedFile {
+            file: Arc::new(file),
+            end_sequence: recovered.next_sequence,
+            groups: GroupSummary::RECOVERED,
+        };
+        let sealed = resumed.full.into_iter().map(seal).collect();
+        let state = JournalState::new(&options, sealed, resumed.current.contents, resumed.spares.into());
         let salt = resumed.current.header.salt;
         let admission = Arc::new(Admission::new(options.queue_max, options.queue_bytes_max));
         let shared = Arc::new(JournalShared::new(
@@ -141,6 +151,7 @@ impl Journal {
             slot,
             committer: None,
             background_threads: Vec::new(),
+            started_at: Instant::now(),
         };
         journal.background_threads.push(journal.spawn("journal-prepare", move || preparer::run(&preparing))?);
         journal.background_threads.push(journal.spawn("journal-sync", move || syncer::run(&syncing))?);
@@ -175,6 +186,24 @@ impl Journal {
         self.shared.change(|state| state.sizing.set_limit(bytes));
     }
 
+    /// Removes all data from the disk once any of it is older than `max_age`, or is from an earlier process. The work
+    /// runs in the background and needs space for one new file. Call this every few seconds: it takes two calls.
+    pub fn erase_older_than(&self, max_age: Duration, now: Instant) {
+        if self.shared.change(|state| state.continue_erasure(max_age, now)) {
+            // A full queue is retried by the next call, and a failure has been reported to the observer.
+            let _ = self.enqueue(Vec::new(), Box::new(|_| ()), true);
+        }
+    }
+
+    /// The age of the oldest data in the files. That of an earlier process counts from this journal's start.
+    pub fn oldest_data_age(&self, now: Instant) -> Duration {
+        match self.shared.state().oldest_contents() {
+            FileContents::Recovered => now.saturating_duration_since(self.started_at),
+            FileContents::WrittenAt(at) => now.saturating_duration_since(at),
+            FileContents::Zeroes => Duration::ZERO,
+        }
+    }
+
     /// Submits entries. `done` is called when all of them are on stable storage, or when the journal has
     /// failed. Submissions are completed in order.
     ///
@@ -184,6 +213,15 @@ impl Journal {
         &self,
         entries: Vec<JournalEntry>,
         done: CompletionCallback,
+    ) -> Result<(), RefusedSubmission> {
+        self.enqueue(entries, done, false)
+    }
+
+    fn enqueue(
+        &self,
+        entries: Vec<JournalEntry>,
+        done: CompletionCallback,
+        is_for_erasure: bool,
     ) -> Result<(), RefusedSubmission> {
         let max = self.shared.options.group_frames_max();
         let admitted = if entries.len() > max {
@@ -198,7 +236,7 @@ impl Journal {
             Err(error) => return Err(RefusedSubmission { error, entries, done }),
         };
         let queue = self.queue.as_ref().expect("the queue is there until the journal is closed or dropped");
-        let sent = queue.send(Submission { entries, done, reservation });
+        let sent = queue.send(Submission { entries, done, reservation, is_for_erasure });
         assert!(sent.is_ok(), "the committer works until the queue is gone");
         self.slot.notify();
         Ok(())

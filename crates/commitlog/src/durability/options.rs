@@ -22,6 +22,8 @@ pub struct JournalOptions {
     pub base_files: usize,
     /// How much the journal takes for each written partition before a checkpoint syncs their segments.
     pub checkpoint_bytes_per_partition: u64,
+    /// So many frames in full files start a checkpoint, whatever their size, because a replay costs time per frame.
+    pub checkpoint_frames: u64,
     /// The maximum size of the batches in a group. A larger submission is split.
     pub group_bytes_max: u64,
     /// If a partition has so many bytes in a group, its segment is synced instead.
@@ -49,6 +51,7 @@ impl Default for JournalOptions {
             ahead_bytes: Threshold::JournalAhead.or(8 << 20),
             base_files: 4,
             checkpoint_bytes_per_partition: 384 << 10,
+            checkpoint_frames: 8_000_000,
             group_bytes_max: 4 << 20,
             segment_sync_bytes: Threshold::SegmentSync.or(256 << 10),
             partition_bytes_max: 64 << 20,

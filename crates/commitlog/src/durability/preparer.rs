@@ -1,5 +1,5 @@
 //! The journal's thread that keeps space ready for the committer: first in the current file, then in another
-//! one. It also removes empty files when the journal has to shrink.
+//! one. It also removes empty files when the journal has to shrink, or their old contents must be erased.
 //!
 //! Knows nothing of groups, and syncs no segments: that may take long.
 
@@ -53,7 +53,9 @@ fn next_job(shared: &JournalShared) -> Option<Job> {
             // One spare stays, because a group may be about to need it.
             let is_too_large =
                 state.replay == ReplayStatus::Done && state.files > state.sizing.files_allowed();
-            if is_too_large && state.spares.len() > 1 {
+            // Only the newest spare can be removed, so an erasure takes those after an old one too.
+            let must_erase = state.has_spares_to_erase() && state.has_current_file();
+            if must_erase || (is_too_large && state.spares.len() > 1) {
                 return Some(Job::RemoveSpare);
             }
         }

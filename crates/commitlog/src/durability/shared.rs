@@ -13,8 +13,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::dirty::DirtySegments;
+use super::erasure::{Erasure, FileContents};
 use super::error::{CompletionCallback, JournalError, failed};
 use super::file::JournalFile;
+use super::format::FILE_HEADER_BYTES;
 use super::metrics::JournalMetrics;
 use super::options::{JournalObserver, JournalOptions};
 use super::sizing::{CheckpointPace, JournalSizing};
@@ -45,6 +47,9 @@ pub(super) struct JournalShared {
 pub(super) struct JournalState {
     /// Full files by generation; their segments have to be synced.
     pub sealed: VecDeque<SealedFile>,
+    /// What the file that is being written holds, including the groups of this use.
+    pub current_contents: FileContents,
+    pub erasure: Erasure,
     /// Empty files by generation, ready to be used.
     pub spares: VecDeque<JournalFile>,
     pub spare: SpareDemand,
@@ -65,15 +70,18 @@ pub(super) struct JournalState {
 }
 
 impl JournalState {
-    /// The state of a journal that has these files besides the one that is being written.
+    /// The state of a journal that has these files, from the oldest generation to the newest.
     pub fn new(
         options: &JournalOptions,
         sealed: VecDeque<SealedFile>,
+        current_contents: FileContents,
         spares: VecDeque<JournalFile>,
     ) -> Self {
         let files = sealed.len() + 1 + spares.len();
         Self {
             sealed,
+            current_contents,
+            erasure: Erasure::IDLE,
             spares,
             spare: SpareDemand::No,
             growth: GrowthRequest::Enough,
@@ -110,6 +118,38 @@ impl JournalState {
         }
     }
 
+    /// There is no current file while the committer waits for an empty one.
+    pub fn has_current_file(&self) -> bool {
+        self.files > self.sealed.len() + self.spares.len()
+    }
+
+    pub fn oldest_contents(&self) -> FileContents {
+        let sealed = self.sealed.iter().map(SealedFile::contents);
+        sealed.chain(self.spares.iter().map(|spare| spare.contents)).fold(self.current_contents, Ord::min)
+    }
+
+    /// Starts an erasure if one is due, and returns whether the committer has to switch files for it now.
+    pub fn continue_erasure(&mut self, max_age: Duration, now: Instant) -> bool {
+        if self.replay != ReplayStatus::Done {
+            return false;
+        }
+        let oldest = self.oldest_contents();
+        self.erasure.start_if_due(oldest, max_age, now);
+        if self.erasure.covers(self.current_contents) && self.has_current_file() {
+            self.spare = SpareDemand::Yes;
+        }
+        self.can_retire_current_file()
+    }
+
+    /// Whether an erasure needs the current file, and the next one is ready, so that no group has to wait.
+    pub fn can_retire_current_file(&self) -> bool {
+        self.erasure.covers(self.current_contents) && !self.spares.is_empty() && !self.has_spares_to_erase()
+    }
+
+    pub fn has_spares_to_erase(&self) -> bool {
+        self.spares.iter().any(|spare| self.erasure.covers(spare.contents))
+    }
+
     /// The pace of the running checkpoint, which frees `covered` files.
     pub fn checkpoint_pace(&self, covered: usize) -> CheckpointPace {
         if self.stage != Stage::Running || self.spare == SpareDemand::OnlyFreed {
@@ -124,6 +164,29 @@ pub(super) struct SealedFile {
     pub file: Arc<JournalFile>,
     /// The sequence after that of its last group.
     pub end_sequence: u64,
+    pub groups: GroupSummary,
+}
+
+impl SealedFile {
+    /// What it holds, including what is left of earlier uses after its last group.
+    pub fn contents(&self) -> FileContents {
+        self.file.contents.min(self.groups.contents)
+    }
+}
+
+/// The groups of one use of a file.
+#[derive(Clone, Copy)]
+pub(super) struct GroupSummary {
+    pub contents: FileContents,
+    pub frames: u64,
+    /// The position after the last one.
+    pub end: u64,
+}
+
+impl GroupSummary {
+    pub const NONE: Self = Self { contents: FileContents::Zeroes, frames: 0, end: FILE_HEADER_BYTES };
+    /// A start is followed by a checkpoint, so the frames need not be counted.
+    pub const RECOVERED: Self = Self { contents: FileContents::Recovered, ..Self::NONE };
 }
 
 /// Whether another empty file is needed.
@@ -359,7 +422,7 @@ mod tests {
     fn no_generation_follows_one_whose_header_failed() {
         let storage = Arc::new(MemoryStorage::new());
         let options = JournalOptions::default();
-        let state = JournalState::new(&options, VecDeque::new(), VecDeque::new());
+        let state = JournalState::new(&options, VecDeque::new(), FileContents::Zeroes, VecDeque::new());
         let shared = JournalShared::new(storage, PathBuf::from("/"), options, 0, Arc::new(()), 7, state);
         let mut begun = Vec::new();
         let mut begin = |outcome: Result<(), JournalError>| {

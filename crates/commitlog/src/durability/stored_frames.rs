@@ -69,13 +69,18 @@ impl StoredFrames {
         self.positions.is_empty()
     }
 
+    /// The memory that [`Self::load`] needs for the frames' bytes.
+    pub fn size_bytes(&self) -> usize {
+        self.positions.iter().map(|frame| frame.len as usize).sum()
+    }
+
     /// Reads the frames, in order, without those that later ones make obsolete.
     ///
     /// # Errors
     /// [`RecoverError::Corrupt`] if a frame has changed since the journal was read.
     pub fn load(&self) -> Result<Vec<RecoveredFrame>, RecoverError> {
-        let mut frames = Vec::new();
-        let mut buffer = BytesMut::zeroed(self.positions.iter().map(|frame| frame.len as usize).sum());
+        let mut frames = Vec::with_capacity(self.positions.len());
+        let mut buffer = BytesMut::zeroed(self.size_bytes());
         for stored in &self.positions {
             let FrameFile { path, file } = &self.files[stored.file as usize];
             let position = u64::from(stored.position);

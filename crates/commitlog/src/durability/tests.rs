@@ -5,6 +5,7 @@ mod checkpoints;
 mod claim;
 mod crash;
 mod damage;
+mod erasure;
 mod faults;
 mod model_log;
 mod restart;
@@ -30,6 +31,7 @@ fn tiny() -> JournalOptions {
         ahead_bytes: 6 << 10,
         base_files: 3,
         checkpoint_bytes_per_partition: 16 << 10,
+        checkpoint_frames: u64::MAX,
         group_bytes_max: 8 << 10,
         segment_sync_bytes: 3 << 10,
         partition_bytes_max: u64::MAX,

@@ -11,6 +11,8 @@ use super::{ConfigError, Layer, Resolver, table};
 pub struct BrokerLimits {
     /// `log.journal.max.bytes`.
     pub journal_bytes: u64,
+    /// `log.journal.max.age.ms`.
+    pub journal_age: Duration,
     /// `log.cleaner.backoff.ms`.
     pub cleaner_backoff: Duration,
     /// `log.cleaner.io.max.bytes.per.second`; `None` follows the backlog.
@@ -51,6 +53,7 @@ impl BrokerLimits {
         let layers = Resolver { topic: None, brokers: layers };
         Ok(Self {
             journal_bytes: layers.integer(&table::LOG_JOURNAL_MAX_BYTES)?,
+            journal_age: Duration::from_millis(layers.integer(&table::LOG_JOURNAL_MAX_AGE_MS)?),
             cleaner_backoff: Duration::from_millis(layers.integer(&table::LOG_CLEANER_BACKOFF_MS)?),
             cleaner_rate: layers
                 .limit(&table::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND)?

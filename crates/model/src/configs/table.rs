@@ -356,6 +356,10 @@ keys! {
         "The size to which the journal of a log directory can grow when many partitions are written. It also \
          stays within a quarter of the free disk space, but can always have four files. A start after a crash \
          reads all of it.");
+    LOG_JOURNAL_MAX_AGE_MS = broker("log.journal.max.age.ms", integer(1_000, i64::MAX), "3600000", "6h",
+        "How long the journal keeps its copy of a record, in milliseconds, and so how long a deleted record can \
+         remain there. When any of its data is this old, the journal is checkpointed and its files are replaced, \
+         which costs two fsyncs for each written partition. Kafka has no such config.");
     LOG_CLEANER_BACKOFF_MS = broker("log.cleaner.backoff.ms", integer(100, 86_400_000), "15000", "1m",
         "The interval between checks for logs that are due for compaction, in milliseconds.");
     LOG_CLEANER_IO_MAX_BYTES_PER_SECOND = broker("log.cleaner.io.max.bytes.per.second",

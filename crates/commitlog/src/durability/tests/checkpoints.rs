@@ -146,6 +146,17 @@ fn an_idle_journal_shrinks_when_its_limit_is_lowered_and_can_grow_again() {
 }
 
 #[test]
+fn many_small_frames_start_a_checkpoint_before_their_bytes_would() {
+    let mut workload =
+        Workload::new(JournalOptions { checkpoint_frames: 200, ..tiny() }, 100, Duration::ZERO);
+    workload.journal.set_size_limit(u64::MAX);
+    workload.write(190);
+    assert_eq!(workload.syncs(), 0);
+    workload.write(50);
+    wait_until(|| workload.journal.metrics().checkpoints > 0);
+}
+
+#[test]
 fn a_slow_disk_is_synced_concurrently_and_has_not_failed() {
     // The checkpoint takes at least 640 × 100 ms ÷ 32 threads, longer than a disk may be without progress.
     let options = JournalOptions { stall_max: Duration::from_millis(1500), ..tiny() };

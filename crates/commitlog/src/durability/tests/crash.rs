@@ -52,6 +52,9 @@ fn run_process(storage: &MemoryStorage, rng: &mut StdRng, steps: usize) -> Proce
         if step % 40 == 0 {
             journal.set_size_limit(if rng.random_bool(0.5) { u64::MAX } else { 0 });
         }
+        if step % 30 >= 20 {
+            journal.erase_older_than(Duration::ZERO, Instant::now());
+        }
         let model = &mut models[rng.random_range(0..PARTITIONS) as usize];
         match rng.random_range(0..20) {
             0 if !model.cells.is_empty() => {
