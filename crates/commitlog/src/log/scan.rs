@@ -53,16 +53,19 @@ impl Scanner {
         self.position += bytes;
     }
 
-    /// The caller has written `bytes` at the position.
+    /// The caller replaces `bytes` at the position, and must pass them next: what was read ahead stays valid only
+    /// after them.
     pub(crate) fn was_written(&mut self, bytes: u64) {
         self.file_len = self.file_len.max(self.position + bytes);
-        self.chunk = Bytes::new();
     }
 
     /// `len` bytes at the position, fewer at the end of the file.
     pub(crate) fn peek_bytes(&mut self, len: u64) -> io::Result<Bytes> {
         let left = self.file_len.saturating_sub(self.position);
         let len = len.min(left);
+        if len == 0 {
+            return Ok(Bytes::new());
+        }
         let have = (self.chunk_at + self.chunk.len() as u64).checked_sub(self.position);
         if self.position < self.chunk_at || have.is_none_or(|have| have < len) {
             let want = len.max(Threshold::ScanChunk.or(CHUNK_BYTES)).min(left);

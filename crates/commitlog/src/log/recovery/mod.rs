@@ -13,6 +13,7 @@
 //! - `execute`: carries out the plan.
 //! - `checkpoints`: loads the snapshot and the leader epochs from which the scan starts.
 //! - `scan`: verifies the batches from the recovery point on.
+//! - `write_buffer`: merges the scan's writes.
 //!
 //! Knows nothing of leaders and followers.
 
@@ -21,6 +22,7 @@ mod execute;
 mod inventory;
 mod plan;
 mod scan;
+mod write_buffer;
 
 use std::io;
 use std::sync::Arc;

@@ -12,6 +12,7 @@ use vltava_model::batch::Batch;
 use vltava_model::epochs::LeaderEpochs;
 use vltava_model::seeded::{SeededBug, seeded};
 
+use super::write_buffer::WriteBuffer;
 use super::{RecoveryError, RecoveryReport, log_file, remove_segment};
 use crate::log::aborted::AbortedIndex;
 use crate::log::check::{self, CheckEntry, CheckSeed, ENTRY_BYTES};
@@ -32,6 +33,8 @@ struct OpenSegment {
     seed: CheckSeed,
     files: Arc<SegmentFiles>,
     scanner: Scanner,
+    /// Accepted batches that have to be written. They lie before the cursor, where the scanner does not read.
+    unwritten: WriteBuffer,
     /// How many batches come before the first one that was read.
     before: u32,
     /// The entries that the `.check` file should have for the batches that were read.
@@ -240,6 +243,7 @@ impl RecoveryScan {
             seed,
             files,
             scanner,
+            unwritten: WriteBuffer::default(),
             before: 0,
             entries,
             on_disk,
@@ -383,6 +387,10 @@ impl RecoveryScan {
         let Some(open) = &mut self.current else {
             return Ok(NextBatch::Missing(self.damage_at_cursor(MISSING_SEGMENT)));
         };
+        if open.was_changed {
+            // Rebuilding a corrupted entry of the `.check` file reads the batches before it.
+            open.unwritten.flush(&open.files)?;
+        }
         let reason = match open.scanner.peek()? {
             ScanItem::End => "the log ends here",
             ScanItem::Bad(reason) => reason,
@@ -424,8 +432,7 @@ impl RecoveryScan {
         if let Some(open) = &mut self.current
             && !self.input.proven.covers(batch.header().end_offset())
         {
-            let position = open.scanner.position();
-            open.files.with_reserve(|files| files.log.write_at(position, batch.bytes()))?;
+            open.unwritten.write(&open.files, open.scanner.position(), batch.bytes())?;
             open.was_rewritten = true;
         }
         self.accept(batch)
@@ -485,8 +492,7 @@ impl RecoveryScan {
             return self.keep(batch);
         }
         let Some(open) = &mut self.current else { unreachable!("it was just opened") };
-        let position = open.scanner.position();
-        open.files.with_reserve(|files| files.log.write_at(position, &bytes))?;
+        open.unwritten.write(&open.files, open.scanner.position(), &bytes)?;
         open.scanner.was_written(bytes.len() as u64);
         open.was_rewritten = true;
         open.was_changed = true;
@@ -521,7 +527,8 @@ impl RecoveryScan {
 
     /// Ends the segment at the cursor there, and completes its `.check` file.
     fn close_current(&mut self) -> Result<(), RecoveryError> {
-        let Some(open) = self.current.take() else { return Ok(()) };
+        let Some(mut open) = self.current.take() else { return Ok(()) };
+        open.unwritten.flush(&open.files)?;
         let bytes = open.scanner.position();
         let batches = open.before + open.entries.len() as u32;
         let was_changed = open.repair_files(batches, &self.input)?;
