@@ -5,30 +5,46 @@
 //! a shard waits for. [`hang_detection`](vltava_storage::hang_detection) defines when a call hangs. Knows neither partitions
 //! nor controllers.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use vltava_storage::hang_detection::CallTimer;
+use vltava_storage::hang_detection::{CallTimer, swap_timer};
 use vltava_threads::lock;
 
 /// The disk calls in progress on the shards' threads.
 #[derive(Debug, Default)]
 pub struct ShardCalls {
-    watches: Mutex<Vec<Arc<CallTimer>>>,
+    watches: Mutex<Vec<Weak<CallTimer>>>,
 }
 
 impl ShardCalls {
     /// Registers the calling thread as a shard's, and returns its timer.
     pub fn attend(&self) -> Arc<CallTimer> {
-        let watch = Arc::new(CallTimer::default());
-        watch.track_current_thread();
-        lock(&self.watches).push(watch.clone());
-        watch
+        let timer = self.register();
+        timer.track_current_thread();
+        timer
+    }
+
+    /// Runs work that a shard waits for, on any thread. Each of its disk calls counts as one of the shard's.
+    pub fn watch<R>(&self, work: impl FnOnce() -> R) -> R {
+        let mut timer = Some(self.register());
+        swap_timer(&mut timer);
+        let result = work();
+        swap_timer(&mut timer);
+        result
+    }
+
+    fn register(&self) -> Arc<CallTimer> {
+        let timer = Arc::new(CallTimer::default());
+        let mut timers = lock(&self.watches);
+        timers.retain(|timer| timer.strong_count() > 0);
+        timers.push(Arc::downgrade(&timer));
+        timer
     }
 
     /// The duration of the oldest call in progress.
     pub fn longest(&self) -> Option<Duration> {
-        lock(&self.watches).iter().filter_map(|watch| watch.current_call_duration()).max()
+        lock(&self.watches).iter().filter_map(|timer| timer.upgrade()?.current_call_duration()).max()
     }
 }
 
@@ -44,10 +60,11 @@ mod tests {
         let (entered, has_entered) = std::sync::mpsc::channel();
         let of_thread = calls.clone();
         let shard = std::thread::spawn(move || {
-            of_thread.attend();
-            vltava_storage::hang_detection::tracked(|| {
-                entered.send(()).unwrap();
-                let _ = hangs.recv();
+            of_thread.watch(|| {
+                vltava_storage::hang_detection::tracked(|| {
+                    entered.send(()).unwrap();
+                    let _ = hangs.recv();
+                });
             });
         });
         has_entered.recv().unwrap();

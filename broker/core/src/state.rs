@@ -4,6 +4,8 @@
 //! Only the reconciler writes the image and the partitions; everything else reads snapshots.
 
 pub mod consumed_offsets;
+pub mod outstanding_batches;
+mod recent_map;
 pub mod refused_batches;
 pub mod schema_cache;
 pub mod verified_partitions;
@@ -13,12 +15,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use consumed_offsets::ConsumedOffsets;
+use outstanding_batches::OutstandingBatches;
 use refused_batches::RefusedBatches;
 use schema_cache::SchemaCache;
 use tokio::sync::watch;
 use verified_partitions::VerifiedPartitions;
 use vltava_access::Access;
 use vltava_metadata::Image;
+use vltava_model::batch::ProducerStamp;
 use vltava_model::configs::BrokerLimits;
 use vltava_model::configs::TopicConfig;
 use vltava_model::{
@@ -82,6 +86,7 @@ vltava_model::send_and_sync! {
         /// Partitions led here that are known to be part of a transaction.
         pub verified_partitions: VerifiedPartitions,
         pub refused_batches: RefusedBatches,
+        pub outstanding_batches: OutstandingBatches,
         /// Offsets that retention waits for, as of its last run.
         pub consumed: ArcSwap<ConsumedOffsets>,
         pub schemas: SchemaCache,
@@ -154,6 +159,7 @@ impl BrokerState {
             links,
             verified_partitions: VerifiedPartitions::default(),
             refused_batches: RefusedBatches::default(),
+            outstanding_batches: OutstandingBatches::default(),
             consumed: ArcSwap::default(),
             schemas: SchemaCache::default(),
             metrics: BrokerMetrics::default(),
@@ -178,6 +184,12 @@ impl BrokerState {
         // Only the config file limits gRPC, because a mistaken dynamic value can only be undone through it.
         state.connection_limits.set_address_max(state.limits().connections_per_address as usize);
         Ok(state)
+    }
+
+    /// See [`OutstandingBatches::record_refusal`].
+    pub fn record_refused_batch(&self, partition: TopicPartition, stamp: ProducerStamp) {
+        let expiration = self.limits().producer_expiration;
+        self.outstanding_batches.record_refusal(partition, stamp, expiration, std::time::Instant::now());
     }
 
     pub fn limits(&self) -> BrokerLimits {

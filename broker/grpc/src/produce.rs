@@ -46,6 +46,18 @@ pub struct AppendOutcome {
 }
 
 impl PendingAppend {
+    fn new(
+        state: &BrokerState,
+        request: &ProduceRequest,
+        mut append: append::PendingAppend,
+        sequence: Option<BatchSequence>,
+    ) -> Self {
+        if let Ok(topic) = topic_ref(&request.topic_id, &request.topic) {
+            append = append.with_sequence(state, topic, PartitionIndex::new(request.partition), sequence);
+        }
+        Self { correlation_id: request.correlation_id, aborts: aborts(request), append }
+    }
+
     async fn outcome(self, state: &BrokerState) -> AppendOutcome {
         let correlation_id = self.correlation_id;
         let result = self.append.wait(state).await;
@@ -95,7 +107,6 @@ pub async fn append_once(
     let state = &transactions.state;
     memory.apply_quota(caller, length(request.payload.as_ref())).await;
     await_metadata(state, caller, &request.topic_id, &request.topic, Some(request.partition)).await;
-    let correlation_id = request.correlation_id;
     let now = Instant::now();
     let sequence = batch_sequence(None, &request);
     let payload = request.payload.take();
@@ -107,9 +118,7 @@ pub async fn append_once(
         }
         Err(refusal) => append::refused(refusal),
     };
-    PendingAppend { correlation_id, aborts: aborts(&request), append: append.with_sequence(sequence) }
-        .outcome(state)
-        .await
+    PendingAppend::new(state, &request, append, sequence).outcome(state).await
 }
 
 /// A stream's request in flight, with its memory permits. Responses must be awaited in request order.
@@ -169,7 +178,6 @@ pub async fn stream(
         let permit = bytes.clone().acquire_many_owned(kib).await.expect("the semaphore is never closed");
         let shared_permit = memory.take_or_acquire(state, length).await;
         await_metadata(state, &caller, &request.topic_id, &request.topic, Some(request.partition)).await;
-        let correlation_id = request.correlation_id;
         let now = Instant::now();
         let append = match prepare_append(&transactions, &caller, &request, payload.as_ref()).await {
             Ok(append) => {
@@ -178,11 +186,7 @@ pub async fn stream(
             }
             Err(refusal) => append::refused(refusal),
         };
-        let pending = PendingAppend {
-            correlation_id,
-            aborts: aborts(&request),
-            append: append.with_sequence(sequence),
-        };
+        let pending = PendingAppend::new(state, &request, append, sequence);
         slot.send(Ok(InFlightRequest { pending, _stream_permit: permit, _shared_permit: shared_permit }));
         let wait = quotas::record_bytes(&caller, QuotaKey::ProducerByteRate, length);
         if !wait.is_zero() {

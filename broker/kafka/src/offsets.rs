@@ -1,9 +1,10 @@
 //! ListOffsets and DeleteRecords.
 
+use futures_util::future::join_all;
 use vltava_broker_core::requests::offsets::{self, OffsetLookup, OffsetSpec};
 use vltava_broker_core::requests::read::Isolation;
 use vltava_broker_core::requests::{Operation, TopicRef, target};
-use vltava_kafka::messages::delete_records_request::DeleteRecordsRequest;
+use vltava_kafka::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest};
 use vltava_kafka::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
@@ -16,6 +17,9 @@ use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal};
 use super::context::Context;
 use super::errors::{self, NONE};
 use super::fields::{epoch, isolation, offset, partition};
+
+/// How many partitions of a DeleteRecords request wait for their disks and followers together.
+const CONCURRENT_DELETIONS: usize = 64;
 
 /// Converts a timestamp; negative ones are Kafka's special values.
 fn parse_timestamp(timestamp: i64) -> Result<OffsetSpec, Refusal> {
@@ -81,26 +85,34 @@ pub async fn delete_records(context: &Context, request: DeleteRecordsRequest) ->
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for requested in &topic.partitions {
-            let deleted = async {
-                let before = match requested.offset {
-                    -1 => None,
-                    offset => Some(Offset::new(u64::try_from(offset).map_err(|_| {
-                        Refusal::new(ErrorCode::OffsetOutOfRange, "an offset must not be below -1")
-                    })?)),
-                };
-                let name = TopicRef::named(&topic.name);
-                let index = partition(requested.partition_index)?;
-                offsets::delete_records(&context.state, &context.caller, name, index, before).await
-            };
-            let deleted = deleted.await;
-            partitions.push(DeleteRecordsPartitionResult {
-                partition_index: requested.partition_index,
-                low_watermark: deleted.as_ref().map_or(-1, |start| offset(*start)),
-                error_code: deleted.as_ref().map_or_else(errors::code, |_| NONE),
-            });
+        for requested in topic.partitions.chunks(CONCURRENT_DELETIONS) {
+            partitions.extend(join_all(requested.iter().map(|it| delete_in(context, &topic.name, it))).await);
         }
         topics.push(DeleteRecordsTopicResult { name: topic.name, partitions });
     }
     DeleteRecordsResponse { topics, ..DeleteRecordsResponse::default() }
+}
+
+async fn delete_in(
+    context: &Context,
+    topic: &str,
+    requested: &DeleteRecordsPartition,
+) -> DeleteRecordsPartitionResult {
+    let deleted = async {
+        let before =
+            match requested.offset {
+                -1 => None,
+                offset => Some(Offset::new(u64::try_from(offset).map_err(|_| {
+                    Refusal::new(ErrorCode::OffsetOutOfRange, "an offset must not be below -1")
+                })?)),
+            };
+        let index = partition(requested.partition_index)?;
+        offsets::delete_records(&context.state, &context.caller, TopicRef::named(topic), index, before).await
+    };
+    let deleted = deleted.await;
+    DeleteRecordsPartitionResult {
+        partition_index: requested.partition_index,
+        low_watermark: deleted.as_ref().map_or(-1, |start| offset(*start)),
+        error_code: deleted.as_ref().map_or_else(errors::code, |_| NONE),
+    }
 }

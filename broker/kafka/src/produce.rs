@@ -152,7 +152,9 @@ async fn submit_all(
                 }
                 Err(refusal) => append::refused(refusal.clone()),
             };
-            partitions.push((data.index, pending.with_sequence(sequence)));
+            let index = PartitionIndex::new(data.index.max(0).cast_unsigned());
+            let sequence = sequence.filter(|_| data.index >= 0);
+            partitions.push((data.index, pending.with_sequence(&context.state, requested, index, sequence)));
         }
         topics.push(TopicAppends { partitions, id: topic.topic_id, name: topic.name });
     }

@@ -263,6 +263,12 @@ impl Sequence {
     pub const fn advance(self, records: u32) -> Self {
         Self(((self.0 as u64 + records as u64) & i32::MAX as u64) as u32)
     }
+
+    /// Whether `other` lies ahead, by less than half of all numbers, so that a wrap-around does not matter.
+    pub const fn precedes(self, other: Self) -> bool {
+        let distance = other.0.wrapping_sub(self.0) & i32::MAX as u32;
+        distance != 0 && distance < 1 << 30
+    }
 }
 
 impl ProducerId {
@@ -295,5 +301,7 @@ mod tests {
         assert_eq!(Sequence::new(7).advance(3), Sequence::new(10));
         assert_eq!(Sequence::new(i32::MAX as u32).advance(1), Sequence::ZERO);
         assert_eq!(Sequence::new(i32::MAX as u32 - 1).advance(5), Sequence::new(3));
+        let last = Sequence::new(i32::MAX as u32);
+        assert!(last.precedes(Sequence::ZERO) && !Sequence::ZERO.precedes(last) && !last.precedes(last));
     }
 }

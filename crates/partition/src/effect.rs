@@ -105,12 +105,14 @@ pub enum Effect {
         base_offset: Offset,
         end_offset: Offset,
     },
-    /// Truncate the log, and drop all leader epochs that begin at or after `to`, even if the log already ends
-    /// there.
+    /// Truncate the log, and drop all leader epochs that begin at or after `to`.
     Truncate {
-        /// The new log end.
+        /// The new log end, below the current one.
         to: Offset,
     },
+    /// Drop the leader epoch that begins at the log end. No record is removed, so syncs in flight still count,
+    /// and the change need not be durable: after a crash, the logs are compared again.
+    DropEmptyEpoch,
     /// Delete the whole log with its leader epochs, and restart it empty.
     StartAt {
         /// The new log start and log end.

@@ -309,7 +309,12 @@ impl Follower {
     }
 
     fn truncate(&mut self, ctx: &mut Context, to: Offset) {
-        if self.may_truncate(ctx, to) {
+        if to == ctx.log.offsets().log_end {
+            // The usual case of a former leader that got no record.
+            ctx.log.drop_empty_epoch();
+            ctx.emit(Effect::DropEmptyEpoch);
+            self.subscribe(ctx);
+        } else if self.may_truncate(ctx, to) {
             ctx.log.truncate(to);
             ctx.emit(Effect::Truncate { to });
             self.subscribe(ctx);

@@ -195,6 +195,10 @@ impl LogState {
         self.offsets.log_end = end;
     }
 
+    pub(crate) fn drop_empty_epoch(&mut self) {
+        self.epochs.truncate_to(self.offsets.log_end);
+    }
+
     pub(crate) fn truncate(&mut self, to: Offset) {
         let offsets = &mut self.offsets;
         assert!(offsets.log_start <= to && to <= offsets.log_end, "cannot truncate to {to}: {offsets:?}");

@@ -1,5 +1,6 @@
 //! Runs many blocking calls at once, for disks that are slow to complete one but accept many.
 
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use crate::lock::lock;
@@ -42,6 +43,25 @@ pub fn try_for_each_concurrently<T: Send + 'static, E: Send + 'static>(
         }
     }
     std::mem::replace(&mut lock(&work).result, Ok(()))
+}
+
+/// Like [`try_for_each_concurrently`], but makes every call, and returns the results in the order of the items.
+pub fn map_concurrently<T: Send + 'static, R: Send + 'static>(
+    name: &str,
+    threads: usize,
+    items: Vec<T>,
+    act: impl Fn(T) -> R + Send + Sync + 'static,
+) -> Vec<R> {
+    let results = Arc::new(Mutex::new(Vec::from_iter(items.iter().map(|_| None))));
+    let slots = Arc::clone(&results);
+    let numbered = items.into_iter().enumerate().collect();
+    let Ok(()) = try_for_each_concurrently(name, threads, numbered, move |(index, item): (usize, T)| {
+        let result = act(item);
+        lock(&slots)[index] = Some(result);
+        Ok::<(), Infallible>(())
+    });
+    let results = std::mem::take(&mut *lock(&results));
+    results.into_iter().flatten().collect()
 }
 
 fn drain<T: Send, E: Send>(work: &Mutex<Work<T, E>>, act: &impl Fn(T) -> Result<(), E>) {

@@ -7,7 +7,7 @@
 //! | instead of | use |
 //! |---|---|
 //! | `thread::spawn`, `JoinHandle::join` | [`spawn`], [`JoinHandle::join`] |
-//! | `thread::scope` | [`try_for_each_concurrently`] |
+//! | `thread::scope` | [`try_for_each_concurrently`], [`map_concurrently`] |
 //! | a channel's `recv`, `recv_timeout` | those of a [`queue`] |
 //! | `select!` over several channels | one [`Notifier`] for their [`queue`]s |
 //! | `Condvar` | [`ChangeSignal`] |
@@ -29,7 +29,7 @@ mod simulator;
 mod thread;
 
 pub use change_signal::ChangeSignal;
-pub use concurrent::try_for_each_concurrently;
+pub use concurrent::{map_concurrently, try_for_each_concurrently};
 pub use idle_hook::{run_idle_hook, set_idle_hook};
 pub use lock::{lock, read, write};
 pub use notifier::Notifier;

@@ -1,4 +1,4 @@
-//! An idempotent producer's pipeline in which one batch gets a retriable error.
+//! An idempotent producer's pipeline in which one batch gets a retriable error, or that its partition does not know.
 
 use bytes::Bytes;
 use vltava_kafka::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -51,10 +51,11 @@ fn a_retriable_refusal_is_not_followed_by_a_sequence_error() {
         .cli(&["topics", "create", TOPIC, "--replica-assignment", "2:1", "--config", "min.insync.replicas=1"])
         .ok();
     cluster.wait_for_propagation();
-    assert_eq!([1, 2].map(&mut produce), [unknown_topic; 2]);
-    assert_eq!(abandoned(1)[0], unknown_topic[0], "each Kafka connection has its own pipeline");
+    let retry = [Some(ErrorCode::NotEnoughReplicas), Some(ErrorCode::ThrottlingQuotaExceeded)];
+    assert_eq!([1, 2].map(&mut produce), [retry; 2]);
     assert_eq!([0, 1, 2].map(&mut produce), [[None; 2]; 3]);
     assert_eq!(produce(9), [Some(ErrorCode::OutOfOrderSequenceNumber); 2]);
+    assert_eq!(abandoned(1), [None; 2], "it is a duplicate by now");
 
     // The next leader cannot know what this one has refused.
     drop((abandoned, produce));
@@ -62,4 +63,21 @@ fn a_retriable_refusal_is_not_followed_by_a_sequence_error() {
     cluster.wait_isr(TOPIC, 0, 1);
     let expected = [ErrorCode::NotLeaderOrFollower, ErrorCode::OutOfOrderSequenceNumber];
     assert_eq!([9, 9].map(connect(&cluster, 1)), expected.map(|code| [Some(code); 2]));
+}
+
+#[test]
+fn a_producer_continues_in_a_recreated_topic_but_overtakes_no_refused_batch() {
+    let cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
+    let mut produce = connect(&cluster, 1);
+    cluster.cli(&["topics", "create", TOPIC]).ok();
+    assert_eq!([0, 1].map(&mut produce), [[None; 2]; 2]);
+    cluster.cli(&["topics", "delete", TOPIC, "--yes"]).ok();
+    cluster.cli(&["topics", "create", TOPIC, "--config", "max.message.bytes=61"]).ok();
+
+    // This refusal comes before the batch reaches its partition.
+    assert_eq!(produce(2), [Some(ErrorCode::MessageTooLarge); 2]);
+    cluster.cli(&["configs", "alter", "--topic", TOPIC, "--delete-config", "max.message.bytes"]).ok();
+    let retry = [Some(ErrorCode::NotEnoughReplicas), Some(ErrorCode::ThrottlingQuotaExceeded)];
+    assert_eq!([3, 3].map(&mut produce), [retry; 2]);
+    assert_eq!([2, 3].map(&mut produce), [[None; 2]; 2]);
 }

@@ -38,6 +38,11 @@ impl Directories {
         frames.retain(|(_, partition), _| waiting.contains(partition));
     }
 
+    /// The memory that a log's journal frames take while it is opened.
+    pub fn replay_bytes(&self, id: DirectoryId, partition: TopicPartition) -> usize {
+        lock(&self.frames).get(&(id, partition)).map_or(0, StoredFrames::size_bytes)
+    }
+
     /// Keeps the frames of a log that could not be opened until there is disk space.
     pub(super) fn postpone(&self, id: DirectoryId, partition: TopicPartition, frames: StoredFrames) {
         if !frames.is_empty() {

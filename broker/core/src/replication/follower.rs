@@ -515,6 +515,9 @@ async fn handle_reply(burst: &mut CommandBurst, slots: &mut Slots, reply: Follow
     let Some(followed) = slots.by_slot.get(&reply.slot).cloned() else { return };
     let response = match reply.outcome {
         Some(follow_reply::Outcome::Accepted(mark)) => {
+            if !reply.producers.is_empty() {
+                send_to_shard(burst, &followed, LeaderResponse::Producers(reply.producers)).await;
+            }
             let accepted = LeaderResponse::Watermark {
                 high_watermark: Offset::new(mark.high_watermark),
                 log_start: Offset::new(mark.log_start_offset),

@@ -259,9 +259,9 @@ impl StreamReader {
             self.send_to_sender(SenderCommand::Leave(slot)).await?;
         }
         match self.subscribe(&follow).await {
-            Ok(NewSubscription { handle, follower, subscription, watermark }) => {
+            Ok(NewSubscription { handle, follower, subscription, reply }) => {
                 self.slots.insert(slot, AcceptedSubscription { handle, epoch: subscription.epoch, follower });
-                self.send_to_sender(SenderCommand::Join(slot, *subscription, watermark)).await
+                self.send_to_sender(SenderCommand::Join(slot, *subscription, reply)).await
             }
             Err(reply) => self.send_to_sender(SenderCommand::Reply(FollowReply { slot, ..*reply })).await,
         }
@@ -297,7 +297,7 @@ impl StreamReader {
         }));
         handle.send_waiting(command).await;
         match response.await {
-            Ok(SubscribeOutcome::Accepted { from, high_watermark, log_start, reader }) => {
+            Ok(SubscribeOutcome::Accepted { from, high_watermark, log_start, reader, producers }) => {
                 let subscription = Subscription {
                     shared: handle.shared().clone(),
                     reader,
@@ -316,7 +316,9 @@ impl StreamReader {
                     high_watermark: high_watermark.get(),
                     log_start_offset: log_start.get(),
                 };
-                Ok(NewSubscription { handle, follower, subscription: Box::new(subscription), watermark })
+                let reply =
+                    FollowReply { producers, ..reply_with(follow_reply::Outcome::Accepted(watermark)) };
+                Ok(NewSubscription { handle, follower, subscription: Box::new(subscription), reply })
             }
             Ok(SubscribeOutcome::Diverging { epoch, end }) => {
                 let diverging = Diverging { epoch: epoch.get(), end_offset: end.get() };
@@ -336,7 +338,7 @@ struct NewSubscription {
     handle: PartitionHandle,
     follower: ReplicaIdentity,
     subscription: Box<Subscription>,
-    watermark: Watermark,
+    reply: FollowReply,
 }
 
 fn refused(code: ErrorCode, message: &str) -> Box<FollowReply> {

@@ -98,9 +98,22 @@ impl PendingAppend {
         Self { queued: queued.map_err(Box::new), sequence: None }
     }
 
-    /// Links a client's batch to its producer's other batches in flight: see [`crate::state::refused_batches`].
+    /// Links a client's batch to its producer's other batches in flight: see [`crate::state::refused_batches`] and
+    /// [`crate::state::outstanding_batches`]. Call it before the producer's next batch is begun.
     #[must_use]
-    pub fn with_sequence(self, sequence: Option<BatchSequence>) -> Self {
+    pub fn with_sequence(
+        self,
+        state: &BrokerState,
+        topic: TopicRef<'_>,
+        partition: PartitionIndex,
+        sequence: Option<BatchSequence>,
+    ) -> Self {
+        // The shard records the refusals of the batches that reach it.
+        if let (Err(_), Some(sequence)) = (&self.queued, sequence)
+            && let Some(topic) = topic.find_in(&state.image())
+        {
+            state.record_refused_batch(topic.topic_partition(partition), sequence.stamp);
+        }
         Self { sequence, ..self }
     }
 
@@ -129,13 +142,17 @@ impl QueuedAppend {
         // A shard that drops the sender has closed the partition.
         let closed = ProduceFailure::InDoubt(ErrorCode::NotLeaderOrFollower);
         let produced = reply.await.unwrap_or(Err(closed)).map_err(|unacknowledged| {
-            let code = unacknowledged.code();
-            let refusal = target::explain(state, handle.partition(), code);
-            // This lets Kafka's producers tell a log that lost their state to retention from one that has not
-            // seen them yet: they reset.
-            let log_start = (code == ErrorCode::UnknownProducerId).then(|| handle.shared().local_log_start());
+            let refusal = match unacknowledged.code() {
+                // Most clients cannot recover from this code, and here they only have to retry.
+                ErrorCode::UnknownProducerId => Refusal::new(
+                    ErrorCode::ThrottlingQuotaExceeded,
+                    "nothing was written, because the partition does not know this producer's sequence numbers: \
+                     retry all unacknowledged batches in order",
+                ),
+                code => target::explain(state, handle.partition(), code),
+            };
             let is_in_doubt = matches!(unacknowledged, ProduceFailure::InDoubt(_));
-            AppendFailure { refusal: Refusal { log_start, ..refusal }, records: Vec::new(), is_in_doubt }
+            AppendFailure { refusal, records: Vec::new(), is_in_doubt }
         })?;
         state.metrics.produce_time.observe(arrived_at.elapsed());
         Ok(AppendResult {

@@ -28,16 +28,20 @@ impl<'a> TopicRef<'a> {
     pub const fn with_id(id: TopicId) -> Self {
         Self { id: Some(id), name: "" }
     }
+
+    /// Looks the topic up without authorising anything.
+    pub fn find_in(self, image: &Image) -> Option<&Arc<TopicImage>> {
+        match self.id {
+            Some(id) => image.topic(id),
+            None => image.topic_named(self.name),
+        }
+    }
 }
 
 /// Whether the topic exists, with the partition if one is given. If not, the client's metadata may be newer
 /// than this broker's: see [`crate::controller_client::read_index`].
 pub fn is_known(image: &Image, requested: TopicRef<'_>, partition: Option<PartitionIndex>) -> bool {
-    let topic = match requested.id {
-        Some(id) => image.topic(id),
-        None => image.topic_named(requested.name),
-    };
-    topic.is_some_and(|topic| {
+    requested.find_in(image).is_some_and(|topic| {
         partition.is_none_or(|index| image.partition(TopicPartition::new(topic.id, index)).is_some())
     })
 }
@@ -296,11 +300,6 @@ pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) 
             )
         }
         ErrorCode::OutOfOrderSequenceNumber => format!("{what}: the batch's sequence number is out of order"),
-        ErrorCode::UnknownProducerId => format!(
-            "{what} rejected the batch because the producer id is unknown or has expired: get a new \
-             producer id, restart the sequence at 0, and resend the batch only if every earlier attempt \
-             got a response"
-        ),
         ErrorCode::InvalidProducerEpoch => {
             format!("{what}: the producer was fenced by a newer producer epoch")
         }

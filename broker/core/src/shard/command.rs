@@ -131,6 +131,8 @@ pub enum SubscribeOutcome {
         high_watermark: Offset,
         log_start: Offset,
         reader: LogReader,
+        /// As [`LeaderStart::producers`], for a follower whose log was reset and is still empty.
+        producers: Bytes,
     },
     /// The logs diverge.
     Diverging {
@@ -157,12 +159,14 @@ pub enum LeaderResponse {
     },
     /// The local log ends below the leader's log start.
     StartAt(LeaderStart),
+    /// The state of the producers at the start of the empty local log. A crash may have interrupted its reset.
+    Producers(Bytes),
 }
 
-/// Where a follower begins anew.
+/// Where a follower's log restarts.
 pub struct LeaderStart {
     pub offset: Offset,
-    /// The state of the producers there, or nothing. A tiered topic's local log may be much shorter than their sessions.
+    /// The state of the producers there, or nothing. It outlives their batches, which they may still retry.
     pub producers: Bytes,
 }
 

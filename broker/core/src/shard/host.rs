@@ -6,6 +6,7 @@ mod effects;
 mod flush;
 mod follower_reads;
 mod handover;
+mod log_change;
 mod maintenance;
 mod marker_fence;
 mod mirror_guard;
@@ -24,7 +25,7 @@ use vltava_commitlog::log::{Log, LogReader};
 use vltava_model::batch::Batch;
 use vltava_model::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId, TopicPartition};
 use vltava_partition::{
-    AppendStatus, Effect, Event, FollowerProgress, FollowerSubscribe, LeaderData, Partition, ReplicaIdentity,
+    AppendStatus, Event, FollowerProgress, FollowerSubscribe, LeaderData, Partition, ReplicaIdentity,
     ReplicaRole, RequestToken, Time,
 };
 
@@ -32,6 +33,7 @@ use self::ack_timer::AckTimer;
 use self::flush::{EpochSaveState, FlushState};
 use self::follower_reads::FollowerReads;
 use self::handover::Handover;
+pub(super) use self::log_change::{Continuation, LogChange};
 use self::marker_fence::MarkerAttempt;
 use super::command::{
     Assign, DeletionOrigin, LeaderResponse, LeaderStart, ProduceAck, ProduceFailure, Subscribe,
@@ -135,6 +137,8 @@ pub struct Host {
     /// The latest marker request for each producer in this leader epoch.
     marker_attempts: BTreeMap<ProducerId, MarkerAttempt>,
     handover: Option<Handover>,
+    /// Whether a [`LogChange`] is queued. The state machine may be ahead of the log then.
+    has_pending_change: bool,
 }
 
 impl Host {
@@ -170,6 +174,7 @@ impl Host {
             follower_starts: BTreeMap::new(),
             marker_attempts: BTreeMap::new(),
             handover: None,
+            has_pending_change: false,
         }
     }
 
@@ -239,7 +244,10 @@ impl Host {
         self.note_untiered_start(&assign);
         self.assign = assign;
         self.configure_log();
-        let is_usable = self.apply_cuts(turn);
+        let cut = self.pending_cut();
+        if cut.is_some() {
+            self.stop(turn);
+        }
         self.schedule_flush(turn);
         if before != after {
             if before.durability != after.durability {
@@ -247,9 +255,13 @@ impl Host {
             }
             self.step(turn, Event::Configured(after), Payload::default());
         }
-        if !is_usable {
-            return;
+        match cut {
+            Some(to) => self.apply_cut(turn, to),
+            None => self.apply_assignment(turn),
         }
+    }
+
+    fn apply_assignment(&mut self, turn: &mut Turn<'_>) {
         let assignment = assignment(&self.assign);
         let role = self.machine.role();
         self.step(turn, Event::Assigned(assignment), Payload::default());
@@ -274,7 +286,7 @@ impl Host {
         match self.log.sync_point() {
             Ok(point) => {
                 let body = EntryBody::Sync { end_offset: self.log.log_end(), segments: point.files };
-                self.journal(turn, self.epoch(), body);
+                self.journal(turn, body);
             }
             Err(error) => turn.handle_error_later(self.partition, self.directory, &error),
         }
@@ -291,13 +303,8 @@ impl Host {
         self.run_effects(turn, effects, payload);
     }
 
-    /// Runs the effects of one or more events.
-    fn run_effects(&mut self, turn: &mut Turn<'_>, mut effects: Vec<Effect>, mut payload: Payload) {
-        payload.acks = turn.take_acks();
-        for effect in effects.drain(..) {
-            self.run(turn, effect, &mut payload);
-        }
-        turn.return_effects(effects);
+    /// Publishes the result of a step whose effects have all run, and completes its requests.
+    fn end_step(&mut self, turn: &mut Turn<'_>, mut payload: Payload) {
         // After a failure the state machine is ahead of the log. It is corrected right after this; until then
         // its offsets must not be published.
         let is_done = payload.status == StepStatus::Ok;
@@ -517,8 +524,28 @@ impl Host {
                 payload.producers = producers;
                 Event::LeaderStartAt { leader_epoch, log_start: offset }
             }
+            LeaderResponse::Producers(producers) => {
+                return self.restore_producers(turn, leader_epoch, producers);
+            }
         };
         self.step(turn, event, payload);
+    }
+
+    fn restore_producers(&mut self, turn: &mut Turn<'_>, leader_epoch: LeaderEpoch, producers: Bytes) {
+        let is_following =
+            matches!(self.machine.role(), ReplicaRole::Following { epoch, .. } if epoch == leader_epoch);
+        if is_following && self.log.producers().is_empty() {
+            self.change_log(
+                turn,
+                None,
+                move |log| log.restore_producers(&producers),
+                |host, turn, result| {
+                    if let Err(error) = result {
+                        turn.handle_error_later(host.partition, host.directory, &error);
+                    }
+                },
+            );
+        }
     }
 
     /// Suspends appends temporarily, and tells the other replicas.
@@ -543,7 +570,7 @@ impl Host {
             tracing::info!(partition = self.shared.name(), "appends resume");
             self.step(turn, Event::AppendStatusChanged(AppendStatus::Writable), Payload::default());
             if self.pending_cut().is_some() {
-                self.assign(turn, self.assign.clone());
+                return self.assign(turn, self.assign.clone());
             }
         }
         self.step(turn, Event::Tick, Payload::default());
@@ -569,6 +596,14 @@ impl Host {
     pub fn durable(&mut self, turn: &mut Turn<'_>, mark: Durable) {
         self.in_flight -= 1;
         self.step(turn, Event::Durable(mark.up_to), Payload::default());
+    }
+
+    /// Stops a replica that moves or is deleted. Waiting clients get the error of a leader change, because some
+    /// libraries pass a storage error on to the application.
+    pub fn leave(&mut self, turn: &mut Turn<'_>) {
+        self.shared.set_leaving(true);
+        self.step(turn, Event::Isolated, Payload::default());
+        self.stop(turn);
     }
 
     /// Takes the replica offline.

@@ -96,6 +96,8 @@ pub struct PartitionShared {
     is_deleted: AtomicBool,
     is_restoring: AtomicBool,
     is_isolated: AtomicBool,
+    /// Whether the replica is stopped because it moves, and not because its storage has failed.
+    is_leaving: AtomicBool,
     role: ArcSwap<ReplicaRole>,
     read_replicas: ArcSwap<Vec<ReadReplica>>,
     /// Set by reads at a follower, and cleared by the shard.
@@ -118,6 +120,7 @@ impl PartitionShared {
             is_deleted: AtomicBool::new(false),
             is_restoring: AtomicBool::new(false),
             is_isolated: AtomicBool::new(false),
+            is_leaving: AtomicBool::new(false),
             role: ArcSwap::from_pointee(ReplicaRole::Offline),
             read_replicas: ArcSwap::default(),
             has_follower_read: AtomicBool::new(false),
@@ -327,6 +330,11 @@ impl PartitionShared {
         }
     }
 
+    /// While this is set, clients of an offline replica get the error of a leader change.
+    pub fn set_leaving(&self, is_leaving: bool) {
+        self.is_leaving.store(is_leaving, Ordering::Release);
+    }
+
     /// Called by the shard.
     pub fn set_role(&self, role: ReplicaRole) {
         self.role.store(Arc::new(role));
@@ -437,6 +445,9 @@ impl PartitionShared {
                 _ => Ok((*epoch, *epoch_start, reader)),
             },
             ReplicaRole::Following { .. } => Err(ErrorCode::NotLeaderOrFollower),
+            ReplicaRole::Offline if self.is_leaving.load(Ordering::Acquire) => {
+                Err(ErrorCode::NotLeaderOrFollower)
+            }
             ReplicaRole::Offline => Err(ErrorCode::KafkaStorageError),
         }
     }

@@ -15,6 +15,7 @@ use vltava_threads::queue::Receiver;
 
 use super::group::{self, Completion, JournalGroups};
 use super::handle::ShardHandle;
+use super::host::LogChange;
 use super::shared::is_missing;
 use super::standby::ShardSender;
 use crate::damage_tracker::Cause;
@@ -69,6 +70,8 @@ pub(super) struct TurnResources {
     pub effects: Vec<Effect>,
     pub acks: Vec<Ack>,
     pub deferred: Vec<DeferredWork>,
+    /// At most one for each host.
+    pub changes: VecDeque<LogChange>,
     pub done: ShardSender<Completion>,
     pub completions: Arc<Receiver<Completion>>,
     pub stash: VecDeque<Completion>,
@@ -205,6 +208,10 @@ impl Turn<'_> {
     /// Defers telling the state machine that the whole log is durable.
     pub fn settled_later(&mut self, partition: TopicPartition) {
         self.resources.deferred.push(DeferredWork::Settled(partition));
+    }
+
+    pub(super) fn queue_change(&mut self, change: LogChange) {
+        self.resources.changes.push_back(change);
     }
 
     pub fn set_flush_timer(&mut self, at: Time, partition: TopicPartition) {

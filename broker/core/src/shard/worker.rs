@@ -1,6 +1,7 @@
 //! The state of a shard: processes commands and completions in turns, and submits each turn's changes to the
 //! journals.
 
+mod log_changes;
 mod maintenance;
 mod open;
 mod swap;
@@ -19,7 +20,7 @@ use vltava_threads::queue::{self, Disconnected, Receiver};
 use super::command::{Assign, Command, Produce, ProduceFailure, SubscribeOutcome};
 use super::group::{Completion, JournalGroups};
 use super::handle::ShardHandle;
-use super::host::{Host, Payload};
+use super::host::{Continuation, Host, Payload};
 use super::standby::ShardSender;
 use super::turn::{DeferredWork, RESUBMIT_DELAY, Turn, TurnResources};
 use crate::directories::DeletedFiles;
@@ -44,6 +45,10 @@ pub struct Worker {
     commands: Arc<Receiver<Command>>,
     resources: TurnResources,
     hosts: HashMap<TopicPartition, Host>,
+    /// For the hosts whose log changes have been applied.
+    continuations: VecDeque<(TopicPartition, Continuation)>,
+    /// The replicas that [`Self::open_queued`] opens together.
+    opening: Vec<open::OpenRequest>,
     paused: BTreeMap<TopicPartition, swap::PausedReplica>,
     /// The assignments of offline replicas: damaged ones, and those that wait for disk space.
     offline: BTreeMap<TopicPartition, Assign>,
@@ -91,6 +96,7 @@ impl Worker {
             effects: Vec::new(),
             acks: Vec::new(),
             deferred: Vec::new(),
+            changes: VecDeque::new(),
             done: ShardSender::new(done, shard.standby().clone()),
             completions: Arc::new(completions),
             stash: VecDeque::new(),
@@ -106,6 +112,8 @@ impl Worker {
             commands: Arc::new(commands),
             resources,
             hosts: HashMap::new(),
+            continuations: VecDeque::new(),
+            opening: Vec::new(),
             paused: BTreeMap::new(),
             offline: BTreeMap::new(),
             awaiting_space: BTreeSet::new(),
@@ -163,6 +171,7 @@ impl Worker {
             was_idle = false;
         }
         self.append_produced();
+        self.finish_log_changes();
         // Peers first: their latency is higher than the disk's.
         self.resources.notify_peers(&self.state);
         if !was_idle {
@@ -240,9 +249,17 @@ impl Worker {
         (&mut self.hosts, turn)
     }
 
-    /// Runs `act` on a partition's host, then the work that it deferred. Returns `false` if there is no such
-    /// host.
+    /// Runs `act` on a partition's host, after its pending log change. Returns `false` if there is no such host.
     fn with_host(&mut self, partition: TopicPartition, act: impl FnOnce(&mut Host, &mut Turn<'_>)) -> bool {
+        let has_changes = !self.resources.changes.is_empty() || !self.continuations.is_empty();
+        if has_changes && self.hosts.get(&partition).is_some_and(Host::has_pending_change) {
+            self.finish_log_changes();
+        }
+        self.enter_host(partition, act)
+    }
+
+    /// Runs `act` on a partition's host, then the work that it deferred.
+    fn enter_host(&mut self, partition: TopicPartition, act: impl FnOnce(&mut Host, &mut Turn<'_>)) -> bool {
         let (hosts, mut turn) = self.parts();
         let Some(host) = hosts.get_mut(&partition) else { return false };
         act(host, &mut turn);
@@ -252,7 +269,7 @@ impl Worker {
         true
     }
 
-    /// Separate from [`Self::with_host`], which is instantiated for each closure and would recurse endlessly
+    /// Separate from [`Self::enter_host`], which is instantiated for each closure and would recurse endlessly
     /// at compile time.
     fn run_deferred(&mut self, deferred: DeferredWork) {
         match deferred {
@@ -291,6 +308,10 @@ impl Worker {
     }
 
     fn complete(&mut self, completion: Completion) {
+        if self.is_awaited_by_log_change(&completion) {
+            self.resources.stash.push_front(completion);
+            return self.finish_log_changes();
+        }
         match completion {
             Completion::Group { directory, outcome: Ok(marks) } => {
                 for mark in marks {
@@ -345,6 +366,7 @@ impl Worker {
             self.with_host(partition, Host::tick);
         }
         self.retry_recreate();
+        self.finish_log_changes();
         if !is_idle {
             return TICK;
         }
@@ -374,6 +396,7 @@ impl Worker {
                 }
             }
             Command::Assign { mut partitions, done } => {
+                self.finish_log_changes();
                 partitions.iter_mut().for_each(|assign| self.finish_swap(assign));
                 partitions.retain(|assign| !self.paused.contains_key(&assign.partition));
                 partitions.iter().for_each(|assign| self.abandon_failed_replica(assign));
@@ -381,6 +404,7 @@ impl Worker {
                 for assign in partitions {
                     self.assign(assign);
                 }
+                self.open_queued();
                 self.groups.submit(&self.state.directories, &self.resources.done);
                 self.save_points();
                 let _ = done.send(());
@@ -411,6 +435,7 @@ impl Worker {
                 let _ = reply.send(is_installed);
             }
             Command::PrepareSwap { partition, target, copy, reply } => {
+                self.finish_log_changes();
                 if let Some(outcome) = self.prepare_swap(partition, target, copy) {
                     // The receiver is gone when the broker stops.
                     let _ = reply.send(outcome);
@@ -424,6 +449,7 @@ impl Worker {
             Command::DirectoryFailed { directory } => self.fail_directory(directory),
             Command::Maintain { retention } => self.maintain(retention),
             Command::Close { done } => {
+                self.finish_log_changes();
                 self.close();
                 let _ = done.send(());
                 return LoopControl::Exit;
@@ -489,6 +515,9 @@ impl Worker {
 
     fn remove(&mut self, partitions: &[TopicPartition]) {
         partitions.iter().for_each(|partition| self.cancel_swap(*partition));
+        for partition in partitions {
+            self.with_host(*partition, Host::leave);
+        }
         self.forget_replicas(partitions);
         // A replica that was never opened, for damage or lack of space, still has files.
         self.free_later(self.state.directories.delete(partitions));

@@ -3,7 +3,6 @@
 //! A producer has several batches in flight, so the one after a refused batch leaves a gap. librdkafka responds to
 //! a sequence error by renumbering all its unacknowledged batches, including those that are already in a log.
 
-use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Mutex;
 
@@ -12,12 +11,15 @@ use vltava_model::locking::MutexExt;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorClass, ErrorCode, Refusal, Sequence};
 
+use super::recent_map::RecentMap;
+
 /// An entry survives at least this many later refusals. It is needed only until the producer's next response.
 const GENERATION_ENTRIES: usize = 100_000;
 
 /// The place of a batch among those that one producer sends to one partition on one connection.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchSequence {
+    pub stamp: ProducerStamp,
     start: SequenceKey,
     next: SequenceKey,
 }
@@ -35,6 +37,7 @@ impl BatchSequence {
     pub fn new(route: impl Hash, stamp: ProducerStamp, records: u32) -> Self {
         let stream = BuildHasherDefault::<DefaultHasher>::new().hash_one((route, stamp.id, stamp.epoch));
         Self {
+            stamp,
             start: SequenceKey { stream, sequence: stamp.base_sequence },
             next: SequenceKey { stream, sequence: stamp.base_sequence.advance(records) },
         }
@@ -49,13 +52,7 @@ impl BatchSequence {
 
 /// The codes of recent retriable refusals, by the batch that follows each.
 #[derive(Default)]
-pub struct RefusedBatches(Mutex<Generations>);
-
-#[derive(Default)]
-struct Generations {
-    current: HashMap<SequenceKey, ErrorCode>,
-    previous: HashMap<SequenceKey, ErrorCode>,
-}
+pub struct RefusedBatches(Mutex<RecentMap<SequenceKey, ErrorCode, GENERATION_ENTRIES>>);
 
 impl RefusedBatches {
     /// Records a refusal, and replaces a sequence error by the retriable error that caused the gap. A producer's
@@ -64,10 +61,9 @@ impl RefusedBatches {
     /// Each refusal explains one gap. A producer that abandons the refused batch therefore gets the sequence error,
     /// which it needs to recover, at its next attempt.
     pub fn resolve(&self, batch: BatchSequence, refusal: &mut Refusal) {
-        let mut generations = self.0.locked();
-        let Generations { current, previous } = &mut *generations;
-        if let Some(code) = current.remove(&batch.start).or(previous.remove(&batch.start))
-            && matches!(refusal.code, ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId)
+        let mut codes = self.0.locked();
+        if let Some(code) = codes.remove(&batch.start)
+            && refusal.code == ErrorCode::OutOfOrderSequenceNumber
             && !seeded(SeededBug::ReportsGapAfterRefusal)
         {
             vltava_model::mark_branch!(GapAfterRefusal);
@@ -76,10 +72,7 @@ impl RefusedBatches {
             *refusal = Refusal::new(code, message);
         }
         if refusal.code.class() != ErrorClass::GiveUp {
-            if current.len() >= GENERATION_ENTRIES {
-                *previous = std::mem::take(current);
-            }
-            current.insert(batch.next, refusal.code);
+            codes.insert(batch.next, refusal.code);
         }
     }
 }
@@ -108,12 +101,10 @@ mod tests {
     #[test]
     fn all_batches_after_a_retriable_refusal_get_its_code() {
         for code in [QUEUE_FULL, ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownTopicOrPartition] {
-            for gap in [GAP, ErrorCode::UnknownProducerId] {
-                let batches = RefusedBatches::default();
-                refuse(&batches, 0, 0, code);
-                assert_eq!(refuse(&batches, 1, 10, gap), gap, "another partition");
-                assert_eq!([10, 20, 30].map(|sequence| refuse(&batches, 0, sequence, gap)), [code; 3]);
-            }
+            let batches = RefusedBatches::default();
+            refuse(&batches, 0, 0, code);
+            assert_eq!(refuse(&batches, 1, 10, GAP), GAP, "another partition");
+            assert_eq!([10, 20, 30].map(|sequence| refuse(&batches, 0, sequence, GAP)), [code; 3]);
         }
     }
 

@@ -139,10 +139,8 @@ const FINAL_REFUSALS: &[(ApiKey, &[ErrorCode], [Reaction; 3])] = &[
     (Produce, &[PolicyViolation], [Renumber, Fail, Fail]),
     (AddPartitionsToTxn, &[PolicyViolation], [Fail, Fail, Die]),
     (Produce, &[CorruptMessage], [Retry, RetryInDoubt, Fail]),
-    // These two must never follow from a transient refusal. Kafka does not send the second: it accepts any
-    // sequence number from an unknown producer, and so can lose or reorder that producer's first batch.
+    // This must never follow from a transient refusal.
     (Produce, &[OutOfOrderSequenceNumber], [Die, Renumber, Die]),
-    (Produce, &[UnknownProducerId], [Die, Renumber, Renumber]),
     (Produce, &[ProducerFenced, InvalidProducerEpoch], [Die, Fail, Die]),
     (Produce, &[InvalidProducerIdMapping], [Renumber, Die, Die]),
     (Produce, &[TransactionalIdAuthorizationFailed], [Renumber, Die, Fail]),

@@ -221,6 +221,13 @@ impl Log {
         }
     }
 
+    /// Drops the leader epoch that begins at the log's end, in memory only. After a crash, recovery ignores saved
+    /// epochs from the recovery point on, and the file is corrected before that point moves past them.
+    pub fn drop_empty_epoch(&mut self) {
+        let end = self.log_end();
+        self.epochs.truncate_to(end);
+    }
+
     /// Everything below `end` is committed: drops most of it from memory.
     pub fn commit(&mut self, end: Offset) {
         self.shared.tail().commit(end);

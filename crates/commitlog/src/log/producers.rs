@@ -28,8 +28,8 @@ pub enum ProducerCheck {
         /// The sequence number that should come next; `None` if a new producer or epoch has to begin at 0.
         expected: Option<Sequence>,
     },
-    /// The producer is not known, and this is not its first batch: an earlier one may just have been refused,
-    /// and accepting this one first would break the order.
+    /// The log does not know the producer's sequence numbers, and this is not its first batch. It may be appended
+    /// unless an earlier batch is still outstanding, which it would overtake.
     Unknown,
     /// The producer has written with a newer epoch.
     Fenced { current: ProducerEpoch },
@@ -109,9 +109,7 @@ impl Producers {
         let Some(stamp) = header.producer() else { return ProducerCheck::Append };
         let Some(state) = self.by_id.get(&stamp.id) else {
             return match stamp.base_sequence {
-                Sequence::ZERO if header.is_transactional && joined_at.is_none() => {
-                    ProducerCheck::WrongTransaction
-                }
+                _ if header.is_transactional && joined_at.is_none() => ProducerCheck::WrongTransaction,
                 Sequence::ZERO => ProducerCheck::Append,
                 _ => ProducerCheck::Unknown,
             };
@@ -127,11 +125,29 @@ impl Producers {
             _ => ProducerCheck::OutOfOrder { expected: None },
         };
         match check {
-            ProducerCheck::Append if !state.fits_transaction(header, stamp.epoch, joined_at) => {
+            ProducerCheck::Append | ProducerCheck::Unknown
+                if !state.fits_transaction(header, stamp.epoch, joined_at) =>
+            {
                 ProducerCheck::WrongTransaction
             }
             check => check,
         }
+    }
+
+    /// Whether compaction can explain the gap before an out-of-order batch. It removes the last batches of a
+    /// forgotten producer, so a replica that was copied afterwards knows only earlier ones. Producers whose newest
+    /// known batch has a timestamp above `oldest_ms` cannot have been forgotten.
+    pub fn may_lack_batches(&self, header: &BatchHeader, joined_at: Option<Offset>, oldest_ms: i64) -> bool {
+        let Some(stamp) = header.producer() else { return false };
+        let Some(state) = self.get(stamp.id) else { return false };
+        let is_superseded = |newest: &ProducedBatch| {
+            newest.timestamp_ms <= oldest_ms && newest.last_sequence.precedes(stamp.base_sequence)
+        };
+        let is_later = match state.batches.last() {
+            Some(newest) if stamp.epoch == state.epoch => is_superseded(newest),
+            newest => stamp.epoch > state.epoch && newest.is_none_or(|it| it.timestamp_ms <= oldest_ms),
+        };
+        is_later && state.fits_transaction(header, stamp.epoch, joined_at)
     }
 
     /// As [`Self::check_joined`], for a batch that follows `pending` ones, which are not in the log yet.
@@ -281,7 +297,7 @@ impl Producers {
                 marker: state.marker.filter(|marker| marker.offset < offset),
                 ..**state
             };
-            // A state without batches expects sequence 0, which is true only if there was none since the marker.
+            // A state without batches says that there was none since the marker.
             if !state.batches.is_empty() || (has_no_batches && state.marker.is_some()) {
                 below.restore(*id, state);
             }
@@ -299,7 +315,7 @@ impl Producers {
             if state.last_append_ms > oldest_ms || state.open_from.is_some() {
                 return true;
             }
-            // A producer with only a marker begins at 0, like a new one.
+            // A producer with only a marker has no batch that it could retry.
             let Some(newest) = state.batches.last().copied() else { return false };
             state.batches = RecentBatches::One(newest);
             idle.push((state.last_append_ms, *id));
@@ -314,9 +330,16 @@ impl Producers {
         }
     }
 
-    /// Whether [`Self::expire`] may have forgotten a producer. It leaves the maximum of idle ones when it does.
-    pub fn may_have_forgotten(&self) -> bool {
-        self.by_id.len() >= IDLE_PRODUCERS_MAX
+    /// Keeps at most `max` producers: those with an open transaction, and then those that wrote last.
+    pub(crate) fn keep_most_recent(&mut self, max: usize) {
+        let rank =
+            |(id, state): (ProducerId, &ProducerState)| (state.open_from.is_some(), state.last_append_ms, id);
+        let mut ranked: Vec<_> = self.iter().map(rank).collect();
+        ranked.sort_unstable();
+        for (.., id) in &ranked[..ranked.len().saturating_sub(max)] {
+            self.by_id.remove(id);
+        }
+        self.open.retain(|(_, id)| self.by_id.contains_key(id));
     }
 
     /// Lets no batch count as appended before `at_ms`.
@@ -395,10 +418,12 @@ impl ProducerState {
             };
         }
         let expected = self.batches.last().map(|newest| newest.last_sequence.advance(1));
-        if stamp.base_sequence == expected.unwrap_or(Sequence::ZERO) {
-            return ProducerCheck::Append;
+        match expected {
+            _ if stamp.base_sequence == expected.unwrap_or(Sequence::ZERO) => ProducerCheck::Append,
+            // Only a marker is left, or was written after the producer had been forgotten.
+            None => ProducerCheck::Unknown,
+            Some(_) => ProducerCheck::OutOfOrder { expected },
         }
-        ProducerCheck::OutOfOrder { expected }
     }
 }
 

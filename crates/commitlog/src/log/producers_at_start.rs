@@ -12,22 +12,39 @@ use super::log::Log;
 use super::producer_snapshot;
 use super::segment::remove_if_exists;
 
+/// The most producers that a new replica is sent: their state has to fit into a message, and takes up to 8 MB.
+const SENT_PRODUCERS_MAX: usize = 40_000;
+
 impl Log {
-    /// The state of the producers at the log start, for a replica that is to begin there. `None` if there is no snapshot of it.
-    pub fn producers_at_start(&self) -> Result<Option<Bytes>, LogError> {
+    /// The state of the producers for a replica that is to begin at `offset`: the log start, or the base of the
+    /// batch that spans it. It is empty if no producer is remembered from before.
+    pub fn producers_at_start(&self, offset: Offset) -> Result<Bytes, LogError> {
         let start = self.log_start();
-        let seed = CheckSeed::new(self.partition(), start);
-        let snapshot = producer_snapshot::read(&self.location, start)?;
+        let snapshot = match self.snapshots.contains(&start) {
+            true => producer_snapshot::read(&self.location, start)?,
+            false => None,
+        };
+        // A transaction that is open in the snapshot may have lost its marker to compaction since. The current state
+        // stands in then, and if a full disk has prevented the snapshot.
+        let snapshot = snapshot.and_then(|it| it.of_log(start, start, self.compaction.compacted_to()));
+        let mut producers = snapshot.as_ref().map_or(&self.producers, |it| &it.producers).below(offset);
+        if producers.is_empty() {
+            return Ok(Bytes::new());
+        }
+        producers.keep_most_recent(SENT_PRODUCERS_MAX);
         // The replica has none of the transactions that were aborted before.
-        Ok(snapshot.map(|it| producer_snapshot::encode(seed, start, &it.producers, None).into()))
+        Ok(producer_snapshot::encode(CheckSeed::new(self.partition(), offset), offset, &producers, None)
+            .into())
     }
 
-    /// Takes what [`Self::producers_at_start`] of another replica has returned, right after
-    /// [`Self::delete_all_and_start_at`]. Ignores the state of another offset.
+    /// Takes what [`Self::producers_at_start`] of another replica has returned, after
+    /// [`Self::delete_all_and_start_at`]. Ignores it if it is for another offset, or if this log has records or
+    /// producers of its own.
     pub fn restore_producers(&mut self, snapshot: &[u8]) -> Result<(), LogError> {
         let start = self.log_start();
         let snapshot = producer_snapshot::decode(CheckSeed::new(self.partition(), start), start, snapshot);
-        let Some(snapshot) = snapshot.filter(|_| self.log_end() == start) else { return Ok(()) };
+        let is_blank = self.log_end() == start && self.producers.is_empty();
+        let Some(snapshot) = snapshot.filter(|_| is_blank) else { return Ok(()) };
         self.producers = snapshot.producers;
         self.change(Self::save_producers_at_start)
     }

@@ -85,6 +85,11 @@ impl Log {
         self.change(|log| log.delete_expired(scope, high_watermark))
     }
 
+    /// Whether [`Self::retention`] would delete a segment or report an error. Writes nothing.
+    pub fn is_retention_due(&self, scope: RetentionScope, high_watermark: Offset) -> bool {
+        self.is_failed || !self.expired(scope, high_watermark).is_ok_and(|expired| expired.is_empty())
+    }
+
     /// Where the newest segments begin that have at least `bytes` together; the log start if all have less.
     pub fn start_of_newest(&self, bytes: u64) -> Result<Offset, LogError> {
         let view = self.shared.view.load_full();
@@ -132,17 +137,16 @@ impl Log {
     /// the first call after the deletion. `now` is monotonic, since any fixed moment; without it all are
     /// removed. After a crash the next opening does it.
     pub fn remove_deleted(&mut self, now: Option<Duration>) -> Result<(), LogError> {
-        let delay = self.config.file_delete_delay;
-        let due = match now {
-            Some(now) => {
-                let waited =
-                    |deletion: &mut PendingDeletion| now.saturating_sub(*deletion.since.get_or_insert(now));
-                let waits: Vec<Duration> = self.pending_deletions.iter_mut().map(waited).collect();
-                waits.into_iter().take_while(|waited| *waited >= delay).count()
-            }
-            None => self.pending_deletions.len(),
-        };
+        let due = self.due_deletions(now);
         if due == 0 { Ok(()) } else { self.change(|log| log.remove_pending(due)) }
+    }
+
+    /// How many segments [`Self::remove_deleted`] would remove. Like that call, it starts their delay.
+    pub fn due_deletions(&mut self, now: Option<Duration>) -> usize {
+        let Some(now) = now else { return self.pending_deletions.len() };
+        let waited = |deletion: &mut PendingDeletion| now.saturating_sub(*deletion.since.get_or_insert(now));
+        let waits: Vec<Duration> = self.pending_deletions.iter_mut().map(waited).collect();
+        waits.into_iter().take_while(|waited| *waited >= self.config.file_delete_delay).count()
     }
 
     /// Removes the files of the oldest deleted segments.

@@ -71,6 +71,17 @@ fn a_follower_truncates_where_epochs_diverge() {
 }
 
 #[test]
+fn a_former_leader_drops_its_empty_epoch_without_a_truncation() {
+    let mut harness = Harness::new(44, &[(2, 0), (7, 44)], 1);
+    harness.step(assigned(state(Some(2), 9, 1, &[2])));
+    let position = harness.machine.log_position();
+    let effects = harness.step(diverging(2, 44));
+    assert_eq!(effects[0], Effect::DropEmptyEpoch);
+    assert_eq!(subscribed(&effects), Some((44, Some(2))));
+    assert_eq!(harness.machine.log_position(), position, "syncs in flight must still count");
+}
+
+#[test]
 fn a_watermark_is_accepted_only_after_the_logs_match() {
     let mut harness = follower();
     harness.step(diverging(7, 35));

@@ -249,6 +249,10 @@ impl World {
                 return self.append(id, base_offset, records);
             }
             Effect::Truncate { to } => self.node(id).disk.write(Op::Truncate(to)),
+            Effect::DropEmptyEpoch => {
+                let disk = &mut self.node(id).disk;
+                disk.write(Op::Truncate(disk.written.end()));
+            }
             Effect::StartAt { offset } => self.node(id).disk.write(Op::StartAt(offset)),
             Effect::AssignEpoch { epoch, start } => self.node(id).disk.write(Op::AssignEpoch(epoch, start)),
             Effect::AdvanceLogStart { to } => self.node(id).disk.write(Op::AdvanceStart(to)),

@@ -290,6 +290,11 @@ impl MemoryStorage {
 }
 
 impl PausedSyncs {
+    /// How many calls are blocked, by any pause.
+    pub fn blocked_calls(&self) -> usize {
+        self.storage.state().blocked
+    }
+
     /// Waits until a call is blocked.
     pub fn wait_until_blocked(&self) {
         let mut state = self.storage.state();

@@ -69,7 +69,7 @@ impl Credit {
 pub(super) enum SenderCommand {
     /// A subscription was accepted, in this slot. Its reply goes out in the same step: a follower drops batches that
     /// overtake the reply, and would notice that only at the next append, which may wait for this very follower.
-    Join(u32, Subscription, Watermark),
+    Join(u32, Subscription, FollowReply),
     /// The follower unsubscribed.
     Leave(u32),
     /// Any other response, ordered after all earlier messages.
@@ -171,9 +171,8 @@ impl Sender {
 
     fn handle(&mut self, command: SenderCommand, message: &mut LeaderMessage) {
         match command {
-            SenderCommand::Join(slot, subscription, watermark) => {
-                let outcome = Some(follow_reply::Outcome::Accepted(watermark));
-                message.replies.push(FollowReply { slot, outcome, ..FollowReply::default() });
+            SenderCommand::Join(slot, subscription, reply) => {
+                message.replies.push(FollowReply { slot, ..reply });
                 self.slots.insert(slot, subscription);
                 // Another task's mark could overtake this command and be dropped, and an idle partition has no next one.
                 self.wake.mark(slot);

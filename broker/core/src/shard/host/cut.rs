@@ -6,7 +6,7 @@
 use vltava_metadata::LogCut;
 use vltava_model::Offset;
 
-use super::{Host, Payload};
+use super::Host;
 use crate::shard::convert::{local_log, settings};
 use crate::shard::turn::Turn;
 
@@ -17,33 +17,32 @@ impl Host {
         (limit.max(self.log.log_start()) < self.log.log_end()).then_some(limit)
     }
 
-    /// Returns `false` if the replica has to stay offline. After a full disk, a tick tries again.
-    pub(super) fn apply_cuts(&mut self, turn: &mut Turn<'_>) -> bool {
-        let Some(to) = self.pending_cut() else { return true };
-        self.stop(turn);
+    /// Truncates a stopped replica, and then applies its assignment. It stays offline if that fails; after a full
+    /// disk, a tick tries again.
+    pub(super) fn apply_cut(&mut self, turn: &mut Turn<'_>, to: Offset) {
         if turn.state.directories.has_failed(self.directory) {
-            return false;
+            return;
         }
         // A resync rules this out for the replicas that it can reach.
         if to < self.log.log_start().max(self.log.compaction_reach()) {
             let reason = format!(
                 "a resync truncated the partition to offset {to}, and this replica was cleaned beyond it"
             );
-            turn.discard_later(self.partition, reason);
-            return false;
+            return turn.discard_later(self.partition, reason);
         }
         tracing::warn!(partition = self.shared.name(), from = %self.log.log_end(), %to, "truncating the log for a mirror resync");
-        if let Err(error) = self.truncate_log(turn, to) {
-            self.truncation_failed(turn, &mut Payload::default(), &error);
-            return false;
-        }
-        if turn.state.directories.has_failed(self.directory) {
-            return false;
-        }
+        self.truncate_log(turn, to, |host, turn, end| match end {
+            Err(error) => turn.handle_error_later(host.partition, host.directory, &error),
+            Ok(_) if turn.state.directories.has_failed(host.directory) => {}
+            Ok(_) => host.restart_after_cut(turn),
+        });
+    }
+
+    fn restart_after_cut(&mut self, turn: &mut Turn<'_>) {
         self.suspended_since = None;
         self.machine.restart(local_log(&self.log, self.log.log_start()), settings(&self.assign));
         // A partition without a leader stays idle, so no effect would publish that it is back.
         self.publish_role(turn, self.machine.role());
-        true
+        self.apply_assignment(turn);
     }
 }

@@ -1,12 +1,14 @@
 //! Carries out the effects of a partition's state machine, in order: on the log, the journal, followers and
 //! waiting requests.
 //!
-//! A failure ends the step: its remaining effects are dropped. Decides nothing by itself.
+//! A failure ends the step: its remaining effects are dropped. An effect that waits for the disk pauses the step
+//! (`log_change.rs`). Decides nothing by itself.
 
+use bytes::Bytes;
 use vltava_commitlog::durability::{EntryBody, JournalEntry, SyncPriority};
 use vltava_commitlog::log::{AppendError, AppendedBatch, LogError};
 use vltava_model::batch::Batch;
-use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset};
+use vltava_model::{ErrorCode, NodeId, Offset};
 use vltava_partition::{Effect, Event, ReplicaRole as MachineRole, RequestToken, SubscribeReply};
 
 use super::handover::Handover;
@@ -14,22 +16,58 @@ use super::{
     DELETION_TIMEOUT, Deletion, FlushState, Host, Payload, PendingRequest, StepStatus, Subscriber, respond,
 };
 use crate::replication::follower::{FollowSpec, SuspendSpec};
-use crate::shard::command::{ProduceAck, ProduceFailure, SubscribeOutcome};
+use crate::shard::command::{LeaderStart, ProduceAck, ProduceFailure, SubscribeOutcome};
 use crate::shard::convert::local_log;
 use crate::shard::group::Durable;
 use crate::shard::proposal::Proposal;
 use crate::shard::shared::ReplicaRole;
 use crate::shard::turn::{Shortage, Turn};
 
+/// What is left of a step while one of its effects waits for the disk.
+struct PausedStep {
+    effects: Vec<Effect>,
+    payload: Payload,
+}
+
 impl Host {
-    pub(super) fn run(&mut self, turn: &mut Turn<'_>, effect: Effect, payload: &mut Payload) {
-        if payload.status == StepStatus::Failed {
-            // Never acknowledge what was not written.
-            if let Effect::Ack { token, .. } = effect {
-                payload.acks.push((token, Err(ErrorCode::KafkaStorageError)));
+    /// Runs the effects of one or more events.
+    pub(super) fn run_effects(&mut self, turn: &mut Turn<'_>, effects: Vec<Effect>, mut payload: Payload) {
+        assert!(!self.has_pending_change, "a step begins only after the previous one has ended");
+        payload.acks = turn.take_acks();
+        self.continue_step(turn, PausedStep { effects, payload });
+    }
+
+    fn continue_step(&mut self, turn: &mut Turn<'_>, step: PausedStep) {
+        let PausedStep { mut effects, mut payload } = step;
+        let mut remaining = effects.drain(..);
+        while let Some(effect) = remaining.next() {
+            let mut pause = |payload| PausedStep { effects: remaining.by_ref().collect(), payload };
+            match effect {
+                // Never acknowledge what was not written.
+                Effect::Ack { token, .. } if payload.status == StepStatus::Failed => {
+                    payload.acks.push((token, Err(ErrorCode::KafkaStorageError)));
+                }
+                _ if payload.status == StepStatus::Failed => {}
+                Effect::Truncate { to } => return self.truncate(turn, to, pause(payload)),
+                Effect::StartAt { offset } => return self.start_at(turn, offset, pause(payload)),
+                Effect::AdvanceLogStart { to } => return self.advance_start(turn, to, pause(payload)),
+                effect => self.run(turn, effect, &mut payload),
             }
-            return;
         }
+        drop(remaining);
+        turn.return_effects(effects);
+        self.end_step(turn, payload);
+    }
+
+    /// Continues a step with the result of the effect that has paused it.
+    fn resume_step(&mut self, turn: &mut Turn<'_>, mut step: PausedStep, result: Result<(), LogError>) {
+        if let Err(error) = result {
+            self.failed(turn, &mut step.payload, &error);
+        }
+        self.continue_step(turn, step);
+    }
+
+    fn run(&mut self, turn: &mut Turn<'_>, effect: Effect, payload: &mut Payload) {
         match effect {
             // The first `Append` writes the batches of all events of this step.
             Effect::Append { .. } => self.append_all(turn, payload),
@@ -38,12 +76,10 @@ impl Host {
                 turn.state.metrics.replicated_bytes.add(bytes);
                 self.append_all(turn, payload);
             }
-            Effect::Truncate { to } => self.truncate(turn, to, payload),
-            Effect::StartAt { offset } => self.start_at(turn, offset, payload),
-            Effect::AdvanceLogStart { to } => match self.log.advance_log_start(to) {
-                Ok(()) => self.journal(turn, self.epoch(), EntryBody::StartOffset { to }),
-                Err(error) => self.failed(turn, payload, &error),
-            },
+            Effect::Truncate { .. } | Effect::StartAt { .. } | Effect::AdvanceLogStart { .. } => {
+                unreachable!("these effects pause their step")
+            }
+            Effect::DropEmptyEpoch => self.log.drop_empty_epoch(),
             Effect::AssignEpoch { epoch, start } => self.log.assign_epoch(epoch, start),
             Effect::Ack { token, result } => payload.acks.push((token, result)),
             Effect::SubscribeReply { token, reply } => self.respond_to_subscription(token, reply),
@@ -112,7 +148,11 @@ impl Host {
 
     /// Appends as many batches as fit into one write, and returns their number.
     fn append(&mut self, turn: &mut Turn<'_>, batches: &[Batch], payload: &mut Payload) -> usize {
-        match self.log.append_run(batches, turn.wall_ms) {
+        let result = self.log.append_run(batches, turn.wall_ms);
+        if result.is_err() {
+            batches.iter().for_each(|batch| self.record_refusal(turn, batch.header().producer()));
+        }
+        match result {
             Ok(run) => {
                 for batch in &batches[..run.batches] {
                     self.appended(turn, run.appended(batch));
@@ -164,9 +204,7 @@ impl Host {
         let AppendedBatch { base, end, bytes, segment, .. } = appended;
         if self.assign.config.is_synced() {
             let body = EntryBody::Append { base_offset: base, end_offset: end, bytes, segment };
-            // The current epoch, not the batch's: a follower also gets batches of older leaders, and appends
-            // after a truncation must not look as if they preceded it.
-            self.journal(turn, self.epoch(), body);
+            self.journal(turn, body);
             return;
         }
         let (FlushState::Idle { records } | FlushState::InFlight { records }) = &mut self.flush;
@@ -189,71 +227,47 @@ impl Host {
         }
     }
 
-    pub(super) fn journal(&mut self, turn: &mut Turn<'_>, leader_epoch: LeaderEpoch, body: EntryBody) {
-        let entry = JournalEntry { partition: self.partition, leader_epoch, body };
+    /// The entry has the current epoch, not that of its batches: a follower also gets batches of older leaders, and
+    /// appends after a truncation must not look as if they preceded it.
+    pub fn journal(&mut self, turn: &mut Turn<'_>, body: EntryBody) {
+        let entry = JournalEntry { partition: self.partition, leader_epoch: self.epoch(), body };
         let durable = Durable { partition: self.partition, up_to: self.machine.log_position() };
         if turn.groups.add(self.directory, entry, durable) {
             self.in_flight += 1;
         }
     }
 
-    /// Truncates the log once none of its writes is in flight and the truncation is journaled. A truncation
-    /// that survived a crash without its frame would look like data loss.
-    pub(super) fn truncate_log(&mut self, turn: &mut Turn<'_>, to: Offset) -> Result<Offset, LogError> {
-        self.settle(turn);
-        self.journal(turn, self.epoch(), EntryBody::Truncate { to });
-        self.settle(turn);
-        turn.state.directories.forget_synced(self.partition);
-        let end = self.log.truncate_to(to, self.epoch(), turn.wall_ms);
-        turn.points.push((self.directory, self.partition, self.log.recovery_point()));
-        end
-    }
-
-    fn truncate(&mut self, turn: &mut Turn<'_>, to: Offset, payload: &mut Payload) {
+    fn truncate(&mut self, turn: &mut Turn<'_>, to: Offset, mut step: PausedStep) {
         vltava_model::mark_branch!(FollowerTruncation);
-        // Every new follower truncates its log; most lose nothing.
-        if to < self.log.log_end() {
-            tracing::info!(partition = self.shared.name(), from = %self.log.log_end(), %to, "truncating the log to the offset at which it diverges from the leader's");
-        }
-        match self.truncate_log(turn, to) {
-            Ok(end) if end == to => turn.settled_later(self.partition),
-            // The offset was inside a batch, so more was removed than requested: rebuild the state machine
-            // from the log.
-            Ok(_) => {
-                payload.status = StepStatus::Failed;
-                turn.rebuild_later(self.partition);
+        tracing::info!(partition = self.shared.name(), from = %self.log.log_end(), %to, "truncating the log to the offset at which it diverges from the leader's");
+        self.truncate_log(turn, to, move |host, turn, end| {
+            match end {
+                Ok(end) if end == to => turn.settled_later(host.partition),
+                // The offset was inside a batch, so more was removed than requested: rebuild the state machine
+                // from the log.
+                Ok(_) => {
+                    step.payload.status = StepStatus::Failed;
+                    turn.rebuild_later(host.partition);
+                }
+                Err(_) => {}
             }
-            Err(error) => self.truncation_failed(turn, payload, &error),
-        }
+            host.resume_step(turn, step, end.map(drop));
+        });
     }
 
-    /// A journaled truncation or reset failed. After `DiskFull` the log is unchanged, and a replay must not
-    /// apply the frame later, when the log may have grown.
-    pub(super) fn truncation_failed(&mut self, turn: &mut Turn<'_>, payload: &mut Payload, error: &LogError) {
-        if let LogError::DiskFull = error {
-            self.journal_segment_sync(turn);
-        }
-        self.failed(turn, payload, error);
+    fn start_at(&mut self, turn: &mut Turn<'_>, offset: Offset, mut step: PausedStep) {
+        let producers = std::mem::take(&mut step.payload.producers);
+        self.reset_log(turn, offset, producers, |host, turn, result| host.resume_step(turn, step, result));
     }
 
-    pub(super) fn start_at(&mut self, turn: &mut Turn<'_>, offset: Offset, payload: &mut Payload) {
-        vltava_model::mark_branch!(FollowerRestartAtOffset);
-        self.settle(turn);
-        self.journal(turn, self.epoch(), EntryBody::Empty { to: offset });
-        self.settle(turn);
-        turn.state.directories.forget_synced(self.partition);
-        tracing::info!(partition = self.shared.name(), %offset, "deleting the log and restarting at the leader's log start");
-        let emptied = self.log.delete_all_and_start_at(offset, self.epoch());
-        match emptied.and_then(|()| self.log.restore_producers(&payload.producers)) {
-            Ok(()) => {
-                // Later appends may be journaled in the same epoch: a replay must see that they follow the
-                // reset.
-                self.journal(turn, self.epoch(), EntryBody::StartOffset { to: offset });
-                self.settle(turn);
-                turn.settled_later(self.partition);
+    fn advance_start(&mut self, turn: &mut Turn<'_>, to: Offset, step: PausedStep) {
+        self.advance_log_start(turn, to, |host, turn, result| {
+            let has_moved = result.is_ok();
+            host.resume_step(turn, step, result);
+            if has_moved {
+                host.retain_if_restoring(turn);
             }
-            Err(error) => self.truncation_failed(turn, payload, &error),
-        }
+        });
     }
 
     /// No write is in flight, and a truncation is durable by itself: the state machine may count the rest of
@@ -324,13 +338,35 @@ impl Host {
                     ack_timer: Default::default(),
                     read_replica: None,
                 });
-                SubscribeOutcome::Accepted { from, high_watermark, log_start, reader: self.reader.clone() }
+                // Only a new or reset log has no epoch.
+                let is_blank = request.last_epoch.is_none() && from <= log_start;
+                let producers = if is_blank { self.producers_for_follower(from) } else { Bytes::new() };
+                let reader = self.reader.clone();
+                SubscribeOutcome::Accepted { from, high_watermark, log_start, reader, producers }
             }
             SubscribeReply::Diverging { epoch, end } => SubscribeOutcome::Diverging { epoch, end },
-            SubscribeReply::StartAt(offset) => SubscribeOutcome::StartAt(self.start_for_follower(offset)),
+            SubscribeReply::StartAt(offset) => SubscribeOutcome::StartAt(LeaderStart {
+                offset,
+                producers: self.producers_for_follower(offset),
+            }),
             SubscribeReply::Refused(code) => SubscribeOutcome::Refused(code),
         };
         respond(request.reply, outcome);
+    }
+
+    /// The state of the producers for a follower whose log begins at `offset`.
+    fn producers_for_follower(&self, offset: Offset) -> Bytes {
+        if offset == Offset::ZERO {
+            return Bytes::new();
+        }
+        self.log.producers_at_start(offset).unwrap_or_else(|error| {
+            tracing::warn!(
+                partition = self.shared.name(), %error,
+                "cannot read the producer state at the log start offset: a follower starts without it. \
+                 Check this broker's disk"
+            );
+            Bytes::new()
+        })
     }
 
     /// Ends a follower's subscription.

@@ -60,19 +60,37 @@ impl Host {
         if needs_epochs {
             self.save_epochs(turn, None);
         }
-        match synced.map(|end| self.log.advance_recovery_point(end)) {
-            None => {}
-            Some(Ok(())) => turn.points.push((self.directory, self.partition, self.log.recovery_point())),
-            Some(Err(error)) => turn.handle_error_later(self.partition, self.directory, &error),
+        let Some(end) = synced else { return };
+        let report = |host: &mut Self, turn: &mut Turn<'_>, result| match result {
+            Ok(()) => turn.points.push((host.directory, host.partition, host.log.recovery_point())),
+            Err(error) => turn.handle_error_later(host.partition, host.directory, &error),
+        };
+        if self.log.has_recent_truncations() {
+            // Forgetting them may replace the state file.
+            self.change_log(turn, None, move |log| log.advance_recovery_point(end), report);
+        } else {
+            let result = self.log.advance_recovery_point(end);
+            report(self, turn, result);
         }
     }
 
     /// Removes the files of segments that were deleted a while ago, or at once if the disk is full.
     pub fn remove_deleted(&mut self, turn: &mut Turn<'_>) {
-        let has_room = turn.state.directories.has_room(self.directory);
-        if let Err(error) = self.log.remove_deleted(has_room.then(|| turn.now.since_start())) {
-            turn.handle_error_later(self.partition, self.directory, &error);
+        let now = turn.state.directories.has_room(self.directory).then(|| turn.now.since_start());
+        // A pending retention is followed by another call.
+        if self.has_pending_change || self.log.due_deletions(now) == 0 {
+            return;
         }
+        self.change_log(
+            turn,
+            None,
+            move |log| log.remove_deleted(now),
+            |host, turn, result| {
+                if let Err(error) = result {
+                    turn.handle_error_later(host.partition, host.directory, &error);
+                }
+            },
+        );
     }
 
     /// Applies retention; nothing is deleted by age while the time is uncertain. A follower deletes what its
@@ -96,8 +114,26 @@ impl Host {
             Ok(up_to) => up_to,
             Err(error) => return turn.handle_error_later(self.partition, self.directory, &error),
         };
-        match self.log.retention(due, up_to) {
-            Ok(deleted) if deleted.is_empty() => {}
+        if self.log.is_retention_due(due, up_to) {
+            self.change_log(
+                turn,
+                None,
+                move |log| log.retention(due, up_to),
+                move |host, turn, result| {
+                    host.finish_retention(turn, result, consumed);
+                },
+            );
+        }
+    }
+
+    /// `consumed` is as for [`Self::deletable_below`].
+    fn finish_retention(
+        &mut self,
+        turn: &mut Turn<'_>,
+        result: Result<Vec<DeletedSegment>, LogError>,
+        consumed: Offset,
+    ) {
+        match result {
             Ok(deleted) => {
                 let to = self.log.log_start();
                 let is_unread =
@@ -109,9 +145,8 @@ impl Host {
                     );
                 }
                 tracing::info!(partition = self.shared.name(), segments = deleted.len(), log_start = %to, "retention deleted segments");
-                self.journal(turn, self.epoch(), EntryBody::StartOffset { to });
+                self.journal(turn, EntryBody::StartOffset { to });
                 self.step(turn, Event::LogStartMoved { log_start: to }, Payload::default());
-                self.remove_deleted(turn);
             }
             // There may be space next time; reads still work.
             Err(error @ LogError::DiskFull) => {
@@ -121,15 +156,17 @@ impl Host {
                      Free some space or enlarge the disk"
                 );
             }
-            Err(error) => turn.handle_error_later(self.partition, self.directory, &error),
+            Err(error) => return turn.handle_error_later(self.partition, self.directory, &error),
         }
+        self.remove_deleted(turn);
     }
 
     /// Applies retention to a tiered topic that is being restored or mirrored, which could fill the disk between two
-    /// periodic checks.
+    /// periodic checks. A pending change of the log start is followed by another call.
     pub fn retain_if_restoring(&mut self, turn: &mut Turn<'_>) {
         let config = &self.assign.config;
-        if (config.is_restoring || config.is_read_only_mirror()) && config.tiering.is_enabled() {
+        let is_filling = config.is_restoring || config.is_read_only_mirror();
+        if is_filling && config.tiering.is_enabled() && !self.has_pending_change {
             self.retain(turn, turn.state.clock.certain_ms().ok());
         }
     }

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use tokio::sync::oneshot;
 use vltava_commitlog::log::ProducerCheck;
-use vltava_model::batch::{Batch, BatchHeader};
+use vltava_model::batch::{Batch, BatchHeader, ProducerStamp};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, ProducerId};
 use vltava_partition::{Acks, AwaitCommitted, Effect, Event};
@@ -21,40 +21,55 @@ impl Host {
     /// Takes requests from the front: as many as can be appended together, and at least one.
     pub fn produce(&mut self, turn: &mut Turn<'_>, requests: &mut VecDeque<Produce>) {
         if self.shared.is_isolated() {
-            return requests
-                .drain(..)
-                .for_each(|request| refuse(request.reply, ErrorCode::NotLeaderOrFollower));
+            return self.refuse_all(turn, requests, ErrorCode::NotLeaderOrFollower);
         }
         if self.is_leader() && !turn.state.directories.has_room(self.directory) {
-            for request in requests.drain(..) {
-                turn.state.metrics.refused_full_disk.add(1);
-                respond(request.reply, Err(ProduceFailure::Refused(ErrorCode::KafkaStorageError)));
-            }
+            turn.state.metrics.refused_full_disk.add(requests.len() as u64);
+            self.refuse_all(turn, requests, ErrorCode::KafkaStorageError);
             return self.suspend_appends(turn, Shortage::DiskSpace);
         }
         let mut effects = turn.take_effects();
         let mut payload = Payload::default();
         while let Some(next) = requests.front()
-            && let Some(check) = self.check(&payload, next)
+            && let Some(check) = self.check(turn, &payload, next)
             && let Some(request) = requests.pop_front()
         {
             if let Err(code) = self.fence_marker(&request) {
                 refuse(request.reply, code);
                 continue;
             }
+            let stamp = request.batch.header().producer();
+            let accepted_before = payload.batches.len();
             match self.guard_append(check, &request) {
                 ControlFlow::Continue(check) => {
                     self.assign_offset(turn, check, request, &mut effects, &mut payload)
                 }
                 ControlFlow::Break(result) => respond(request.reply, result),
             }
+            if payload.batches.len() == accepted_before {
+                self.record_refusal(turn, stamp);
+            }
         }
         self.run_effects(turn, effects, payload);
     }
 
+    fn refuse_all(&self, turn: &Turn<'_>, requests: &mut VecDeque<Produce>, code: ErrorCode) {
+        for request in requests.drain(..) {
+            self.record_refusal(turn, request.batch.header().producer());
+            refuse(request.reply, code);
+        }
+    }
+
+    /// Keeps the producer's later batches from overtaking one that was not appended.
+    pub(super) fn record_refusal(&self, turn: &Turn<'_>, stamp: Option<ProducerStamp>) {
+        if let Some(stamp) = stamp {
+            turn.state.record_refused_batch(self.partition, stamp);
+        }
+    }
+
     /// Checks a batch as if the pending ones were appended; `None` if it must be checked again after they
     /// are.
-    fn check(&self, pending: &Payload, request: &Produce) -> Option<ProducerCheck> {
+    fn check(&self, turn: &Turn<'_>, pending: &Payload, request: &Produce) -> Option<ProducerCheck> {
         if !self.is_leader() {
             // The state machine returns the error.
             return Some(ProducerCheck::Append);
@@ -65,6 +80,7 @@ impl Host {
             AppendOrigin::Client { joined_at } => {
                 let header = request.batch.header();
                 let check = producers.check_after_pending(pending, header, *joined_at)?;
+                let check = self.resume_forgotten_producer(turn, check, header, *joined_at);
                 Some(reject_id_collision(check, header, self.epoch()))
             }
             AppendOrigin::Groups { joined_at } => {
@@ -74,6 +90,30 @@ impl Host {
             AppendOrigin::Restore | AppendOrigin::Mirror => {
                 Some(check_restored(self.log.log_end(), pending, request.batch.header()))
             }
+        }
+    }
+
+    /// Lets a producer whose sequence numbers the log has lost continue with its earliest outstanding batch.
+    fn resume_forgotten_producer(
+        &self,
+        turn: &Turn<'_>,
+        check: ProducerCheck,
+        header: &BatchHeader,
+        joined_at: Option<Offset>,
+    ) -> ProducerCheck {
+        let config = &self.assign.config;
+        let is_forgotten = match check {
+            ProducerCheck::Unknown => true,
+            ProducerCheck::OutOfOrder { .. } if config.cleanup.compact || config.delivery.is_some() => {
+                let expiration_ms = turn.state.limits().producer_expiration.as_millis() as i64;
+                self.log.producers().may_lack_batches(header, joined_at, turn.wall_ms - expiration_ms)
+            }
+            _ => false,
+        };
+        let Some(stamp) = header.producer().filter(|_| is_forgotten) else { return check };
+        match turn.state.outstanding_batches.is_earliest(self.partition, stamp) {
+            true => ProducerCheck::Append,
+            false => ProducerCheck::Unknown,
         }
     }
 
@@ -106,10 +146,6 @@ impl Host {
                 let again = AwaitCommitted { token, base_offset, end_offset, acks, deadline };
                 (Some(base_offset), Event::AwaitCommitted(again))
             }
-            // librdkafka recovers from its expiration only if it learns of it on the batch's first attempt.
-            ProducerCheck::Unknown if self.log.producers().may_have_forgotten() => {
-                return refuse(reply, ErrorCode::UnknownProducerId);
-            }
             // The gap may be due to a batch that was refused for the same reason, even by another leader.
             ProducerCheck::OutOfOrder { .. } | ProducerCheck::Unknown
                 if acks == Acks::All
@@ -118,7 +154,9 @@ impl Host {
             {
                 return refuse(reply, ErrorCode::NotEnoughReplicas);
             }
-            ProducerCheck::OutOfOrder { .. } | ProducerCheck::Unknown => {
+            // The client gets a retriable error instead: see `requests::append`.
+            ProducerCheck::Unknown => return refuse(reply, ErrorCode::UnknownProducerId),
+            ProducerCheck::OutOfOrder { .. } => {
                 if let Some(handover) = &mut self.handover
                     && let Some(producer) = batch.header().producer()
                     && matches!(request.origin, AppendOrigin::Client { .. })
@@ -126,10 +164,7 @@ impl Host {
                 {
                     return refuse(reply, ErrorCode::NotLeaderOrFollower);
                 }
-                return match check {
-                    ProducerCheck::Unknown => refuse(reply, ErrorCode::UnknownProducerId),
-                    _ => refuse(reply, ErrorCode::OutOfOrderSequenceNumber),
-                };
+                return refuse(reply, ErrorCode::OutOfOrderSequenceNumber);
             }
             ProducerCheck::Fenced { .. } => return refuse(reply, ErrorCode::InvalidProducerEpoch),
             ProducerCheck::WrongTransaction => return refuse(reply, ErrorCode::InvalidTxnState),

@@ -2,9 +2,9 @@
 
 use vltava_commitlog::log::Log;
 use vltava_model::DirectoryId;
-use vltava_partition::{Event, ReplicaRole};
+use vltava_partition::ReplicaRole;
 
-use super::{EpochSaveState, FlushState, Host, Payload};
+use super::{EpochSaveState, FlushState, Host};
 use crate::shard::convert::{local_log, settings};
 use crate::shard::turn::Turn;
 
@@ -15,8 +15,7 @@ impl Host {
         if self.in_flight == 0 && self.assign.config.is_synced() {
             self.settled(turn);
         }
-        self.step(turn, Event::Isolated, Payload::default());
-        self.stop(turn);
+        self.leave(turn);
         self.publish_role(turn, ReplicaRole::Idle);
     }
 
@@ -30,6 +29,7 @@ impl Host {
 
     /// Ends a pause. An assignment with a later leader epoch must follow.
     pub fn resume(&mut self, turn: &mut Turn<'_>) {
+        self.shared.set_leaving(false);
         if turn.state.directories.has_failed(self.directory) || self.in_flight > 0 {
             return self.publish_role(turn, ReplicaRole::Failed);
         }

@@ -1,20 +1,15 @@
 //! A replica of a tiered topic deletes no record before it has itself seen a manifest that covers it. So a directory that
 //! is not shared after all costs space, and no records.
 
-use bytes::Bytes;
-use vltava_commitlog::durability::EntryBody;
 use vltava_commitlog::log::LogError;
 use vltava_metadata::LeaderRecovery;
 use vltava_model::tier::TierAdoption;
 use vltava_model::{LeaderEpoch, Offset};
 use vltava_partition::Event;
 
-use super::{Host, Payload, StepStatus};
-use crate::shard::command::{Assign, LeaderStart};
+use super::{Host, Payload};
+use crate::shard::command::Assign;
 use crate::shard::turn::Turn;
-
-/// The state of some 40,000 producers. With more a follower begins without it: it has to fit into a message.
-const PRODUCERS_BYTES_MAX: usize = 8 << 20;
 
 impl Host {
     /// `None` if the store has no say in what is deleted.
@@ -51,11 +46,10 @@ impl Host {
              discarded to avoid reusing offsets. This is expected after `vltava store adopt`, `vltava store \
              recover` or an unclean election"
         );
-        let mut payload = Payload::default();
-        self.start_at(turn, tier.manifest.end, &mut payload);
-        if payload.status == StepStatus::Ok {
-            self.rebuild(turn);
-        }
+        self.reset_log(turn, tier.manifest.end, Default::default(), |host, turn, result| match result {
+            Ok(()) => host.rebuild(turn),
+            Err(error) => turn.handle_error_later(host.partition, host.directory, &error),
+        });
     }
 
     /// How far a follower goes along with the start of its leader's local log for now.
@@ -72,32 +66,14 @@ impl Host {
         if to <= self.log.log_start() {
             return;
         }
-        match self.log.advance_log_start(to) {
+        self.advance_log_start(turn, to, move |host, turn, result| match result {
             Ok(()) => {
-                self.journal(turn, self.epoch(), EntryBody::StartOffset { to });
-                self.step(turn, Event::LogStartMoved { log_start: to }, Payload::default());
+                host.step(turn, Event::LogStartMoved { log_start: to }, Payload::default());
+                host.retain_if_restoring(turn);
             }
             // The leader repeats its log start to a follower without space.
             Err(LogError::DiskFull) => {}
-            Err(error) => turn.handle_error_later(self.partition, self.directory, &error),
-        }
-    }
-
-    /// What a follower needs to begin at an offset of this log.
-    pub(super) fn start_for_follower(&self, offset: Offset) -> LeaderStart {
-        let is_wanted = self.assign.config.tiering.is_enabled() && offset == self.log.log_start();
-        let producers = match is_wanted.then(|| self.log.producers_at_start()) {
-            Some(Ok(producers)) => producers.filter(|it| it.len() <= PRODUCERS_BYTES_MAX).unwrap_or_default(),
-            Some(Err(error)) => {
-                tracing::warn!(
-                    partition = self.shared.name(), %error,
-                    "cannot read the producer state at the log start offset: a follower starts without it. \
-                     Check this broker's disk"
-                );
-                Bytes::new()
-            }
-            None => Bytes::new(),
-        };
-        LeaderStart { offset, producers }
+            Err(error) => turn.handle_error_later(host.partition, host.directory, &error),
+        });
     }
 }

@@ -6,19 +6,24 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use vltava_commitlog::log::LogError;
-use vltava_model::TopicPartition;
+use vltava_model::{DirectoryId, Offset, TopicPartition};
 
 use super::Worker;
+use super::log_changes::LOGS_PER_WAIT;
 use crate::shard::host::Host;
+use crate::shard::shared::PartitionShared;
 
 /// The time budget at shutdown for closing logs whose records the journal has.
-const CLOSE_BUDGET: Duration = Duration::from_secs(2);
+const CLOSE_BUDGET: Duration = Duration::from_secs(5);
 
 /// How often a long shutdown says how far it is.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How long a shard works on the files of its logs at a time, and how long it serves only requests afterwards.
 const SLICE: Duration = Duration::from_millis(10);
+
+/// How many logs of a slice share their waits for the disk.
+const LOGS_PER_STEP: usize = 32;
 
 /// A pass over all logs for the maintenance that changes files. With thousands of logs it takes seconds, so it
 /// runs in slices.
@@ -64,6 +69,7 @@ impl Worker {
 
     /// Does the maintenance that takes little time per log, and starts a [`FilePass`] unless one is running.
     pub(super) fn maintain(&mut self, retention: bool) {
+        self.finish_log_changes();
         let confirmed_ms = self.state.clock.confirmed_ms();
         let corrected_ms = self.state.clock.corrected_ms();
         // Restamp before retention can overestimate the age of a record.
@@ -102,15 +108,22 @@ impl Worker {
         // Save the recovery points before any of them moves again.
         self.save_points_later();
         let until = Instant::now() + SLICE;
-        while let Some(partition) = pass.remaining.pop_front() {
-            self.with_host(partition, Host::advance_recovery_point);
-            self.with_host(partition, Host::remove_deleted);
-            // On a full disk, retention runs at once.
-            self.with_host(partition, |host, turn| {
-                if pass.has_retention || !turn.state.directories.has_room(host.directory()) {
-                    host.retain(turn, now_ms);
-                }
-            });
+        while !pass.remaining.is_empty() {
+            let count = pass.remaining.len().min(LOGS_PER_STEP);
+            let partitions: Vec<_> = pass.remaining.drain(..count).collect();
+            for partition in &partitions {
+                self.with_host(*partition, Host::advance_recovery_point);
+            }
+            for partition in partitions {
+                self.with_host(partition, |host, turn| {
+                    // On a full disk, retention runs at once.
+                    if pass.has_retention || !turn.state.directories.has_room(host.directory()) {
+                        host.retain(turn, now_ms);
+                    }
+                    host.remove_deleted(turn);
+                });
+            }
+            self.finish_log_changes();
             if Instant::now() >= until {
                 break;
             }
@@ -158,46 +171,28 @@ impl Worker {
         let many = all.len();
         let mut left = 0;
         let mut report_at = Instant::now() + PROGRESS_INTERVAL;
-        for (done, (is_journaled, partition)) in all.into_iter().enumerate() {
+        for (step, partitions) in all.chunks(LOGS_PER_WAIT).enumerate() {
             if Instant::now() >= report_at {
-                tracing::info!(done, logs = many, "a shard is still closing its logs");
+                tracing::info!(done = step * LOGS_PER_WAIT, logs = many, "a shard is still closing its logs");
                 report_at = Instant::now() + PROGRESS_INTERVAL;
             }
-            self.with_host(partition, |host, turn| host.settle(turn));
-            self.with_host(partition, Host::record_watermark);
-            let Some(host) = self.hosts.remove(&partition) else { continue };
-            let directory = host.directory();
-            if is_journaled && Instant::now() >= until {
-                self.state.directories.leave_to_journal(directory);
-                left += 1;
-                continue;
+            let mut closing = Vec::new();
+            for (is_journaled, partition) in partitions.iter().copied() {
+                self.with_host(partition, |host, turn| host.settle(turn));
+                self.with_host(partition, Host::record_watermark);
+                let Some(host) = self.hosts.remove(&partition) else { continue };
+                if is_journaled && Instant::now() >= until {
+                    self.state.directories.leave_to_journal(host.directory());
+                    left += 1;
+                } else {
+                    closing.push(host);
+                }
             }
-            let replica = host.assigned().shared.clone();
-            match host.into_log().close_clean() {
-                Ok(point) => self.points.push((directory, partition, point)),
-                Err(LogError::DiskFull) => {
-                    tracing::warn!(
-                        partition = replica.name(),
-                        "cannot close the log cleanly because its disk is full: it is recovered at the next start"
-                    );
-                    self.state.directories.mark_unclosed(directory, partition);
-                }
-                Err(LogError::Corrupt(damage)) => {
-                    tracing::error!(
-                        partition = replica.name(), %damage,
-                        "the replica is corrupted: after the next start, it is rebuilt from another replica \
-                         if there is one. Check the disk"
-                    );
-                    self.mark_damaged(directory, &replica, &damage.to_string());
-                }
-                Err(error) => {
-                    tracing::error!(
-                        partition = replica.name(), %error,
-                        "cannot close the log: its log directory goes offline. Check the disk before you \
-                         start the node again"
-                    );
-                    self.state.directories.fail(directory, &error.to_string());
-                }
+            let closed = self.on_disk_threads(closing, |host| {
+                (host.directory(), host.assigned().shared.clone(), host.into_log().close_clean())
+            });
+            for (directory, replica, result) in closed {
+                self.finish_close(directory, &replica, result);
             }
         }
         if left > 0 {
@@ -208,6 +203,42 @@ impl Worker {
             );
         }
         self.save_points();
+    }
+
+    /// `result` has the log's last recovery point.
+    fn finish_close(
+        &mut self,
+        directory: DirectoryId,
+        replica: &PartitionShared,
+        result: Result<Offset, LogError>,
+    ) {
+        let partition = replica.partition();
+        match result {
+            Ok(point) => self.points.push((directory, partition, point)),
+            Err(LogError::DiskFull) => {
+                tracing::warn!(
+                    partition = replica.name(),
+                    "cannot close the log cleanly because its disk is full: it is recovered at the next start"
+                );
+                self.state.directories.mark_unclosed(directory, partition);
+            }
+            Err(LogError::Corrupt(damage)) => {
+                tracing::error!(
+                    partition = replica.name(), %damage,
+                    "the replica is corrupted: after the next start, it is rebuilt from another replica \
+                     if there is one. Check the disk"
+                );
+                self.mark_damaged(directory, replica, &damage.to_string());
+            }
+            Err(error) => {
+                tracing::error!(
+                    partition = replica.name(), %error,
+                    "cannot close the log: its log directory goes offline. Check the disk before you \
+                     start the node again"
+                );
+                self.state.directories.fail(directory, &error.to_string());
+            }
+        }
     }
 }
 

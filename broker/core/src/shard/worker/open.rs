@@ -7,16 +7,33 @@
 use std::collections::BTreeMap;
 
 use vltava_commitlog::log::{Log, ScanMode};
-use vltava_model::{DirectoryId, LeaderEpoch, TopicPartition};
+use vltava_model::{DirectoryId, LeaderEpoch, Offset, TopicPartition};
 use vltava_storage::is_full;
 
 use super::Worker;
+use super::log_changes::LOGS_PER_WAIT;
 use crate::damage_tracker::{Cause, RepairAction};
 use crate::directories::{Journaling, OpenLogError, RecreateError};
 use crate::shard::command::Assign;
 use crate::shard::convert::log_config;
 use crate::shard::host::Host;
 use crate::shard::shared::{PartitionShared, ReplicaRole};
+use crate::state::BrokerState;
+
+/// The journal frames that the logs being opened may hold in memory together, unless a single log has more.
+const REPLAY_BYTES_MAX: usize = 32 << 20;
+
+pub(super) struct OpenRequest {
+    assign: Assign,
+    directory: DirectoryId,
+    scan: ScanMode,
+}
+
+struct OpenedLog {
+    log: Log,
+    /// The recovery point, if it has moved and must be saved.
+    moved_point: Option<Offset>,
+}
 
 impl Worker {
     /// Makes the directories of replicas that are new here.
@@ -49,14 +66,14 @@ impl Worker {
         }
     }
 
-    /// Applies committed metadata to a partition.
+    /// Applies committed metadata to a partition. [`Self::open_queued`] must follow.
     pub(super) fn assign(&mut self, assign: Assign) {
         if !self.with_host(assign.partition, |host, turn| host.assign(turn, assign.clone())) {
             self.open_or_repair(assign);
         }
     }
 
-    /// Opens a replica, unless damage or a failed directory prevents it.
+    /// Queues a replica to be opened, unless damage or a failed directory prevents it.
     fn open_or_repair(&mut self, assign: Assign) {
         let partition = assign.partition;
         let works = |directory: &DirectoryId| !self.state.directories.has_failed(*directory);
@@ -106,6 +123,7 @@ impl Worker {
         for assign in due {
             self.open_or_repair(assign);
         }
+        self.open_queued();
     }
 
     /// Retries opening the replicas that wait for disk space.
@@ -115,6 +133,7 @@ impl Worker {
                 self.open_or_repair(assign);
             }
         }
+        self.open_queued();
     }
 
     /// Whether this was the only complete replica, and an operator has removed its damage marker after
@@ -127,9 +146,44 @@ impl Worker {
     }
 
     fn open(&mut self, assign: Assign, directory: DirectoryId, scan: ScanMode) {
+        self.opening.push(OpenRequest { assign, directory, scan });
+    }
+
+    /// Opens the queued replicas, many at a time: after a power failure, each needs several fsyncs.
+    pub(super) fn open_queued(&mut self) {
+        let mut queued = std::mem::take(&mut self.opening).into_iter().peekable();
+        while let Some(first) = queued.next() {
+            let directories = &self.state.directories;
+            let replay_bytes = |it: &OpenRequest| directories.replay_bytes(it.directory, it.assign.partition);
+            let mut bytes = replay_bytes(&first);
+            let mut requests = vec![first];
+            while requests.len() < LOGS_PER_WAIT
+                && let Some(next) = queued.next_if(|next| bytes + replay_bytes(next) <= REPLAY_BYTES_MAX)
+            {
+                bytes += replay_bytes(&next);
+                requests.push(next);
+            }
+            let state = self.state.clone();
+            let opened = self.on_disk_threads(requests, move |request| {
+                let result = open_log(&state, &request);
+                (request, result)
+            });
+            for (request, result) in opened {
+                self.finish_open(request, result);
+            }
+        }
+        self.finish_log_changes();
+    }
+
+    fn finish_open(&mut self, request: OpenRequest, result: Result<OpenedLog, OpenLogError>) {
+        let OpenRequest { assign, directory, scan } = request;
         let partition = assign.partition;
-        let log = match self.open_log(&assign, directory, scan) {
-            Ok(log) => log,
+        let OpenedLog { log, moved_point } = match result {
+            // Another log has revealed the failure meanwhile.
+            _ if self.state.directories.has_failed(directory) => {
+                return assign.shared.set_role(ReplicaRole::Offline);
+            }
+            Ok(opened) => opened,
             Err(OpenLogError::Newer(what)) => {
                 self.record_damage(
                     &assign.shared,
@@ -173,6 +227,7 @@ impl Worker {
                 return assign.shared.set_role(ReplicaRole::Offline);
             }
         };
+        self.points.extend(moved_point.map(|point| (directory, partition, point)));
         if scan == ScanMode::All {
             tracing::info!(partition = assign.shared.name(), "the replica is intact: it is back in service");
             self.state.damages.restored(partition, assign.image.partition_epoch);
@@ -187,34 +242,6 @@ impl Worker {
     /// process has not reported the replica to any leader.
     fn damage_epoch(&self, assign: &Assign) -> Option<LeaderEpoch> {
         (!assign.image.is_damaged(self.state.node_id)).then_some(assign.image.leader_epoch)
-    }
-
-    /// Opens a log and ensures that all of it is on stable storage, since only durable records count.
-    fn open_log(
-        &mut self,
-        assign: &Assign,
-        directory: DirectoryId,
-        scan: ScanMode,
-    ) -> Result<Log, OpenLogError> {
-        let config = log_config(&assign.config);
-        let directories = &self.state.directories;
-        let partition = assign.partition;
-        let topic = &assign.topic_name;
-        let confirmed_ms = self.state.clock.confirmed_ms();
-        let now_ms = confirmed_ms.unwrap_or_else(|| self.state.clock.now_ms());
-        let mut log = directories.open_log(directory, partition, topic, (config, scan), now_ms)?;
-        if confirmed_ms.is_none() {
-            log.distrust_clock(now_ms);
-        }
-        let report = log.recovery_report();
-        if report.rewritten_bytes > 0 || report.torn_tail.is_some() {
-            tracing::info!(partition = assign.shared.name(), rewritten = report.rewritten_bytes, cut = ?report.torn_tail, "recovered the log");
-        }
-        let journaling = if assign.config.is_synced() { Journaling::Each } else { Journaling::None };
-        if let Some(point) = directories.ensure_durable(directory, partition, &mut log, journaling)? {
-            self.points.push((directory, partition, point));
-        }
-        Ok(log)
     }
 
     /// Takes a replica offline that is damaged or has data of a later release, and has it reported to the
@@ -352,4 +379,28 @@ impl Worker {
             partition.partition,
         );
     }
+}
+
+/// Opens a log and ensures that all of it is on stable storage, since only durable records count.
+fn open_log(state: &BrokerState, request: &OpenRequest) -> Result<OpenedLog, OpenLogError> {
+    let OpenRequest { ref assign, directory, scan } = *request;
+    let directories = &state.directories;
+    if directories.has_failed(directory) {
+        return Err(OpenLogError::Io(std::io::Error::other("the log directory is offline")));
+    }
+    let config = log_config(&assign.config);
+    let partition = assign.partition;
+    let confirmed_ms = state.clock.confirmed_ms();
+    let now_ms = confirmed_ms.unwrap_or_else(|| state.clock.now_ms());
+    let mut log = directories.open_log(directory, partition, &assign.topic_name, (config, scan), now_ms)?;
+    if confirmed_ms.is_none() {
+        log.distrust_clock(now_ms);
+    }
+    let report = log.recovery_report();
+    if report.rewritten_bytes > 0 || report.torn_tail.is_some() {
+        tracing::info!(partition = assign.shared.name(), rewritten = report.rewritten_bytes, cut = ?report.torn_tail, "recovered the log");
+    }
+    let journaling = if assign.config.is_synced() { Journaling::Each } else { Journaling::None };
+    let moved_point = directories.ensure_durable(directory, partition, &mut log, journaling)?;
+    Ok(OpenedLog { log, moved_point })
 }

@@ -3,8 +3,10 @@
 
 mod cuts;
 mod follower_reads;
+mod forgotten_producers;
 mod full_disk;
 mod inline;
+mod log_changes;
 mod mirror_guard;
 mod produce;
 mod retention;
@@ -104,6 +106,7 @@ impl Follower {
     fn take(&mut self, command: Command) {
         let _entered = self.runtime.enter();
         assert!(matches!(self.worker.handle(command), LoopControl::Continue));
+        self.worker.finish_log_changes();
     }
 
     /// Assigns it as a follower in `epoch`.
@@ -113,6 +116,13 @@ impl Follower {
 
     fn assign_led_by(&mut self, leader: NodeId, isr: Vec<NodeId>, epoch: u32) {
         self.epoch = epoch;
+        let assign = self.assignment(&self.shared, leader, isr);
+        let (done, _) = tokio::sync::oneshot::channel();
+        self.take(Command::Assign { partitions: vec![assign], done });
+    }
+
+    fn assignment(&self, shared: &Arc<PartitionShared>, leader: NodeId, isr: Vec<NodeId>) -> Assign {
+        let epoch = self.epoch;
         let image = PartitionImage {
             replicas: vec![LEADER, ME],
             directories: vec![None, self.recorded],
@@ -122,11 +132,11 @@ impl Follower {
             partition_epoch: PartitionEpoch::new(epoch),
             ..PartitionImage::default()
         };
-        let directory = self.worker.state.directories.place(partition(), self.recorded);
-        let assign = Assign {
+        let directory = self.worker.state.directories.place(shared.partition(), self.recorded);
+        Assign {
             tier: None,
             cuts: self.cuts.clone(),
-            partition: partition(),
+            partition: shared.partition(),
             topic_name: "t".into(),
             image: Arc::new(image),
             eligible: Vec::new(),
@@ -134,11 +144,9 @@ impl Follower {
             standbys: Vec::new(),
             config: Arc::new(self.config.clone()),
             cluster: ClusterConfig::default(),
-            shared: self.shared.clone(),
+            shared: shared.clone(),
             directory,
-        };
-        let (done, _) = tokio::sync::oneshot::channel();
-        self.take(Command::Assign { partitions: vec![assign], done });
+        }
     }
 
     fn respond(&mut self, response: LeaderResponse) {

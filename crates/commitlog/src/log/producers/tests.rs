@@ -296,5 +296,23 @@ fn a_producer_with_an_open_transaction_is_not_forgotten() {
     producers.update(&written(marker(0, 3), 100), 100);
     producers.expire(1_000);
     assert_eq!((producers.len(), producers.first_open()), (IDLE_PRODUCERS_MAX, None));
-    assert_eq!(producers.check(transactional_batch(0, 1, 100).header()), ProducerCheck::Unknown);
+    let next = *transactional_batch(0, 1, 100).header();
+    assert_eq!(producers.check(&next), ProducerCheck::WrongTransaction, "the coordinator must confirm it");
+    assert_eq!(producers.check_joined(&next, Some(Offset::new(101))), ProducerCheck::Unknown);
+    // A transaction without records leaves only its marker.
+    producers.update(&written(marker(0, 3), 101), 100);
+    assert_eq!(producers.check_joined(&next, Some(Offset::new(101))), ProducerCheck::WrongTransaction);
+    assert_eq!(producers.check_joined(&next, Some(Offset::new(102))), ProducerCheck::Unknown);
+}
+
+#[test]
+fn too_many_producers_are_reduced_to_the_open_and_the_most_recent_ones() {
+    let mut producers = Producers::new();
+    producers.update(&transactional_batch(0, 0, 0), 0);
+    for id in 100..110 {
+        producers.update(&batch(id, 0, 0, 1, id), 1_000 - id as i64);
+    }
+    producers.keep_most_recent(3);
+    assert_eq!(Vec::from_iter(producers.iter().map(|(id, _)| id.get()).skip(1)), [100, 101]);
+    assert_eq!(producers.first_open(), Some(Offset::ZERO));
 }

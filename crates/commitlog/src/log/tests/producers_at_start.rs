@@ -73,10 +73,27 @@ fn after_retention_on_a_leader_and_on_a_follower_that_begins_there() {
     assert!(!leader.retention(RetentionScope::Size, leader.log_end()).unwrap().is_empty());
     let mut follower = open(&followers_disk);
     follower.delete_all_and_start_at(leader.log_start(), LeaderEpoch::new(1)).unwrap();
-    follower.restore_producers(&leader.producers_at_start().unwrap().unwrap()).unwrap();
+    follower.restore_producers(&leader.producers_at_start(leader.log_start()).unwrap()).unwrap();
     sync(&mut follower);
     assert!(knows_it_after_power_cut(&disk, &leader));
     assert!(knows_it_after_power_cut(&followers_disk, &follower));
+}
+
+#[test]
+fn on_a_follower_that_begins_before_the_log_start_or_copies_a_log_without_a_snapshot() {
+    for has_snapshot in [true, false] {
+        let mut leader = log_with(&MemoryStorage::new(), 2);
+        // The batch from 1 to 3 spans it.
+        leader.advance_log_start(at(2)).unwrap();
+        if !has_snapshot {
+            leader.snapshots.clear();
+        }
+        let disk = MemoryStorage::new();
+        let mut follower = open(&disk);
+        follower.delete_all_and_start_at(at(1), LeaderEpoch::new(1)).unwrap();
+        follower.restore_producers(&leader.producers_at_start(at(1)).unwrap()).unwrap();
+        assert!(knows_it_after_power_cut(&disk, &follower));
+    }
 }
 
 #[test]

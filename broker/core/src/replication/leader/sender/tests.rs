@@ -74,8 +74,7 @@ fn subscription(log: &Log, shared: &Arc<PartitionShared>) -> Subscription {
 
 #[track_caller]
 fn assert_accepted(message: &LeaderMessage, slot: u32) {
-    let outcome = Some(follow_reply::Outcome::Accepted(Watermark::default()));
-    assert_eq!(message.replies, [FollowReply { slot, outcome, ..FollowReply::default() }]);
+    assert_eq!(message.replies, [FollowReply { slot, ..accepted() }]);
 }
 
 async fn start_stream() -> TestStream {
@@ -89,9 +88,7 @@ async fn start_stream() -> TestStream {
     let copier = Copier::new(state, NodeId::new(2), Arc::default());
     let sender = Sender::new(wake.clone(), credit, copier, out);
     let sending = tokio::spawn(sender.run(joined));
-    assert!(
-        joins.send(SenderCommand::Join(3, subscription(&log, &shared), Watermark::default())).await.is_ok()
-    );
+    assert!(joins.send(SenderCommand::Join(3, subscription(&log, &shared), accepted())).await.is_ok());
     // The reply precedes the first batch, which needs no mark.
     assert_accepted(&next(&mut responses).await.unwrap(), 3);
     let data = next(&mut responses).await.unwrap();
@@ -162,9 +159,7 @@ async fn the_follower_is_told_when_the_shard_ends_its_subscription() {
     is_ended(&next(&mut responses).await.unwrap(), 3);
     // The shard may end a subscription before the stream's reader has passed it to the sender.
     wake.end(4);
-    assert!(
-        joins.send(SenderCommand::Join(4, subscription(&log, &shared), Watermark::default())).await.is_ok()
-    );
+    assert!(joins.send(SenderCommand::Join(4, subscription(&log, &shared), accepted())).await.is_ok());
     assert_accepted(&next(&mut responses).await.unwrap(), 4);
     is_ended(&next(&mut responses).await.unwrap(), 4);
     wake.mark(4);
@@ -197,7 +192,7 @@ async fn each_of_many_slots_that_are_behind_gets_its_data_from_disk_once() {
     let (log, shared) = led(0);
     assert!(log.reader().tail_batches(Offset::ZERO, usize::MAX, log.log_end()).is_none());
     let mut behind: BTreeSet<u32> = (10..2000).collect();
-    let join = |slot: &u32| SenderCommand::Join(*slot, subscription(&log, &shared), Watermark::default());
+    let join = |slot: &u32| SenderCommand::Join(*slot, subscription(&log, &shared), accepted());
     let commands: Vec<_> = behind.iter().map(join).collect();
     let joins = stream.joins.clone();
     tokio::spawn(async move {
@@ -209,5 +204,12 @@ async fn each_of_many_slots_that_are_behind_gets_its_data_from_disk_once() {
         for data in next(&mut stream.responses).await.unwrap().data {
             assert!(behind.remove(&data.slot), "slot {} got its batch twice", data.slot);
         }
+    }
+}
+
+fn accepted() -> FollowReply {
+    FollowReply {
+        outcome: Some(follow_reply::Outcome::Accepted(Watermark::default())),
+        ..FollowReply::default()
     }
 }

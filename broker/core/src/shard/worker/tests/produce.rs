@@ -18,7 +18,7 @@ pub(super) fn alone() -> Follower {
 }
 
 /// One record, from an idempotent producer if it has a sequence number.
-fn numbered(sequence: Option<u32>) -> Batch {
+pub(super) fn numbered(sequence: Option<u32>) -> Batch {
     let stamp = |sequence| ProducerStamp {
         id: ProducerId::new(3),
         epoch: ProducerEpoch::new(0),
@@ -158,6 +158,15 @@ fn refused_appends_are_distinguished_from_those_in_doubt() {
     alone.assign_led_by(LEADER, vec![LEADER, ME], 2);
     let written = responses.pop().unwrap().try_recv().unwrap();
     assert_eq!(written, Err(ProduceFailure::InDoubt(ErrorCode::NotLeaderOrFollower)));
+}
+
+#[test]
+fn clients_of_a_leader_that_moves_away_get_no_storage_error() {
+    let mut leader = alone();
+    let mut waiting = leader.produce(&[None]);
+    leader.take(Command::Remove { partitions: vec![partition()], done: tokio::sync::oneshot::channel().0 });
+    assert_eq!(base_offset(&mut waiting[0]), Err(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(leader.shared.check_leader(None).err(), Some(ErrorCode::NotLeaderOrFollower));
 }
 
 #[test]

@@ -1,0 +1,130 @@
+//! Changes of a log that wait for the disk: truncations, resets and new log starts.
+//!
+//! A host only queues such a change. Its shard runs all that a turn has queued at once (`worker/log_changes.rs`), and
+//! then continues each host where it stopped. Until then, nothing else may use the host.
+
+use bytes::Bytes;
+use vltava_commitlog::durability::EntryBody;
+use vltava_commitlog::log::{Log, LogError};
+use vltava_model::{Offset, TopicPartition};
+
+use super::Host;
+use crate::shard::turn::Turn;
+
+/// What a host does with the result of its change, back on the shard's thread.
+pub type Continuation = Box<dyn FnOnce(&mut Host, &mut Turn<'_>) + Send>;
+
+pub struct LogChange {
+    pub partition: TopicPartition,
+    /// A journal entry that must be durable before the change begins. A truncation that survived a crash without its
+    /// frame would look like data loss.
+    pub intent: Option<EntryBody>,
+    /// Runs on any thread.
+    pub apply: Box<dyn FnOnce(&mut Log) -> Continuation + Send>,
+}
+
+impl Host {
+    pub fn has_pending_change(&self) -> bool {
+        self.has_pending_change
+    }
+
+    /// Queues `change`; `then` gets its result.
+    pub(super) fn change_log<R: Send + 'static>(
+        &mut self,
+        turn: &mut Turn<'_>,
+        intent: Option<EntryBody>,
+        change: impl FnOnce(&mut Log) -> R + Send + 'static,
+        then: impl FnOnce(&mut Self, &mut Turn<'_>, R) + Send + 'static,
+    ) {
+        assert!(!self.has_pending_change, "a log has one change at a time");
+        self.has_pending_change = true;
+        let apply = move |log: &mut Log| -> Continuation {
+            let result = change(log);
+            Box::new(move |host, turn| {
+                host.has_pending_change = false;
+                then(host, turn, result);
+            })
+        };
+        turn.queue_change(LogChange { partition: self.partition, intent, apply: Box::new(apply) });
+    }
+
+    /// `then` gets the new log end.
+    pub(super) fn truncate_log(
+        &mut self,
+        turn: &mut Turn<'_>,
+        to: Offset,
+        then: impl FnOnce(&mut Self, &mut Turn<'_>, Result<Offset, LogError>) + Send + 'static,
+    ) {
+        let epoch = self.epoch();
+        let now_ms = turn.wall_ms;
+        let truncate = move |log: &mut Log| log.truncate_to(to, epoch, now_ms);
+        self.change_log(turn, Some(EntryBody::Truncate { to }), truncate, |host, turn, end| {
+            turn.state.directories.forget_synced(host.partition);
+            turn.points.push((host.directory, host.partition, host.log.recovery_point()));
+            host.void_intent_on_full_disk(turn, end.as_ref().err());
+            then(host, turn, end);
+        });
+    }
+
+    /// Deletes all records, and restarts the log at `offset` with the leader's state of the `producers`.
+    pub(super) fn reset_log(
+        &mut self,
+        turn: &mut Turn<'_>,
+        offset: Offset,
+        producers: Bytes,
+        then: impl FnOnce(&mut Self, &mut Turn<'_>, Result<(), LogError>) + Send + 'static,
+    ) {
+        vltava_model::mark_branch!(FollowerRestartAtOffset);
+        tracing::info!(partition = self.shared.name(), %offset, "deleting the log and restarting at the leader's log start");
+        let epoch = self.epoch();
+        let reset = move |log: &mut Log| {
+            log.delete_all_and_start_at(offset, epoch)?;
+            log.restore_producers(&producers)
+        };
+        self.change_log(turn, Some(EntryBody::Empty { to: offset }), reset, move |host, turn, result| {
+            turn.state.directories.forget_synced(host.partition);
+            if result.is_err() {
+                host.void_intent_on_full_disk(turn, result.as_ref().err());
+                return then(host, turn, result);
+            }
+            // Later appends may be journaled in the same epoch: a replay must see that they follow the reset.
+            let done = Some(EntryBody::StartOffset { to: offset });
+            host.change_log(
+                turn,
+                done,
+                |_| (),
+                |host, turn, ()| {
+                    turn.settled_later(host.partition);
+                    then(host, turn, Ok(()));
+                },
+            );
+        });
+    }
+
+    pub(super) fn advance_log_start(
+        &mut self,
+        turn: &mut Turn<'_>,
+        to: Offset,
+        then: impl FnOnce(&mut Self, &mut Turn<'_>, Result<(), LogError>) + Send + 'static,
+    ) {
+        self.change_log(
+            turn,
+            None,
+            move |log| log.advance_log_start(to),
+            move |host, turn, result| {
+                if result.is_ok() {
+                    host.journal(turn, EntryBody::StartOffset { to });
+                }
+                then(host, turn, result);
+            },
+        );
+    }
+
+    /// After `DiskFull` the log is unchanged, and a replay must not apply the journaled truncation or reset later,
+    /// when the log may have grown.
+    fn void_intent_on_full_disk(&mut self, turn: &mut Turn<'_>, error: Option<&LogError>) {
+        if let Some(LogError::DiskFull) = error {
+            self.journal_segment_sync(turn);
+        }
+    }
+}

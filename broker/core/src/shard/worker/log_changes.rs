@@ -1,0 +1,93 @@
+//! Runs the disk work of many logs at once, so that a shard never waits for the disk once per partition.
+//!
+//! The hosts queue their changes (`host/log_change.rs`). They run when the turn ends, or earlier if one of their
+//! hosts is needed.
+
+use std::sync::Arc;
+
+use super::Worker;
+use crate::shard::group::Completion;
+use crate::shard::host::{Host, LogChange};
+
+/// How many logs share one wait. Their journal entries must fit into one submission.
+pub(super) const LOGS_PER_WAIT: usize = 64;
+
+/// The threads that all shards together use for disk work, unless each would get fewer than four.
+const DISK_THREADS: usize = 64;
+
+impl Worker {
+    /// Calls `act` for the items concurrently, and waits for all results.
+    pub(super) fn on_disk_threads<T: Send + 'static, R: Send + 'static>(
+        &self,
+        items: Vec<T>,
+        act: impl Fn(T) -> R + Send + Sync + 'static,
+    ) -> Vec<R> {
+        let threads = (DISK_THREADS / self.state.options.shards.max(1)).clamp(4, 32);
+        let state = Arc::clone(&self.state);
+        vltava_threads::map_concurrently("log-change", threads, items, move |item| {
+            state.shard_calls.watch(|| act(item))
+        })
+    }
+
+    /// Returns when no host has a pending change. It may be called again from a continuation.
+    pub(super) fn finish_log_changes(&mut self) {
+        loop {
+            while let Some((partition, continuation)) = self.continuations.pop_front() {
+                self.enter_host(partition, continuation);
+            }
+            let count = self.resources.changes.len().min(LOGS_PER_WAIT);
+            if count == 0 {
+                return;
+            }
+            let mut changes: Vec<_> = self.resources.changes.drain(..count).collect();
+            self.journal_intents(&mut changes);
+            self.apply_changes(changes);
+        }
+    }
+
+    /// Whether a pending change may wait for this completion. It looks for it in the stash, and would wait forever for
+    /// one that is being handled.
+    pub(super) fn is_awaited_by_log_change(&self, completion: &Completion) -> bool {
+        match completion {
+            _ if self.resources.changes.is_empty() => false,
+            Completion::Group { outcome: Ok(marks), .. } => {
+                marks.iter().any(|mark| self.hosts.get(&mark.partition).is_some_and(Host::has_pending_change))
+            }
+            Completion::Group { outcome: Err(_), .. } => true,
+            Completion::Sync { .. } | Completion::Epochs { .. } => false,
+        }
+    }
+
+    /// Each wait submits the entries of all partitions, so only the first one takes time.
+    fn journal_intents(&mut self, changes: &mut [LogChange]) {
+        let (hosts, mut turn) = self.parts();
+        let intents: Vec<_> =
+            changes.iter_mut().filter_map(|it| Some((it.partition, it.intent.take()?))).collect();
+        let partitions: Vec<_> = intents.iter().map(|(partition, _)| *partition).collect();
+        // A log is truncated only while none of its earlier entries is in flight.
+        for partition in &partitions {
+            hosts.get_mut(partition).expect(STAYS).settle(&mut turn);
+        }
+        for (partition, intent) in intents {
+            hosts.get_mut(&partition).expect(STAYS).journal(&mut turn, intent);
+        }
+        for partition in &partitions {
+            hosts.get_mut(partition).expect(STAYS).settle(&mut turn);
+        }
+    }
+
+    fn apply_changes(&mut self, changes: Vec<LogChange>) {
+        let take_host = |change: LogChange| (self.hosts.remove(&change.partition).expect(STAYS), change);
+        let work = changes.into_iter().map(take_host).collect();
+        let done = self.on_disk_threads(work, |(mut host, change): (Host, LogChange)| {
+            let continuation = (change.apply)(host.log());
+            (change.partition, host, continuation)
+        });
+        for (partition, host, continuation) in done {
+            self.hosts.insert(partition, host);
+            self.continuations.push_back((partition, continuation));
+        }
+    }
+}
+
+const STAYS: &str = "a host is removed only after its pending change";

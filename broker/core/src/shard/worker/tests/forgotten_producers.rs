@@ -1,0 +1,120 @@
+//! Producers whose batches the log no longer has.
+
+use bytes::Bytes;
+use vltava_model::configs::CleanupPolicy;
+use vltava_partition::Acks;
+
+use super::produce::{alone, base_offset, numbered};
+use super::*;
+use crate::shard::command::DeletionOrigin;
+
+/// Clients get a retriable error in its place.
+const RETRY: Result<u64, ErrorCode> = Err(ErrorCode::UnknownProducerId);
+const GAP: Result<u64, ErrorCode> = Err(ErrorCode::OutOfOrderSequenceNumber);
+
+impl Follower {
+    /// Sends one producer's batches within a turn, and returns their offsets.
+    fn pipeline<const N: usize>(&mut self, sequences: [u32; N]) -> [Result<u64, ErrorCode>; N] {
+        let mut responses = self.produce(&sequences.map(Some));
+        self.wait_until_durable(self.shared.log_end().get());
+        std::array::from_fn(|index| base_offset(&mut responses[index]))
+    }
+
+    /// The response to a follower whose log is empty at `offset`.
+    fn subscribe_empty(&mut self, offset: u64) -> SubscribeOutcome {
+        let offset = Offset::new(offset);
+        let (reply, mut response) = tokio::sync::oneshot::channel();
+        self.take(Command::Subscribe(Box::new(Subscribe {
+            partition: partition(),
+            follower: ReplicaIdentity {
+                node: LEADER,
+                broker_epoch: BrokerEpoch::new(9),
+                directory: DirectoryId::new(9),
+            },
+            stream: StreamNumber::new(0),
+            epoch: LeaderEpoch::new(self.epoch),
+            log_start: offset,
+            log_end: offset,
+            durable_end: offset,
+            last_epoch: None,
+            slot: 7,
+            wake: Arc::default(),
+            reply,
+        })));
+        response.try_recv().expect("the response is ready")
+    }
+}
+
+#[test]
+fn a_forgotten_producer_continues_in_order_at_its_retry() {
+    let mut leader = alone();
+    assert_eq!(leader.pipeline([8, 9]), [RETRY; 2]);
+    assert_eq!(leader.pipeline([9]), [RETRY], "it would overtake the first one");
+    assert_eq!(leader.pipeline([8, 9, 8, 11]), [Ok(0), Ok(1), Ok(0), GAP]);
+}
+
+#[test]
+fn a_retry_does_not_overtake_an_earlier_batch_that_is_refused_just_before() {
+    for is_disk_full in [false, true] {
+        let mut leader = Follower::new(1);
+        leader.config.min_insync_replicas = 2;
+        leader.assign_led_by(ME, vec![ME], 1);
+        // The first batch is still on its way to the former leader.
+        assert_eq!(leader.pipeline([1]), [RETRY]);
+        let error = std::io::ErrorKind::StorageFull;
+        let times = is_disk_full.into();
+        leader.storage.inject(Fault { at: FaultPoint::Write, path: ".log".into(), after: 0, times, error });
+        let acks = if is_disk_full { Acks::Leader } else { Acks::All };
+        let first = (numbered(Some(0)), AppendOrigin::Client { joined_at: None });
+        assert!(base_offset(&mut leader.send_with(acks, None, [first])[0]).is_err());
+        assert_eq!(leader.pipeline([1]), [RETRY]);
+    }
+}
+
+#[test]
+fn a_gap_that_compaction_explains_is_accepted() {
+    for (cleanup, expected) in
+        [(CleanupPolicy { delete: false, compact: true }, [RETRY, Ok(2)]), (CleanupPolicy::DELETE, [GAP; 2])]
+    {
+        let mut leader = Follower::new(1);
+        leader.config.cleanup = cleanup;
+        leader.assign_led_by(ME, vec![ME], 1);
+        // Their timestamps are older than `producer.id.expiration.ms`.
+        assert_eq!(leader.pipeline([0, 1]), [Ok(0), Ok(1)]);
+        assert_eq!([leader.pipeline([5])[0], leader.pipeline([5])[0]], expected);
+        assert_eq!(leader.pipeline([3]), [GAP], "an old batch is never appended again");
+    }
+}
+
+/// A scheduled delivery repeats a batch with sequence number 0, which an unknown producer could append again.
+#[test]
+fn a_new_replica_recognises_a_batch_that_was_deleted_before_it_was_copied() {
+    for is_reset_interrupted in [false, true] {
+        let mut leader = Follower::new(1);
+        leader.config.min_insync_replicas = 1;
+        leader.assign_led_by(ME, vec![ME], 1);
+        assert_eq!(leader.pipeline([0]), [Ok(0)]);
+        let reply = tokio::sync::oneshot::channel().0;
+        let origin = DeletionOrigin::Client;
+        leader.take(Command::DeleteRecords { partition: partition(), before: None, origin, reply });
+        let SubscribeOutcome::StartAt(mut start) = leader.subscribe_empty(0) else {
+            panic!("the log starts at 1")
+        };
+        if is_reset_interrupted {
+            start.producers = Bytes::new();
+        }
+
+        let mut replica = Follower::new(1);
+        replica.assign(1);
+        replica.respond(LeaderResponse::StartAt(start));
+        if is_reset_interrupted {
+            let SubscribeOutcome::Accepted { producers, .. } = leader.subscribe_empty(1) else {
+                panic!("the logs match")
+            };
+            replica.respond(LeaderResponse::Producers(producers));
+        }
+        assert_eq!(replica.after_power_cut().producers().len(), 1);
+        replica.assign_led_by(ME, vec![ME], 2);
+        assert_eq!(replica.pipeline([0, 1]), [Ok(0), Ok(1)]);
+    }
+}
