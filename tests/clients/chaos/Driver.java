@@ -12,7 +12,9 @@ import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.function.Consumer;
 import java.util.stream.Collectors;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
@@ -22,19 +24,32 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.RetriableException;
-import org.apache.kafka.common.errors.StaleMemberEpochException;
-import org.apache.kafka.common.errors.UnknownMemberIdException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** Calls the Java client on behalf of the chaos tool. tests/chaos/src/clients/session.rs defines the protocol. */
+/**
+ * Calls the Java client on behalf of the chaos tool, from release 2.5 to the newest. tests/chaos/src/clients/session.rs defines the
+ * protocol.
+ */
 public class Driver implements ConsumerRebalanceListener {
     private static final Duration POLL_TIMEOUT = Duration.ofMillis(200);
+    /** These are names, because old releases lack one of the classes. */
+    private static final Set<String> FENCING_ERRORS = Set.of("UnknownMemberIdException", "StaleMemberEpochException");
+
+    /** Further commands, which only the newest release can compile. */
+    interface Extension extends AutoCloseable {
+        void execute(String command, List<String> args);
+
+        @Override
+        void close();
+    }
 
     private final ConcurrentLinkedQueue<String> lines = new ConcurrentLinkedQueue<>();
     private String topic;
     private KafkaProducer<byte[], byte[]> producer;
     private KafkaConsumer<byte[], byte[]> consumer;
+    private Extension extension;
+    private boolean isStrict;
 
     public static void main(String[] args) throws IOException {
         var server = new ServerSocket(0, 64, InetAddress.getByName("127.0.0.1"));
@@ -77,6 +92,7 @@ public class Driver implements ConsumerRebalanceListener {
         } finally {
             if (producer != null) producer.close(Duration.ZERO);
             if (consumer != null) consumer.close();
+            if (extension != null) extension.close();
         }
     }
 
@@ -84,8 +100,11 @@ public class Driver implements ConsumerRebalanceListener {
         switch (command) {
             case "open" -> open(args);
             case "assign" -> assign(args);
-            case "strict" -> { } // This client throws every error that an application has to handle.
-            case "send" -> send(args);
+            case "attach" -> attach(args);
+            case "administer" -> extension = administrator(config(args));
+            case "strict" -> isStrict = true;
+            case "send" -> send(args.get(0), new ProducerRecord<>(args.get(1), Integer.valueOf(args.get(2)), null, decode(args.get(3))));
+            case "send-keyed" -> send(args.get(0), new ProducerRecord<>(args.get(1), decode(args.get(2)), decode(args.get(2))));
             case "flush" -> producer.flush();
             case "init" -> producer.initTransactions();
             case "begin" -> producer.beginTransaction();
@@ -110,7 +129,19 @@ public class Driver implements ConsumerRebalanceListener {
                     consumer.seek(partition, found == null ? 0 : found.offset());
                 }
             }
-            default -> throw new IllegalArgumentException("unknown command: " + command);
+            default -> {
+                if (extension == null) throw new IllegalArgumentException("unknown command: " + command);
+                extension.execute(command, args);
+            }
+        }
+    }
+
+    private Extension administrator(Map<String, Object> config) {
+        Consumer<String> emit = lines::add;
+        try {
+            return (Extension) Class.forName("Administrator").getDeclaredConstructor(Map.class, Consumer.class).newInstance(config, emit);
+        } catch (ReflectiveOperationException error) {
+            throw new KafkaException(error);
         }
     }
 
@@ -120,9 +151,14 @@ public class Driver implements ConsumerRebalanceListener {
         return config;
     }
 
+    private void attach(List<String> args) {
+        topic = args.get(0);
+        consumer = new KafkaConsumer<>(config(args), new ByteArrayDeserializer(), new ByteArrayDeserializer());
+    }
+
     private void assign(List<String> args) {
         var first = new TopicPartition(args.get(0), 0);
-        consumer = new KafkaConsumer<>(config(args), new ByteArrayDeserializer(), new ByteArrayDeserializer());
+        attach(args);
         consumer.assign(List.of(first));
         consumer.seek(first, 0);
     }
@@ -134,7 +170,7 @@ public class Driver implements ConsumerRebalanceListener {
             producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
         }
         if (config.containsKey("group.id")) {
-            consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+            attach(args);
             consumer.subscribe(List.of(topic), this);
         }
     }
@@ -144,16 +180,19 @@ public class Driver implements ConsumerRebalanceListener {
             for (var record : consumer.poll(POLL_TIMEOUT)) {
                 lines.add("record " + record.partition() + " " + record.offset() + " " + Base64.getEncoder().encodeToString(record.value()));
             }
-        } catch (UnknownMemberIdException | StaleMemberEpochException error) {
+        } catch (KafkaException error) {
+            if (isStrict || !FENCING_ERRORS.contains(error.getClass().getSimpleName())) throw error;
             // As with Kafka, a KIP-848 member throws these if it is fenced while it fetches its offsets. It then rejoins.
             System.err.println("poll: " + error);
         }
     }
 
-    private void send(List<String> args) {
-        var number = args.get(0);
-        var value = Base64.getDecoder().decode(args.get(3));
-        producer.send(new ProducerRecord<>(args.get(1), Integer.valueOf(args.get(2)), null, value), (metadata, error) ->
+    private static byte[] decode(String value) {
+        return Base64.getDecoder().decode(value);
+    }
+
+    private void send(String number, ProducerRecord<byte[], byte[]> record) {
+        producer.send(record, (metadata, error) ->
             lines.add(error == null ? "delivered " + number + " " + metadata.offset() : "undelivered " + number + " " + error));
     }
 

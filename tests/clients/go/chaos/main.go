@@ -1,11 +1,12 @@
-// Calls franz-go on behalf of the chaos tool. tests/chaos/src/clients/session.rs defines the protocol.
+// Calls the Go library that its argument names on behalf of the chaos tool. tests/chaos/src/clients/session.rs defines the protocol.
 package main
 
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -15,26 +16,89 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
 	pollTimeout    = 200 * time.Millisecond
 	pollRecordsMax = 500
+	// Sarama and kafka-go give up within seconds by default. With these, they wait for two minutes like the other libraries.
+	retryBackoff = 250 * time.Millisecond
+	retriesMax   = 480
 )
 
-type session struct {
-	topic  string
-	group  string
-	client *kgo.Client
-	// Set if the client has both a group and a transactional id.
-	processor *kgo.GroupTransactSession
-	isStrict  bool
-	mutex     sync.Mutex
-	lines     []byte
+type client interface {
+	execute(ctx context.Context, command string, args []string) error
+	close()
+}
+
+var libraries = map[string]func(*events) client{
+	"franz-go": func(e *events) client { return &franzClient{events: e} },
+	"sarama":   func(e *events) client { return &saramaClient{events: e} },
+	"kafka-go": func(e *events) client { return &kafkaGoClient{events: e} },
+}
+
+func main() {
+	log.SetFlags(log.Ltime | log.Lmicroseconds)
+	newClient := libraries[os.Args[1]]
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	go func() {
+		for {
+			go serve(must(listener.Accept()), newClient)
+		}
+	}()
+	fmt.Println(listener.Addr().(*net.TCPAddr).Port)
+	must(io.ReadAll(os.Stdin))
+}
+
+func serve(connection net.Conn, newClient func(*events) client) {
+	defer connection.Close()
+	pending := new(events)
+	client := newClient(pending)
+	defer client.close()
+	for input := bufio.NewScanner(connection); input.Scan(); {
+		words := strings.Fields(input.Text())
+		if err := client.execute(context.Background(), words[0], words[1:]); err != nil {
+			pending.emit("failed %q", err)
+		} else {
+			pending.emit("ok")
+		}
+		if _, err := connection.Write(pending.take()); err != nil {
+			log.Print("the tool has closed a session: ", err)
+			return
+		}
+	}
+}
+
+// events holds the lines of the next reply.
+type events struct {
+	mutex sync.Mutex
+	lines []byte
+}
+
+func (e *events) emit(format string, args ...any) {
+	e.mutex.Lock()
+	defer e.mutex.Unlock()
+	e.lines = fmt.Appendf(e.lines, format+"\n", args...)
+}
+
+func (e *events) emitDelivery(number string, offset int64, err error) {
+	if err != nil {
+		e.emit("undelivered %s %q", number, err)
+	} else {
+		e.emit("delivered %s %d", number, offset)
+	}
+}
+
+func (e *events) emitRecord(partition int32, offset int64, value []byte) {
+	e.emit("record %d %d %s", partition, offset, base64.StdEncoding.EncodeToString(value))
+}
+
+func (e *events) take() []byte {
+	e.mutex.Lock()
+	defer e.mutex.Unlock()
+	lines := e.lines
+	e.lines = nil
+	return lines
 }
 
 func must[T any](value T, err error) T {
@@ -46,207 +110,21 @@ func must[T any](value T, err error) T {
 
 func number(text string) int64 { return must(strconv.ParseInt(text, 10, 64)) }
 
-func main() {
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
-	go func() {
-		for {
-			go new(session).serve(must(listener.Accept()))
-		}
-	}()
-	fmt.Println(listener.Addr().(*net.TCPAddr).Port)
-	must(io.ReadAll(os.Stdin))
+func milliseconds(text string) time.Duration { return time.Duration(number(text)) * time.Millisecond }
+
+func decode(value string) []byte { return must(base64.StdEncoding.DecodeString(value)) }
+
+func parsePairs(pairs []string) map[string]string {
+	values := map[string]string{}
+	for _, pair := range pairs {
+		name, value, _ := strings.Cut(pair, "=")
+		values[name] = value
+	}
+	return values
 }
 
-func (s *session) serve(connection net.Conn) {
-	defer connection.Close()
-	for input := bufio.NewScanner(connection); input.Scan(); {
-		words := strings.Fields(input.Text())
-		if err := s.execute(context.Background(), words[0], words[1:]); err != nil {
-			s.emit("failed %q", err)
-		} else {
-			s.emit("ok")
-		}
-		s.mutex.Lock()
-		lines := s.lines
-		s.lines = nil
-		s.mutex.Unlock()
-		must(connection.Write(lines))
-	}
-	if s.client != nil {
-		s.client.CloseAllowingRebalance()
-	}
-}
-
-func (s *session) emit(format string, args ...any) {
-	s.mutex.Lock()
-	defer s.mutex.Unlock()
-	s.lines = fmt.Appendf(s.lines, format+"\n", args...)
-}
-
-func (s *session) execute(ctx context.Context, command string, args []string) error {
-	switch command {
-	case "open":
-		s.open(args[0], args[1:])
-	case "assign":
-		s.open(args[0], args[1:])
-		s.client.AddConsumePartitions(map[string]map[int32]kgo.Offset{args[0]: {0: kgo.NewOffset().At(0)}})
-	case "strict":
-		s.isStrict = true
-	case "send":
-		value := must(base64.StdEncoding.DecodeString(args[3]))
-		record := &kgo.Record{Topic: args[1], Partition: int32(number(args[2])), Value: value}
-		s.client.Produce(ctx, record, func(record *kgo.Record, err error) {
-			if err != nil {
-				s.emit("undelivered %s %q", args[0], err)
-			} else {
-				s.emit("delivered %s %d", args[0], record.Offset)
-			}
-		})
-	case "flush":
-		return s.client.Flush(ctx)
-	case "init":
-		_, _, err := s.client.ProducerID(ctx)
-		return err
-	case "begin":
-		return s.client.BeginTransaction()
-	case "send-offsets", "rewind":
-		// GroupTransactSession.End does both.
-	case "commit":
-		return s.end(ctx, kgo.TryCommit)
-	case "abort":
-		return s.end(ctx, kgo.TryAbort)
-	case "poll":
-		return s.poll(ctx)
-	case "commit-offsets":
-		var last []*kgo.Record
-		for _, pair := range args {
-			index, next, _ := strings.Cut(pair, "=")
-			last = append(last, &kgo.Record{Topic: s.topic, Partition: int32(number(index)), Offset: number(next) - 1, LeaderEpoch: -1})
-		}
-		return s.client.CommitRecords(ctx, last...)
-	case "fetch-offsets":
-		return s.fetchOffsets(ctx, args)
-	default:
-		log.Fatal("unknown command: ", command)
-	}
-	return nil
-}
-
-func (s *session) open(topic string, properties []string) {
-	s.topic = topic
-	isTransactional := false
-	level := kgo.LogLevelWarn
-	if os.Getenv("VLTAVA_CLIENT_DEBUG") != "" {
-		level = kgo.LogLevelDebug
-	}
-	// A proxy accepts and closes connections while its broker is down, which franz-go would take for missing TLS.
-	options := []kgo.Opt{kgo.AlwaysRetryEOF(), kgo.RecordPartitioner(kgo.ManualPartitioner())}
-	add := func(more ...kgo.Opt) { options = append(options, more...) }
-	for _, property := range properties {
-		name, value, _ := strings.Cut(property, "=")
-		duration := func() time.Duration { return time.Duration(number(value)) * time.Millisecond }
-		switch name {
-		case "bootstrap.servers":
-			add(kgo.SeedBrokers(strings.Split(value, ",")...))
-		case "client.id":
-			prefix := func() string { return time.Now().Format("15:04:05.000 ") + value + " " }
-			add(kgo.ClientID(value), kgo.WithLogger(kgo.BasicLogger(os.Stderr, level, prefix)))
-		case "transactional.id":
-			isTransactional = true
-			add(kgo.TransactionalID(value))
-		case "group.id":
-			s.group = value
-			add(kgo.ConsumerGroup(value), kgo.ConsumeTopics(topic), kgo.BlockRebalanceOnPoll())
-			add(kgo.OnPartitionsAssigned(s.onRebalance), kgo.OnPartitionsRevoked(s.onRebalance), kgo.OnPartitionsLost(s.onRebalance))
-		case "group.protocol":
-			add(kgo.ServerSideBalancer())
-		case "enable.auto.commit":
-			add(kgo.DisableAutoCommit())
-		case "isolation.level":
-			add(kgo.FetchIsolationLevel(kgo.ReadCommitted()))
-		case "request.timeout.ms":
-			add(kgo.ProduceRequestTimeout(duration()), kgo.RequestTimeoutOverhead(duration()/2))
-		case "delivery.timeout.ms":
-			add(kgo.RecordDeliveryTimeout(duration()), kgo.RetryTimeout(duration()))
-		case "transaction.timeout.ms":
-			add(kgo.TransactionTimeout(duration()))
-		case "session.timeout.ms":
-			add(kgo.SessionTimeout(duration()))
-		case "heartbeat.interval.ms":
-			add(kgo.HeartbeatInterval(duration()))
-		case "enable.idempotence", "auto.offset.reset":
-			// The workloads ask for franz-go's defaults.
-		default:
-			log.Fatal("unknown property: ", name)
-		}
-	}
-	if isTransactional && s.group != "" {
-		s.processor = must(kgo.NewGroupTransactSession(options...))
-		s.client = s.processor.Client()
-	} else {
-		s.client = must(kgo.NewClient(options...))
-	}
-}
-
-func (s *session) onRebalance(_ context.Context, _ *kgo.Client, moved map[string][]int32) {
-	for _, index := range moved[s.topic] {
-		s.emit("rebalanced %d", index)
-	}
-}
-
-func (s *session) end(ctx context.Context, try kgo.TransactionEndTry) error {
-	if s.processor == nil {
-		return s.client.EndTransaction(ctx, try)
-	}
-	isCommitted, err := s.processor.End(ctx, try)
-	if err == nil && try == kgo.TryCommit && !isCommitted {
-		return errors.New("the session aborted the transaction")
-	}
-	return err
-}
-
-func (s *session) poll(ctx context.Context) error {
-	// A plain member keeps its partitions until its next poll. A processor aborts if it loses one.
-	s.client.AllowRebalance()
-	if s.processor != nil {
-		defer s.client.AllowRebalance()
-	}
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-	defer cancel()
-	fetches := s.client.PollRecords(ctx, pollRecordsMax)
-	fetches.EachRecord(func(record *kgo.Record) {
-		s.emit("record %d %d %s", record.Partition, record.Offset, base64.StdEncoding.EncodeToString(record.Value))
-	})
-	for _, failure := range fetches.Errors() {
-		if _, isLoss := errors.AsType[*kgo.ErrDataLoss](failure.Err); isLoss {
-			return failure.Err
-		}
-		if !errors.Is(failure.Err, context.DeadlineExceeded) {
-			if s.isStrict {
-				return failure.Err
-			}
-			log.Print("poll: ", failure.Err)
-		}
-	}
-	return nil
-}
-
-func (s *session) fetchOffsets(ctx context.Context, indexes []string) error {
-	topic := kmsg.OffsetFetchRequestTopic{Topic: s.topic}
-	for _, index := range indexes {
-		topic.Partitions = append(topic.Partitions, int32(number(index)))
-	}
-	request := kmsg.OffsetFetchRequest{Group: s.group, Topics: []kmsg.OffsetFetchRequestTopic{topic}}
-	response, err := request.RequestWith(ctx, s.client)
-	if err != nil {
-		return err
-	}
-	err = kerr.ErrorForCode(response.ErrorCode)
-	for _, topic := range response.Topics {
-		for _, partition := range topic.Partitions {
-			err = errors.Join(err, kerr.ErrorForCode(partition.ErrorCode))
-			s.emit("offset %d %d", partition.Partition, partition.Offset)
-		}
-	}
-	return err
+func trust(authority string) *tls.Config {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(must(os.ReadFile(authority)))
+	return &tls.Config{RootCAs: roots}
 }

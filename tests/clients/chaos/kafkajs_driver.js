@@ -1,0 +1,120 @@
+// Calls KafkaJS on behalf of the chaos tool. tests/chaos/src/clients/session.rs defines the protocol.
+"use strict";
+
+const fs = require("node:fs");
+const net = require("node:net");
+const readline = require("node:readline");
+const { setTimeout: sleep } = require("node:timers/promises");
+const { Kafka, Partitioners, logLevel } = require("kafkajs");
+
+const POLL_MS = 200;
+// The default of five retries covers about ten seconds, where the other libraries wait for two minutes.
+const RETRY = { retries: 60, maxRetryTime: 2000 };
+
+function describe(error) {
+  return `${error.name}: ${error.type ?? error.cause?.type ?? ""} ${error.message}`;
+}
+
+// Each method is a command.
+class Session {
+  lines = [];
+  received = [];
+  crashes = [];
+
+  async open(topic, ...properties) {
+    const config = Object.fromEntries(properties.map((pair) => pair.split("=", 2)));
+    const kafka = new Kafka({
+      clientId: config["client.id"],
+      brokers: config["bootstrap.servers"].split(","),
+      ssl: { ca: [fs.readFileSync(config["ssl.ca.location"])] },
+      // The default of one second is too short for a handshake on a busy machine.
+      connectionTimeout: 30000,
+      retry: RETRY,
+      logLevel: process.env.VLTAVA_CLIENT_DEBUG ? logLevel.DEBUG : logLevel.WARN,
+      logCreator: () => ({ log }) => console.error(config["client.id"], JSON.stringify(log)),
+    });
+    if (!config["group.id"]) {
+      this.producer = kafka.producer({
+        idempotent: true,
+        maxInFlightRequests: 1,
+        transactionalId: config["transactional.id"],
+        createPartitioner: Partitioners.DefaultPartitioner,
+        retry: RETRY,
+      });
+      await this.producer.connect();
+      return;
+    }
+    this.consumer = kafka.consumer({
+      groupId: config["group.id"],
+      metadataMaxAge: Number(config["metadata.max.age.ms"]),
+      retry: RETRY,
+    });
+    // After most crashes, the consumer restarts itself and the application need not know.
+    this.consumer.on(this.consumer.events.CRASH, ({ payload }) => payload.restart || this.crashes.push(payload.error));
+    await this.consumer.connect();
+    await this.consumer.subscribe({ topic, fromBeginning: true });
+    await this.consumer.run({
+      eachMessage: async ({ partition, message }) => {
+        this.received.push(`record ${partition} ${message.offset} ${message.value.toString("base64")}`);
+      },
+    });
+  }
+
+  strict() {}
+
+  // Concurrent sends, and sends to several partitions, can lose records with any broker.
+  async "send-keyed"(number, topic, encoded) {
+    const value = Buffer.from(encoded, "base64");
+    const [written] = await (this.transaction ?? this.producer).send({ topic, messages: [{ key: value, value }] });
+    this.lines.push(written ? `delivered ${number} ${written.baseOffset}` : `undelivered ${number} no result`);
+  }
+
+  flush() {}
+
+  init() {}
+
+  async begin() {
+    this.transaction = await this.producer.transaction();
+  }
+
+  async commit() {
+    await this.transaction.commit();
+  }
+
+  async abort() {
+    await this.transaction.abort();
+  }
+
+  async poll() {
+    if (this.received.length === 0) await sleep(POLL_MS);
+    this.lines.push(...this.received.splice(0));
+    if (this.crashes.length > 0) throw this.crashes.shift();
+  }
+
+  // The consumer commits after each batch, and handles the errors of that itself.
+  "commit-offsets"() {}
+}
+
+async function serve(socket) {
+  const session = new Session();
+  socket.on("error", (error) => console.error("session:", error.message));
+  for await (const line of readline.createInterface({ input: socket })) {
+    const [command, ...words] = line.split(" ");
+    const method = session[command].bind(session);
+    try {
+      await method(...words);
+      session.lines.push("ok");
+    } catch (error) {
+      session.lines.push(`failed ${describe(error).replaceAll("\n", " ")}`);
+    }
+    socket.write(`${session.lines.splice(0).join("\n")}\n`);
+  }
+  await (session.producer ?? session.consumer)?.disconnect();
+}
+
+const server = net.createServer({ noDelay: true }, (socket) => {
+  // The tool reports a closed connection as a crash of the driver.
+  serve(socket).catch(console.error).finally(() => socket.destroy());
+});
+server.listen(0, "127.0.0.1", () => console.log(server.address().port));
+process.stdin.on("end", () => process.exit(0)).resume();
