@@ -4,14 +4,15 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::ArgPredicate;
-use clap::{Parser, ValueEnum};
+use clap::builder::{ArgPredicate, PossibleValuesParser, TypedValueParser};
+use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::clients::Library;
 use crate::cluster::Role;
 use crate::disk::DiskKind;
 use crate::faults::{CLIENT_PROXY_FAULT, EXTRA_FAULTS, HEALING_FAULTS, PROXY_FAULTS, ZONE_FAULTS};
 use crate::plan::PlanOptions;
+use crate::routine::RoutineArgs;
 
 /// How nodes are connected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -42,10 +43,19 @@ Examples:
   cargo xtask chaos --clients --combined --extra-faults --network proxy
   cargo xtask chaos --seed 7 --plan                 only print the plan of faults";
 
+#[derive(Subcommand, Clone, Debug)]
+pub enum Mode {
+    /// Perform an operator's routine work instead of faults, and check that no application notices
+    Routine(RoutineArgs),
+}
+
 /// Injects faults into a cluster of real processes, and checks that every guarantee holds
 #[derive(Parser, Clone, Debug)]
 #[command(name = "vltava-chaos", version, max_term_width = 120, after_help = DETAILS)]
+#[command(args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
 pub struct Args {
+    #[command(subcommand)]
+    pub mode: Option<Mode>,
     /// How long faults are injected, in minutes
     #[arg(long, default_value_t = 3.0, value_parser = positive)]
     pub minutes: f64,
@@ -66,7 +76,7 @@ pub struct Args {
     #[arg(long)]
     pub extra_faults: bool,
     /// Run these Kafka client libraries instead of the built-in clients; all of them if none is named
-    #[arg(long, value_enum, value_delimiter = ',', value_name = "LIBRARY,..", num_args = 0..=1)]
+    #[arg(long, value_parser = library_for_faults(), value_delimiter = ',', value_name = "LIBRARY,..", num_args = 0..=1)]
     #[arg(default_missing_values = ["librdkafka", "java", "franz-go"], conflicts_with_all = ["secured", "zones"])]
     pub clients: Vec<Library>,
     /// Run the controllers in the processes of the first brokers
@@ -144,6 +154,12 @@ pub struct Args {
     /// Only print the plan of faults
     #[arg(long)]
     pub plan: bool,
+}
+
+/// The other libraries' drivers lack the commands of these workloads.
+fn library_for_faults() -> impl TypedValueParser<Value = Library> {
+    let names = [Library::Librdkafka, Library::Java, Library::FranzGo].map(Library::name);
+    PossibleValuesParser::new(names).try_map(|name| Library::from_str(&name, false))
 }
 
 fn positive(text: &str) -> Result<f64, String> {

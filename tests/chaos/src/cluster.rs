@@ -336,7 +336,7 @@ impl Drop for Cluster {
 }
 
 /// The library is beside this program if both were built together.
-fn clock_library() -> Option<PathBuf> {
+pub fn clock_library() -> Option<PathBuf> {
     let library = std::env::current_exe().ok()?.with_file_name("libvltava_chaos_clock.so");
     if library.exists() {
         return Some(library);

@@ -16,7 +16,8 @@
 //! | `plan`, `nemesis` | the schedule of faults, drawn from a seed, and its execution |
 //! | `unavailability`, `isr_watcher` | when faults made a partition unwritable; its ISR over time |
 //! | `load` | clients |
-//! | `clients` | librdkafka, the Java client and franz-go as the load |
+//! | `clients` | client libraries as the load |
+//! | `routine` | an operator's routine work instead of faults, which no application may notice |
 //! | `backups` | backups during the faults, and their restores |
 //! | `final_checks` | healing, recovery, the final read, comparing the disks |
 //! | `run_log`, `summary` | the history, the log and the violations; the final report |
@@ -34,6 +35,7 @@ mod load;
 mod nemesis;
 mod net;
 mod plan;
+mod routine;
 mod run_dir;
 mod run_log;
 mod sandbox;
@@ -59,7 +61,7 @@ use vltava_load::workload::queues::Queues;
 use vltava_load::workload::schedules::Schedules;
 use vltava_tests::cargo;
 
-use args::{Args, NetworkKind};
+use args::{Args, Mode, NetworkKind};
 use backups::{BackupLoad, ClusterCli};
 use clients::Driver;
 use cluster::{Cluster, ClusterOptions, Servers};
@@ -91,6 +93,9 @@ fn main() -> ExitCode {
         std::process::abort();
     }));
     let mut args = Args::parse();
+    if let Some(Mode::Routine(routine)) = &args.mode {
+        return exit_code(routine::start(routine, choose_seed(routine.seed)));
+    }
     args.clients.sort();
     args.clients.dedup();
     if !args.clients.is_empty() && args.partitions < 2 {
@@ -103,15 +108,23 @@ fn main() -> ExitCode {
         eprintln!("unknown fault `{unknown}`; the kinds are {}", kinds.join(", "));
         return ExitCode::from(2);
     }
-    // The process inside the sandbox needs the same seed, and gets it through the environment.
-    let seed = args.seed.or_else(|| std::env::var("VLTAVA_CHAOS_SEED").ok()?.parse().ok());
-    let seed = seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
+    let seed = choose_seed(args.seed);
     args.seed = Some(seed);
     if args.plan {
         print!("{}", format_plan(&plan::draw(&args.plan_options(seed, true))));
         return ExitCode::SUCCESS;
     }
-    match start(&args, seed) {
+    exit_code(start(&args, seed))
+}
+
+fn choose_seed(requested: Option<u64>) -> u64 {
+    // The process inside the sandbox needs the same seed, and gets it through the environment.
+    let seed = requested.or_else(|| std::env::var("VLTAVA_CHAOS_SEED").ok()?.parse().ok());
+    seed.unwrap_or_else(|| u64::from(rand::random::<u32>()))
+}
+
+fn exit_code(outcome: Fallible<RunOutcome>) -> ExitCode {
+    match outcome {
         Ok(RunOutcome::Passed) => ExitCode::SUCCESS,
         Ok(RunOutcome::Failed) => ExitCode::from(1),
         Ok(RunOutcome::Interrupted) => ExitCode::from(130),
@@ -128,8 +141,8 @@ fn start(args: &Args, seed: u64) -> Fallible<RunOutcome> {
         sandbox::bring_up_loopback()?;
         return run(args, seed);
     }
-    let binary = binary(args)?;
-    args.clients.iter().copied().try_for_each(clients::install)?;
+    let binary = binary(args.bin.as_deref())?;
+    args.clients.iter().try_for_each(|library| clients::install(library.name()))?;
     if sandbox::is_allowed() {
         return Err(sandbox::enter(seed, &binary));
     }
@@ -141,8 +154,8 @@ fn start(args: &Args, seed: u64) -> Fallible<RunOutcome> {
 }
 
 /// The binary under test.
-fn binary(args: &Args) -> Fallible<PathBuf> {
-    if let Some(binary) = &args.bin {
+fn binary(requested: Option<&Path>) -> Fallible<PathBuf> {
+    if let Some(binary) = requested {
         return Ok(fs::canonicalize(binary).map_err(|error| format!("{}: {error}", binary.display()))?);
     }
     let root =

@@ -29,13 +29,13 @@ pub struct Security {
 }
 
 /// Runs the command line in the directory of the config files.
-struct Cli<'a> {
-    binary: &'a Path,
-    dir: &'a Path,
+pub struct Cli<'a> {
+    pub binary: &'a Path,
+    pub dir: &'a Path,
 }
 
 impl Cli<'_> {
-    fn run(&self, args: &[&str], input: &str, environment: &[(&str, &Path)]) -> Fallible<()> {
+    pub fn run(&self, args: &[&str], input: &str, environment: &[(&str, &Path)]) -> Fallible<()> {
         let mut command = Command::new(self.binary);
         command.current_dir(self.dir).args(args).envs(environment.iter().copied());
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());

@@ -145,7 +145,7 @@ impl<'a> RecordingClient<'a> {
                     }));
                     self.fetched.insert(index);
                 }
-                DriverEvent::CommittedOffset { .. } => {}
+                DriverEvent::CommittedOffset { .. } | DriverEvent::Row(_) => {}
             }
         }
         result

@@ -105,6 +105,7 @@ impl ClientConfig {
                     format!("delivery.timeout.ms={ms} max.block.ms={ms} default.api.timeout.ms={ms}")
                 }
                 Library::FranzGo => format!("delivery.timeout.ms={ms}"),
+                other => unreachable!("the command line refuses {} under faults", other.name()),
             });
         }
         all.join(" ").trim_end().to_owned()

@@ -3,7 +3,8 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `driver` | the libraries, and the processes that run them |
+//! | `library` | the libraries, and what each can do |
+//! | `driver`, `rust_driver` | the processes that run them; the Rust client's driver, which is a thread |
 //! | `config` | the properties of a client |
 //! | `session` | the protocol of the drivers |
 //! | `client` | a client that records its operations |
@@ -12,6 +13,8 @@
 mod client;
 mod config;
 mod driver;
+mod library;
+mod rust_driver;
 mod session;
 mod workloads;
 
@@ -28,7 +31,10 @@ use vltava_model::Offset;
 
 use crate::Fallible;
 use config::{ClientConfig, Timeouts, Workload};
-pub use driver::{Driver, Library, install};
+pub use driver::{Driver, SCRIPTS, install};
+pub use library::Library;
+pub use rust_driver::rust_client;
+pub use session::{CallError, DriverEvent, Session};
 pub use workloads::ClientTopics;
 
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,14 +6,19 @@
 //! |---|---|---|
 //! | `open TOPIC NAME=VALUE...` | creates a producer if `enable.idempotence` is set, and a consumer of the topic if `group.id` is | |
 //! | `assign TOPIC NAME=VALUE...` | creates a consumer of partition 0 from offset 0, outside any group | |
+//! | `attach TOPIC NAME=VALUE...` | creates a consumer that has a group's offsets, but does not join it | |
+//! | `administer - NAME=VALUE...` | creates Java's admin client, whose commands `routine::admin` lists | |
 //! | `strict` | makes `poll` fail for every error that the library returns | |
 //! | `send NUMBER TOPIC PARTITION VALUE` | sends a record without waiting | later `delivered NUMBER OFFSET` or `undelivered NUMBER REASON` |
+//! | `send-keyed NUMBER TOPIC VALUE` | also uses the value as the key, from which the library chooses the partition | the same |
 //! | `flush` | waits for all deliveries | |
 //! | `init`, `begin`, `send-offsets PARTITION=OFFSET...`, `commit`, `abort` | the calls of transactions | |
 //! | `poll` | polls briefly, and fails only if the consumer can't continue | `record PARTITION OFFSET VALUE`; `rebalanced PARTITION` when one is assigned or revoked |
 //! | `commit-offsets PARTITION=OFFSET...` | commits synchronously | |
 //! | `fetch-offsets PARTITION...` | fetches the committed offsets | `offset PARTITION OFFSET` |
 //! | `rewind` | seeks to the committed offsets after an abort | |
+//!
+//! The libraries that run only under routine operations implement only the commands of those workloads.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -42,11 +47,28 @@ impl From<io::Error> for CallError {
 }
 
 pub enum DriverEvent {
-    Delivered { number: u64, offset: Option<Offset> },
-    Undelivered { number: u64, reason: String },
-    Record { index: usize, offset: Offset, value: Vec<u8> },
-    Rebalanced { index: usize },
-    CommittedOffset { index: usize, offset: Option<Offset> },
+    Delivered {
+        number: u64,
+        offset: Option<Offset>,
+    },
+    Undelivered {
+        number: u64,
+        reason: String,
+    },
+    Record {
+        index: usize,
+        offset: Offset,
+        value: Vec<u8>,
+    },
+    Rebalanced {
+        index: usize,
+    },
+    CommittedOffset {
+        index: usize,
+        offset: Option<Offset>,
+    },
+    /// A line of the result of an administrator's query.
+    Row(Vec<String>),
 }
 
 impl DriverEvent {
@@ -68,6 +90,7 @@ impl DriverEvent {
             ["offset", index, offset] => {
                 Self::CommittedOffset { index: index.parse().ok()?, offset: optional(offset)? }
             }
+            ["row", columns @ ..] => Self::Row(columns.iter().map(|column| (*column).to_owned()).collect()),
             _ => return None,
         })
     }

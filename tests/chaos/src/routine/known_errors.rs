@@ -1,0 +1,167 @@
+//! The errors that applications have to tolerate. Add one only if a round has shown it with the source that it
+//! names, and keep the entry as narrow as that evidence.
+
+use super::application::Application;
+use super::application::Workload::{self, Member, Producer, Standalone, Transactional};
+use super::plan::Operation::{self, Recreate, Upgrade};
+use super::plan::Step;
+use super::workloads::HANG;
+use crate::clients::Library::{self, *};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// Kafka 4.4 causes it, so Vltava may too.
+    Kafka,
+    /// Kafka 4.4 causes it, but nothing in the protocol requires that, so Vltava may not.
+    OnlyKafka,
+    /// The manual documents it for a gRPC client, which Kafka does not have.
+    Manual,
+    /// The release from which the round upgrades causes it.
+    EarlierRelease,
+}
+
+/// What a round runs against.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Target {
+    Kafka,
+    Vltava,
+    UpgradedVltava,
+}
+
+impl Source {
+    fn applies_to(self, target: Target) -> bool {
+        match self {
+            Self::Kafka | Self::Manual => true,
+            Self::OnlyKafka => target == Target::Kafka,
+            Self::EarlierRelease => target == Target::UpgradedVltava,
+        }
+    }
+}
+
+pub struct KnownError {
+    source: Source,
+    libraries: &'static [Library],
+    workloads: &'static [Workload],
+    /// The step must contain this operation. Many can move a coordinator, and so can an overloaded machine.
+    operation: Option<Operation>,
+    /// The error must contain one of these.
+    texts: &'static [&'static str],
+    pub reason: &'static str,
+}
+
+const KNOWN_ERRORS: &[KnownError] = &[
+    KnownError {
+        source: Source::Kafka,
+        libraries: &[Librdkafka, Librdkafka2020, KafkaGo],
+        workloads: &[Member, Standalone],
+        operation: None,
+        texts: &["NOT_COORDINATOR", "COORDINATOR_LOAD_IN_PROGRESS", "[16] Not Coordinator"],
+        reason: "it leaves it to the application to repeat a commit or an offset fetch when the coordinator moves",
+    },
+    KnownError {
+        source: Source::Kafka,
+        libraries: &[Aiokafka],
+        workloads: &[Standalone],
+        operation: None,
+        texts: &["but fetched None"],
+        reason: "it ignores the group's error in an offset fetch, and takes a moved coordinator for a missing offset",
+    },
+    KnownError {
+        source: Source::Kafka,
+        libraries: &[Kafkajs],
+        workloads: &[Transactional],
+        operation: None,
+        texts: &[
+            "commit: KafkaJSProtocolError: NOT_COORDINATOR",
+            "commit: KafkaJSProtocolError: GROUP_LOAD_IN_PROGRESS",
+        ],
+        reason: "it does not repeat the request that ends a transaction when the coordinator moves",
+    },
+    KnownError {
+        source: Source::Kafka,
+        libraries: &[Librdkafka2020],
+        workloads: &[Member],
+        operation: None,
+        texts: &["FindCoordinator response error: Local: Broker transport failure"],
+        reason: "it reports a coordinator lookup that a stopping broker did not answer, although it repeats it",
+    },
+    KnownError {
+        source: Source::Kafka,
+        libraries: &[KafkaPython2020],
+        workloads: &[Member],
+        operation: None,
+        texts: &["CommitFailedError"],
+        reason: "it can lose its membership when the coordinator moves, which fails its next commit",
+    },
+    KnownError {
+        source: Source::Kafka,
+        libraries: &[FranzGo],
+        workloads: &[Producer, Transactional],
+        operation: Some(Recreate),
+        texts: &["UNKNOWN_TOPIC_ID"],
+        reason: "it refuses to write to a recreated topic",
+    },
+    KnownError {
+        source: Source::Kafka,
+        libraries: &[Librdkafka, Java2020],
+        workloads: &[Producer, Transactional],
+        operation: Some(Recreate),
+        texts: &[HANG],
+        reason: "it ignores the metadata of a recreated topic, whose leader epochs are lower than before",
+    },
+    KnownError {
+        source: Source::OnlyKafka,
+        libraries: &[Librdkafka],
+        workloads: &[Transactional],
+        operation: None,
+        texts: &["_PURGE_QUEUE", "OUT_OF_ORDER_SEQUENCE_NUMBER"],
+        reason: "Kafka can report a gap in the sequence numbers while a broker stops, and the transaction must abort",
+    },
+    KnownError {
+        source: Source::Manual,
+        libraries: &[Rust, Pubsub],
+        workloads: &[Producer, Transactional],
+        operation: Some(Recreate),
+        texts: &["was deleted and re-created", "the token belongs to another topic"],
+        reason: "like franz-go, it tells the application that its topic was recreated",
+    },
+    KnownError {
+        source: Source::EarlierRelease,
+        libraries: &[Sarama, KafkaGo, Kafkajs, KafkaPython2020],
+        workloads: &[Member, Transactional],
+        operation: Some(Upgrade),
+        texts: &[
+            "connection refused",
+            "connection reset",
+            "closed network connection",
+            "broker not connected",
+            "KafkaJSConnectionError",
+            "ConnectionResetError",
+            "do_handshake",
+        ],
+        reason: "release 0.5.0 closes and resets connections as soon as it has handed over its partitions",
+    },
+    KnownError {
+        source: Source::EarlierRelease,
+        libraries: &[KafkaPython],
+        workloads: &[Transactional],
+        operation: Some(Upgrade),
+        texts: &["commit: the call did not return", "abort: the call did not return"],
+        reason: "it drops a request to a coordinator of release 0.5.0 that has just stopped",
+    },
+];
+
+pub fn find(
+    application: &Application,
+    step: &Step,
+    error: &str,
+    target: Target,
+) -> Option<&'static KnownError> {
+    KNOWN_ERRORS.iter().find(|known| {
+        known.source.applies_to(target)
+            && known.libraries.contains(&application.library)
+            && known.workloads.contains(&application.workload)
+            && known.operation.is_none_or(|operation| step.0.contains(&operation))
+            && known.texts.iter().any(|text| error.contains(text))
+    })
+}
