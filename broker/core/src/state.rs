@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use consumed_offsets::ConsumedOffsets;
-use outstanding_batches::OutstandingBatches;
+use outstanding_batches::{OutstandingBatches, wait_after_refusal};
 use refused_batches::RefusedBatches;
 use schema_cache::SchemaCache;
 use tokio::sync::watch;
@@ -187,9 +187,9 @@ impl BrokerState {
     }
 
     /// See [`OutstandingBatches::record_refusal`].
-    pub fn record_refused_batch(&self, partition: TopicPartition, stamp: ProducerStamp) {
-        let expiration = self.limits().producer_expiration;
-        self.outstanding_batches.record_refusal(partition, stamp, expiration, std::time::Instant::now());
+    pub fn record_refused_batch(&self, partition: TopicPartition, stamp: ProducerStamp, is_retriable: bool) {
+        let wait = wait_after_refusal(is_retriable, self.limits().producer_expiration);
+        self.outstanding_batches.record_refusal(partition, stamp, wait, std::time::Instant::now());
     }
 
     pub fn limits(&self) -> BrokerLimits {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use vltava_model::batch::{Batch, MAX_BATCH_BYTES};
 use vltava_model::configs::{CleanupPolicy, TopicConfig};
-use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
+use vltava_model::{ErrorClass, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 
 use super::membership::{self, Membership};
 use super::schema_ids::SchemaIdCheck;
@@ -109,10 +109,11 @@ impl PendingAppend {
         sequence: Option<BatchSequence>,
     ) -> Self {
         // The shard records the refusals of the batches that reach it.
-        if let (Err(_), Some(sequence)) = (&self.queued, sequence)
+        if let (Err(invalid), Some(sequence)) = (&self.queued, sequence)
             && let Some(topic) = topic.find_in(&state.image())
         {
-            state.record_refused_batch(topic.topic_partition(partition), sequence.stamp);
+            let is_retriable = invalid.refusal.code.class() != ErrorClass::GiveUp;
+            state.record_refused_batch(topic.topic_partition(partition), sequence.stamp, is_retriable);
         }
         Self { sequence, ..self }
     }
@@ -349,4 +350,40 @@ async fn prepare(
 fn no_transactional_id() -> Refusal {
     let message = "the batch is part of a transaction, and the request names no transactional id";
     Refusal::new(ErrorCode::InvalidRecord, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_model::batch::ProducerStamp;
+    use vltava_model::{ProducerEpoch, ProducerId, Sequence};
+    use vltava_storage::MemoryStorage;
+
+    use super::*;
+    use crate::testing;
+
+    #[tokio::test]
+    async fn a_batch_that_never_reaches_its_shard_holds_up_the_next_one() {
+        let (state, handle) = testing::lead_internal(&MemoryStorage::new(), "t").await;
+        let stamp = |sequence| ProducerStamp {
+            id: ProducerId::new(7),
+            epoch: ProducerEpoch::ZERO,
+            base_sequence: Sequence::new(sequence),
+        };
+        let began = Instant::now();
+        for (code, is_held_up) in
+            [(ErrorCode::ThrottlingQuotaExceeded, true), (ErrorCode::MessageTooLarge, false)]
+        {
+            let sequence = Some(BatchSequence::new(0, stamp(4), 1));
+            let topic = TopicRef::named("t");
+            drop(refused(Refusal::new(code, "")).with_sequence(
+                &state,
+                topic,
+                PartitionIndex::new(0),
+                sequence,
+            ));
+            let is_held_up_at = |now| state.outstanding_batches.is_held_up(handle.partition(), stamp(5), now);
+            assert!(is_held_up_at(began));
+            assert_eq!(is_held_up_at(Instant::now() + Duration::from_secs(1)), is_held_up, "{code}");
+        }
+    }
 }

@@ -33,7 +33,7 @@ use self::ack_timer::AckTimer;
 use self::flush::{EpochSaveState, FlushState};
 use self::follower_reads::FollowerReads;
 use self::handover::Handover;
-pub(super) use self::log_change::{Continuation, LogChange};
+use self::log_change::LogChange;
 use self::marker_fence::MarkerAttempt;
 use super::command::{
     Assign, DeletionOrigin, LeaderResponse, LeaderStart, ProduceAck, ProduceFailure, Subscribe,
@@ -137,8 +137,8 @@ pub struct Host {
     /// The latest marker request for each producer in this leader epoch.
     marker_attempts: BTreeMap<ProducerId, MarkerAttempt>,
     handover: Option<Handover>,
-    /// Whether a [`LogChange`] is queued. The state machine may be ahead of the log then.
-    has_pending_change: bool,
+    /// While there is one, the state machine may be ahead of the log.
+    change: Option<Box<LogChange>>,
 }
 
 impl Host {
@@ -174,7 +174,7 @@ impl Host {
             follower_starts: BTreeMap::new(),
             marker_attempts: BTreeMap::new(),
             handover: None,
-            has_pending_change: false,
+            change: None,
         }
     }
 

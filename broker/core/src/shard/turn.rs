@@ -15,7 +15,6 @@ use vltava_threads::queue::Receiver;
 
 use super::group::{self, Completion, JournalGroups};
 use super::handle::ShardHandle;
-use super::host::LogChange;
 use super::shared::is_missing;
 use super::standby::ShardSender;
 use crate::damage_tracker::Cause;
@@ -70,8 +69,8 @@ pub(super) struct TurnResources {
     pub effects: Vec<Effect>,
     pub acks: Vec<Ack>,
     pub deferred: Vec<DeferredWork>,
-    /// At most one for each host.
-    pub changes: VecDeque<LogChange>,
+    /// The hosts that have queued a change of their log.
+    pub changes: VecDeque<TopicPartition>,
     pub done: ShardSender<Completion>,
     pub completions: Arc<Receiver<Completion>>,
     pub stash: VecDeque<Completion>,
@@ -210,8 +209,8 @@ impl Turn<'_> {
         self.resources.deferred.push(DeferredWork::Settled(partition));
     }
 
-    pub(super) fn queue_change(&mut self, change: LogChange) {
-        self.resources.changes.push_back(change);
+    pub(super) fn queue_change(&mut self, partition: TopicPartition) {
+        self.resources.changes.push_back(partition);
     }
 
     pub fn set_flush_timer(&mut self, at: Time, partition: TopicPartition) {

@@ -20,7 +20,7 @@ use vltava_threads::queue::{self, Disconnected, Receiver};
 use super::command::{Assign, Command, Produce, ProduceFailure, SubscribeOutcome};
 use super::group::{Completion, JournalGroups};
 use super::handle::ShardHandle;
-use super::host::{Continuation, Host, Payload};
+use super::host::{Host, Payload};
 use super::standby::ShardSender;
 use super::turn::{DeferredWork, RESUBMIT_DELAY, Turn, TurnResources};
 use crate::directories::DeletedFiles;
@@ -45,8 +45,8 @@ pub struct Worker {
     commands: Arc<Receiver<Command>>,
     resources: TurnResources,
     hosts: HashMap<TopicPartition, Host>,
-    /// For the hosts whose log changes have been applied.
-    continuations: VecDeque<(TopicPartition, Continuation)>,
+    /// The hosts that have not continued yet after the change of their log.
+    changed: VecDeque<TopicPartition>,
     /// The replicas that [`Self::open_queued`] opens together.
     opening: Vec<open::OpenRequest>,
     paused: BTreeMap<TopicPartition, swap::PausedReplica>,
@@ -112,7 +112,7 @@ impl Worker {
             commands: Arc::new(commands),
             resources,
             hosts: HashMap::new(),
-            continuations: VecDeque::new(),
+            changed: VecDeque::new(),
             opening: Vec::new(),
             paused: BTreeMap::new(),
             offline: BTreeMap::new(),
@@ -251,7 +251,7 @@ impl Worker {
 
     /// Runs `act` on a partition's host, after its pending log change. Returns `false` if there is no such host.
     fn with_host(&mut self, partition: TopicPartition, act: impl FnOnce(&mut Host, &mut Turn<'_>)) -> bool {
-        let has_changes = !self.resources.changes.is_empty() || !self.continuations.is_empty();
+        let has_changes = !self.resources.changes.is_empty() || !self.changed.is_empty();
         if has_changes && self.hosts.get(&partition).is_some_and(Host::has_pending_change) {
             self.finish_log_changes();
         }

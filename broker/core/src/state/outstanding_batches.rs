@@ -16,6 +16,9 @@ use super::recent_map::RecentMap;
 /// How long later batches wait for a refused one that is not sent again. It is Kafka's default `request.timeout.ms`.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// The same after a permanent error. Most clients continue without that batch, but some split it and send the parts at once.
+const WAIT_AFTER_REJECTION: Duration = Duration::from_secs(1);
+
 /// A forgotten entry only costs its producer another retry.
 const GENERATION_ENTRIES: usize = 25_000;
 
@@ -36,33 +39,48 @@ struct RefusedBatch {
     abandoned_at: Instant,
 }
 
+impl RefusedBatch {
+    fn holds_up(&self, sequence: Sequence, now: Instant) -> bool {
+        self.sequence.precedes(sequence) && now < self.abandoned_at
+    }
+}
+
 impl ProducerKey {
     fn new(partition: TopicPartition, stamp: ProducerStamp) -> Self {
         Self { partition, id: stamp.id, epoch: stamp.epoch }
     }
 }
 
+/// How long later batches wait for a refused one. The wait ends within `producer_expiration`, so that a batch which is
+/// appended after all cannot hold up its producer once that has been forgotten.
+pub fn wait_after_refusal(is_retriable: bool, producer_expiration: Duration) -> Duration {
+    producer_expiration.min(if is_retriable { WAIT_MAX } else { WAIT_AFTER_REJECTION })
+}
+
 impl OutstandingBatches {
-    /// Records a batch that was not appended. This must precede the decision about the producer's next batch.
-    ///
-    /// The wait ends within `producer_expiration`, so that a batch which is appended after all cannot hold up its
-    /// producer once that has been forgotten.
+    /// Records a batch that was not appended, and for which later ones are to `wait`. This must precede the decision
+    /// about the producer's next batch.
     pub fn record_refusal(
         &self,
         partition: TopicPartition,
         stamp: ProducerStamp,
-        producer_expiration: Duration,
+        wait: Duration,
         now: Instant,
     ) {
         let key = ProducerKey::new(partition, stamp);
         let sequence = stamp.base_sequence;
         let mut earliest = self.0.locked();
-        if !earliest.get(&key).is_some_and(|it| it.sequence.precedes(sequence) && now < it.abandoned_at) {
-            earliest.insert(
-                key,
-                RefusedBatch { sequence, abandoned_at: now + WAIT_MAX.min(producer_expiration) },
-            );
+        if !earliest.get(&key).is_some_and(|it| it.holds_up(sequence, now)) {
+            earliest.insert(key, RefusedBatch { sequence, abandoned_at: now + wait });
         }
+    }
+
+    /// Whether the batch follows one that is still expected.
+    pub fn is_held_up(&self, partition: TopicPartition, stamp: ProducerStamp, now: Instant) -> bool {
+        let earliest = self.0.locked();
+        earliest
+            .get(&ProducerKey::new(partition, stamp))
+            .is_some_and(|it| it.holds_up(stamp.base_sequence, now))
     }
 
     /// Whether this is a retry of the producer's earliest outstanding batch.
@@ -103,7 +121,12 @@ mod tests {
         }
 
         fn refuse(&self, topic: u128, sequence: u32) {
-            self.batches.record_refusal(partition(topic), stamp(sequence), DAY, self.now);
+            self.batches.record_refusal(
+                partition(topic),
+                stamp(sequence),
+                wait_after_refusal(true, DAY),
+                self.now,
+            );
         }
 
         fn accepts(&self, topic: u128, sequence: u32) -> bool {
@@ -137,11 +160,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_does_not_outlast_its_producer() {
-        let mut leader = Leader::new();
-        let expiration = Duration::from_secs(3);
-        leader.batches.record_refusal(partition(1), stamp(0), expiration, leader.now);
-        leader.now += expiration;
-        assert_eq!([10, 10].map(|sequence| leader.accepts(1, sequence)), [false, true]);
+    fn a_permanent_error_or_a_short_expiration_ends_the_wait_sooner() {
+        let second = Duration::from_secs(1);
+        for wait in [wait_after_refusal(false, DAY), wait_after_refusal(true, second)] {
+            let mut leader = Leader::new();
+            leader.batches.record_refusal(partition(1), stamp(0), wait, leader.now);
+            assert_eq!([10, 10].map(|sequence| leader.accepts(1, sequence)), [false; 2]);
+            leader.now += second;
+            assert_eq!([10, 10].map(|sequence| leader.accepts(1, sequence)), [false, true]);
+        }
     }
 }

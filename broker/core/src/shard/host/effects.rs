@@ -32,7 +32,7 @@ struct PausedStep {
 impl Host {
     /// Runs the effects of one or more events.
     pub(super) fn run_effects(&mut self, turn: &mut Turn<'_>, effects: Vec<Effect>, mut payload: Payload) {
-        assert!(!self.has_pending_change, "a step begins only after the previous one has ended");
+        assert!(!self.has_pending_change(), "a step begins only after the previous one has ended");
         payload.acks = turn.take_acks();
         self.continue_step(turn, PausedStep { effects, payload });
     }
@@ -150,7 +150,7 @@ impl Host {
     fn append(&mut self, turn: &mut Turn<'_>, batches: &[Batch], payload: &mut Payload) -> usize {
         let result = self.log.append_run(batches, turn.wall_ms);
         if result.is_err() {
-            batches.iter().for_each(|batch| self.record_refusal(turn, batch.header().producer()));
+            batches.iter().for_each(|batch| self.record_refusal(turn, batch.header().producer(), true));
         }
         match result {
             Ok(run) => {

@@ -6,26 +6,50 @@
 use bytes::Bytes;
 use vltava_commitlog::durability::EntryBody;
 use vltava_commitlog::log::{Log, LogError};
-use vltava_model::{Offset, TopicPartition};
+use vltava_model::Offset;
 
 use super::Host;
 use crate::shard::turn::Turn;
 
 /// What a host does with the result of its change, back on the shard's thread.
-pub type Continuation = Box<dyn FnOnce(&mut Host, &mut Turn<'_>) + Send>;
+type Continuation = Box<dyn FnOnce(&mut Host, &mut Turn<'_>) + Send>;
 
-pub struct LogChange {
-    pub partition: TopicPartition,
-    /// A journal entry that must be durable before the change begins. A truncation that survived a crash without its
-    /// frame would look like data loss.
-    pub intent: Option<EntryBody>,
-    /// Runs on any thread.
-    pub apply: Box<dyn FnOnce(&mut Log) -> Continuation + Send>,
+pub(super) enum LogChange {
+    Queued {
+        /// A journal entry that must be durable before the change begins. A truncation that survived a crash without
+        /// its frame would look like data loss.
+        intent: Option<EntryBody>,
+        apply: Box<dyn FnOnce(&mut Log) -> Continuation + Send>,
+    },
+    Applied(Continuation),
 }
 
 impl Host {
     pub fn has_pending_change(&self) -> bool {
-        self.has_pending_change
+        self.change.is_some()
+    }
+
+    /// The entry that the caller must make durable before [`Self::apply_change`].
+    pub fn take_intent(&mut self) -> Option<EntryBody> {
+        match self.change.as_deref_mut()? {
+            LogChange::Queued { intent, .. } => intent.take(),
+            LogChange::Applied(_) => None,
+        }
+    }
+
+    /// Does the disk work of the queued change, on any thread.
+    pub fn apply_change(&mut self) {
+        let Some(LogChange::Queued { apply, .. }) = self.change.take().map(|change| *change) else {
+            unreachable!("the shard applies each queued change once")
+        };
+        self.change = Some(Box::new(LogChange::Applied(apply(&mut self.log))));
+    }
+
+    pub fn continue_after_change(&mut self, turn: &mut Turn<'_>) {
+        let Some(LogChange::Applied(continuation)) = self.change.take().map(|change| *change) else {
+            unreachable!("the shard continues a host once after each change")
+        };
+        continuation(self, turn);
     }
 
     /// Queues `change`; `then` gets its result.
@@ -36,16 +60,13 @@ impl Host {
         change: impl FnOnce(&mut Log) -> R + Send + 'static,
         then: impl FnOnce(&mut Self, &mut Turn<'_>, R) + Send + 'static,
     ) {
-        assert!(!self.has_pending_change, "a log has one change at a time");
-        self.has_pending_change = true;
+        assert!(!self.has_pending_change(), "a log has one change at a time");
         let apply = move |log: &mut Log| -> Continuation {
             let result = change(log);
-            Box::new(move |host, turn| {
-                host.has_pending_change = false;
-                then(host, turn, result);
-            })
+            Box::new(move |host, turn| then(host, turn, result))
         };
-        turn.queue_change(LogChange { partition: self.partition, intent, apply: Box::new(apply) });
+        self.change = Some(Box::new(LogChange::Queued { intent, apply: Box::new(apply) }));
+        turn.queue_change(self.partition);
     }
 
     /// `then` gets the new log end.

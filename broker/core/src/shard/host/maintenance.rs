@@ -78,7 +78,7 @@ impl Host {
     pub fn remove_deleted(&mut self, turn: &mut Turn<'_>) {
         let now = turn.state.directories.has_room(self.directory).then(|| turn.now.since_start());
         // A pending retention is followed by another call.
-        if self.has_pending_change || self.log.due_deletions(now) == 0 {
+        if self.has_pending_change() || self.log.due_deletions(now) == 0 {
             return;
         }
         self.change_log(
@@ -166,7 +166,7 @@ impl Host {
     pub fn retain_if_restoring(&mut self, turn: &mut Turn<'_>) {
         let config = &self.assign.config;
         let is_filling = config.is_restoring || config.is_read_only_mirror();
-        if is_filling && config.tiering.is_enabled() && !self.has_pending_change {
+        if is_filling && config.tiering.is_enabled() && !self.has_pending_change() {
             self.retain(turn, turn.state.clock.certain_ms().ok());
         }
     }

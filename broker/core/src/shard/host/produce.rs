@@ -5,12 +5,13 @@
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
+use std::time::Instant;
 
 use tokio::sync::oneshot;
 use vltava_commitlog::log::ProducerCheck;
 use vltava_model::batch::{Batch, BatchHeader, ProducerStamp};
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{ErrorCode, LeaderEpoch, Offset, ProducerId};
+use vltava_model::{ErrorCode, LeaderEpoch, Offset, ProducerId, Sequence};
 use vltava_partition::{Acks, AwaitCommitted, Effect, Event};
 
 use super::{Host, Payload, PendingRequest, respond};
@@ -47,7 +48,7 @@ impl Host {
                 ControlFlow::Break(result) => respond(request.reply, result),
             }
             if payload.batches.len() == accepted_before {
-                self.record_refusal(turn, stamp);
+                self.record_refusal(turn, stamp, check != ProducerCheck::WrongTransaction);
             }
         }
         self.run_effects(turn, effects, payload);
@@ -55,15 +56,15 @@ impl Host {
 
     fn refuse_all(&self, turn: &Turn<'_>, requests: &mut VecDeque<Produce>, code: ErrorCode) {
         for request in requests.drain(..) {
-            self.record_refusal(turn, request.batch.header().producer());
+            self.record_refusal(turn, request.batch.header().producer(), true);
             refuse(request.reply, code);
         }
     }
 
     /// Keeps the producer's later batches from overtaking one that was not appended.
-    pub(super) fn record_refusal(&self, turn: &Turn<'_>, stamp: Option<ProducerStamp>) {
+    pub(super) fn record_refusal(&self, turn: &Turn<'_>, stamp: Option<ProducerStamp>, is_retriable: bool) {
         if let Some(stamp) = stamp {
-            turn.state.record_refused_batch(self.partition, stamp);
+            turn.state.record_refused_batch(self.partition, stamp, is_retriable);
         }
     }
 
@@ -101,8 +102,15 @@ impl Host {
         header: &BatchHeader,
         joined_at: Option<Offset>,
     ) -> ProducerCheck {
+        let Some(stamp) = header.producer() else { return check };
         let config = &self.assign.config;
+        let outstanding = &turn.state.outstanding_batches;
         let is_forgotten = match check {
+            // Sequence numbers wrap around, so 0 need not be the producer's first batch.
+            ProducerCheck::Append if stamp.base_sequence == Sequence::ZERO => {
+                self.log.producers().get(stamp.id).is_none()
+                    && outstanding.is_held_up(self.partition, stamp, Instant::now())
+            }
             ProducerCheck::Unknown => true,
             ProducerCheck::OutOfOrder { .. } if config.cleanup.compact || config.delivery.is_some() => {
                 let expiration_ms = turn.state.limits().producer_expiration.as_millis() as i64;
@@ -110,10 +118,10 @@ impl Host {
             }
             _ => false,
         };
-        let Some(stamp) = header.producer().filter(|_| is_forgotten) else { return check };
-        match turn.state.outstanding_batches.is_earliest(self.partition, stamp) {
-            true => ProducerCheck::Append,
-            false => ProducerCheck::Unknown,
+        match is_forgotten {
+            false => check,
+            true if outstanding.is_earliest(self.partition, stamp) => ProducerCheck::Append,
+            true => ProducerCheck::Unknown,
         }
     }
 

@@ -5,15 +5,19 @@
 
 use std::sync::Arc;
 
+use vltava_model::TopicPartition;
+
 use super::Worker;
 use crate::shard::group::Completion;
-use crate::shard::host::{Host, LogChange};
+use crate::shard::host::Host;
 
 /// How many logs share one wait. Their journal entries must fit into one submission.
 pub(super) const LOGS_PER_WAIT: usize = 64;
 
 /// The threads that all shards together use for disk work, unless each would get fewer than four.
 const DISK_THREADS: usize = 64;
+
+const HOST_REMAINS: &str = "a host is removed only after its pending change";
 
 impl Worker {
     /// Calls `act` for the items concurrently, and waits for all results.
@@ -32,16 +36,16 @@ impl Worker {
     /// Returns when no host has a pending change. It may be called again from a continuation.
     pub(super) fn finish_log_changes(&mut self) {
         loop {
-            while let Some((partition, continuation)) = self.continuations.pop_front() {
-                self.enter_host(partition, continuation);
+            while let Some(partition) = self.changed.pop_front() {
+                self.enter_host(partition, Host::continue_after_change);
             }
             let count = self.resources.changes.len().min(LOGS_PER_WAIT);
             if count == 0 {
                 return;
             }
-            let mut changes: Vec<_> = self.resources.changes.drain(..count).collect();
-            self.journal_intents(&mut changes);
-            self.apply_changes(changes);
+            let partitions: Vec<_> = self.resources.changes.drain(..count).collect();
+            self.journal_intents(&partitions);
+            self.apply_changes(partitions);
         }
     }
 
@@ -59,35 +63,33 @@ impl Worker {
     }
 
     /// Each wait submits the entries of all partitions, so only the first one takes time.
-    fn journal_intents(&mut self, changes: &mut [LogChange]) {
+    fn journal_intents(&mut self, partitions: &[TopicPartition]) {
         let (hosts, mut turn) = self.parts();
-        let intents: Vec<_> =
-            changes.iter_mut().filter_map(|it| Some((it.partition, it.intent.take()?))).collect();
-        let partitions: Vec<_> = intents.iter().map(|(partition, _)| *partition).collect();
-        // A log is truncated only while none of its earlier entries is in flight.
-        for partition in &partitions {
-            hosts.get_mut(partition).expect(STAYS).settle(&mut turn);
+        let mut intents = Vec::new();
+        for partition in partitions {
+            let host = hosts.get_mut(partition).expect(HOST_REMAINS);
+            if let Some(intent) = host.take_intent() {
+                // A log is truncated only while none of its earlier entries is in flight.
+                host.settle(&mut turn);
+                intents.push((*partition, intent));
+            }
         }
-        for (partition, intent) in intents {
-            hosts.get_mut(&partition).expect(STAYS).journal(&mut turn, intent);
+        for (partition, intent) in &intents {
+            hosts.get_mut(partition).expect(HOST_REMAINS).journal(&mut turn, intent.clone());
         }
-        for partition in &partitions {
-            hosts.get_mut(partition).expect(STAYS).settle(&mut turn);
+        for (partition, _) in &intents {
+            hosts.get_mut(partition).expect(HOST_REMAINS).settle(&mut turn);
         }
     }
 
-    fn apply_changes(&mut self, changes: Vec<LogChange>) {
-        let take_host = |change: LogChange| (self.hosts.remove(&change.partition).expect(STAYS), change);
-        let work = changes.into_iter().map(take_host).collect();
-        let done = self.on_disk_threads(work, |(mut host, change): (Host, LogChange)| {
-            let continuation = (change.apply)(host.log());
-            (change.partition, host, continuation)
+    fn apply_changes(&mut self, partitions: Vec<TopicPartition>) {
+        let hosts =
+            partitions.iter().map(|partition| self.hosts.remove(partition).expect(HOST_REMAINS)).collect();
+        let hosts = self.on_disk_threads(hosts, |mut host: Host| {
+            host.apply_change();
+            host
         });
-        for (partition, host, continuation) in done {
-            self.hosts.insert(partition, host);
-            self.continuations.push_back((partition, continuation));
-        }
+        self.hosts.extend(partitions.iter().copied().zip(hosts));
+        self.changed.extend(partitions);
     }
 }
-
-const STAYS: &str = "a host is removed only after its pending change";

@@ -54,6 +54,15 @@ fn a_forgotten_producer_continues_in_order_at_its_retry() {
 }
 
 #[test]
+fn sequence_zero_overtakes_nothing_when_the_numbers_wrap_around() {
+    let last = i32::MAX as u32;
+    let mut leader = alone();
+    assert_eq!(leader.pipeline([last, 0, 1]), [RETRY; 3]);
+    assert_eq!(leader.pipeline([last]), [Ok(0)]);
+    assert_eq!(leader.pipeline([0, 1]), [Ok(1), Ok(2)]);
+}
+
+#[test]
 fn a_retry_does_not_overtake_an_earlier_batch_that_is_refused_just_before() {
     for is_disk_full in [false, true] {
         let mut leader = Follower::new(1);
