@@ -217,6 +217,26 @@ fn a_directory_that_is_not_shared_costs_space_and_no_records() {
 }
 
 #[test]
+fn cached_blocks_leave_the_disk_like_the_journals_copies() {
+    let (_store, config) = directory();
+    let cluster = single(&config);
+    create(&cluster, TOPIC, 1, 1, TIERED);
+    produce(&cluster, 0..30, now_ms() - 1_000);
+    wait_remote(&cluster, 30);
+    assert_records(&cluster, 0..30);
+    let wait_for_cache = |has_blocks: bool| {
+        eventually(&cluster, "the cache to change", || {
+            let count =
+                std::fs::read_dir(cluster.log_dirs(1)[0].join("remote-cache")).map_or(0, Iterator::count);
+            ((count > 0) == has_blocks).then_some(()).ok_or(format!("it has {count} blocks"))
+        });
+    };
+    wait_for_cache(true);
+    cluster.cli(&["configs", "alter", "--cluster", "--add-config", "log.journal.max.age.ms=1000"]).ok();
+    wait_for_cache(false);
+}
+
+#[test]
 fn objects_go_with_their_topic_or_on_request_and_not_before() {
     let (store, config) = directory();
     let mut cluster = single(&config);

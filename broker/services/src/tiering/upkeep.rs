@@ -68,9 +68,18 @@ pub async fn run(state: Arc<BrokerState>) {
     let Some(remote) = state.remote.clone() else { return std::future::pending().await };
     let cache = async {
         remote.reader.clear_disk().await;
+        let mut empty_at = tokio::time::Instant::now();
         loop {
             tokio::time::sleep(remote.config.task_interval).await;
             remote.yield_disk_space().await;
+            // Like the journal, the cache has copies of records that may have been deleted since.
+            let is_empty = remote.reader.cached_bytes() == 0;
+            if is_empty || empty_at.elapsed() >= state.limits().journal_age {
+                empty_at = tokio::time::Instant::now();
+                if !is_empty {
+                    remote.reader.clear_disk().await;
+                }
+            }
         }
     };
     let (gone, unmarked) = tokio::sync::mpsc::unbounded_channel();
