@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot, watch};
@@ -43,6 +44,14 @@ use crate::samples;
 /// How long in-flight requests get to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a starting broker refuses Kafka connections at most. Afterwards it accepts and resets them, so that a
+/// probe of the port does not fail for as long as the broker waits for its quorum.
+const LISTEN_DELAY_MAX: Duration = Duration::from_secs(15);
+
+/// How long Kafka's clients get to leave a broker that has handed over, which is about as long as Kafka gives them.
+const REDIRECT_PERIOD: Duration = Duration::from_secs(2);
+const REDIRECT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 /// How often a pending shutdown logs what it waits for.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -70,6 +79,8 @@ pub struct BrokerHandle {
     state: Arc<BrokerState>,
     services: Services,
     kafka: Arc<KafkaServer>,
+    kafka_listeners: Vec<String>,
+    unopened_kafka_listeners: Arc<AtomicUsize>,
     shards: Shards,
     threads: Vec<JoinHandle>,
     tasks: JoinSet<()>,
@@ -136,6 +147,8 @@ impl Broker {
             state,
             services,
             kafka,
+            kafka_listeners: Vec::new(),
+            unopened_kafka_listeners: Arc::default(),
             shards,
             threads,
             tasks,
@@ -358,8 +371,48 @@ impl BrokerHandle {
     /// Also serves the Kafka protocol. `listener_access` has the listener's advertised name, and the
     /// [`Access`](vltava_access::Access) of the broker's options.
     pub fn serve_kafka(&mut self, listener_access: ListenerAccess, listener: Listener) {
-        let stop = Box::pin(stopped(self.stopping.subscribe()));
-        self.tasks.spawn(kafka::serve(self.kafka.clone(), listener_access, listener, stop));
+        self.spawn_kafka_listener(listener_access, Box::pin(std::future::ready(Some(listener))));
+    }
+
+    /// Like [`Self::serve_kafka`], but calls `listen` only when the broker serves clients, or after
+    /// `LISTEN_DELAY_MAX`. Every client library survives a refused connection, but not a reset one.
+    pub fn serve_kafka_once_started(
+        &mut self,
+        listener_access: ListenerAccess,
+        listen: Box<dyn FnOnce() -> Option<Listener> + Send>,
+    ) {
+        let mut phases = self.state.admission.phases();
+        let unopened = self.unopened_kafka_listeners.clone();
+        unopened.fetch_add(1, Ordering::AcqRel);
+        let listening = async move {
+            let started = phases.wait_for(|phase| *phase != AdmissionPhase::Starting);
+            // Either outcome ends the wait.
+            drop(tokio::time::timeout(LISTEN_DELAY_MAX, started).await);
+            let listener = listen();
+            unopened.fetch_sub(1, Ordering::AcqRel);
+            listener
+        };
+        self.spawn_kafka_listener(listener_access, Box::pin(listening));
+    }
+
+    fn spawn_kafka_listener(
+        &mut self,
+        listener_access: ListenerAccess,
+        listening: Pin<Box<dyn Future<Output = Option<Listener>> + Send>>,
+    ) {
+        let mut stop = Box::pin(stopped(self.stopping.subscribe()));
+        let server = self.kafka.clone();
+        self.kafka_listeners.push(listener_access.listener.to_string());
+        self.tasks.spawn(async move {
+            let listener = tokio::select! {
+                biased;
+                listener = listening => listener,
+                () = &mut stop => None,
+            };
+            if let Some(listener) = listener {
+                kafka::serve(server, listener_access, listener, stop).await;
+            }
+        });
     }
 
     pub fn schema_registry(&self) -> &Arc<SchemaRegistry> {
@@ -374,7 +427,11 @@ impl BrokerHandle {
 
     /// The readiness check. The error says why the broker is not ready.
     pub fn ready(&self) -> Result<(), String> {
-        self.state.check_ready()
+        self.state.check_ready()?;
+        match self.unopened_kafka_listeners.load(Ordering::Acquire) {
+            0 => Ok(()),
+            _ => Err("opening its Kafka listeners".to_owned()),
+        }
     }
 
     /// All metrics of the broker.
@@ -394,7 +451,10 @@ impl BrokerHandle {
     /// Hands over leadership, then stops serving and closes everything.
     pub async fn shutdown(mut self) -> HandOver {
         let handed_over = self.hand_over().await;
-        self.state.is_stopping.store(true, std::sync::atomic::Ordering::Release);
+        if handed_over == HandOver::Done {
+            self.redirect_kafka_clients().await;
+        }
+        self.state.is_stopping.store(true, Ordering::Release);
         self.stopping.send_replace(true);
         self.state.followers.close();
         let permanent_tasks = self.permanent_tasks;
@@ -434,6 +494,22 @@ impl BrokerHandle {
             );
         }
         handed_over
+    }
+
+    /// Keeps answering for a moment, so that busy clients learn of the new leaders and coordinators from an error
+    /// that they all retry. Several libraries pass a broken connection on to the application.
+    async fn redirect_kafka_clients(&self) {
+        if self.state.image().active_brokers().all(|broker| broker.node_id == self.state.node_id) {
+            return;
+        }
+        let has_clients = || {
+            let usage = self.kafka.connection_limits.usage();
+            usage.iter().any(|it| it.open > 0 && self.kafka_listeners.contains(&it.listener))
+        };
+        let until = Instant::now() + REDIRECT_PERIOD;
+        while has_clients() && Instant::now() < until {
+            tokio::time::sleep(REDIRECT_POLL_INTERVAL).await;
+        }
     }
 
     async fn hand_over(&mut self) -> HandOver {

@@ -10,6 +10,7 @@ mod healing_metrics;
 mod metrics;
 mod node;
 mod options;
+mod reserved_port;
 mod schema_registry;
 mod security;
 

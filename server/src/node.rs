@@ -19,7 +19,7 @@ use vltava_model::NodeId;
 use vltava_model::locking::MutexExt;
 use vltava_node::bind::{self, BindError};
 use vltava_node::config::{Address, Config, ListenerName, Listeners};
-use vltava_node::fatal::FatalHandler;
+use vltava_node::fatal::{Fatal, FatalHandler};
 use vltava_node::health::{Component, Health, Readiness};
 use vltava_node::http::{self, Pages};
 use vltava_node::limits::Descriptors;
@@ -32,6 +32,7 @@ use vltava_storage::{FilePool, RealStorage};
 use super::console_access::ConsoleAccess;
 use super::disk_metrics::{self, DiskMetrics};
 use super::file_access::{self, ForbiddenFiles};
+use super::reserved_port::ReservedPort;
 use super::security::{Security, SecurityError};
 use super::{diagnostics, metrics, options, schema_registry};
 
@@ -115,7 +116,7 @@ struct HttpServer {
     task: JoinHandle<()>,
 }
 
-/// Starts a node. Its listeners are open when this returns; `health()` has its readiness. `descriptors`
+/// Starts a node. Its ports are bound when this returns; `health()` has its readiness. `descriptors`
 /// limits its open files and connections.
 pub fn run_node(
     config: Config,
@@ -154,7 +155,7 @@ async fn start(
                 config.listeners.remove(&name);
                 config.advertised.remove(&name);
             }
-            opened => kafka.extend(opened?.map(|listener| (name, listener))),
+            opened => kafka.extend(opened?.map(ReservedPort::new).transpose()?.map(|port| (name, port))),
         }
     }
     let registry = match open(&mut config, &ListenerName::SchemaRegistry).await {
@@ -256,11 +257,18 @@ async fn start(
                     return Err(error);
                 }
             };
-            for (name, listener) in kafka {
-                broker.serve_kafka(
-                    security.listener_access(&name, &access),
-                    certificates.secure(&name, listener),
-                );
+            for (name, port) in kafka {
+                let listener_access = security.listener_access(&name, &access);
+                let certificates = certificates.clone();
+                let fatal = fatal.clone();
+                let listen = move || match port.listen() {
+                    Ok(listener) => Some(certificates.secure(&name, listener)),
+                    Err(error) => {
+                        fatal.die(Fatal::Broker, format!("cannot open the listener {name}: {error}"));
+                        None
+                    }
+                };
+                broker.serve_kafka_once_started(listener_access, Box::new(listen));
             }
             let name = ListenerName::SchemaRegistry;
             let api = schema_registry::install(&broker, security.listener_access(&name, &access));

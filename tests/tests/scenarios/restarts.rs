@@ -1,13 +1,16 @@
 //! Clean shutdowns, restarts of whole clusters, and replaced disks.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
+use vltava_kafka::messages::api_versions_request::ApiVersionsRequest;
 use vltava_tests::cluster::http_get;
 use vltava_tests::fixtures::restarts::{PARTITIONS, SOME, TOPIC, wipe};
 use vltava_tests::fixtures::scheduled_delivery::single;
 use vltava_tests::fixtures::support::{
     RECOVERY, assert_replicas_agree, conclude, create, progress, three, wait_in_sync,
 };
+use vltava_tests::kafka::Connection;
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
 
@@ -202,4 +205,17 @@ fn a_node_is_not_ready_before_its_broker_has_started() {
     let page = ready.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
     assert!(page.contains(r#""broker":{"ready":true}"#), "ready without a broker: {page}");
     assert!(reasons.iter().all(|page| page.contains(r#""broker":"#)), "{reasons:#?}");
+}
+
+/// Several client libraries pass a broken connection on to the application, but all retry NOT_LEADER_OR_FOLLOWER.
+#[test]
+fn a_stopping_broker_keeps_kafka_connections_open_after_its_hand_over() {
+    let mut cluster = three("");
+    let mut connection = Connection::open(cluster.node(1).kafka[0]).expect("it listens");
+    connection.call(0, &ApiVersionsRequest::default()).expect("it responds");
+    let began = Instant::now();
+    let closing = std::thread::spawn(move || connection.receive().is_err().then(|| began.elapsed()));
+    assert_eq!(cluster.terminate(1), Some(0));
+    let closed_after = closing.join().unwrap().expect("the broker closes the connection");
+    assert!(closed_after >= Duration::from_secs(2), "it was closed after {closed_after:?}");
 }
