@@ -15,6 +15,17 @@ function describe(error) {
   return `${error.name}: ${error.type ?? error.cause?.type ?? ""} ${error.message}`;
 }
 
+// KafkaJS partitions a record again for each retry. After partitions were added, that stores it in two of them, and the next record
+// is dropped as a duplicate because it reuses the sequence number.
+function createStablePartitioner() {
+  const choose = Partitioners.DefaultPartitioner();
+  const chosen = new WeakMap();
+  return (request) => {
+    if (!chosen.has(request.message)) chosen.set(request.message, choose(request));
+    return chosen.get(request.message);
+  };
+}
+
 // Each method is a command.
 class Session {
   lines = [];
@@ -38,7 +49,7 @@ class Session {
         idempotent: true,
         maxInFlightRequests: 1,
         transactionalId: config["transactional.id"],
-        createPartitioner: Partitioners.DefaultPartitioner,
+        createPartitioner: createStablePartitioner,
         retry: RETRY,
       });
       await this.producer.connect();

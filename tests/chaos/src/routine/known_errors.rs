@@ -143,11 +143,11 @@ const KNOWN_ERRORS: &[KnownError] = &[
     },
     KnownError {
         source: Source::EarlierRelease,
-        libraries: &[KafkaPython],
-        workloads: &[Transactional],
+        libraries: &[KafkaPython, Librdkafka2020],
+        workloads: &[Producer, Transactional],
         operation: Some(Upgrade),
-        texts: &["commit: the call did not return", "abort: the call did not return"],
-        reason: "it drops a request to a coordinator of release 0.5.0 that has just stopped",
+        texts: &[HANG],
+        reason: "it can hang after a stopping node of release 0.5.0 has refused or reset its connection",
     },
 ];
 
