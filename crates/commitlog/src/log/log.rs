@@ -338,6 +338,13 @@ impl Log {
                     files.push(segment.files()?);
                 }
             }
+            // Recovery cannot tell that the newest segment on disk was deleted, and reads it until a later one exists.
+            if files.is_empty()
+                && let Some(deleted) = log.pending_deletions.last()
+                && deleted.segment.extent()?.end > log.recovery_point
+            {
+                files.push(deleted.segment.files()?);
+            }
             Ok(SyncPoint {
                 files,
                 up_to: view.active().extent()?.end,

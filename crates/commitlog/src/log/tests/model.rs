@@ -469,6 +469,21 @@ fn run(flush: Flush, ops: &[Op]) {
     }
 }
 
+#[test]
+fn a_log_that_retention_has_emptied_survives_a_power_cut_before_its_files_are_removed() {
+    for sync in [Op::Sync, Op::CommitBySync] {
+        let mut harness = ModelHarness::new(Flush::PageCache);
+        harness.append(1, false, None, 0);
+        harness.log().advance_log_start(Offset::new(1)).unwrap();
+        harness.move_start(1);
+        let crash = Op::Crash { mode: CrashMode::LoseUnsynced, seed: 0, twice: false };
+        for op in [Op::Retain { bytes: 0 }, sync, crash] {
+            harness.run(&op);
+            harness.check();
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
