@@ -39,6 +39,8 @@ pub const MAX_WAIT: Duration = Duration::from_secs(300);
 const REQUEST_ERROR: i16 = 7;
 /// The first version that names topics by id.
 const BY_ID: i16 = 13;
+/// The first version that has the addresses of new leaders.
+const LEADER_ENDPOINTS: i16 = 16;
 
 /// The replica id of consumers. Other ids are those of Kafka's own followers, which are not supported.
 const CONSUMER_REPLICA_ID: i32 = -1;
@@ -93,6 +95,10 @@ pub async fn handle(context: &Context, mut request: FetchRequest) -> FetchRespon
     };
     if session_id == 0 && request.session_epoch == INITIAL_EPOCH && !responses.is_empty() {
         context.state.metrics.refused_fetch_sessions.add(1);
+    }
+    if context.version < LEADER_ENDPOINTS {
+        // A client that follows the hint may not know that broker, and then stops fetching the partition.
+        responses.iter_mut().for_each(|it| it.data.current_leader = Default::default());
     }
     let leaders = responses.iter().filter_map(|it| u32::try_from(it.data.current_leader.leader_id).ok());
     let leaders: Vec<_> = leaders.map(NodeId::new).collect();

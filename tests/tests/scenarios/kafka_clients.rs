@@ -8,6 +8,8 @@ use vltava_kafka::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use vltava_kafka::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_model::ErrorCode;
 use vltava_model::batch::{BatchBuilder, Compression};
 use vltava_tests::fixtures::inputs::encoded;
@@ -132,6 +134,19 @@ fn a_follower_names_the_leader_with_its_epoch_and_address() {
     let hint = &partition.current_leader;
     assert_eq!((hint.leader_id, hint.leader_epoch), (leader.id as i32, 0), "{response:?}");
     assert_eq!(response.node_endpoints[0].port, i32::from(leader.kafka[0]));
+
+    // Fetch has room for the address only from version 16 on.
+    let all_topics = MetadataRequest { topics: None, ..MetadataRequest::default() };
+    let topics = connection.call(12, &all_topics).unwrap().topics;
+    let topic_id = topics.iter().find(|it| it.name.as_deref() == Some(TOPIC)).unwrap().topic_id;
+    let partitions = vec![FetchPartition::default()];
+    let topic = FetchTopic { topic: TOPIC.to_owned(), topic_id, partitions };
+    let request = FetchRequest { topics: vec![topic], ..FetchRequest::default() };
+    for (version, hint) in [(12, -1), (15, -1), (16, leader.id as i32)] {
+        let partition = connection.call(version, &request).unwrap().responses.remove(0).partitions.remove(0);
+        assert_eq!(partition.error_code, ErrorCode::NotLeaderOrFollower.number());
+        assert_eq!(partition.current_leader.leader_id, hint, "version {version}");
+    }
 }
 
 #[test]
