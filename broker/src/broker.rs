@@ -48,8 +48,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// probe of the port does not fail for as long as the broker waits for its quorum.
 const LISTEN_DELAY_MAX: Duration = Duration::from_secs(15);
 
-/// How long Kafka's clients get to leave a broker that has handed over, which is about as long as Kafka gives them.
-const REDIRECT_PERIOD: Duration = Duration::from_secs(2);
+/// How long Kafka's clients get to leave a broker that has handed over. Group members learn of their new coordinator
+/// from a heartbeat, which they send every 3 s by default.
+const REDIRECT_PERIOD: Duration = Duration::from_secs(4);
 const REDIRECT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How often a pending shutdown logs what it waits for.

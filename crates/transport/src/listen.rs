@@ -135,7 +135,7 @@ struct QueuedConnection {
 }
 
 impl Incoming {
-    /// Resets new connections while `is_closed` returns true: to clients it looks as if nobody listened.
+    /// Resets new connections while `is_closed` returns true, so that clients try another address at once.
     #[must_use]
     pub fn reset_while(mut self, is_closed: impl Fn() -> bool + Send + 'static) -> Self {
         self.resets = Some(Box::new(is_closed));

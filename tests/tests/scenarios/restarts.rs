@@ -217,5 +217,5 @@ fn a_stopping_broker_keeps_kafka_connections_open_after_its_hand_over() {
     let closing = std::thread::spawn(move || connection.receive().is_err().then(|| began.elapsed()));
     assert_eq!(cluster.terminate(1), Some(0));
     let closed_after = closing.join().unwrap().expect("the broker closes the connection");
-    assert!(closed_after >= Duration::from_secs(2), "it was closed after {closed_after:?}");
+    assert!(closed_after > Duration::from_secs(3), "it was closed after {closed_after:?}");
 }
