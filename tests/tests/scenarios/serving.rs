@@ -50,6 +50,8 @@ fn brokers(port: u16) -> Result<Vec<i32>, String> {
 /// Asserts that clients of Kafka's protocol get no response, whichever request they begin with.
 #[track_caller]
 pub fn assert_closed(port: u16) {
+    // A starting broker refuses connections at first.
+    wait_open(port);
     let open = || Connection::open(port).expect("it listens");
     assert_eq!(brokers(port).ok(), None, "it describes a cluster");
     assert!(open().call(0, &ApiVersionsRequest::default()).is_err(), "it shows its versions");
@@ -66,7 +68,6 @@ fn a_node_serves_nobody_until_it_has_found_its_cluster() {
     let mut cluster = Cluster::prepare(ClusterOptions::default());
     cluster.spawn(1);
     let port = cluster.node(1).kafka[0];
-    wait_open(port);
     assert_closed(port);
     let refused = metadata(&Api::new(cluster.node(1).grpc)).map_err(|error| error.code());
     assert_eq!(refused.err(), Some(ErrorCode::BrokerNotAvailable));
@@ -107,7 +108,6 @@ fn a_broker_that_has_left_serves_nobody_until_it_is_taken_back() {
     assert!(connection.call(12, &MetadataRequest::default()).is_err(), "a connection from before goes on");
     assert_closed(port);
     cluster.restart(2);
-    wait_open(port);
     assert_closed(port);
     cluster.cli(&["brokers", "decommission", "2", "--cancel"]).ok();
     let first = wait::until("an answer", RECOVERY, || brokers(port)).expect("it serves clients");
