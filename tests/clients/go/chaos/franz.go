@@ -119,7 +119,8 @@ func (s *franzClient) open(topic string, properties []string) {
 		case "isolation.level":
 			add(kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 		case "request.timeout.ms":
-			add(kgo.ProduceRequestTimeout(duration()), kgo.RequestTimeoutOverhead(duration()/2))
+			// The overhead is the whole timeout of a commit. The checker assumes that none is retried within 1.5 s.
+			add(kgo.ProduceRequestTimeout(duration()), kgo.RequestTimeoutOverhead(duration()*3/4))
 		case "delivery.timeout.ms":
 			add(kgo.RecordDeliveryTimeout(duration()), kgo.RetryTimeout(duration()))
 		case "transaction.timeout.ms":
