@@ -18,23 +18,28 @@ const SENT_PRODUCERS_MAX: usize = 40_000;
 impl Log {
     /// The state of the producers for a replica that is to begin at `offset`: the log start, or the base of the
     /// batch that spans it. It is empty if no producer is remembered from before.
-    pub fn producers_at_start(&self, offset: Offset) -> Result<Bytes, LogError> {
+    pub fn producers_at_start(&self, offset: Offset) -> Bytes {
         let start = self.log_start();
-        let snapshot = match self.snapshots.contains(&start) {
-            true => producer_snapshot::read(&self.location, start)?,
-            false => None,
-        };
+        let snapshot =
+            self.snapshots.contains(&start).then(|| producer_snapshot::read(&self.location, start));
+        let snapshot = snapshot.unwrap_or(Ok(None)).unwrap_or_else(|error| {
+            tracing::warn!(
+                log = %self.location.dir.display(), %error,
+                "cannot read the producer snapshot at the log start offset: a new replica gets the current \
+                 state instead. Check this broker's disk"
+            );
+            None
+        });
         // A transaction that is open in the snapshot may have lost its marker to compaction since. The current state
-        // stands in then, and if a full disk has prevented the snapshot.
+        // stands in then, and if the snapshot is unreadable or a full disk has prevented it.
         let snapshot = snapshot.and_then(|it| it.of_log(start, start, self.compaction.compacted_to()));
         let mut producers = snapshot.as_ref().map_or(&self.producers, |it| &it.producers).below(offset);
         if producers.is_empty() {
-            return Ok(Bytes::new());
+            return Bytes::new();
         }
         producers.keep_most_recent(SENT_PRODUCERS_MAX);
         // The replica has none of the transactions that were aborted before.
-        Ok(producer_snapshot::encode(CheckSeed::new(self.partition(), offset), offset, &producers, None)
-            .into())
+        producer_snapshot::encode(CheckSeed::new(self.partition(), offset), offset, &producers, None).into()
     }
 
     /// Takes what [`Self::producers_at_start`] of another replica has returned, after

@@ -359,14 +359,7 @@ impl Host {
         if offset == Offset::ZERO {
             return Bytes::new();
         }
-        self.log.producers_at_start(offset).unwrap_or_else(|error| {
-            tracing::warn!(
-                partition = self.shared.name(), %error,
-                "cannot read the producer state at the log start offset: a follower starts without it. \
-                 Check this broker's disk"
-            );
-            Bytes::new()
-        })
+        self.log.producers_at_start(offset)
     }
 
     /// Ends a follower's subscription.

@@ -73,7 +73,7 @@ fn after_retention_on_a_leader_and_on_a_follower_that_begins_there() {
     assert!(!leader.retention(RetentionScope::Size, leader.log_end()).unwrap().is_empty());
     let mut follower = open(&followers_disk);
     follower.delete_all_and_start_at(leader.log_start(), LeaderEpoch::new(1)).unwrap();
-    follower.restore_producers(&leader.producers_at_start(leader.log_start()).unwrap()).unwrap();
+    follower.restore_producers(&leader.producers_at_start(leader.log_start())).unwrap();
     sync(&mut follower);
     assert!(knows_it_after_power_cut(&disk, &leader));
     assert!(knows_it_after_power_cut(&followers_disk, &follower));
@@ -91,9 +91,23 @@ fn on_a_follower_that_begins_before_the_log_start_or_copies_a_log_without_a_snap
         let disk = MemoryStorage::new();
         let mut follower = open(&disk);
         follower.delete_all_and_start_at(at(1), LeaderEpoch::new(1)).unwrap();
-        follower.restore_producers(&leader.producers_at_start(at(1)).unwrap()).unwrap();
+        follower.restore_producers(&leader.producers_at_start(at(1))).unwrap();
         assert!(knows_it_after_power_cut(&disk, &follower));
     }
+}
+
+#[test]
+fn on_a_follower_whose_leader_cannot_read_its_snapshot() {
+    let leaders_disk = MemoryStorage::new();
+    let mut leader = log_with(&leaders_disk, 2);
+    leader.advance_log_start(at(1)).unwrap();
+    let error = std::io::ErrorKind::Other;
+    leaders_disk.inject(Fault { at: FaultPoint::Read, path: ".snapshot".into(), after: 0, times: 1, error });
+    let disk = MemoryStorage::new();
+    let mut follower = open(&disk);
+    follower.delete_all_and_start_at(at(1), LeaderEpoch::new(1)).unwrap();
+    follower.restore_producers(&leader.producers_at_start(at(1))).unwrap();
+    assert!(knows_it_after_power_cut(&disk, &follower));
 }
 
 #[test]
