@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use vltava_access::ListenerAccess;
 use vltava_broker_core::admission::AdmissionPhase;
-use vltava_broker_core::connections;
 use vltava_broker_core::connectivity::{isolation, suspects};
 use vltava_broker_core::controller_client::producer_ids;
 use vltava_broker_core::directories::{Directories, OpenError, OpenInput};
@@ -28,8 +27,6 @@ use vltava_broker_core::state::BrokerState;
 use vltava_broker_core::{directory_mover, disk_reports, scrubber};
 use vltava_broker_grpc::listener;
 use vltava_broker_grpc::log::LogService;
-use vltava_broker_kafka as kafka;
-use vltava_broker_kafka::server::KafkaServer;
 use vltava_broker_services::groups::{GroupCoordinators, consumed};
 use vltava_broker_services::schema_registry::SchemaRegistry;
 use vltava_broker_services::services::Services;
@@ -39,19 +36,11 @@ use vltava_proto::v1::{AssignDirectoriesRequest, log_server};
 use vltava_threads::{JoinHandle, Notifier, queue};
 use vltava_transport::{ConnectionLimits, Listener};
 
+use crate::kafka_listeners::KafkaListeners;
 use crate::samples;
 
 /// How long in-flight requests get to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long a starting broker refuses Kafka connections at most. Afterwards it accepts and resets them, so that a
-/// probe of the port does not fail for as long as the broker waits for its quorum.
-const LISTEN_DELAY_MAX: Duration = Duration::from_secs(15);
-
-/// How long Kafka's clients get to leave a broker that has handed over. Group members learn of their new coordinator
-/// from a heartbeat, which they send every 3 s by default.
-const REDIRECT_PERIOD: Duration = Duration::from_secs(4);
-const REDIRECT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How often a pending shutdown logs what it waits for.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
@@ -79,9 +68,7 @@ pub enum HandOver {
 pub struct BrokerHandle {
     state: Arc<BrokerState>,
     services: Services,
-    kafka: Arc<KafkaServer>,
-    kafka_listeners: Vec<String>,
-    unopened_kafka_listeners: Arc<AtomicUsize>,
+    kafka: KafkaListeners,
     shards: Shards,
     threads: Vec<JoinHandle>,
     tasks: JoinSet<()>,
@@ -143,13 +130,11 @@ impl Broker {
         let permanent_tasks = tasks.len();
         let (stopping, stop) = watch::channel(false);
         tasks.spawn(listen(services.clone(), listener, stop));
-        let kafka = Arc::new(KafkaServer::new(services.clone()));
+        let kafka = KafkaListeners::new(services.clone());
         Ok(BrokerHandle {
             state,
             services,
             kafka,
-            kafka_listeners: Vec::new(),
-            unopened_kafka_listeners: Arc::default(),
             shards,
             threads,
             tasks,
@@ -372,48 +357,24 @@ impl BrokerHandle {
     /// Also serves the Kafka protocol. `listener_access` has the listener's advertised name, and the
     /// [`Access`](vltava_access::Access) of the broker's options.
     pub fn serve_kafka(&mut self, listener_access: ListenerAccess, listener: Listener) {
-        self.spawn_kafka_listener(listener_access, Box::pin(std::future::ready(Some(listener))));
+        let stop = Box::pin(stopped(self.stopping.subscribe()));
+        self.tasks.spawn(self.kafka.serve(
+            listener_access,
+            Box::pin(std::future::ready(Some(listener))),
+            stop,
+        ));
     }
 
-    /// Like [`Self::serve_kafka`], but calls `listen` only when the broker serves clients, or after
-    /// `LISTEN_DELAY_MAX`. Every client library survives a refused connection, but not a reset one.
+    /// Like [`Self::serve_kafka`], but calls `listen` only when the broker serves clients, or has waited for that
+    /// for some time.
     pub fn serve_kafka_once_started(
         &mut self,
         listener_access: ListenerAccess,
         listen: Box<dyn FnOnce() -> Option<Listener> + Send>,
     ) {
-        let mut phases = self.state.admission.phases();
-        let unopened = self.unopened_kafka_listeners.clone();
-        unopened.fetch_add(1, Ordering::AcqRel);
-        let listening = async move {
-            let started = phases.wait_for(|phase| *phase != AdmissionPhase::Starting);
-            // Either outcome ends the wait.
-            drop(tokio::time::timeout(LISTEN_DELAY_MAX, started).await);
-            let listener = listen();
-            unopened.fetch_sub(1, Ordering::AcqRel);
-            listener
-        };
-        self.spawn_kafka_listener(listener_access, Box::pin(listening));
-    }
-
-    fn spawn_kafka_listener(
-        &mut self,
-        listener_access: ListenerAccess,
-        listening: Pin<Box<dyn Future<Output = Option<Listener>> + Send>>,
-    ) {
-        let mut stop = Box::pin(stopped(self.stopping.subscribe()));
-        let server = self.kafka.clone();
-        self.kafka_listeners.push(listener_access.listener.to_string());
-        self.tasks.spawn(async move {
-            let listener = tokio::select! {
-                biased;
-                listener = listening => listener,
-                () = &mut stop => None,
-            };
-            if let Some(listener) = listener {
-                kafka::serve(server, listener_access, listener, stop).await;
-            }
-        });
+        let stop = Box::pin(stopped(self.stopping.subscribe()));
+        let listening = self.kafka.open_once_started(listen);
+        self.tasks.spawn(self.kafka.serve(listener_access, listening, stop));
     }
 
     pub fn schema_registry(&self) -> &Arc<SchemaRegistry> {
@@ -423,16 +384,13 @@ impl BrokerHandle {
     /// The connection slots for another listener of clients. It shares those of the Kafka listeners, which leave
     /// some for replication.
     pub fn client_connection_limits(&self, listener: &str) -> ConnectionLimits {
-        connections::listener_limits(&self.kafka.connection_limits, listener)
+        self.kafka.connection_limits(listener)
     }
 
     /// The readiness check. The error says why the broker is not ready.
     pub fn ready(&self) -> Result<(), String> {
         self.state.check_ready()?;
-        match self.unopened_kafka_listeners.load(Ordering::Acquire) {
-            0 => Ok(()),
-            _ => Err("opening its Kafka listeners".to_owned()),
-        }
+        if self.kafka.are_open() { Ok(()) } else { Err("opening its Kafka listeners".to_owned()) }
     }
 
     /// All metrics of the broker.
@@ -453,7 +411,7 @@ impl BrokerHandle {
     pub async fn shutdown(mut self) -> HandOver {
         let handed_over = self.hand_over().await;
         if handed_over == HandOver::Done {
-            self.redirect_kafka_clients().await;
+            self.kafka.redirect_clients().await;
         }
         self.state.is_stopping.store(true, Ordering::Release);
         self.stopping.send_replace(true);
@@ -495,22 +453,6 @@ impl BrokerHandle {
             );
         }
         handed_over
-    }
-
-    /// Keeps answering for a moment, so that busy clients learn of the new leaders and coordinators from an error
-    /// that they all retry. Several libraries pass a broken connection on to the application.
-    async fn redirect_kafka_clients(&self) {
-        if self.state.image().active_brokers().all(|broker| broker.node_id == self.state.node_id) {
-            return;
-        }
-        let has_clients = || {
-            let usage = self.kafka.connection_limits.usage();
-            usage.iter().any(|it| it.open > 0 && self.kafka_listeners.contains(&it.listener))
-        };
-        let until = Instant::now() + REDIRECT_PERIOD;
-        while has_clients() && Instant::now() < until {
-            tokio::time::sleep(REDIRECT_POLL_INTERVAL).await;
-        }
     }
 
     async fn hand_over(&mut self) -> HandOver {

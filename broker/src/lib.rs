@@ -9,6 +9,7 @@
 //! | [`vltava_broker_kafka`], [`vltava_broker_grpc`] | the two client protocols |
 
 mod broker;
+mod kafka_listeners;
 mod sampler;
 mod samples;
 

@@ -209,13 +209,20 @@ fn a_node_is_not_ready_before_its_broker_has_started() {
 
 /// Several client libraries pass a broken connection on to the application, but all retry NOT_LEADER_OR_FOLLOWER.
 #[test]
-fn a_stopping_broker_keeps_kafka_connections_open_after_its_hand_over() {
+fn a_stopping_broker_answers_kafka_clients_after_its_hand_over() {
     let mut cluster = three("");
     let mut connection = Connection::open(cluster.node(1).kafka[0]).expect("it listens");
     connection.call(0, &ApiVersionsRequest::default()).expect("it responds");
     let began = Instant::now();
-    let closing = std::thread::spawn(move || connection.receive().is_err().then(|| began.elapsed()));
+    let asking = std::thread::spawn(move || {
+        wait::until("the broker to close the connection", RECOVERY, || {
+            match connection.call(0, &ApiVersionsRequest::default()) {
+                Ok(_) => Err("it still answers".to_owned()),
+                Err(_) => Ok(began.elapsed()),
+            }
+        })
+    });
     assert_eq!(cluster.terminate(1), Some(0));
-    let closed_after = closing.join().unwrap().expect("the broker closes the connection");
-    assert!(closed_after > Duration::from_secs(3), "it was closed after {closed_after:?}");
+    let answered_for = asking.join().unwrap().unwrap();
+    assert!(answered_for > Duration::from_secs(3), "it answered for {answered_for:?}");
 }
