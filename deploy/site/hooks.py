@@ -1,0 +1,127 @@
+"""MkDocs hooks that let the site use the manual's Markdown as it is written for a code host."""
+
+import posixpath
+import re
+import subprocess
+from pathlib import Path
+
+from mkdocs.structure.files import File
+
+ROOT = Path(__file__).resolve().parents[2]
+INDEX = "docs/README.md"
+LINK = re.compile(r"\[([^\]]+)\]\(([^)#]+)\)")
+# Code comes first, because some of it looks like a link.
+CODE_OR_TARGET = re.compile(r"```.*?```|`[^`]*`|\]\((?P<path>[^)#:\s]+)(?=[)#])", re.S)
+LIST_MARKER = re.compile(r"([-*]|\d+\.) +")
+
+
+def resolve(page, link):
+    """Returns the path in the repository that a page's relative link refers to."""
+    return posixpath.normpath(posixpath.join(posixpath.dirname(page), link))
+
+
+def page_for(path):
+    """Returns the page that shows a file or folder of the repository."""
+    if (ROOT / path).is_dir():
+        return f"{path}/README.md"
+    return path if path.endswith(".md") else f"{path}.md"
+
+
+def index_links(text):
+    return [{title: page_for(resolve(INDEX, link))} for title, link in LINK.findall(text)]
+
+
+def on_config(config):
+    """Derives the navigation from the index: a heading is a section, and a table row is a subsection."""
+    config.nav = [{"Quick start": "README.md"}, {"Contents": INDEX}]
+    for section in (ROOT / INDEX).read_text(encoding="utf-8").split("\n## ")[1:]:
+        title, *lines = section.splitlines()
+        entries = []
+        for line in lines:
+            links = index_links(line)
+            if links and line.startswith("|"):
+                entries.append({line.split("|")[1].strip(): links})
+            else:
+                entries.extend(links)
+        config.nav.append({title: entries})
+
+
+def source_page(path):
+    """Returns a page with the text of a source file, or with the list of a folder's files."""
+    if (ROOT / path).is_dir():
+        names = subprocess.check_output(["git", "ls-files"], cwd=ROOT / path, text=True).splitlines()
+        body = "\n".join(f"- [`{name}`]({name})" for name in names if not Path(name).name.startswith("."))
+    else:
+        body = f"````{Path(path).suffix[1:]}\n{(ROOT / path).read_text(encoding='utf-8')}\n````"
+    return f"---\nsearch:\n  exclude: true\n---\n# {path}\n\n{body}\n"
+
+
+def on_files(files, config):
+    """Adds a page for each source file and folder that the manual links to."""
+    pending = list(files.documentation_pages())
+    while pending:
+        page = pending.pop()
+        for match in CODE_OR_TARGET.finditer(page.content_string):
+            if not match["path"]:
+                continue
+            path = resolve(page.src_uri, match["path"])
+            is_included = files.get_file_from_path(path) or files.get_file_from_path(page_for(path))
+            if not is_included and (ROOT / path).exists():
+                generated = File.generated(config, page_for(path), content=source_page(path))
+                files.append(generated)
+                pending.append(generated)
+
+
+def normalize_blocks(markdown):
+    """Rewrites CommonMark for Python-Markdown, which needs blank lines before blocks and four spaces per list level."""
+    lines = []
+    item_indents = []  # the column at which the content of each open list item starts
+    fence = None
+    for line in markdown.splitlines():
+        text = line.lstrip(" ")
+        indent = len(line) - len(text)
+        previous = lines[-1].strip() if lines else ""
+        if fence:
+            lines.append("    " * len(item_indents) + line[min(indent, item_indents[-1] if item_indents else 0) :])
+            if text.rstrip() == fence:
+                fence = None
+            continue
+        if not text:
+            lines.append("")
+            continue
+        marker = LIST_MARKER.match(text)
+        opening = re.match(r"`{3,}", text)
+        starts_block = marker or opening or text.startswith("#") or (text.startswith("|") and not previous.startswith("|"))
+        if starts_block or not previous or previous.startswith("```"):
+            while item_indents and indent < item_indents[-1]:
+                item_indents.pop()
+            lines.append("")
+        if text.startswith("|"):
+            # A code host unescapes a pipe in a table's inline code. Python-Markdown does not, and needs no escape there.
+            text = re.sub(r"`[^`]*`", lambda code: code[0].replace("\\|", "|"), text)
+        lines.append("    " * len(item_indents) + text if item_indents or marker else " " * indent + text)
+        if marker:
+            item_indents.append(indent + marker.end())
+        if opening:
+            fence = opening[0]
+    return "\n".join(lines)
+
+
+def on_page_markdown(markdown, page, config, files):
+    def link_to_page(match):
+        if not match["path"]:
+            return match[0]
+        target = page_for(resolve(page.file.src_uri, match["path"]))
+        if not files.get_file_from_path(target):
+            return match[0]
+        return "](" + posixpath.relpath(target, posixpath.dirname(page.file.src_uri) or ".")
+
+    return normalize_blocks(CODE_OR_TARGET.sub(link_to_page, markdown))
+
+
+def on_post_page(output, page, config):
+    """Loads Mermaid, which has 3.5 MB, only on the pages with a diagram."""
+    if 'class="mermaid"' not in output:
+        return output
+    script = "../" * page.url.count("/") + "assets/mermaid.min.js"
+    return output.replace("</head>", f'<script src="{script}"></script></head>', 1)
