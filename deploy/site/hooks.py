@@ -4,8 +4,11 @@ import posixpath
 import re
 import subprocess
 from pathlib import Path
+from typing import Any
 
-from mkdocs.structure.files import File
+from mkdocs.config.defaults import MkDocsConfig
+from mkdocs.structure.files import File, Files
+from mkdocs.structure.pages import Page
 
 ROOT = Path(__file__).resolve().parents[2]
 INDEX = "docs/README.md"
@@ -15,28 +18,28 @@ CODE_OR_TARGET = re.compile(r"```.*?```|`[^`]*`|\]\((?P<path>[^)#:\s]+)(?=[)#])"
 LIST_MARKER = re.compile(r"([-*]|\d+\.) +")
 
 
-def resolve(page, link):
+def resolve(page: str, link: str) -> str:
     """Returns the path in the repository that a page's relative link refers to."""
     return posixpath.normpath(posixpath.join(posixpath.dirname(page), link))
 
 
-def page_for(path):
+def page_for(path: str) -> str:
     """Returns the page that shows a file or folder of the repository."""
     if (ROOT / path).is_dir():
         return f"{path}/README.md"
     return path if path.endswith(".md") else f"{path}.md"
 
 
-def index_links(text):
+def index_links(text: str) -> list[dict[str, str]]:
     return [{title: page_for(resolve(INDEX, link))} for title, link in LINK.findall(text)]
 
 
-def on_config(config):
+def on_config(config: MkDocsConfig) -> None:
     """Derives the navigation from the index: a heading is a section, and a table row is a subsection."""
     config.nav = [{"Quick start": "README.md"}, {"Contents": INDEX}]
     for section in (ROOT / INDEX).read_text(encoding="utf-8").split("\n## ")[1:]:
         title, *lines = section.splitlines()
-        entries = []
+        entries: list[dict[str, Any]] = []
         for line in lines:
             links = index_links(line)
             if links and line.startswith("|"):
@@ -46,7 +49,7 @@ def on_config(config):
         config.nav.append({title: entries})
 
 
-def source_page(path):
+def source_page(path: str) -> str:
     """Returns a page with the text of a source file, or with the list of a folder's files."""
     if (ROOT / path).is_dir():
         names = subprocess.check_output(["git", "ls-files"], cwd=ROOT / path, text=True).splitlines()
@@ -56,7 +59,7 @@ def source_page(path):
     return f"---\nsearch:\n  exclude: true\n---\n# {path}\n\n{body}\n"
 
 
-def on_files(files, config):
+def on_files(files: Files, config: MkDocsConfig) -> None:
     """Adds a page for each source file and folder that the manual links to."""
     pending = list(files.documentation_pages())
     while pending:
@@ -72,10 +75,10 @@ def on_files(files, config):
                 pending.append(generated)
 
 
-def normalize_blocks(markdown):
+def normalize_blocks(markdown: str) -> str:
     """Rewrites CommonMark for Python-Markdown, which needs blank lines before blocks and four spaces per list level."""
-    lines = []
-    item_indents = []  # the column at which the content of each open list item starts
+    lines: list[str] = []
+    item_indents: list[int] = []  # The column at which the content of each open list item starts.
     fence = None
     for line in markdown.splitlines():
         text = line.lstrip(" ")
@@ -91,13 +94,14 @@ def normalize_blocks(markdown):
             continue
         marker = LIST_MARKER.match(text)
         opening = re.match(r"`{3,}", text)
-        starts_block = marker or opening or text.startswith("#") or (text.startswith("|") and not previous.startswith("|"))
+        starts_table = text.startswith("|") and not previous.startswith("|")
+        starts_block = marker or opening or text.startswith("#") or starts_table
         if starts_block or not previous or previous.startswith("```"):
             while item_indents and indent < item_indents[-1]:
                 item_indents.pop()
             lines.append("")
         if text.startswith("|"):
-            # A code host unescapes a pipe in a table's inline code. Python-Markdown does not, and needs no escape there.
+            # A code host unescapes a pipe in a table's inline code. Python-Markdown needs no escape there.
             text = re.sub(r"`[^`]*`", lambda code: code[0].replace("\\|", "|"), text)
         lines.append("    " * len(item_indents) + text if item_indents or marker else " " * indent + text)
         if marker:
@@ -107,8 +111,8 @@ def normalize_blocks(markdown):
     return "\n".join(lines)
 
 
-def on_page_markdown(markdown, page, config, files):
-    def link_to_page(match):
+def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> str:
+    def link_to_page(match: re.Match[str]) -> str:
         if not match["path"]:
             return match[0]
         target = page_for(resolve(page.file.src_uri, match["path"]))
@@ -119,7 +123,7 @@ def on_page_markdown(markdown, page, config, files):
     return normalize_blocks(CODE_OR_TARGET.sub(link_to_page, markdown))
 
 
-def on_post_page(output, page, config):
+def on_post_page(output: str, page: Page, config: MkDocsConfig) -> str:
     """Loads Mermaid, which has 3.5 MB, only on the pages with a diagram."""
     if 'class="mermaid"' not in output:
         return output
