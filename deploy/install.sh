@@ -231,7 +231,23 @@ install_unit() {
     if [ -f "$here/../docs/reference/configuration.md" ]; then
         run install -D -m 0644 "$here/../docs/reference/configuration.md" /usr/local/share/doc/vltava/configuration.md
     fi
+    record_mount
     run systemctl daemon-reload
+}
+
+# Keeps the node from starting on an empty mount point. The record is a variable, because earlier releases ignore an
+# unknown one, and it stays as it is while nothing is mounted.
+record_mount() {
+    local point=$data_dir
+    local record
+    until [ "$point" = / ] || { [ -d "$point" ] && [ "$(stat -L -c %d "$point")" != "$(stat -L -c %d "$point/..")" ]; }; do
+        point=$(dirname "$point")
+    done
+    [ "$point" != / ] || return 0
+    record=$(mktemp)
+    printf '[Service]\nEnvironment="KAFKA_MOUNT_POINTS=%s"\n' "$point" > "$record"
+    run install -D -m 0644 "$record" /etc/systemd/system/vltava.service.d/mounts.conf
+    rm -f "$record"
 }
 
 main() {

@@ -82,6 +82,7 @@ impl Replica {
             isr: nodes,
             elr: Vec::new(),
             recovery: LeaderRecovery::Recovered,
+            unclean_epoch: None,
         };
         let eligible = (1..=3).map(|node| (NodeId::new(node), identity(node).broker_epoch)).collect();
         replica.step(Event::Assigned(Assignment { state, eligible }));

@@ -16,7 +16,7 @@ use vltava_broker_core::directories::{Directories, OpenError, OpenInput};
 use vltava_broker_core::options::{BrokerOptions, FatalReason};
 use vltava_broker_core::quorum::reconcile::{FEED_QUEUE, Reconciler};
 use vltava_broker_core::quorum::session::{self, SessionControl};
-use vltava_broker_core::quorum::{damage, deleted_topics, isr, repair_sources};
+use vltava_broker_core::quorum::{damage, deleted_topics, duplicates, isr, repair_sources};
 use vltava_broker_core::requests::disks::{self, Directory};
 use vltava_broker_core::shard::command::Command;
 use vltava_broker_core::shard::handle::ShardHandle;
@@ -24,7 +24,7 @@ use vltava_broker_core::shard::proposal::Proposals;
 use vltava_broker_core::shard::worker::Worker;
 use vltava_broker_core::shard::{MAINTENANCE_INTERVAL, Shards};
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_core::{directory_mover, disk_reports, scrubber};
+use vltava_broker_core::{configs, directory_mover, disk_reports, scrubber};
 use vltava_broker_grpc::listener;
 use vltava_broker_grpc::log::LogService;
 use vltava_broker_services::groups::{GroupCoordinators, consumed};
@@ -86,6 +86,7 @@ impl Broker {
         let directories = Arc::new(Directories::open(&OpenInput {
             files: options.files.clone(),
             paths: &options.log_dirs,
+            unmounted: &options.unmounted_dirs,
             node: options.node_id,
             cluster: options.cluster_id,
             journal_file_bytes: options.journal_file_bytes,
@@ -110,6 +111,7 @@ impl Broker {
         spawn(Box::pin(session::run(state.clone(), feed, control)));
         spawn(Box::pin(isolation::run(state.clone())));
         spawn(Box::pin(suspects::run(state.clone())));
+        spawn(Box::pin(duplicates::run(state.clone())));
         spawn(Box::pin(damage::run(state.clone())));
         spawn(Box::pin(repair_sources::run(state.clone())));
         spawn(Box::pin(deleted_topics::run(state.clone())));
@@ -256,8 +258,10 @@ async fn maintain(groups: Arc<GroupCoordinators>, shards: Shards) {
         }
         let journal_bytes = state.limits().journal_bytes;
         let journal_age = state.limits().journal_age;
+        let disk_max_percent = configs::healing(&state.image(), &state.options).disk_max_percent;
         let directories = state.directories.clone();
         let reserving = vltava_threads::offload_waiting(move || {
+            directories.measure_fullness(disk_max_percent);
             directories.limit_journals(journal_bytes);
             directories.erase_journals(journal_age);
             directories.set_room_aside();
@@ -268,13 +272,17 @@ async fn maintain(groups: Arc<GroupCoordinators>, shards: Shards) {
     }
 }
 
-/// Writes the high watermarks that the shards record during maintenance. It is a task of its own, so that a slow disk
-/// does not delay maintenance.
+/// Writes the high watermarks that the shards record during maintenance, and the broker epoch after an upgrade is
+/// finalized. It is a task of its own, so that a slow disk does not delay maintenance.
 async fn save_watermarks(state: Arc<BrokerState>) {
     loop {
         tokio::time::sleep(MAINTENANCE_INTERVAL).await;
-        let directories = state.directories.clone();
-        vltava_threads::joined(vltava_threads::offload_waiting(move || directories.save_watermarks())).await;
+        let state = state.clone();
+        let save = move || {
+            state.directories.save_watermarks();
+            state.store_epoch(&state.image());
+        };
+        vltava_threads::joined(vltava_threads::offload_waiting(save)).await;
     }
 }
 
@@ -387,9 +395,11 @@ impl BrokerHandle {
         self.kafka.connection_limits(listener)
     }
 
-    /// The readiness check. The error says why the broker is not ready.
+    /// The readiness check, which also says that the next machine may be replaced. The error says why the broker is
+    /// not ready.
     pub fn ready(&self) -> Result<(), String> {
         self.state.check_ready()?;
+        self.state.check_rebuilt()?;
         if self.kafka.are_open() { Ok(()) } else { Err("opening its Kafka listeners".to_owned()) }
     }
 

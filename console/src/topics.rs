@@ -296,6 +296,7 @@ mod tests {
             remote_log: None,
             high_watermark: leader.map(|_| 12),
             damaged_replicas: Vec::new(),
+            missing_directories: Vec::new(),
         };
         TopicDescription {
             name: name.into(),

@@ -20,7 +20,7 @@ use crate::liveness::{Liveness, SessionId, SessionTimeouts};
 const STEP_MAX: Duration = Duration::from_millis(250);
 
 /// The listener that every broker has.
-const GRPC: &str = "GRPC";
+pub(crate) const GRPC: &str = "GRPC";
 
 #[derive(Debug)]
 pub(crate) struct ActiveTerm {

@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use vltava_access::ListenerAccess;
 use vltava_model::IncarnationId;
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_proto::diagnostics::DiagnosticsHook;
 use vltava_raft_store::{OpenedStore, RaftOptions, VoterId, raft_config};
 use vltava_storage::hang_detection::{DiskStatus, HangDetector};
@@ -90,7 +91,7 @@ impl Controller {
 
     async fn start_unboxed(options: ControllerOptions) -> Result<ControllerHandle, StartError> {
         let ControllerOptions { node_id, storage, directory, log_engine, cluster_id, .. } = options;
-        let ControllerOptions { voters, listen, advertised, settings, fatal, .. } = options;
+        let ControllerOptions { voters, listen, advertised, settings, fatal, on_duplicate, .. } = options;
         let ControllerOptions { listener_access, dialer, first_user, condition, diagnostics, .. } = options;
         if let Some(user) = &first_user {
             user.check().map_err(|refusal| {
@@ -110,10 +111,14 @@ impl Controller {
             configured_cluster: cluster_id,
             levels: settings.levels,
             published,
+            reverts: Arc::default(),
+            duplicate_seen_at: Arc::default(),
         });
         let addresses = Arc::new(Addresses::new(&voters));
         let network = Network::new(local.clone(), addresses.clone(), dialer.clone());
         let OpenedStore { log, machine, failure, closer } = opened;
+        let log =
+            if seeded(SeededBug::ResumesLeadership) { log } else { log.without_leadership_of(local.voter) };
         let raft = Raft::new(local.voter, Arc::new(config), network, log, machine)
             .await
             .map_err(|error| StartError::Raft(error.to_string()))?;
@@ -127,7 +132,9 @@ impl Controller {
         let (disconnect, disconnect_receiver) = watch::channel(false);
         let listener =
             components.serve(socket, listener_access, condition, diagnostics, stopping, disconnect_receiver);
-        let mut tasks = components.spawn(ends, voters, first_user);
+        let (renewal_sender, renewal) = watch::channel(None);
+        let mut tasks = components.spawn(ends, voters.clone(), first_user);
+        tasks.extend(components.spawn_identity_checks(voters, renewal_sender, on_duplicate));
         tasks.push(spawn_critical(components.fatal.clone(), access_updates));
         tracing::info!(voter = %components.local.voter, %address, "the controller has started");
         Ok(ControllerHandle {
@@ -142,6 +149,8 @@ impl Controller {
             listener: Some(listener),
             tasks,
             closer: Some(closer),
+            identity: components.identity,
+            renewal,
         })
     }
 }
@@ -233,6 +242,7 @@ impl Components {
             raft: RaftServer {
                 raft: self.raft.clone(),
                 local: self.local.clone(),
+                peers: self.peers.clone(),
                 leader_contact: self.leader_contact.clone(),
                 identity: self.identity.clone(),
                 fatal: self.fatal.clone(),
@@ -306,17 +316,9 @@ impl Components {
             ),
             spawn_critical(
                 fatal(),
-                formation::form(raft.clone(), local.clone(), peers.clone(), voters.clone(), mark_used),
-            ),
-            spawn_critical(
-                fatal(),
-                observer::run(raft.clone(), local.clone(), peers.clone(), voters, self.leader_state.clone()),
+                formation::form(raft.clone(), local.clone(), peers.clone(), voters, mark_used),
             ),
             spawn_critical(fatal(), heartbeats::run(raft.clone(), settings.heartbeat_interval)),
-            spawn_critical(
-                fatal(),
-                discovery::run(raft.clone(), local.clone(), peers.clone(), self.leader_state.clone()),
-            ),
             spawn_critical(fatal(), writer.run()),
             spawn_critical(fatal(), maintenance),
             spawn_critical(
@@ -324,6 +326,31 @@ impl Components {
                 snapshots::run(raft.clone(), local.published.clone(), settings.records_between_snapshots),
             ),
             spawn_critical(fatal(), check_cluster(local.clone(), fatal())),
+        ]
+    }
+
+    /// The tasks that end when this process must not continue under its identity.
+    fn spawn_identity_checks(
+        &self,
+        voters: Vec<ConfiguredVoter>,
+        renewal: watch::Sender<Option<&'static str>>,
+        on_duplicate: FatalHook,
+    ) -> [JoinHandle<()>; 2] {
+        let Self { raft, local, peers, leader_state, fatal, .. } = self;
+        let observing =
+            observer::run(raft.clone(), local.clone(), peers.clone(), voters, leader_state.clone());
+        let discovering = discovery::run(raft.clone(), local.clone(), peers.clone(), leader_state.clone());
+        let node = local.node();
+        [
+            spawn_critical(fatal.clone(), async move { _ = renewal.send_replace(observing.await) }),
+            spawn_critical(fatal.clone(), async move {
+                if let Some(address) = discovering.await {
+                    on_duplicate(format!(
+                        "controller {node} runs at {address} with the same metadata directory id, so this machine's \
+                         disk is a copy. Delete the copied data directories before this machine joins a cluster"
+                    ));
+                }
+            }),
         ]
     }
 }

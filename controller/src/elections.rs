@@ -28,16 +28,19 @@
 //! only with an ISR of at least that size. An ISR that is large enough empties it. An ISR that spans fewer
 //! racks than `min.insync.racks` counts as too small.
 //!
+//! A replica that starts empty while its partition has no leader may have had the only copy, in a directory that is
+//! merely not mounted. That directory is remembered until there is a leader, so that it counts again if it returns.
+//!
 //! A reassignment ends with the change that completes its ISR ([`crate::reassignment`]). Whenever a replica
 //! is dropped, the leader epoch is raised: the same broker may get a new, empty replica before the leader
 //! learns of the drop.
 
 use std::sync::Arc;
 
-use vltava_metadata::{DamagedReplica, LeaderRecovery, PartitionImage};
-use vltava_model::NodeId;
+use vltava_metadata::{DamagedReplica, LeaderRecovery, MissingDirectory, PartitionImage};
 use vltava_model::racks::{BrokerRacks, MinInsync, PreferredRacks};
 use vltava_model::seeded::{SeededBug, seeded};
+use vltava_model::{Level, NodeId};
 
 use crate::reassignment;
 
@@ -114,9 +117,13 @@ pub struct PartitionChange<'a> {
     defective: Option<(NodeId, LogDefect)>,
     damaged: Vec<DamagedReplica>,
     restored: Option<NodeId>,
+    missing_directories: Vec<MissingDirectory>,
+    /// The replica whose missing directory has returned.
+    returned: Option<NodeId>,
     preferred: Option<NodeId>,
     recovery: LeaderRecovery,
     may_complete_reassignment: bool,
+    level: Level,
 }
 
 enum ElectionOutcome {
@@ -145,10 +152,20 @@ impl<'a> PartitionChange<'a> {
             defective: None,
             damaged: before.damaged.clone(),
             restored: None,
+            missing_directories: before.missing_directories.clone(),
+            returned: None,
             preferred: None,
             recovery: before.leader_recovery,
             may_complete_reassignment: true,
+            level: Level::FIRST,
         }
+    }
+
+    /// Records what the cluster's feature level allows.
+    #[must_use]
+    pub fn at_level(mut self, level: Level) -> Self {
+        self.level = level;
+        self
     }
 
     /// Elects replicas on these brokers only where no other in sync may lead.
@@ -227,6 +244,30 @@ impl<'a> PartitionChange<'a> {
         self
     }
 
+    /// Takes a replica that has started empty in another directory out of the ISR and ELR, and remembers its former
+    /// directory if that may have the only copy.
+    #[must_use]
+    pub fn with_replaced_directory(mut self, node: NodeId) -> Self {
+        let before = self.before;
+        let was_eligible = before.isr.contains(&node) || before.elr.contains(&node);
+        if let Some(directory) = before.directory_of(node)
+            && (was_eligible || before.last_known_elr.first() == Some(&node))
+            && self.level >= Level::MISSING_DIRECTORIES
+        {
+            self.missing_directories.push(MissingDirectory { node, directory, was_eligible });
+        }
+        self.with_defect(node, LogDefect::Empty)
+    }
+
+    /// Gives a replica whose missing directory has returned the rank that it had before.
+    #[must_use]
+    pub fn with_returned_directory(mut self, returned: MissingDirectory) -> Self {
+        self.missing_directories.retain(|missing| missing.node != returned.node);
+        self.restored = returned.was_eligible.then_some(returned.node);
+        self.returned = Some(returned.node);
+        self
+    }
+
     /// Elects this replica if it is in the ISR, even if another leads.
     #[must_use]
     pub fn preferring(mut self, preferred: Option<NodeId>) -> Self {
@@ -258,6 +299,7 @@ impl<'a> PartitionChange<'a> {
             }
             Some((_, LogDefect::Damaged)) | None => {}
         }
+        after.emptied.retain(|node| Some(*node) != self.returned);
         self.update_elr(&mut after);
         let elected = self.elect(&after);
         match elected {
@@ -279,6 +321,8 @@ impl<'a> PartitionChange<'a> {
         }
         self.maybe_complete_reassignment(&mut after);
         self.remember_last_leader(&mut after);
+        after.missing_directories = self.missing_directories.clone();
+        after.missing_directories.retain(|it| after.leader.is_none() && after.replicas.contains(&it.node));
         if after.leader.is_some() {
             // With a leader, damaged replicas are deleted and copied from it.
             after.damaged.iter_mut().for_each(|damaged| damaged.was_eligible = false);
@@ -292,6 +336,9 @@ impl<'a> PartitionChange<'a> {
         let needs_new_epoch = after.leader != self.before.leader || resets_replica;
         if needs_new_epoch && !seeded(SeededBug::KeepsLeaderEpoch) {
             after.leader_epoch = after.leader_epoch.next();
+        }
+        if matches!(elected, ElectionOutcome::Unclean(_)) && self.level >= Level::REVERT_DETECTION {
+            after.unclean_epoch = Some(after.leader_epoch);
         }
         after.partition_epoch = after.partition_epoch.next();
         Some(after)
@@ -410,7 +457,7 @@ impl<'a> PartitionChange<'a> {
     fn last_leader(&self, after: &PartitionImage) -> Option<NodeId> {
         let last = match self.before.leader {
             Some(leader) => Some(leader),
-            None => self.before.last_known_elr.first().copied(),
+            None => self.returned.or(self.before.last_known_elr.first().copied()),
         };
         last.filter(|node| !self.defective.is_some_and(|defective| defective == (*node, LogDefect::Empty)))
             .filter(|node| after.has_replica(*node))

@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use vltava_model::locking::MutexExt;
 use vltava_model::{DirectoryId, MetadataOffset, NodeId, TopicPartition};
 use vltava_proto::v1::DescribeHealingResponse;
 use vltava_raft_store::{LogCloser, Position, VoterId};
 
+use crate::identity::{Identity, IdentityError};
 use crate::queue::Queue;
 use crate::raft::leadership::{LeaderState, Leadership};
 use crate::raft::local_node::LocalNode;
@@ -38,6 +40,9 @@ pub struct ControllerHandle {
     pub(crate) listener: Option<JoinHandle<()>>,
     pub(crate) tasks: Vec<JoinHandle<()>>,
     pub(crate) closer: Option<LogCloser>,
+    pub(crate) identity: Arc<Mutex<Identity>>,
+    /// Why this directory must start over, once it must.
+    pub(crate) renewal: watch::Receiver<Option<&'static str>>,
 }
 
 impl fmt::Debug for ControllerHandle {
@@ -122,6 +127,11 @@ impl ControllerHandle {
         // Otherwise a rolling replacement would stop the next voter too early.
         if is_displaced(&self.raft_metrics.borrow()) {
             return Err("another metadata directory has this node's vote: see `vltava healing status`".into());
+        }
+        if self.local.reverts.is_reverted() {
+            return Err(
+                "the metadata directory was reverted to an older state: see `vltava cluster health`".into()
+            );
         }
         let leader_state = self.leader_state.borrow();
         match leader_state.leadership {
@@ -211,6 +221,29 @@ impl ControllerHandle {
         self.abort_and_close().await;
     }
 
+    /// Completes when the metadata directory may never vote again under its id. The owner then calls
+    /// [`Self::retire`], and starts a controller again.
+    pub fn retirement_due(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut renewal = self.renewal.clone();
+        async move {
+            if renewal.wait_for(Option::is_some).await.is_err() {
+                std::future::pending().await
+            }
+        }
+    }
+
+    /// Stops, and sets the directory's Raft state aside, so that the next start takes a new directory id.
+    pub async fn retire(self) -> Result<(), IdentityError> {
+        let reason = self.renewal.borrow().unwrap_or_default();
+        let identity = self.identity.clone();
+        self.shutdown().await;
+        let kept =
+            vltava_threads::joined(vltava_threads::offload_waiting(move || identity.locked().retire()))
+                .await?;
+        tracing::warn!(former_state = %kept.display(), "this controller starts over with a new directory id: {reason}");
+        Ok(())
+    }
+
     /// Stops as a killed process does, and waits until its files are closed. For tests.
     pub async fn kill(mut self) {
         self.abort_and_close().await;
@@ -258,8 +291,6 @@ impl Drop for ControllerHandle {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
-
     use std::path::Path;
 
     use bytes::Bytes;
@@ -304,6 +335,7 @@ mod tests {
             first_user: None,
             condition: None,
             diagnostics: Arc::new(|_| String::new()),
+            on_duplicate: Arc::new(|why| panic!("{why}")),
             fatal: Arc::new(move |why| sink.lock().unwrap().push(why)),
         };
         let handle = Controller::start(options).await.unwrap();

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use vltava_model::{DirectoryId, NodeId};
 use vltava_storage::{Storage, is_full, read_file, replace_file};
 
-const FILE: &str = "identity";
+pub(crate) const FILE: &str = "identity";
 const HEADER: &str = "vltava metadata directory, version 1";
 /// A longer file can't be an identity file.
 const BYTES_MAX: u64 = 4096;
@@ -121,6 +121,14 @@ impl Identity {
             self.is_used = true;
         }
         Ok(())
+    }
+
+    /// Sets the directory's Raft state and this identity aside. Its store must be closed.
+    pub(crate) fn retire(&self) -> Result<PathBuf, IdentityError> {
+        let directory = self.path.parent().expect("the file is in its directory");
+        vltava_raft_store::set_aside(&*self.storage, directory, FILE)
+            .map_err(|source| IdentityError::Io { path: directory.to_owned(), source })?;
+        Ok(directory.join(vltava_raft_store::FORMER_STATE))
     }
 
     fn write(&self) -> Result<(), IdentityError> {

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use vltava_model::{IncarnationId, LevelRange, NodeId};
+use vltava_model::{IncarnationId, LevelRange, MetadataOffset, NodeId};
 
 use crate::reachability::Reachability;
 
@@ -56,6 +56,10 @@ struct BrokerSession {
     levels: Option<LevelRange>,
     /// As the process has measured it; zero if it has not.
     round_trip: Duration,
+    /// The process has deleted the replicas of all topics that were removed before this offset.
+    deleted_up_to: MetadataOffset,
+    /// Whether another process has tried to register with its id since the last response to a heartbeat.
+    has_duplicate: bool,
 }
 
 /// The sessions of all brokers.
@@ -83,6 +87,8 @@ impl Liveness {
             announced_timeout: timeouts.session,
             round_trip: Duration::ZERO,
             levels: None,
+            deleted_up_to: MetadataOffset::ZERO,
+            has_duplicate: false,
         };
         Self {
             timeouts,
@@ -111,6 +117,8 @@ impl Liveness {
                 announced_timeout,
                 round_trip,
                 levels: None,
+                deleted_up_to: MetadataOffset::ZERO,
+                has_duplicate: false,
             },
         );
         session
@@ -158,6 +166,30 @@ impl Liveness {
         if let Some(entry) = self.brokers.get_mut(&node) {
             entry.round_trip = round_trip;
         }
+    }
+
+    pub fn set_deleted_up_to(&mut self, node: NodeId, offset: MetadataOffset) {
+        if let Some(entry) = self.brokers.get_mut(&node) {
+            entry.deleted_up_to = offset;
+        }
+    }
+
+    /// The offset before which this process has deleted all removed topics; zero if it has not said so.
+    pub fn deleted_up_to(&self, node: NodeId, process: IncarnationId) -> MetadataOffset {
+        let entry = self.brokers.get(&node).filter(|entry| entry.incarnation == process);
+        entry.map_or(MetadataOffset::ZERO, |entry| entry.deleted_up_to)
+    }
+
+    /// Records that another process has tried to register as this broker.
+    pub fn report_duplicate(&mut self, node: NodeId) {
+        if let Some(entry) = self.brokers.get_mut(&node) {
+            entry.has_duplicate = true;
+        }
+    }
+
+    /// Whether a duplicate was reported since the last call.
+    pub fn take_duplicate(&mut self, node: NodeId) -> bool {
+        self.brokers.get_mut(&node).is_some_and(|entry| std::mem::take(&mut entry.has_duplicate))
     }
 
     /// Closes a session. Does nothing if a later one is open.

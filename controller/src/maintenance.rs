@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior};
-use vltava_metadata::BrokerState;
+use vltava_metadata::{BrokerState, Image};
 use vltava_model::NodeId;
 
 use crate::active_term::ActiveTerm;
 use crate::decide::rebalance_leaders::RebalanceProgress;
+use crate::decide::record_evidence::{confirmed_removals, voter_progress};
 use crate::decide::{self, Decision};
+use crate::liveness::Liveness;
 use crate::queue::{Queue, QueueError};
 use crate::raft::membership::Members;
 use crate::raft::succession;
@@ -29,6 +31,9 @@ const CLOCK_TICK: Duration = Duration::from_millis(100);
 /// The interval and the timeout of probes for brokers that have not reconnected yet.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The interval between records of the voters' progress. A voter's disk that goes back by less may go unnoticed.
+const EVIDENCE_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Runs whenever this controller is active, until the queue is closed.
 pub(crate) async fn run(queue: Queue, members: Members, timing: Timing) {
     let mut active_terms = queue.active_term();
@@ -44,6 +49,7 @@ pub(crate) async fn run(queue: Queue, members: Members, timing: Timing) {
                     () = run_clock(&active_term) => Ok(()),
                     () = probe_expected_brokers(&active_term) => Ok(()),
                     () = correct_addresses(&members) => Ok(()),
+                    () = record_evidence(&queue, &members, &active_term, &timing) => Ok(()),
                 }
             }
             None => active_terms.changed().await,
@@ -60,6 +66,28 @@ async fn correct_addresses(members: &Members) {
     loop {
         interval.tick().await;
         members.correct_addresses().await;
+    }
+}
+
+async fn record_evidence(queue: &Queue, members: &Members, active_term: &ActiveTerm, timing: &Timing) {
+    loop {
+        tokio::time::sleep(EVIDENCE_INTERVAL).await;
+        let acknowledged = members.voter_progress();
+        let records = move |image: &Image, liveness: &Liveness| -> Vec<_> {
+            voter_progress(image, &acknowledged)
+                .into_iter()
+                .chain(confirmed_removals(image, liveness))
+                .collect()
+        };
+        // An idle cluster queues no decisions.
+        if records(&timing.image(), &active_term.liveness()).is_empty() {
+            continue;
+        }
+        let recorded = queue
+            .decide(move |view| Ok(Decision { records: records(view.image, view.liveness), response: () }));
+        if let Err(error) = recorded.await {
+            tracing::info!(%error, "the progress of voters and brokers could not be recorded yet");
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use vltava_raft_store::{LogEngine, OpenError, OpenedStore, StoreOptions};
 use vltava_storage::Storage;
 
 use crate::feed::Feed;
-use crate::identity::{Identity, IdentityError};
+use crate::identity::{self, Identity, IdentityError};
 use crate::options::FatalHook;
 use crate::state_machine::{MetadataStateMachine, PublishedMetadata};
 
@@ -77,6 +77,12 @@ pub(crate) async fn open(
     let path = directory.clone();
     let log_id = rand::rng().random();
     let opening = vltava_threads::offload(move || {
+        vltava_raft_store::finish_setting_aside(&*disk, &path, identity::FILE).map_err(|source| {
+            StartError::Io {
+                what: format!("cannot set the former state of {} aside", path.display()),
+                source,
+            }
+        })?;
         // The store creates the directory and syncs its name, so that a power failure can't take both away.
         // It also takes the lock first: two processes must not both choose an identity.
         let options = StoreOptions { engine, ..StoreOptions::new(disk.clone(), &path, log_id) };

@@ -72,6 +72,8 @@ pub struct ControllerOptions {
     pub diagnostics: DiagnosticsHook,
     /// Called on an error after which the process must not continue.
     pub fatal: FatalHook,
+    /// Called instead of `fatal` if the error is that another process runs as this controller.
+    pub on_duplicate: FatalHook,
 }
 
 impl fmt::Debug for ControllerOptions {

@@ -18,6 +18,7 @@ use vltava_metadata::PartitionImage;
 use vltava_model::racks::BrokerRacks;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{DirectoryId, NodeId};
+use vltava_proto::v1::RepairKind;
 
 use crate::elections::ElectionRules;
 
@@ -80,6 +81,9 @@ fn may_be_needed(partition: &PartitionImage, node: NodeId) -> bool {
 
 /// Whether the reassignment can complete: all target replicas are in sync or, if it was cancelled, as many as
 /// the partition needs.
+///
+/// A move off a full disk does not wait for replicas that stay, because their disks may be full too until other moves
+/// complete. It needs its new replicas, and must not shrink the ISR or leave it too small.
 pub fn is_complete(partition: &PartitionImage, rules: ElectionRules, racks: &BrokerRacks) -> bool {
     if !partition.is_reassigning() {
         return false;
@@ -88,7 +92,11 @@ pub fn is_complete(partition: &PartitionImage, rules: ElectionRules, racks: &Bro
     let in_sync: Vec<NodeId> = partition.target().filter(|node| isr.contains(node)).collect();
     let all = partition.target().count();
     let is_cancelled = adding.len() == removing.len() && adding.iter().all(|node| removing.contains(node));
-    let is_enough = in_sync.len() == all || (is_cancelled && rules.is_enough(&in_sync, all, racks));
+    let has_replaced = partition.repair == Some(RepairKind::FullDisk)
+        && partition.target().all(|node| isr.contains(&node) || !adding.contains(&node))
+        && in_sync.len() >= partition.original().filter(|node| isr.contains(node)).count();
+    let is_enough =
+        in_sync.len() == all || ((is_cancelled || has_replaced) && rules.is_enough(&in_sync, all, racks));
     is_enough || seeded(SeededBug::ArrivesOutOfSync)
 }
 

@@ -21,7 +21,7 @@ use vltava_proto::v1::{
 };
 use vltava_proto::{levels, status};
 
-use crate::active_term::ActiveTerm;
+use crate::active_term::{ActiveTerm, GRPC};
 use crate::decide;
 use crate::decide::heartbeat::HeartbeatSender;
 use crate::decide::register_broker::Registration;
@@ -75,6 +75,8 @@ enum SessionEnd {
     Disconnected,
     /// The broker is sent this error.
     Error(ErrorDetail),
+    /// Another process has an open session as this broker.
+    Duplicate(NodeId),
 }
 
 impl From<QueueError> for SessionEnd {
@@ -100,23 +102,40 @@ impl Drop for Session {
 impl Sessions {
     /// Serves one stream to its end.
     pub(crate) async fn serve(self: Arc<Self>, mut inbound: Streaming<BrokerMessage>, out: Outbound) {
-        let end = self.session(&mut inbound, &out).await;
-        if let Err(SessionEnd::Error(detail)) = end {
-            let term = self.queue.active().map_or(0, |active_term| active_term.term);
-            if detail.code == i32::from(ErrorCode::InvalidRegistration.number()) {
-                // The broker logs this itself, and retries until it is stopped.
-                tracing::debug!(reason = %detail.message, "a broker that was decommissioned is refused");
-            } else {
-                tracing::info!(error = %detail.name, reason = %detail.message, "a broker's session is refused or ended");
+        let mut registered_address = String::new();
+        let detail = match self.session(&mut inbound, &out).await {
+            Ok(()) | Err(SessionEnd::Disconnected) => return,
+            Err(SessionEnd::Error(detail)) => detail,
+            Err(SessionEnd::Duplicate(node)) => {
+                let image = self.published.image();
+                let endpoint = image.broker(node).and_then(|broker| broker.endpoint(GRPC));
+                registered_address = endpoint.map(|it| it.address().to_string()).unwrap_or_default();
+                let text = format!(
+                    "another process is broker {node} and has an open session: give each broker its own node.id"
+                );
+                status::detail(ErrorCode::DuplicateBrokerRegistration, text)
             }
-            let message = self.encode(term, Some(controller_message::Message::Error(detail)));
-            let _ =
-                timeout(self.timing.session().session_timeout, out.send(vec![Bytes::from(message)])).await;
+        };
+        let term = self.queue.active().map_or(0, |active_term| active_term.term);
+        if detail.code == i32::from(ErrorCode::InvalidRegistration.number()) {
+            // The broker logs this itself, and retries until it is stopped.
+            tracing::debug!(reason = %detail.message, "a broker that was decommissioned is refused");
+        } else {
+            tracing::info!(error = %detail.name, reason = %detail.message, "a broker's session is refused or ended");
         }
+        let message = ControllerMessage {
+            stamp: Some(self.local.stamp(term)),
+            message: Some(controller_message::Message::Error(detail)),
+            registered_address,
+        };
+        let _ =
+            timeout(self.timing.session().session_timeout, out.send(vec![message.encode_to_vec().into()]))
+                .await;
     }
 
     fn encode(&self, term: u64, message: Option<controller_message::Message>) -> Vec<u8> {
-        ControllerMessage { stamp: Some(self.local.stamp(term)), message }.encode_to_vec()
+        ControllerMessage { stamp: Some(self.local.stamp(term)), message, ..Default::default() }
+            .encode_to_vec()
     }
 
     async fn session(
@@ -164,13 +183,8 @@ impl Sessions {
             let mut liveness = active_term.liveness();
             match liveness.connected_process(node, active_term.now()) {
                 Some(other) if other != incarnation => {
-                    let text = format!(
-                        "another process is broker {node} and has an open session: give each broker its own node.id"
-                    );
-                    return Err(SessionEnd::Error(status::detail(
-                        ErrorCode::DuplicateBrokerRegistration,
-                        text,
-                    )));
+                    liveness.report_duplicate(node);
+                    return Err(SessionEnd::Duplicate(node));
                 }
                 _ => {
                     let id = liveness.connected(node, incarnation, active_term.now());
@@ -254,18 +268,21 @@ impl Sessions {
                 return Err(SessionEnd::Error(status::detail(ErrorCode::StaleBrokerEpoch, text)));
             }
             session.active_term.record_wall_clock(node, heartbeat.wall_clock_ms);
-            self.record_links(session, &heartbeat);
+            self.record_reports(session, &heartbeat);
             newest.send_replace(Some((heartbeat, timing)));
         }
     }
 
-    fn record_links(&self, session: &Session, heartbeat: &Heartbeat) {
+    fn record_reports(&self, session: &Session, heartbeat: &Heartbeat) {
         let node = session.sender.node;
         let image = self.published.image();
         let reported = heartbeat.unreachable_brokers.iter().copied().map(NodeId::new);
         let unreachable = reported.filter(|other| image.broker(*other).is_some()).collect();
         let mut liveness = session.active_term.liveness();
         liveness.reachability.report(node, unreachable);
+        if heartbeat.has_all_directories {
+            liveness.set_deleted_up_to(node, MetadataOffset::new(heartbeat.metadata_offset));
+        }
         if heartbeat.round_trip_ms > 0 {
             liveness.set_round_trip(node, Duration::from_millis(heartbeat.round_trip_ms.into()));
         }
@@ -282,7 +299,9 @@ impl Sessions {
                 return Err(SessionEnd::Disconnected);
             }
             let Some((heartbeat, timing)) = newest.borrow_and_update().clone() else { continue };
+            let has_duplicate = session.active_term.liveness().take_duplicate(session.sender.node);
             let reply = HeartbeatReply {
+                has_duplicate,
                 heartbeat_interval_ms: millis(timing.heartbeat_interval),
                 session_timeout_ms: millis(timing.session_timeout),
                 heartbeat_sent_ms: heartbeat.sent_ms,
@@ -304,7 +323,10 @@ impl Sessions {
             let failed = heartbeat.failed_directories.iter();
             let mut newly_failed =
                 failed.filter(|id| broker.directories.iter().any(|known| known.to_bytes() == ***id));
-            broker.state == BrokerState::Active && !heartbeat.wants_shutdown && newly_failed.next().is_none()
+            broker.state == BrokerState::Active
+                && !heartbeat.wants_shutdown
+                && newly_failed.next().is_none()
+                && decide::heartbeat::with_stored_epoch(broker, &heartbeat).is_none()
         });
         let (state, shutdown) = if is_unchanged {
             (BrokerState::Active, ShutdownStatus::Pending)

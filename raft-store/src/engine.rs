@@ -32,7 +32,7 @@ impl LogEngine {
     }
 
     /// Names in the Raft directory, at least one of which exists from the moment that the log is created.
-    const fn marker_names(self) -> [&'static str; 2] {
+    pub(crate) const fn marker_names(self) -> [&'static str; 2] {
         match self {
             Self::Wal => [wal_log::DIRECTORY, wal_log::ORIGIN],
             Self::Sled => [sled_log::DIRECTORY, sled_log::WITNESS],

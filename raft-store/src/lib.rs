@@ -48,6 +48,7 @@ mod memory_log;
 mod meta_log;
 mod open;
 mod record;
+mod set_aside;
 mod sled_log;
 mod snapshot_store;
 mod space_wait;
@@ -68,6 +69,7 @@ pub use inspect::{Inspection, inspect};
 pub use memory_log::MemoryLog;
 pub use meta_log::{LogBounds, LogEntry, LogError, MAX_ENTRY_BYTES, MetaLog};
 pub use open::{OpenedStore, StoreOptions, open, open_with_log};
+pub use set_aside::{FORMER_STATE, finish_setting_aside, set_aside};
 pub use sled_log::SledLog;
 pub use snapshot_store::{SnapshotFile, SnapshotStore, StoredSnapshot};
 pub use state_machine::{

@@ -21,7 +21,7 @@ use crate::log_thread::{self, Request, SharedError};
 use crate::meta_log::{LogBounds, LogEntry, LogError, MetaLog};
 use crate::space_wait::{RETRY_INTERVAL, SpaceWaits};
 use crate::tail::Tail;
-use crate::types::{RaftEntry, RaftLogId, RaftStorageError, RaftVote, TypeConfig};
+use crate::types::{RaftEntry, RaftLogId, RaftStorageError, RaftVote, TypeConfig, VoterId};
 
 /// How long a purge waits for the snapshot that must cover it: installing one may take a while.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -51,6 +51,8 @@ pub struct LogStore {
     snapshotted: watch::Receiver<Option<u64>>,
     failure: FailureReporter,
     options: LogStoreOptions,
+    /// See [`Self::without_leadership_of`].
+    restarted: Option<VoterId>,
 }
 
 /// Waits for the log to be closed after the last [`LogStore`] is dropped.
@@ -81,7 +83,17 @@ impl LogStore {
         let space_waits = failure.space_waits().clone();
         let (requests, thread) = log_thread::spawn(log, failure.clone())?;
         let tail = Arc::new(RwLock::new(Tail::new(options.tail_bytes)));
-        Ok((Self { requests, tail, snapshotted, failure, options }, LogCloser(thread, space_waits)))
+        Ok((
+            Self { requests, tail, snapshotted, failure, options, restarted: None },
+            LogCloser(thread, space_waits),
+        ))
+    }
+
+    /// Reads the vote that made `voter` the leader as if its election had not ended. openraft would otherwise resume
+    /// that leadership at its start, and so would a copy of the disk.
+    #[must_use]
+    pub fn without_leadership_of(self, voter: VoterId) -> Self {
+        Self { restarted: Some(voter), ..self }
     }
 
     async fn call<T>(
@@ -202,7 +214,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, RaftStorageError> {
-        Ok(self.call(Operation::READ_VOTE, Request::ReadVote).await?.map(Into::into))
+        let vote = self.call(Operation::READ_VOTE, Request::ReadVote).await?.map(RaftVote::from);
+        Ok(vote.map(|vote| match self.restarted.filter(|own| vote.leader_id.voted_for == Some(*own)) {
+            Some(own) => RaftVote::new(vote.leader_id.term, own),
+            None => vote,
+        }))
     }
 
     /// Does not wait: it is called for every commit, and losing the latest position costs only a little

@@ -33,6 +33,7 @@ pub fn hook(certificates: Certificates, metadata_dir: PathBuf, rack: Option<Stri
             total_bytes: total,
             free_bytes: free,
             rack: rack.clone(),
+            duplicate_seen_ms_ago: None,
         }
     })
 }

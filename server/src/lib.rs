@@ -8,6 +8,7 @@ mod disk_metrics;
 mod file_access;
 mod healing_metrics;
 mod metrics;
+mod mounts;
 mod node;
 mod options;
 mod reserved_port;

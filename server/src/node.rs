@@ -3,6 +3,7 @@
 //! `server` runs one node, `dev` several. Each component gets all of its dependencies here.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -26,12 +27,14 @@ use vltava_node::limits::Descriptors;
 use vltava_node::metrics::Metrics;
 use vltava_node::shutdown::Stages;
 use vltava_node::watchdog::Watchdog;
+use vltava_proto::diagnostics::DiagnosticsHook;
 use vltava_remote_log::Store;
-use vltava_storage::{FilePool, RealStorage};
+use vltava_storage::{FilePool, RealStorage, Storage};
 
 use super::console_access::ConsoleAccess;
 use super::disk_metrics::{self, DiskMetrics};
 use super::file_access::{self, ForbiddenFiles};
+use super::mounts::{self, MissingMounts};
 use super::reserved_port::ReservedPort;
 use super::security::{Security, SecurityError};
 use super::{diagnostics, metrics, options, schema_registry};
@@ -137,10 +140,13 @@ async fn start(
     let configured = config.clone();
     let (security, console) = vltava_threads::offload_waiting(move || {
         let security = Security::open(&configured)?;
-        file_access::check(&configured.storage)?;
-        Ok::<_, StartError>((security, ConsoleAccess::open(&configured)?))
+        Ok::<_, StartError>((Arc::new(security), ConsoleAccess::open(&configured)?))
     })
     .await??;
+    let unmounted_dirs = wait_for_mounts(&config, &security).await?;
+    let mut storage = config.storage.clone();
+    storage.log_dirs.retain(|dir| !unmounted_dirs.contains(dir));
+    vltava_threads::offload_waiting(move || file_access::check(&storage)).await??;
     for warning in config.warnings.iter().chain(&security.warnings) {
         tracing::warn!(node = %config.node_id, "{warning}");
     }
@@ -212,21 +218,23 @@ async fn start(
     };
     let files = FilePool::new(RealStorage::shared(), descriptors.files, std::thread::sleep);
     if let Some((listener, access)) = control {
-        let options = options::controller(
-            &config,
-            &security,
-            &access,
-            files.storage(),
-            listener,
-            &diagnostics,
-            &fatal,
-        )?;
-        controller.set(Controller::start(options).await?);
+        let starter = ControllerStarter {
+            config: config.clone(),
+            security: security.clone(),
+            access,
+            storage: files.storage(),
+            diagnostics: diagnostics.clone(),
+            fatal: fatal.clone(),
+        };
+        controller.set(starter.start(listener).await?);
+        watchers.push(tokio::spawn(renew_controller(starter, controller.clone())));
     }
     if let Some(component) = controller_health {
         components.push(component.clone());
         let (watched, counted) = (controller.clone(), controller.clone());
-        watchers.push(watch_readiness(component, move || watched.read(ControllerHandle::readiness)));
+        watchers.push(watch_readiness(component, move || {
+            Some(watched.read(ControllerHandle::readiness).unwrap_or_else(|| Err("starting over".to_owned())))
+        }));
         metrics.source(move || counted.read(metrics::controller).unwrap_or_default());
     }
 
@@ -243,7 +251,7 @@ async fn start(
                 &diagnostics,
                 &fatal,
             );
-            let options = BrokerOptions { tiering, ..options };
+            let options = BrokerOptions { tiering, unmounted_dirs, ..options };
             let listener = certificates.secure(&ListenerName::Grpc, listener);
             // Reads journals, which blocks.
             let start = tokio::task::spawn_blocking(move || Broker::start(options, listener));
@@ -310,6 +318,70 @@ async fn start(
         hand_over_limit: config.broker.controlled_shutdown_timeout,
         _watchdog: watchdog,
     })
+}
+
+/// Returns the log directories that stay offline. While the node waits, it serves only `/health/live`, so that a
+/// platform does not replace the machine, and other nodes find its ports closed.
+async fn wait_for_mounts(config: &Config, security: &Security) -> Result<Vec<PathBuf>, StartError> {
+    let mut missing = MissingMounts::find(config).await;
+    if missing.required.is_some() {
+        let health = Health::new();
+        let readiness = health.component("volumes");
+        let metrics_check = security.metrics_check(&security.access());
+        let pages = Pages { health, metrics: Metrics::new(), metrics_check, console: None };
+        let http = open(&mut config.clone(), &ListenerName::Http).await?.map(|listener| {
+            let listener = security.certificates.secure(&ListenerName::Http, listener);
+            HttpServer::spawn(ListenerName::Http, |stop| http::serve(listener, pages, stop))
+        });
+        missing = mounts::wait(config, &readiness).await;
+        if let Some(server) = http {
+            Stages::new().then("closing HTTP", CLOSE_HTTP_TIMEOUT, server.close()).run().await;
+        }
+    }
+    for dir in &missing.log_dirs {
+        tracing::error!(
+            directory = %dir.display(),
+            "a log directory is offline because its volume is not mounted: mount it, then restart the node"
+        );
+    }
+    Ok(missing.log_dirs)
+}
+
+/// Starts the controller again whenever its metadata directory has to take a new identity. The broker keeps running.
+async fn renew_controller(starter: ControllerStarter, controller: SharedComponent<ControllerHandle>) {
+    while let Some(due) = controller.read(ControllerHandle::retirement_due) {
+        due.await;
+        let Some(retiring) = controller.take() else { return };
+        match starter.renew(retiring).await {
+            Ok(renewed) => controller.set(renewed),
+            Err(error) => starter.fatal.die(Fatal::Controller, error),
+        }
+    }
+}
+
+/// What every start of a node's controller needs.
+struct ControllerStarter {
+    config: Config,
+    security: Arc<Security>,
+    access: Arc<Access>,
+    storage: Arc<dyn Storage>,
+    diagnostics: DiagnosticsHook,
+    fatal: FatalHandler,
+}
+
+impl ControllerStarter {
+    async fn start(&self, listener: TcpListener) -> Result<ControllerHandle, StartError> {
+        let Self { config, security, access, storage, diagnostics, fatal } = self;
+        let options =
+            options::controller(config, security, access, storage.clone(), listener, diagnostics, fatal)?;
+        Ok(Controller::start(options).await?)
+    }
+
+    async fn renew(&self, retiring: ControllerHandle) -> Result<ControllerHandle, StartError> {
+        retiring.retire().await.map_err(vltava_controller::StartError::from)?;
+        let listener = open(&mut self.config.clone(), &ListenerName::Controller).await?;
+        self.start(listener.expect("a controller has this listener")).await
+    }
 }
 
 /// Opens a listener of the config. With port 0, the config gets the port that the system has chosen.

@@ -9,7 +9,7 @@ use vltava_access::Access;
 use vltava_broker::{AdvertisedEndpoint, BrokerOptions, FatalReason, GroupOptions, TransactionOptions};
 use vltava_broker_core::options::MirrorSources;
 use vltava_controller::decide;
-use vltava_controller::{ConfiguredVoter, ControllerOptions, ControllerSettings, Listen};
+use vltava_controller::{ConfiguredVoter, ControllerOptions, ControllerSettings, FatalHook, Listen};
 use vltava_model::batch::MAX_BATCH_BYTES;
 use vltava_node::config::{
     Address, BrokerConfig, Config, ControllerConfig, LimitsConfig, Listener, ListenerName, MetadataEngine,
@@ -33,7 +33,10 @@ pub fn controller(
     diagnostics: &DiagnosticsHook,
     fatal: &FatalHandler,
 ) -> io::Result<ControllerOptions> {
-    let fatal = fatal.clone();
+    let exit_with = |reason| -> FatalHook {
+        let fatal = fatal.clone();
+        Arc::new(move |why| fatal.die(reason, why))
+    };
     Ok(ControllerOptions {
         node_id: config.node_id,
         storage,
@@ -67,7 +70,8 @@ pub fn controller(
             config.storage.metadata_dir.clone(),
             config.rack.clone(),
         )),
-        fatal: Arc::new(move |why| fatal.die(Fatal::Controller, why)),
+        fatal: exit_with(Fatal::Controller),
+        on_duplicate: exit_with(Fatal::DuplicateNode),
     })
 }
 
@@ -113,6 +117,8 @@ pub fn broker(
         cleaner_buffer_bytes,
         free_bytes_min,
         mirror_sources_dir,
+        // Checked before the start.
+        mount_points: _,
         // Used by the controller.
         metadata_dir: _,
         metadata_engine: _,
@@ -140,6 +146,7 @@ pub fn broker(
         files,
         connections_max,
         log_dirs: log_dirs.clone(),
+        unmounted_dirs: Vec::new(),
         advertised: advertised(config),
         controllers: config.voters.iter().map(|voter| voter.address.to_string()).collect(),
         shards: *io_threads,
@@ -179,6 +186,7 @@ pub fn broker(
                 FatalReason::LogDirectories => Fatal::LogDirs,
                 FatalReason::ForeignData => Fatal::ForeignData,
                 FatalReason::FeatureLevel => Fatal::Broker,
+                FatalReason::Duplicate => Fatal::DuplicateNode,
             };
             fatal.die(reason, why);
         }),

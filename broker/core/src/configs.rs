@@ -7,7 +7,7 @@ use std::time::Duration;
 use vltava_metadata::{ConfigTarget, Image, TopicImage};
 use vltava_model::configs::share::ShareConfig;
 use vltava_model::configs::{
-    self, BrokerLimits, CleanupPolicy, ClusterConfig, ConfigKey, ConfigScope, TopicConfig,
+    self, BrokerLimits, CleanupPolicy, ClusterConfig, ConfigKey, ConfigScope, HealingConfig, TopicConfig,
 };
 use vltava_model::{ErrorCode, Level, Refusal};
 use vltava_node::config::{
@@ -89,6 +89,11 @@ pub fn may_expire_offsets(image: &Image, options: &BrokerOptions) -> bool {
 pub fn cluster(image: &Image, options: &BrokerOptions) -> ClusterConfig {
     let file = |name: &str| options.static_configs.get(name).map(String::as_str);
     image.cluster_config(&file).unwrap_or_default()
+}
+
+/// The configs of self-healing, as far as this broker's config file and the metadata set them.
+pub fn healing(image: &Image, options: &BrokerOptions) -> HealingConfig {
+    image.healing_config(&|name| options.static_configs.get(name).map(String::as_str))
 }
 
 /// This broker's resource limits, as far as the cluster's feature level allows them.

@@ -17,6 +17,7 @@ use vltava_partition::StoredWatermark;
 use vltava_storage::{FilePool, FilePoolMetrics, Storage};
 use vltava_threads::lock;
 
+mod broker_epoch;
 mod damage;
 mod deletion;
 mod durability;
@@ -32,6 +33,7 @@ mod space;
 mod stale_copies;
 mod startup;
 mod synced_offsets;
+mod unknown;
 
 pub use damage::RecreateError;
 pub use deletion::DeletedFiles;
@@ -41,6 +43,7 @@ use partition_checkpoint::{CheckpointEntry, PartitionCheckpoint};
 use placement::Placement;
 use recovery_points::SharedRecoveryPoints;
 use replay::ReplayProgress;
+use space::Fullness;
 pub use space::Usage;
 pub use startup::{OpenError, OpenInput};
 use synced_offsets::SyncedOffsets;
@@ -65,6 +68,11 @@ struct Directory {
     unopened: Mutex<BTreeSet<TopicPartition>>,
     replay: Mutex<ReplayProgress>,
     space: Mutex<Option<(Instant, u64)>>,
+    fullness: Mutex<Fullness>,
+    /// The broker epoch on disk at the start; `None` if its file was unreadable.
+    epoch_at_start: Option<BrokerEpoch>,
+    /// The broker epoch that this process has stored. Never locked during I/O.
+    stored_epoch: Mutex<Option<BrokerEpoch>>,
 }
 
 pub struct Directories {
@@ -78,6 +86,10 @@ pub struct Directories {
     frames: Mutex<BTreeMap<(DirectoryId, TopicPartition), StoredFrames>>,
     /// The removed replicas whose last journal frame may be their deletion.
     removed: Mutex<BTreeSet<(DirectoryId, TopicPartition)>>,
+    /// The replicas that are set aside as unknown. A copy of the handles' lists, whose locks are held during I/O.
+    unknown: Mutex<Vec<PathBuf>>,
+    /// Orders the writes of broker epochs.
+    storing_epoch: Mutex<()>,
     failed: watch::Sender<BTreeSet<DirectoryId>>,
     tails: TailBudget,
     indexes: IndexCache,
@@ -150,6 +162,8 @@ impl Directories {
     /// Finds or chooses a partition's directory. `None` if that directory has failed: the log is never
     /// recreated elsewhere, since an empty log must not pass for the lost one. If all configured directories
     /// work, a recorded directory that is not among them was on a replaced disk.
+    ///
+    /// A new replica goes to the directory with the fewest replicas among those whose disks have the most room.
     pub fn place(&self, partition: TopicPartition, recorded: Option<DirectoryId>) -> Option<DirectoryId> {
         let mut placed = lock(&self.placed);
         if let Some(known) = placed.of(partition) {
@@ -163,14 +177,15 @@ impl Directories {
             }
             Some(_) if !are_all_online => return None,
             Some(_) | None => {
-                *self.all.keys().filter(|id| !failed.contains(id)).min_by_key(|id| placed.load(**id))?
+                let working = self.all.iter().filter(|(id, _)| !failed.contains(id));
+                *working.min_by_key(|(id, directory)| (*lock(&directory.fullness), placed.load(**id)))?.0
             }
         };
         placed.insert(partition, chosen);
         Some(chosen)
     }
 
-    fn are_all_online(&self) -> bool {
+    pub fn are_all_online(&self) -> bool {
         self.failed.borrow().is_empty() && self.unusable.is_empty()
     }
 

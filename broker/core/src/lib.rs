@@ -7,7 +7,7 @@
 //! | [`connectivity`], [`links`] | detection of isolation, and of slow or unreachable brokers |
 //! | [`registration`] | identity and addresses, as registered with the controller |
 //! | [`shard`] | the threads that own partitions |
-//! | [`damage_tracker`] | damaged replicas |
+//! | [`damage_tracker`], [`halted_replicas`], [`lost_replicas`] | damaged replicas, those that refuse their leader, and those that a new disk lacks |
 //! | [`directories`] | log directories with their journals |
 //! | [`move_queue`], [`directory_mover`] | moves of replicas between log directories |
 //! | [`disk_reports`] | disk usage for self-healing |
@@ -38,7 +38,9 @@ pub mod damage_tracker;
 pub mod directories;
 pub mod directory_mover;
 pub mod disk_reports;
+pub mod halted_replicas;
 pub mod links;
+pub mod lost_replicas;
 pub mod metrics;
 pub mod move_queue;
 pub mod options;

@@ -38,6 +38,8 @@ pub enum FatalReason {
     ForeignData,
     /// This release cannot read the cluster's feature level: it is too new, or no longer supported.
     FeatureLevel,
+    /// Another process with its `node.id` serves its address.
+    Duplicate,
 }
 
 /// Ends the process, with a reason and a message. Injected so that tests can observe it.
@@ -80,6 +82,8 @@ pub struct BrokerOptions {
     pub connections_idle_max: Duration,
     /// `log.dirs`: at least one.
     pub log_dirs: Vec<PathBuf>,
+    /// Those of `log_dirs` whose volumes were not mounted at the start.
+    pub unmounted_dirs: Vec<PathBuf>,
     /// The endpoints that clients and peers are given.
     pub advertised: Vec<AdvertisedEndpoint>,
     /// `HOST:PORT` of the configured controllers.

@@ -25,9 +25,10 @@ use vltava_metadata::Image;
 use vltava_model::batch::ProducerStamp;
 use vltava_model::configs::BrokerLimits;
 use vltava_model::configs::TopicConfig;
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{
-    BrokerEpoch, ClusterId, DirectoryId, ErrorCode, IncarnationId, MetadataOffset, NodeId, Refusal, TopicId,
-    TopicPartition,
+    BrokerEpoch, ClusterId, DirectoryId, ErrorCode, IncarnationId, Level, MetadataOffset, NodeId, Refusal,
+    TopicId, TopicPartition,
 };
 use vltava_transport::{ConnectionLimits, OpenConnections, WindowBudget};
 
@@ -39,7 +40,9 @@ use crate::controller_client::contact::ControllerContact;
 use crate::controller_client::{ControllerChannel, ProducerIds, ReadIndex};
 use crate::damage_tracker::DamageTracker;
 use crate::directories::{Directories, OpenError};
+use crate::halted_replicas::HaltedReplicas;
 use crate::links::Links;
+use crate::lost_replicas::{LostReplicas, RebuildProgress};
 use crate::metrics::BrokerMetrics;
 use crate::metrics::topics::TopicMetrics;
 use crate::move_queue::MoveQueue;
@@ -97,6 +100,8 @@ vltava_model::send_and_sync! {
         /// Client traffic by topic.
         pub topics: TopicMetrics,
         pub damages: DamageTracker,
+        pub halted: HaltedReplicas,
+        pub lost_replicas: LostReplicas,
         /// The shards' disk calls in progress.
         pub shard_calls: ShardCalls,
         /// The time for retention and timestamps.
@@ -166,6 +171,8 @@ impl BrokerState {
             client_metrics: ClientMetrics::default(),
             topics: TopicMetrics::new(options.topic_metrics_max),
             damages: DamageTracker::default(),
+            halted: HaltedReplicas::default(),
+            lost_replicas: LostReplicas::default(),
             shard_calls: Default::default(),
             clock: Clock::default(),
             directories,
@@ -242,6 +249,13 @@ impl BrokerState {
         Ok(())
     }
 
+    /// Has the log directories store the broker epoch, if `image` has the feature level. Blocks.
+    pub fn store_epoch(&self, image: &Image) {
+        if image.level() >= Level::REVERT_DETECTION {
+            self.directories.store_epoch(self.broker_epoch());
+        }
+    }
+
     /// ACLs and quotas, according to the published image.
     pub fn access(&self) -> &Arc<Access> {
         &self.options.listener_access.access
@@ -270,6 +284,22 @@ impl BrokerState {
             AdmissionPhase::Serving => return Ok(()),
         };
         Err(why.to_owned())
+    }
+
+    /// Checks that the replicas that this broker lacked at its start are in sync, as far as they have leaders.
+    pub fn check_rebuilt(&self) -> Result<(), String> {
+        let node = self.node_id;
+        match self
+            .lost_replicas
+            .progress(&self.image(), node)
+            .filter(|_| !seeded(SeededBug::ReadyWithoutReplicas))
+        {
+            None => Ok(()),
+            Some(RebuildProgress { remaining, total }) => Err(format!(
+                "copying {remaining} of the {total} replicas that it has lost: see `vltava healing status`. If that cannot \
+                 finish, run `vltava brokers waive-rebuild {node}`"
+            )),
+        }
     }
 
     /// Fails with `BROKER_NOT_AVAILABLE` unless this broker serves clients, so that the client tries another

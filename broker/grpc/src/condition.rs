@@ -1,5 +1,6 @@
 //! The `Condition` service: early warnings for operators, from this broker and collected from the others.
 
+use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tokio::task::JoinSet;
@@ -15,22 +16,29 @@ use vltava_broker_services::schedules;
 use vltava_broker_services::services::Services;
 use vltava_broker_services::tiering;
 use vltava_metadata::BrokerState as RegistrationState;
-use vltava_model::{ErrorCode, LevelRange, NodeId, Refusal};
+use vltava_model::{ErrorCode, LevelRange, NodeId, Refusal, TopicPartition};
 use vltava_proto::v1;
 use vltava_proto::v1::condition_client::ConditionClient;
 use vltava_proto::v1::condition_server::Condition;
 use vltava_proto::v1::{
-    BrokerCondition, CertificateExpiry, DescribeBrokersRequest, DescribeBrokersResponse,
-    DescribeClientsRequest, DescribeClientsResponse, FillingDirectory,
+    BrokerCondition, BrokerProcess, BrokerReplica, CertificateExpiry, DescribeBrokersRequest,
+    DescribeBrokersResponse, DescribeClientsRequest, DescribeClientsResponse, FillingDirectory,
+    RepairBrokerRequest, RepairBrokerResponse,
 };
 
-use super::clients;
+use super::{broker_repairs, clients};
 
 /// How long to wait for one broker; the response is sent without its part.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A fenced broker is mostly gone. It is asked since the error may give the cause: an expired certificate.
 const FENCED_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The most replicas in one list.
+const REPLICAS_MAX: usize = 100;
+
+/// How long after its start a broker reports that its disk was reverted.
+const REVERT_REPORT_PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Clone)]
 pub struct ConditionService {
@@ -58,6 +66,34 @@ impl Condition for ConditionService {
     ) -> Result<Response<DescribeClientsResponse>, Status> {
         unary!(&self.services.state, request, clients::describe)
     }
+
+    async fn repair_broker(
+        &self,
+        request: Request<RepairBrokerRequest>,
+    ) -> Result<Response<RepairBrokerResponse>, Status> {
+        let caller = crate::caller_of(&request);
+        let response = broker_repairs::repair(&self.services.state, &caller, request).await;
+        response.map(Response::new).map_err(vltava_proto::status::from_refusal)
+    }
+
+    async fn identify_process(
+        &self,
+        request: Request<BrokerProcess>,
+    ) -> Result<Response<BrokerProcess>, Status> {
+        unary!(&self.services.state, request, identify_process)
+    }
+}
+
+async fn identify_process(
+    state: &BrokerState,
+    caller: &Caller,
+    other: BrokerProcess,
+) -> Result<BrokerProcess, Refusal> {
+    authorise(caller, Operation::ClusterAction, &Resource::Cluster)?;
+    if state.registration.is_duplicate(&other) {
+        state.registration.record_duplicate();
+    }
+    Ok(state.registration.to_process())
 }
 
 /// Omits the topics, groups and transactional ids that the caller may not describe.
@@ -76,6 +112,8 @@ async fn describe(
         broker.abandoned_groups.retain(|it| may_describe(Resource::Group(&it.group_id)));
         broker.delivery_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
         broker.mirror_problems.retain(|it| local_status::is_visible(caller, it));
+        broker.halted_replicas.retain(|it| may_describe(Resource::Topic(&it.topic)));
+        broker.reverted_last_copies.retain(|it| may_describe(Resource::Topic(&it.topic)));
         broker.tiering_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
         broker.expiring_dead_letters.retain(|it| {
             may_describe(Resource::Group(&it.group_id)) && may_describe(Resource::Topic(&it.topic))
@@ -139,7 +177,17 @@ async fn describe_remote(
 fn describe_local(services: &Services) -> BrokerCondition {
     let state = &services.state;
     let now_ms = state.clock.now_ms();
+    let reverted = state.lost_replicas.reverted().filter(|it| it.found_at.elapsed() < REVERT_REPORT_PERIOD);
+    let reverted_directories =
+        reverted.iter().flat_map(|it| &it.directories).map(|id| state.directories.path(*id));
     BrokerCondition {
+        halted_replicas: named(state, &state.halted.current(&state.image())),
+        unknown_replicas: texts(state.directories.unknown().iter().take(REPLICAS_MAX)),
+        duplicate_seen_ms_ago: (state.registration.duplicate_seen_at.borrow())
+            .map(|at| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)),
+        reverted_directories: texts(reverted_directories),
+        reverted_last_copies: reverted.as_ref().map(|it| named(state, &it.last_copies)).unwrap_or_default(),
+        unmounted_directories: texts(&state.options.unmounted_dirs),
         broker_id: state.node_id.get(),
         error: None,
         levels: Some(LevelRange::SUPPORTED.into()),
@@ -182,6 +230,18 @@ fn describe_local(services: &Services) -> BrokerCondition {
             .is_subset_max_reached()
             .then(|| state.limits().connections),
     }
+}
+
+fn named(state: &BrokerState, partitions: &[TopicPartition]) -> Vec<BrokerReplica> {
+    let image = state.image();
+    let replica = |of: &TopicPartition| {
+        Some(BrokerReplica { topic: image.topic(of.topic)?.name.to_string(), partition: of.partition.get() })
+    };
+    partitions.iter().filter_map(replica).take(REPLICAS_MAX).collect()
+}
+
+fn texts(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Vec<String> {
+    paths.into_iter().map(|path| path.as_ref().display().to_string()).collect()
 }
 
 fn follower_latency((follower, median): (NodeId, Duration)) -> v1::FollowerLatency {

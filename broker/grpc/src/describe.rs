@@ -93,6 +93,7 @@ fn partitions(topic: &TopicImage, offsets: &LogBounds) -> Vec<PartitionDescripti
                 log_start_offset: found.and_then(|it| it.log_start),
                 high_watermark: found.map(|it| it.high_watermark),
                 remote_log: found.and_then(|it| it.remote_log),
+                missing_directories: partition.missing_directories.iter().map(|it| it.to_proto()).collect(),
                 damaged_replicas: partition.damaged.iter().map(DamagedReplica::to_proto).collect(),
             }
         })

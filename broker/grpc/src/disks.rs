@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tonic::Request;
-use tonic::metadata::MetadataValue;
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, log_dir_moves, may};
 use vltava_broker_core::state::BrokerState;
@@ -18,14 +17,13 @@ use vltava_proto::v1::{
     DescribeLogDirsResponse, LogDir, LogDirMoveResult, LogDirReplica,
 };
 
+use crate::forwarding;
+
 /// How long to wait for one broker; the response is sent without its part.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The other broker measures each replica before it accepts a move.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// This header prevents a loop if a broker has taken over another's address.
-const FORWARDED: &str = "vltava-forwarded";
 
 /// Omits the replicas of topics that the caller may not describe.
 pub async fn describe(
@@ -136,7 +134,7 @@ pub async fn move_replicas(
     request: Request<AlterReplicaLogDirsRequest>,
 ) -> Result<AlterReplicaLogDirsResponse, Refusal> {
     authorise(caller, Operation::Alter, &Resource::Cluster)?;
-    let is_forwarded = request.metadata().contains_key(FORWARDED);
+    let is_forwarded = forwarding::is_forwarded(&request);
     let request = request.into_inner();
     let node = NodeId::new(request.broker_id);
     if node == state.node_id {
@@ -147,17 +145,7 @@ pub async fn move_replicas(
             .map(|result| LogDirMoveResult { error: result.err().map(|error| Refusal::from(error).into()) });
         return Ok(AlterReplicaLogDirsResponse { results: results.collect() });
     }
-    let Some(registration) = state.image().broker(node).map(|broker| broker.state) else {
-        return Err(Refusal::new(
-            ErrorCode::BrokerIdNotRegistered,
-            format!("broker {node} is not registered"),
-        ));
-    };
-    if is_forwarded || registration == RegistrationState::Fenced {
-        return Err(Refusal::new(ErrorCode::BrokerNotAvailable, format!("broker {node} is not running")));
-    }
-    let mut forwarded = Request::new(request.clone());
-    forwarded.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
+    let forwarded = forwarding::to_broker(state, node, is_forwarded, request.clone())?;
     let call = async |channel| {
         let mut admin = AdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         admin.alter_replica_log_dirs(forwarded).await

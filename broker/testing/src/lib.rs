@@ -51,6 +51,7 @@ pub fn open_in(storage: &MemoryStorage, paths: &[&str]) -> Directories {
     let input = OpenInput {
         files: files(storage),
         paths: &paths,
+        unmounted: &[],
         node: ME,
         cluster: Some(ClusterId::new(5)),
         journal_file_bytes: 1 << 16,
@@ -70,6 +71,7 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
         files: files(storage),
         connections_max: 100,
         log_dirs: vec![DIR.into()],
+        unmounted_dirs: Vec::new(),
         advertised: Vec::new(),
         controllers: Vec::new(),
         shards: 1,
@@ -127,6 +129,8 @@ pub fn registered(broker: Option<(u64, BrokerStatus)>) -> Image {
             rack: None,
             directories: Vec::new(),
             state,
+            stored_epochs: BTreeMap::new(),
+            reverted_directories: Vec::new(),
         })
     }));
     let empty = Image::empty();

@@ -146,6 +146,9 @@ fn dispatch(program: &Program, cli: Cli, context: &Context, on_wait: impl FnMut(
             return block_on(context, exit_on_signal(cluster::run(args, context)));
         }
 
+        Command::Brokers(args) if args.deletes_data() => {
+            (Stream, exit_on_signal(brokers::run(args, context)))
+        }
         Command::Topics(args) if args.moves_replicas() => {
             (Stream, cancel_on_signal(topics::run(args, context)))
         }

@@ -236,7 +236,12 @@ fn table(quorum: &Quorum) -> String {
     }
     text.extend(rows.render().lines().map(|line| format!("  {line}\n")));
     for Replica { id, directory_id, address, answering_directory_id, .. } in &quorum.voters {
-        if answering_directory_id.is_some() {
+        if answering_directory_id.is_some() && quorum.leader_id.is_none() {
+            text.push_str(&format!(
+                "Controller {id} has another disk now, and can't vote. Without a quorum, only its former metadata \
+                 directory, {directory_id}, can: see `vltava cluster health`.\n"
+            ));
+        } else if answering_directory_id.is_some() {
             text.push_str(&format!(
                 "Controller {id} has another disk now, and can't vote. Unless self-healing restores its \
                  vote (see `vltava healing status`), run:\n  \

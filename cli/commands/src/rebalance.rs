@@ -1,14 +1,17 @@
 //! `vltava rebalance`: distributes leaders, replicas and bytes among brokers.
 
 use clap::Args;
+use serde::Serialize;
 use vltava_planner::Goal;
 
+use crate::brokers::move_replica::ReplicaMoveJob;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
 use crate::moves::plan::Plan;
 use crate::moves::planner_input::PlannerInput;
 use crate::moves::reassignments::Operation;
-use crate::moves::{self, MoveArgs, MoveScope, Mover};
+use crate::moves::{self, MoveArgs, MoveReport, MoveScope, MoveSummary, Mover, directories};
+use crate::output;
 
 /// Give each broker its share of leaders, replicas and bytes
 #[derive(Args, Debug)]
@@ -23,6 +26,9 @@ Run this after adding a broker or a rack. If every broker has a broker.rack, eac
 over as many racks as possible. Apart from that, at most 20% more than the brokers' excess data is copied. \
 Each broker's share is proportional to its disk capacity, cordoned brokers receive no replicas, and leaders \
 follow leader.preferred.racks. Small imbalances are ignored, so a second run moves nothing.
+
+Once no replica moves between brokers, each broker's log directories are evened out too. With --no-wait, run the \
+command again for that. The broker config replica.alter.log.dirs.io.max.bytes.per.second limits those moves.
 
 The reassignment continues if this command is interrupted or a node fails. `vltava topics reassign --list` \
 shows its progress.")]
@@ -52,7 +58,40 @@ pub async fn run(args: RebalanceArgs, context: &Context) -> CliResult {
             "vltava: load is not evened out: leaders changed within the last minute, and still measure it"
         );
     }
-    mover.execute(&input, plan).await?.print(context)
+    let admin = mover.admin.clone();
+    let between_brokers = mover.execute(&input, plan).await?;
+    let is_copying = matches!(between_brokers, MoveReport::Done(MoveSummary { done: false, .. }));
+    let mut directory_moves = match args.leaders_only || is_copying || !input.reassignments.is_empty() {
+        true => Vec::new(),
+        false => directories::plan(&admin).await?,
+    };
+    if !args.moves.dry_run {
+        directories::execute(&mut directory_moves, &admin, context, !args.moves.no_wait).await?;
+    }
+    output::print(context.format, &RebalanceReport { between_brokers, directory_moves }, |report| {
+        report.text(&args.moves)
+    })
+}
+
+#[derive(Serialize)]
+struct RebalanceReport {
+    #[serde(flatten)]
+    between_brokers: MoveReport,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    directory_moves: Vec<ReplicaMoveJob>,
+}
+
+impl RebalanceReport {
+    fn text(&self, flags: &MoveArgs) -> String {
+        let end = match &self.between_brokers {
+            report if self.directory_moves.is_empty() => report.sentence(),
+            MoveReport::Plan(_) => "Nothing was changed: this was a dry run.\n".to_owned(),
+            MoveReport::Done(summary) if summary.partitions > 0 => self.between_brokers.sentence(),
+            MoveReport::Done(_) if flags.no_wait => "Begun.\n".to_owned(),
+            MoveReport::Done(_) => "Done.\n".to_owned(),
+        };
+        directories::describe(&self.directory_moves) + &end
+    }
 }
 
 /// Cancels all moves. A decommission is refused here: it has a command of its own, which also ends the cordon

@@ -18,6 +18,15 @@ impl Admin {
         Ok(call!(self, ConditionClient, describe_brokers, request, CallKind::ReadOnly)?.brokers)
     }
 
+    /// Waives a broker's rebuild, releases its halted replicas, or deletes its unknown data. Returns the number of
+    /// replicas that this applied to.
+    ///
+    /// # Errors
+    /// When the broker does not respond; `UNSUPPORTED_VERSION` from a server of release 0.5.0 or earlier.
+    pub async fn repair_broker(&self, request: RepairBrokerRequest) -> Result<u32, ClientError> {
+        Ok(call!(self, ConditionClient, repair_broker, request, CallKind::Idempotent)?.replicas)
+    }
+
     /// Lists the recent producers of topics, and counts the authenticated connections of a user.
     ///
     /// # Errors

@@ -1,15 +1,14 @@
 //! Records the directories in which a broker placed its replicas.
 //!
 //! A replica that was in another directory before has started empty there: it is neither in sync nor
-//! eligible.
+//! eligible. The exception is the return of a missing directory that has a leaderless partition's records.
 
-use vltava_metadata::{PartitionImage, record};
+use vltava_metadata::{BrokerState, MissingDirectory, PartitionImage, record};
 use vltava_model::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::{AssignDirectoriesRequest, AssignDirectoriesResponse, DirectoryAssignment};
 
-use super::topic_rules::TopicRules;
+use super::topic_rules::{CrashSafety, TopicRules};
 use super::{Decision, Refusal, View};
-use crate::elections::LogDefect;
 
 /// Records directories. Partitions that are gone, or no longer on the broker, are skipped.
 ///
@@ -69,12 +68,28 @@ pub(super) fn with_directory(
     if before == Some(directory) {
         return None;
     }
-    let may_lead = |other: NodeId| other != node && view.may_lead(other, image);
-    let emptied = before.is_some().then(|| {
-        let rules = TopicRules::of(view, topic).elections();
-        view.change(image, rules, &may_lead).with_defect(node, LogDefect::Empty).build()
+    let broker = view.image.broker(node)?;
+    let returned = image.missing_directory_of(node).filter(|missing| missing.directory == directory);
+    let may_lead = |other: NodeId| match other == node {
+        true => returned.is_some() && broker.state == BrokerState::Active,
+        false => view.may_lead(other, image),
+    };
+    let changed = before.is_some().then(|| {
+        let rules = TopicRules::of(view, topic);
+        let change = view.change(image, rules.elections(), &may_lead);
+        match returned {
+            // Nobody knows any more whether that directory was closed cleanly.
+            Some(missing) => change.with_returned_directory(MissingDirectory {
+                was_eligible: missing.was_eligible
+                    && rules.crash == CrashSafety::Synced
+                    && !broker.reverted_directories.contains(&directory),
+                ..missing
+            }),
+            None => change.with_replaced_directory(node),
+        }
+        .build()
     });
-    let mut after = emptied.flatten().unwrap_or_else(|| PartitionImage {
+    let mut after = changed.flatten().unwrap_or_else(|| PartitionImage {
         partition_epoch: image.partition_epoch.next(),
         ..PartitionImage::clone(image)
     });

@@ -1,7 +1,5 @@
 //! Fences a broker that lost its session: it leads nothing and is in no ISR until it returns.
 
-use std::sync::Arc;
-
 use vltava_metadata::{BrokerImage, BrokerState, record};
 use vltava_model::NodeId;
 
@@ -19,6 +17,6 @@ pub fn decide(view: &View, node: NodeId) -> Decision<()> {
 }
 
 /// The same broker in another state.
-pub(super) fn with_state(broker: &Arc<BrokerImage>, state: BrokerState) -> BrokerImage {
-    BrokerImage { state, ..BrokerImage::clone(broker) }
+pub(super) fn with_state(broker: &BrokerImage, state: BrokerState) -> BrokerImage {
+    BrokerImage { state, ..broker.clone() }
 }

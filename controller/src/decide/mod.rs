@@ -63,6 +63,7 @@ pub mod move_directories;
 pub mod purge_topic;
 pub mod reassign_partitions;
 pub mod rebalance_leaders;
+pub(crate) mod record_evidence;
 pub mod record_manifest;
 pub mod record_store;
 pub mod register_broker;

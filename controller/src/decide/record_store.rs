@@ -107,6 +107,9 @@ fn raise_epoch(
     after.partition_epoch = before.partition_epoch;
     for _ in 0..=behind {
         after.leader_epoch = after.leader_epoch.next();
+        if after.leader_recovery == LeaderRecovery::Recovering && level >= Level::REVERT_DETECTION {
+            after.unclean_epoch = Some(after.leader_epoch);
+        }
         after.partition_epoch = after.partition_epoch.next();
         records.push(record::partition(tier.partition, &after));
     }

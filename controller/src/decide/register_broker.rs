@@ -2,13 +2,14 @@
 //!
 //! A new process gets a new broker epoch and starts fenced. Its predecessor is removed from all ISRs. Whether
 //! its replicas stay eligible depends on whether the predecessor shut down cleanly, on the topics' sync
-//! settings, and on whether the directories are the same.
+//! settings, on whether the directories are the same, and on whether they name an older epoch than they have stored.
 //!
 //! A decommissioned broker is refused: otherwise it would rejoin by itself, empty and unused.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use vltava_metadata::{BrokerImage, BrokerState, Endpoint, record};
+use vltava_metadata::{BrokerImage, BrokerState, Endpoint, record, stored_epochs_from_proto};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, ErrorCode, IncarnationId, MetadataOffset, NodeId};
 use vltava_proto::levels;
@@ -22,7 +23,7 @@ use crate::elections::LogDefect;
 /// The most endpoints and directories of one broker, and the longest of their names: a record must stay
 /// small.
 const MAX_ENDPOINTS: usize = 32;
-const MAX_DIRECTORIES: usize = 256;
+pub(super) const MAX_DIRECTORIES: usize = 256;
 const MAX_NAME_BYTES: usize = 255;
 
 /// The response to a registration.
@@ -53,7 +54,7 @@ enum Predecessor {
 pub fn decide(view: &View, request: &RegisterBroker) -> Result<Decision<Registration>, Refusal> {
     let cluster = check_cluster(view, request)?;
     check_level(view, request)?;
-    let requested = read(request)?;
+    let mut requested = read(request)?;
     check_directories(view, &requested)?;
     let node = requested.node_id;
     let known = view.image.broker(node);
@@ -79,6 +80,8 @@ pub fn decide(view: &View, request: &RegisterBroker) -> Result<Decision<Registra
         None if view.image.partitions_on(node).next().is_some() => Predecessor::Crashed,
         _ => Predecessor::Clean,
     };
+    requested.stored_epochs = known.map(|known| known.stored_epochs.clone()).unwrap_or_default();
+    requested.reverted_directories = reverted_directories(&requested, request)?;
     let before = known.map_or(&[][..], |known| &known.directories);
     let has_lost_directory = known.is_none() || before.iter().any(|id| !requested.directories.contains(id));
     let mut records =
@@ -88,6 +91,17 @@ pub fn decide(view: &View, request: &RegisterBroker) -> Result<Decision<Registra
     records.push(record::broker(&BrokerImage { broker_epoch, ..requested }));
     let caught_up_at = offset_after(view, records.len());
     Ok(Decision { records, response: Registration { incarnation, broker_epoch, cluster, caught_up_at } })
+}
+
+/// The directories that have an older broker epoch than they are known to have stored.
+fn reverted_directories(broker: &BrokerImage, request: &RegisterBroker) -> Result<Vec<DirectoryId>, Refusal> {
+    let named =
+        stored_epochs_from_proto(&request.stored_epochs).map_err(|error| invalid(error.to_string()))?;
+    let is_reverted = |id: &DirectoryId| {
+        named.get(id).zip(broker.stored_epochs.get(id)).is_some_and(|(named, known)| named < known)
+            && !seeded(SeededBug::TrustsRevertedDisk)
+    };
+    Ok(broker.directories.iter().copied().filter(is_reverted).collect())
 }
 
 /// Refuses a broker that is cordoned, not registered, and has no replicas. Only [`super::unregister_broker`]
@@ -108,13 +122,27 @@ fn check_not_decommissioned(view: &View, node: NodeId) -> Result<(), Refusal> {
 ///
 /// A replica whose directory is not among the registered ones cannot be elected, and may come back with its
 /// directory. One whose directory was never reported counts as lost if any directory is lost.
+///
+/// One in a reverted directory counts as empty, unless no other replica has any records.
 fn action(
     hosted: &HostedPartition,
     requested: &BrokerImage,
     predecessor: Predecessor,
     has_lost_directory: bool,
 ) -> ReplicaAction {
-    match hosted.image.directory_of(requested.node_id) {
+    let image = hosted.image;
+    let reverted = &requested.reverted_directories;
+    let directory = image.directory_of(requested.node_id);
+    if directory.map_or(!reverted.is_empty(), |id| reverted.contains(&id)) {
+        let is_last_copy =
+            image.replicas.iter().all(|node| (*node == requested.node_id) != image.emptied.contains(node));
+        return ReplicaAction::MarkDefective(if is_last_copy {
+            LogDefect::MayLackRecords
+        } else {
+            LogDefect::Empty
+        });
+    }
+    match directory {
         None if has_lost_directory && !seeded(SeededBug::KeepsWipedReplicasEligible) => {
             ReplicaAction::MarkDefective(LogDefect::Empty)
         }
@@ -137,13 +165,12 @@ fn resume(
     // Directories stay as they are: heartbeats report failed ones, and only a new process brings one back.
     let mut broker_epoch = known.broker_epoch;
     let state = known.state;
-    let directories = known.directories.clone();
     if seeded(SeededBug::RenewsEpochOfSameProcess) {
         broker_epoch = BrokerEpoch::new(offset_after(view, 0).get());
     }
     // ELRs depend on the racks of the ISR's members, so a rack changes only while its broker is in no ISR.
     let rack = if state == BrokerState::Fenced { requested.rack.clone() } else { known.rack.clone() };
-    let now = BrokerImage { broker_epoch, state, directories, rack, ..requested };
+    let now = BrokerImage { broker_epoch, rack, endpoints: requested.endpoints, ..BrokerImage::clone(known) };
     let records = if now == **known { Vec::new() } else { vec![record::broker(&now)] };
     let caught_up_at = offset_after(view, records.len());
     let response = Registration { incarnation: known.incarnation, broker_epoch, cluster, caught_up_at };
@@ -197,6 +224,8 @@ fn read(request: &RegisterBroker) -> Result<BrokerImage, Refusal> {
         rack: request.rack.clone().filter(|rack| !rack.is_empty()),
         directories,
         state: BrokerState::Fenced,
+        stored_epochs: BTreeMap::new(),
+        reverted_directories: Vec::new(),
     })
 }
 

@@ -1,4 +1,4 @@
-//! A broker reports that a replica is damaged, has started empty, or was restored.
+//! A broker reports that a replica is damaged, has started empty, was restored, or is ahead of its leader.
 //!
 //! A damaged replica does not count until it has started empty and caught up. While the partition has no
 //! leader, it may be the only one with all records, so no other replica is elected cleanly in its place. A
@@ -6,7 +6,9 @@
 //! change nothing.
 
 use vltava_metadata::{PartitionImage, record};
-use vltava_model::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicPartition};
+use vltava_model::{
+    BrokerEpoch, ErrorCode, LeaderEpoch, Level, NodeId, PartitionIndex, TopicId, TopicPartition,
+};
 use vltava_proto::v1::{
     MetadataRecord, ReplicaCondition, ReplicaReport, ReplicaReportResult, ReportReplicasRequest,
     ReportReplicasResponse,
@@ -70,7 +72,13 @@ fn apply_report(
     })?;
     check_epoch(image, LeaderEpoch::new(report.leader_epoch))?;
     let rules = TopicRules::of(view, topic).elections();
-    let may_lead = |other: NodeId| view.may_lead(other, image);
+    // A leader that lacks committed records has a reverted disk. Once other replicas have followed it, either history
+    // may have acknowledged records, and an operator must choose.
+    let is_refuted = report.condition() == ReplicaCondition::AheadOfLeader
+        && image.isr.len() == 1
+        && view.image.level() >= Level::REVERT_DETECTION;
+    let deposed = image.leader.filter(|leader| is_refuted && *leader != node);
+    let may_lead = |other: NodeId| Some(other) != deposed && view.may_lead(other, image);
     let change = view.change(image, rules, &may_lead);
     let change = match report.condition() {
         ReplicaCondition::Damaged => change.damaged(node, truncate(&report.what).into()),
@@ -78,6 +86,10 @@ fn apply_report(
         ReplicaCondition::BegunAnew | ReplicaCondition::Whole if !image.is_damaged(node) => return Ok(None),
         ReplicaCondition::BegunAnew => change.with_defect(node, LogDefect::Empty),
         ReplicaCondition::Whole => change.restored(node),
+        ReplicaCondition::AheadOfLeader => match deposed {
+            Some(leader) => change.with_defect(leader, LogDefect::Empty),
+            None => return Ok(None),
+        },
         ReplicaCondition::Unspecified => {
             return Err(Refusal::new(ErrorCode::InvalidRequest, "unknown condition of a replica"));
         }

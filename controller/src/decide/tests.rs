@@ -11,6 +11,7 @@ mod elections;
 mod healing;
 mod isr;
 mod levels;
+mod machines;
 mod mirrors;
 mod racks;
 mod reachability;

@@ -1,7 +1,7 @@
 //! Unfences a broker that has caught up with the metadata: it may lead and follow, and leads partitions
 //! without a leader.
 
-use vltava_metadata::{BrokerState, PartitionImage, record};
+use vltava_metadata::{BrokerImage, BrokerState, PartitionImage, record};
 use vltava_model::NodeId;
 use vltava_proto::v1::MetadataRecord;
 
@@ -14,6 +14,12 @@ pub fn decide(view: &View, node: NodeId) -> Decision<()> {
     let Some(broker) = view.image.broker(node).filter(|broker| broker.state == BrokerState::Fenced) else {
         return Decision::unchanged(());
     };
+    unfence(view, broker)
+}
+
+/// `broker` may have other changes, which share the record.
+pub(super) fn unfence(view: &View, broker: &BrokerImage) -> Decision<()> {
+    let node = broker.node_id;
     let active = with_state(broker, BrokerState::Active);
     let mut records = vec![record::broker(&active)];
     records.extend(elect_leaderless(view, |other, partition| match other == node {

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::Notify;
+use vltava_model::IncarnationId;
 use vltava_model::locking::MutexExt;
 use vltava_raft_store::VoterId;
 
@@ -35,6 +36,8 @@ struct MemberAddresses {
     confirmed: Option<String>,
     /// Where it may be, according to itself or to other controllers.
     reported: Vec<String>,
+    /// The process that last responded at its address.
+    process: Option<IncarnationId>,
 }
 
 impl Addresses {
@@ -48,6 +51,11 @@ impl Addresses {
         let confirmed = self.confirmed(member);
         let configured = || self.configured.get(&member.node).cloned();
         confirmed.or_else(configured).unwrap_or_else(|| member_address.to_owned())
+    }
+
+    /// The address of a member's node in this node's config file.
+    pub(crate) fn configured(&self, member: VoterId) -> Option<&String> {
+        self.configured.get(&member.node)
     }
 
     /// Where a member last responded.
@@ -94,11 +102,20 @@ impl Addresses {
 
     /// The member responded at `address`: other reports are outdated.
     pub(crate) fn confirm(&self, member: VoterId, address: &str) {
-        let confirmed = MemberAddresses { confirmed: Some(address.to_owned()), reported: Vec::new() };
+        let confirmed = MemberAddresses { confirmed: Some(address.to_owned()), ..MemberAddresses::default() };
         let before = self.members().insert(member, confirmed);
         if before.and_then(|before| before.confirmed).is_none_or(|before| before != address) {
             tracing::info!(controller = member.node, address, "found a controller");
         }
+    }
+
+    pub(crate) fn process(&self, member: VoterId) -> Option<IncarnationId> {
+        self.members().get(&member)?.process
+    }
+
+    /// Records the process that has responded at a member's address.
+    pub(crate) fn set_process(&self, member: VoterId, incarnation_id: &[u8]) {
+        self.members().entry(member).or_default().process = IncarnationId::from_slice(incarnation_id);
     }
 
     /// Waits until a member is reported at another address than the one in use.

@@ -2,7 +2,7 @@
 //!
 //! While all sources name the same address for each member and there is a leader, nothing is sent. A
 //! controller without a leader asks all voters. Each request carries the sender's own address, so that the
-//! others find one that moved.
+//! others find one that moved. It also asks its own address, at which a clone finds the original.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,19 +35,19 @@ type Responses = BTreeMap<String, Result<IdentifyResponse, Status>>;
 /// A member and the addresses at which it may be.
 type ProbeTarget = (VoterId, Vec<String>);
 
-/// Runs until Raft stops.
+/// Runs until Raft stops, or until it returns the address at which another process has this controller's identity.
 pub(crate) async fn run(
     raft: Raft,
     local: Arc<LocalNode>,
     peers: Peers,
     mut leader_state: watch::Receiver<LeaderState>,
-) {
+) -> Option<String> {
     let addresses = peers.addresses().clone();
     let mut outage = Outage::default();
     loop {
         let metrics = raft.metrics().borrow().clone();
         if metrics.running_state.is_err() {
-            return;
+            return None;
         }
         let is_leaderless = leader_state.borrow_and_update().leadership == Leadership::Unknown;
         let targets = probe_targets(&local, &addresses, &metrics, is_leaderless);
@@ -56,6 +56,9 @@ pub(crate) async fn run(
         let candidates: Vec<String> = candidates.into_iter().collect();
         let responses = peers.identify_all(candidates.clone(), REQUEST_TIMEOUT).await;
         let responses: Responses = candidates.into_iter().zip(responses).collect();
+        if let Some(address) = find_original(&local, &addresses, &metrics, &responses) {
+            return Some(address);
+        }
         update_addresses(&local, &addresses, &metrics, &targets, &responses);
         let is_leaderless = leader_state.borrow().leadership == Leadership::Unknown;
         log_outage(&mut outage, is_leaderless, || describe(&local, &targets, &responses));
@@ -64,12 +67,28 @@ pub(crate) async fn run(
         tokio::select! {
             () = tokio::time::sleep(if is_leaderless { LEADERLESS_INTERVAL } else { IDLE_INTERVAL }) => {}
             () = addresses.wait_for_report() => {}
-            changed = leader_state.changed() => if changed.is_err() { return },
+            changed = leader_state.changed() => if changed.is_err() { return None },
         }
     }
 }
 
-/// Members whose address is not certain, and all other voters while no leader is heard.
+/// The address at which the others look for this controller, if another process responds there with its identity.
+fn find_original(
+    local: &LocalNode,
+    addresses: &Addresses,
+    metrics: &Metrics,
+    responses: &Responses,
+) -> Option<String> {
+    let recorded = &metrics.membership_config.membership().get_node(&local.voter)?.address;
+    let (address, response) =
+        addresses.configured(local.voter).into_iter().chain([recorded]).find_map(|address| {
+            let response = responses.get(address)?.as_ref().ok()?;
+            mismatch(local, local.voter, response).is_none().then_some((address, response))
+        })?;
+    local.is_other_process(&response.incarnation_id).then(|| address.clone())
+}
+
+/// Members whose address is not certain, and all voters while no leader is heard.
 fn probe_targets(
     local: &LocalNode,
     addresses: &Addresses,
@@ -82,14 +101,19 @@ fn probe_targets(
     for (member, node) in membership.nodes() {
         let is_self = *member == local.voter;
         let mut candidates = addresses.candidates(*member, &node.address);
-        // This controller's own address matters only where the membership has a wrong one.
-        if is_self && addresses.confirmed(*member).as_ref() == Some(&node.address) {
+        // A clone hears no leader while the original runs, unless it has taken the original's place in the membership.
+        let is_configured = addresses.configured(*member).is_none_or(|address| *address == node.address);
+        if is_self
+            && !is_leaderless
+            && is_configured
+            && addresses.confirmed(*member).as_ref() == Some(&node.address)
+        {
             continue;
         }
         if is_self && !candidates.contains(&local.address) {
             candidates.push(local.address.clone());
         }
-        if candidates.len() > 1 || (is_leaderless && !is_self && voters.contains(member)) {
+        if candidates.len() > 1 || (is_leaderless && voters.contains(member)) {
             targets.push((*member, candidates));
         }
     }
@@ -104,16 +128,17 @@ fn update_addresses(
     targets: &[ProbeTarget],
     responses: &Responses,
 ) {
-    let is_member_at = |member, address: &&String| {
-        let response = responses.get(*address);
-        matches!(response, Some(Ok(response)) if mismatch(local, member, response).is_none())
+    let response_of = |member, address: &String| {
+        responses.get(address)?.as_ref().ok().filter(|response| mismatch(local, member, response).is_none())
     };
     let membership = metrics.membership_config.membership();
     let of_this_cluster =
         || responses.values().flatten().filter(|response| foreign_cluster(local, response).is_none());
     for (member, candidates) in targets {
-        if let Some(address) = candidates.iter().find(|address| is_member_at(*member, address)) {
+        let found = candidates.iter().find_map(|address| Some((address, response_of(*member, address)?)));
+        if let Some((address, response)) = found {
             addresses.confirm(*member, address);
+            addresses.set_process(*member, &response.incarnation_id);
             continue;
         }
         let Some(node) = membership.get_node(member) else { continue };

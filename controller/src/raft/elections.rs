@@ -24,7 +24,7 @@ use vltava_transport::Dialer;
 
 use super::local_node::LocalNode;
 use super::peers::Peers;
-use super::{Metrics, Raft, last_log, network};
+use super::{Metrics, Raft, last_log, network, reverts};
 
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -61,7 +61,7 @@ pub(crate) async fn run(
         }
         let voters = seen.membership_config.membership().get_joint_config().clone();
         let is_voter = voters.iter().any(|config| config.contains(&local.voter));
-        if !is_voter {
+        if !is_voter || local.reverts.is_reverted() {
             continue;
         }
         if seen.state == ServerState::Leader {
@@ -132,6 +132,7 @@ fn random_jitter(election_timeout: Duration) -> Duration {
 }
 
 /// Whether a quorum, including this controller, hears no leader and has no entry that this controller lacks.
+/// Reverted voters count only if all voters agree.
 async fn wins_pre_vote(
     raft: &Raft,
     local: &LocalNode,
@@ -154,14 +155,30 @@ async fn wins_pre_vote(
         requests.spawn(async move { (voter, peers.identify(&address, election_timeout / 2).await) });
     }
     let mut granted = BTreeSet::from([local.voter]);
+    let mut reverted = BTreeSet::new();
     // Returns at a quorum, without waiting for the remaining responses.
     while !is_quorum(voters, &granted) {
-        let Some(response) = requests.join_next().await else { return false };
+        let Some(response) = requests.join_next().await else {
+            let is_unanimous =
+                voters.iter().flatten().all(|it| granted.contains(it) || reverted.contains(it));
+            if is_unanimous {
+                tracing::warn!(
+                    ?reverted,
+                    "most voters' disks were reverted: this controller has the longest log"
+                );
+                local.reverts.accept_reverted_voters(seen.current_term + 1);
+            }
+            return is_unanimous;
+        };
         let Ok((voter, Ok(response))) = response else { continue };
         let is_expected_voter =
             response.node_id == voter.node && response.directory_id == voter.directory.to_be_bytes()[..];
         if is_expected_voter && would_vote(&response, own) {
-            granted.insert(voter);
+            let last_index = response.last_log.map(|last| last.index);
+            match last_index < reverts::stored_index(&local.published.image(), voter) {
+                true => reverted.insert(voter),
+                false => granted.insert(voter),
+            };
         }
     }
     true

@@ -248,6 +248,8 @@ mod tests {
             configured_cluster: cluster.map(ClusterId::new),
             levels: LevelRange::SUPPORTED,
             published: PublishedMetadata::default(),
+            reverts: Arc::default(),
+            duplicate_seen_at: Arc::default(),
         }
     }
 

@@ -1,9 +1,13 @@
 //! This controller's identity towards its peers.
 
+use std::sync::{Arc, Mutex};
+
+use tokio::time::Instant;
 use vltava_model::{ClusterId, DirectoryId, IncarnationId, LevelRange, NodeId};
 use vltava_proto::v1::ControllerStamp;
 use vltava_raft_store::VoterId;
 
+use super::reverts::RevertState;
 use crate::state_machine::PublishedMetadata;
 
 #[derive(Clone, Debug)]
@@ -18,6 +22,9 @@ pub(crate) struct LocalNode {
     pub levels: LevelRange,
     /// The applied state.
     pub published: PublishedMetadata,
+    pub reverts: Arc<RevertState>,
+    /// When another process with this voter id last called.
+    pub duplicate_seen_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl LocalNode {
@@ -37,6 +44,11 @@ impl LocalNode {
     /// The cluster id as sent in messages: empty if unknown.
     pub(crate) fn cluster_bytes(&self) -> bytes::Bytes {
         self.cluster().map(|id| id.to_wire()).unwrap_or_default()
+    }
+
+    /// Whether a message names another process than this one. Releases up to 0.5.0 name none.
+    pub(crate) fn is_other_process(&self, incarnation_id: &[u8]) -> bool {
+        IncarnationId::from_slice(incarnation_id).is_some_and(|id| id != self.incarnation)
     }
 
     /// Identifies the sender in messages to brokers.

@@ -46,6 +46,7 @@ pub(crate) struct Members {
     /// Held by the one administrator's request that holds `change_lock` or waits for it.
     administrator_lock: Arc<Mutex<()>>,
     inbox: Arc<std::sync::Mutex<SuccessionInbox>>,
+    renewals: Arc<std::sync::Mutex<BTreeSet<VoterId>>>,
 }
 
 impl Members {
@@ -58,6 +59,7 @@ impl Members {
             change_lock: Arc::default(),
             administrator_lock: Arc::default(),
             inbox: Arc::default(),
+            renewals: Arc::default(),
         }
     }
 
@@ -94,6 +96,28 @@ impl Members {
     ) -> Result<(), QueueError> {
         let this = self.clone();
         run_detached(async move { this.remove_now(node, directory).await }).await
+    }
+
+    /// Whether `succession` has found that this claimant must start over with a new identity.
+    pub(crate) fn must_renew(&self, claimant: VoterId) -> bool {
+        vltava_threads::lock(&self.renewals).contains(&claimant)
+    }
+
+    pub(super) fn set_renewals(&self, claimants: BTreeSet<VoterId>) {
+        *vltava_threads::lock(&self.renewals) = claimants;
+    }
+
+    /// For each voter, the last committed entry that it has acknowledged to this leader.
+    pub(crate) fn voter_progress(&self) -> BTreeMap<VoterId, Option<u64>> {
+        let metrics = self.metrics();
+        let committed = metrics.last_applied.map(|id| id.index);
+        let matched = |voter| Some(metrics.replication.as_ref()?.get(&voter).copied()??.index);
+        metrics.membership_config.voter_ids().map(|voter| (voter, matched(voter).min(committed))).collect()
+    }
+
+    /// How long ago another process with this controller's identity last called.
+    pub(crate) fn duplicate_seen_ago(&self) -> Option<Duration> {
+        vltava_threads::lock(&self.local.duplicate_seen_at).map(|at| at.elapsed())
     }
 
     /// Adds an observer. One with a voter's node id is left to `succession`.
@@ -364,7 +388,7 @@ impl Members {
         moved.collect()
     }
 
-    /// Records the address that a member reports for itself.
+    /// Records the address that a member reports for itself, and the call of a clone of this controller.
     pub(crate) fn record_address(&self, request: &IdentifyRequest) {
         let (Some(node), Some(directory)) = (request.node_id, DirectoryId::from_slice(&request.directory_id))
         else {
@@ -376,6 +400,9 @@ impl Members {
         }
         let member = VoterId::new(node, directory.get());
         if member == self.local.voter {
+            if self.local.is_other_process(&request.incarnation_id) {
+                *vltava_threads::lock(&self.local.duplicate_seen_at) = Some(Instant::now());
+            }
             return;
         }
         if let Some(known) = self.metrics().membership_config.membership().get_node(&member) {
@@ -451,6 +478,7 @@ impl Members {
                 address: membership.get_node(&voter).map(|node| node.address.clone()).unwrap_or_default(),
                 log_end_offset: matched,
                 lag: matched.map(|matched| last.unwrap_or(0).saturating_sub(matched)),
+                stored_offset: super::reverts::stored_index(&self.local.published.image(), voter),
                 ..QuorumReplica::default()
             }
         };

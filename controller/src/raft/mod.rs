@@ -12,6 +12,7 @@ pub(crate) mod membership;
 pub(crate) mod network;
 pub(crate) mod observer;
 pub(crate) mod peers;
+pub(crate) mod reverts;
 pub(crate) mod succession;
 pub(crate) mod wire;
 

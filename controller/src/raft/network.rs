@@ -26,6 +26,7 @@ use vltava_transport::Dialer;
 
 use super::addresses::Addresses;
 use super::local_node::LocalNode;
+use super::reverts;
 use super::wire::{self, ChunkResponse, WireError};
 
 /// The largest message between controllers, in bytes: above the largest entry with room for its header.
@@ -94,7 +95,13 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: VoterId, node: &VoterNode) -> PeerClient {
-        PeerClient { network: self.clone(), target, member_address: node.address.clone() }
+        PeerClient {
+            network: self.clone(),
+            target,
+            member_address: node.address.clone(),
+            matched: None,
+            committed: None,
+        }
     }
 }
 
@@ -105,6 +112,10 @@ pub(crate) struct PeerClient {
     target: VoterId,
     /// Its address in the membership.
     member_address: String,
+    /// The last index that the peer has acknowledged to this leader.
+    matched: Option<u64>,
+    /// The last index that this leader has announced as committed.
+    committed: Option<u64>,
 }
 
 type CallError<E> = RPCError<VoterId, VoterNode, RaftError<VoterId, E>>;
@@ -117,6 +128,8 @@ enum CallFailure {
     Status(#[from] Status),
     #[error("{0}")]
     Wire(#[from] WireError),
+    #[error("it lacks entries that it has acknowledged: its disk was reverted")]
+    Reverted,
 }
 
 impl<E: std::error::Error> From<CallFailure> for CallError<E> {
@@ -137,7 +150,22 @@ enum Method {
 }
 
 impl PeerClient {
-    async fn call(&mut self, method: Method, body: Bytes, option: &RPCOption) -> Result<Bytes, CallFailure> {
+    /// An entry that the peer must still have. A later leader may have truncated uncommitted ones.
+    fn stored_index(&self, term: u64) -> Option<u64> {
+        let local = &self.network.local;
+        let recorded = reverts::stored_index(&local.published.image(), self.target);
+        self.matched
+            .min(self.committed)
+            .max(recorded.filter(|_| !local.reverts.accepts_reverted_voters(term)))
+    }
+
+    async fn call(
+        &mut self,
+        method: Method,
+        term: u64,
+        body: Bytes,
+        option: &RPCOption,
+    ) -> Result<Bytes, CallFailure> {
         // openraft keeps this client for as long as it leads, and the peer may move meanwhile.
         let channel =
             self.network.channel(self.target, &self.member_address).map_err(CallFailure::NoChannel)?;
@@ -152,6 +180,8 @@ impl PeerClient {
             target_node_id: self.target.node,
             target_directory_id: self.target.directory.to_be_bytes().to_vec().into(),
             body,
+            sender_incarnation_id: local.incarnation.to_wire(),
+            target_stored_index: self.stored_index(term),
         });
         request.set_timeout(option.hard_ttl());
         let response = async {
@@ -175,8 +205,22 @@ impl RaftNetwork<TypeConfig> for PeerClient {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<VoterId>, CallError<openraft::error::Infallible>> {
-        let body = self.call(Method::AppendEntries, wire::encode_append(&rpc), &option).await?;
-        Ok(wire::decode_append_reply(body).map_err(CallFailure::from)?)
+        self.committed = self.committed.max(rpc.leader_commit.map(|id| id.index));
+        let term = rpc.vote.leader_id.term;
+        let body = self.call(Method::AppendEntries, term, wire::encode_append(&rpc), &option).await?;
+        let response = wire::decode_append_reply(body).map_err(CallFailure::from)?;
+        let previous = rpc.prev_log_id.map(|id| id.index);
+        match &response {
+            AppendEntriesResponse::Success => {
+                self.matched = self.matched.max(rpc.entries.last().map(|it| it.log_id.index).or(previous));
+            }
+            // openraft asserts that a follower's log never goes backwards.
+            AppendEntriesResponse::Conflict if self.matched.is_some() && previous <= self.matched => {
+                return Err(CallFailure::Reverted.into());
+            }
+            _ => {}
+        }
+        Ok(response)
     }
 
     async fn vote(
@@ -184,7 +228,7 @@ impl RaftNetwork<TypeConfig> for PeerClient {
         rpc: VoteRequest<VoterId>,
         option: RPCOption,
     ) -> Result<VoteResponse<VoterId>, CallError<openraft::error::Infallible>> {
-        let body = self.call(Method::Vote, wire::encode_vote(&rpc), &option).await?;
+        let body = self.call(Method::Vote, rpc.vote.leader_id.term, wire::encode_vote(&rpc), &option).await?;
         Ok(wire::decode_vote_reply(body).map_err(CallFailure::from)?)
     }
 
@@ -193,7 +237,8 @@ impl RaftNetwork<TypeConfig> for PeerClient {
         rpc: InstallSnapshotRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<InstallSnapshotResponse<VoterId>, CallError<InstallSnapshotError>> {
-        let body = self.call(Method::InstallSnapshot, wire::encode_chunk(&rpc), &option).await?;
+        let term = rpc.vote.leader_id.term;
+        let body = self.call(Method::InstallSnapshot, term, wire::encode_chunk(&rpc), &option).await?;
         match wire::decode_chunk_response(body).map_err(CallFailure::from)? {
             ChunkResponse::Received(vote) => Ok(InstallSnapshotResponse { vote }),
             ChunkResponse::Mismatch(mismatch) => {

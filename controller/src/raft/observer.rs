@@ -5,6 +5,9 @@
 //! log before it gets a vote. Whether it may vote is decided elsewhere.
 //!
 //! While another directory has its node's vote, it asks every second: `succession` takes that as its claim.
+//!
+//! A directory that has voted before and may not vote again has to start over. That waits for an active controller,
+//! because only a quorum can give the new identity a vote.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,20 +28,20 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LEADERLESS_CHECKS: u32 = 3;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs until Raft stops.
+/// Runs until Raft stops, or until it returns why this directory must start over with a new identity.
 pub(crate) async fn run(
     raft: Raft,
     local: std::sync::Arc<LocalNode>,
     peers: Peers,
     voters: Vec<ConfiguredVoter>,
     leader_state: watch::Receiver<LeaderState>,
-) {
+) -> Option<&'static str> {
     let mut leaderless_checks = 0;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let metrics = raft.metrics().borrow().clone();
         if metrics.running_state.is_err() {
-            return;
+            return None;
         }
         let has_leader = leader_state.borrow().leadership != Leadership::Unknown;
         leaderless_checks = if has_leader { 0 } else { leaderless_checks + 1 };
@@ -51,16 +54,25 @@ pub(crate) async fn run(
         let configured = voters.iter().map(|voter| voter.address.clone());
         let addresses: BTreeSet<String> =
             members.chain(configured).filter(|address| *address != local.address).collect();
-        let Some((leader, response)) = find_leader_to_observe(&local, &peers, addresses).await else {
+        let Some((leader, response)) = find_leader(&local, &peers, addresses).await else {
             continue;
         };
+        if local.reverts.is_reverted() {
+            return Some("its disk was reverted to an older state");
+        }
+        if response.voters.iter().any(|voter| voter.directory_id == local.voter.directory.to_be_bytes()[..]) {
+            continue;
+        }
         if response.voters.iter().any(|voter| voter.node_id == local.voter.node) {
             // The refusal is expected. The leader reports what becomes of the claim.
             let result = peers.observe(&leader, REQUEST_TIMEOUT).await;
             tracing::debug!(leader, ?result, "this controller has claimed the vote of its node");
+            if result.is_ok_and(|response| response.must_renew) {
+                return Some("another directory has taken over its vote");
+            }
         } else if is_leaderless {
             match peers.observe(&leader, REQUEST_TIMEOUT).await {
-                Ok(()) => tracing::info!(leader, "this controller follows the quorum as an observer"),
+                Ok(_) => tracing::info!(leader, "this controller follows the quorum as an observer"),
                 Err(status) => {
                     tracing::info!(leader, %status, "this controller cannot join the quorum as an observer yet")
                 }
@@ -70,8 +82,8 @@ pub(crate) async fn run(
     }
 }
 
-/// The address and the response of the active controller, if it confirms that this directory has no vote.
-async fn find_leader_to_observe(
+/// The address and the response of the active controller.
+async fn find_leader(
     local: &LocalNode,
     peers: &Peers,
     addresses: BTreeSet<String>,
@@ -86,15 +98,10 @@ async fn find_leader_to_observe(
     for address in named {
         // Only the active controller's own list of voters counts.
         if let Ok(response) = peers.identify(&address, REQUEST_TIMEOUT).await
-            && has_no_vote(local, &response)
+            && response.leader_id == Some(response.node_id)
         {
             return Some((address, response));
         }
     }
     None
-}
-
-fn has_no_vote(local: &LocalNode, leader: &IdentifyResponse) -> bool {
-    leader.leader_id == Some(leader.node_id)
-        && leader.voters.iter().all(|voter| voter.directory_id != local.voter.directory.to_be_bytes()[..])
 }

@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use vltava_model::locking::MutexExt;
 use vltava_proto::v1::controller_client::ControllerClient;
-use vltava_proto::v1::{IdentifyRequest, IdentifyResponse, ObserveRequest};
+use vltava_proto::v1::{IdentifyRequest, IdentifyResponse, ObserveRequest, ObserveResponse};
 use vltava_transport::Dialer;
 
 use super::addresses::Addresses;
@@ -56,6 +56,7 @@ impl Peers {
             directory_id: self.local.directory().to_wire(),
             cluster_id: self.local.cluster_bytes(),
             address: self.local.address.clone(),
+            incarnation_id: self.local.incarnation.to_wire(),
         };
         let mut request = Request::new(request);
         request.set_timeout(limit);
@@ -66,7 +67,7 @@ impl Peers {
     }
 
     /// Asks the active controller at `address` to add this one as an observer.
-    pub(crate) async fn observe(&self, address: &str, limit: Duration) -> Result<(), Status> {
+    pub(crate) async fn observe(&self, address: &str, limit: Duration) -> Result<ObserveResponse, Status> {
         let mut client = ControllerClient::new(self.channel(address)?);
         let request = ObserveRequest {
             node_id: self.local.voter.node,
@@ -75,7 +76,7 @@ impl Peers {
             address: self.local.address.clone(),
         };
         match tokio::time::timeout(limit, client.observe(request)).await {
-            Ok(response) => response.map(drop),
+            Ok(response) => Ok(response?.into_inner()),
             Err(_) => Err(Status::deadline_exceeded("no answer in time")),
         }
     }

@@ -160,7 +160,12 @@ impl Admin for AdminService {
             Err(QueueError::NotActive { leader }) => leader,
             Err(_) => None,
         };
-        let describer_condition = self.condition.as_ref().map(|describe| describe());
+        let duplicate_seen_ms_ago =
+            self.members.duplicate_seen_ago().map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX));
+        let describer_condition = self
+            .condition
+            .as_ref()
+            .map(|describe| ControllerCondition { duplicate_seen_ms_ago, ..describe() });
         Ok(Response::new(DescribeQuorumResponse { describer_condition, ..self.members.describe(leader) }))
     }
 

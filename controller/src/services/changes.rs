@@ -138,7 +138,12 @@ impl ChangeCollector {
             }
             // No administrator requests these: they follow from other records, or from brokers that join and
             // leave.
-            Record::Cluster(_) | Record::Broker(_) | Record::ProducerIds(_) | Record::LoginSecret(_) => {}
+            Record::Cluster(_)
+            | Record::Broker(_)
+            | Record::ProducerIds(_)
+            | Record::LoginSecret(_)
+            | Record::RemovedTopic(_)
+            | Record::RemovalsConfirmed(_) => {}
         }
     }
 

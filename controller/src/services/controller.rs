@@ -213,6 +213,7 @@ impl Controller for ControllerService {
             term: leader_state.term,
             last_log: last_log.map(|Position { term, index }| RaftPosition { term, index }),
             levels: Some(local.levels.into()),
+            incarnation_id: local.incarnation.to_wire(),
         }))
     }
 
@@ -228,7 +229,10 @@ impl Controller for ControllerService {
         let voter = VoterId::new(node_id, directory.get());
         let is_authenticated = caller.access.is_enabled() && caller.principal != Principal::anonymous();
         let claim = VoteClaim { address, is_authenticated };
-        self.members.add_observer(voter, claim).await.map_err(|refusal| refused(&refusal))?;
-        Ok(Response::new(ObserveResponse {}))
+        let must_renew = self.members.must_renew(voter);
+        if !must_renew {
+            self.members.add_observer(voter, claim).await.map_err(|refusal| refused(&refusal))?;
+        }
+        Ok(Response::new(ObserveResponse { must_renew }))
     }
 }

@@ -89,7 +89,13 @@ fn partition(index: PartitionIndex, partition: &PartitionImage) -> PartitionDesc
         elr: node_ids(&partition.elr),
     };
     let damaged_replicas = partition.damaged.iter().map(DamagedReplica::to_proto).collect();
-    PartitionDescription { metadata: Some(metadata), damaged_replicas, ..PartitionDescription::default() }
+    let missing_directories = partition.missing_directories.iter().map(|it| it.to_proto()).collect();
+    PartitionDescription {
+        metadata: Some(metadata),
+        damaged_replicas,
+        missing_directories,
+        ..PartitionDescription::default()
+    }
 }
 
 pub(crate) fn node_ids(nodes: &[NodeId]) -> Vec<u32> {

@@ -2,13 +2,14 @@
 //! Raft sees it.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::error::{Fatal, InstallSnapshotError, RaftError};
 use openraft::raft::AppendEntriesResponse;
 use tonic::{Request, Response, Status};
 use vltava_model::locking::MutexExt;
-use vltava_model::{ClusterId, DirectoryId, ErrorCode};
+use vltava_model::{ClusterId, DirectoryId, ErrorCode, IncarnationId};
 use vltava_proto::status;
 use vltava_proto::v1::raft_server::Raft as RaftService;
 use vltava_proto::v1::{RaftRequest, RaftResponse};
@@ -20,13 +21,17 @@ use crate::options::FatalHook;
 use crate::raft::Raft;
 use crate::raft::leadership::LeaderContact;
 use crate::raft::local_node::LocalNode;
+use crate::raft::peers::Peers;
 use crate::raft::wire::{self, ChunkResponse, WireError};
+
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The server side of Raft.
 #[derive(Clone)]
 pub(crate) struct Server {
     pub raft: Raft,
     pub local: Arc<LocalNode>,
+    pub peers: Peers,
     pub leader_contact: LeaderContact,
     pub identity: Arc<Mutex<Identity>>,
     pub fatal: FatalHook,
@@ -51,8 +56,9 @@ fn stopped(error: &Fatal<VoterId>) -> Status {
 }
 
 impl Server {
-    /// Returns the sender, if the call is addressed to this controller and comes from this cluster.
-    fn check(&self, request: &RaftRequest) -> Result<VoterId, Status> {
+    /// Returns the sender, if the call is addressed to this controller and comes from this cluster, and this
+    /// controller still has the entries that the sender counts on.
+    async fn check(&self, request: &RaftRequest) -> Result<VoterId, Status> {
         let target = DirectoryId::from_slice(&request.target_directory_id);
         if request.target_node_id != self.local.voter.node || target != Some(self.local.directory()) {
             return Err(invalid(format!(
@@ -76,7 +82,38 @@ impl Server {
                 return Err(status::status(ErrorCode::InconsistentClusterId, text));
             }
         }
+        if !self.local.reverts.check_own_log(&self.raft, request.target_stored_index).await {
+            return Err(Status::unavailable(format!(
+                "the disk of controller {} was reverted",
+                self.local.voter
+            )));
+        }
         Ok(sender)
+    }
+
+    /// Refuses a candidate that is not the process at its own address. A clone could otherwise be elected while the
+    /// original votes for another candidate.
+    async fn check_process(&self, sender: VoterId, incarnation_id: &[u8]) -> Result<(), Status> {
+        let addresses = self.peers.addresses();
+        let membership = self.raft.metrics().borrow().membership_config.clone();
+        // A candidate of release 0.5.0 names no process, and one that this log does not know yet has no address.
+        let (Some(process), Some(node)) =
+            (IncarnationId::from_slice(incarnation_id), membership.membership().get_node(&sender))
+        else {
+            return Ok(());
+        };
+        let address = addresses.of(sender, &node.address);
+        if addresses.process(sender) != Some(process)
+            && let Ok(response) = self.peers.identify(&address, IDENTIFY_TIMEOUT).await
+        {
+            addresses.set_process(sender, &response.incarnation_id);
+        }
+        match addresses.process(sender) == Some(process) {
+            true => Ok(()),
+            false => Err(Status::unavailable(format!(
+                "this process of controller {sender} does not answer at {address}"
+            ))),
+        }
     }
 
     fn check_vote(&self, sender: VoterId, vote: &RaftVote) -> Result<(), Status> {
@@ -103,7 +140,7 @@ impl RaftService for Server {
     async fn append_entries(&self, request: Request<RaftRequest>) -> RaftResult {
         admit(&request, Operation::ClusterAction)?;
         let request = request.into_inner();
-        let sender = self.check(&request)?;
+        let sender = self.check(&request).await?;
         let rpc = wire::decode_append(request.body).map_err(malformed)?;
         self.check_vote(sender, &rpc.vote)?;
         let reply = self.raft.append_entries(rpc).await.map_err(|error| match error {
@@ -119,7 +156,8 @@ impl RaftService for Server {
     async fn vote(&self, request: Request<RaftRequest>) -> RaftResult {
         admit(&request, Operation::ClusterAction)?;
         let request = request.into_inner();
-        let sender = self.check(&request)?;
+        let sender = self.check(&request).await?;
+        self.check_process(sender, &request.sender_incarnation_id).await?;
         let rpc = wire::decode_vote(request.body).map_err(malformed)?;
         self.check_vote(sender, &rpc.vote)?;
         let reply = self.raft.vote(rpc).await.map_err(|error| match error {
@@ -132,7 +170,7 @@ impl RaftService for Server {
     async fn install_snapshot(&self, request: Request<RaftRequest>) -> RaftResult {
         admit(&request, Operation::ClusterAction)?;
         let request = request.into_inner();
-        let sender = self.check(&request)?;
+        let sender = self.check(&request).await?;
         let rpc = wire::decode_chunk(request.body).map_err(malformed)?;
         self.check_vote(sender, &rpc.vote)?;
         let reply = match self.raft.install_snapshot(rpc).await {

@@ -75,6 +75,8 @@ async fn writer() -> Writer {
         configured_cluster: None,
         levels: vltava_model::LevelRange::SUPPORTED,
         published: directory.published.clone(),
+        reverts: Arc::default(),
+        duplicate_seen_at: Arc::default(),
     });
     let config = openraft::Config { enable_elect: false, ..openraft::Config::default() };
     let raft = Raft::new(me, Arc::new(config), Voters, directory.opened.log, directory.opened.machine)

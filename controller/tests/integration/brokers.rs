@@ -228,6 +228,7 @@ async fn misaddressed_raft_calls_are_refused() {
         target_node_id: 1,
         target_directory_id: handle.directory_id().to_wire(),
         body: Bytes::from_static(b"nonsense"),
+        ..RaftRequest::default()
     };
     let zero = Bytes::from(vec![0; 16]);
     let wrong = [

@@ -12,6 +12,7 @@
 //! | `<topic id>-<partition>/` | a partition, by the 32 digits of its topic's id |
 //! | `<topic id>-<partition>/damaged` | a checkpoint that marks a damaged replica and describes the damage |
 //! | `<topic id>-<partition>.damaged/` | the files of a damaged replica that is being rebuilt |
+//! | `<topic id>-<partition>.unknown/` | a replica that the metadata does not know; only an operator deletes it |
 //! | `<topic id>-<partition>.deleted/` | a partition being deleted |
 //! | `<topic id>-<partition>.future/` | an unfinished copy from another log directory; a start removes it |
 //!
@@ -19,6 +20,7 @@
 
 mod identity;
 mod quarantine;
+mod unknown;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -61,6 +63,7 @@ pub fn is_own_name(name: &str) -> bool {
     [LOCK, identity::META, CLEAN, JOURNAL, JOURNAL_ASIDE, RESERVE].contains(&name)
         || name.ends_with("-checkpoint")
         || parse_partition(partition).is_some()
+        || unknown::partition_of(name).is_some()
 }
 
 /// How the previous process that used a log directory ended.
@@ -84,6 +87,8 @@ pub struct LogDirectory {
     last_shutdown: LastShutdown,
     offline: OnceLock<String>,
     quarantined: BTreeSet<TopicPartition>,
+    /// The names of the replicas that are set aside as unknown.
+    unknown: BTreeSet<String>,
     _lock: Box<dyn StorageLock>,
 }
 
@@ -108,7 +113,9 @@ impl LogDirectory {
         let identity = identity::load_or_create(&*storage, path, node, cluster, fresh)?;
         let last_shutdown = take_clean_mark(&*storage, path).map_err(disk("read"))?;
         let mut quarantined = BTreeSet::new();
+        let mut unknown = BTreeSet::new();
         for name in storage.list(path).map_err(disk("list"))? {
+            unknown.extend(unknown::partition_of(&name).map(|_| name.clone()));
             quarantined.extend(name.strip_suffix(quarantine::SUFFIX).and_then(parse_partition));
             if name.strip_suffix(DELETED).or(name.strip_suffix(FUTURE)).and_then(parse_partition).is_some() {
                 remove_if_exists(&*storage, &path.join(name)).map_err(disk("finish a deletion in"))?;
@@ -124,6 +131,7 @@ impl LogDirectory {
             last_shutdown,
             offline: OnceLock::new(),
             quarantined,
+            unknown,
             _lock: lock,
         };
         directory.create_reserve().map_err(disk("set room aside in"))?;

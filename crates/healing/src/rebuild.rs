@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use vltava_metadata::{Image, PartitionImage};
+use vltava_metadata::PartitionImage;
 use vltava_model::{NodeId, TopicPartition};
 use vltava_planner::{Obstacle, Relocation};
 use vltava_proto::v1::RepairKind;
@@ -12,7 +12,7 @@ use crate::plan::RepairAction;
 use crate::reports::FillLimit;
 use crate::review::{count_copy, is_rebuild, leaving};
 use crate::round::{HealingRound, target_after};
-use crate::status::{RepairCause, RepairVerdict};
+use crate::status::{RepairCause, RepairVerdict, RepairWork};
 use crate::survey::fault;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -26,24 +26,22 @@ struct OfflineReplica {
 pub(crate) struct Rebuilder {
     /// Replicas that catch up in another directory of their broker. They are not part of a reassignment.
     in_place: BTreeSet<OfflineReplica>,
-    /// Whether those that an earlier controller started have been looked for.
-    has_resumed: bool,
 }
 
 impl Rebuilder {
     pub fn plan(&mut self, round: &mut HealingRound) {
         let image = round.image;
-        if !std::mem::replace(&mut self.has_resumed, true) {
-            self.in_place.extend(refilling(image));
-        }
         self.in_place.retain(|replica| {
             image.partition(replica.of).is_some_and(|partition| {
-                partition.emptied.contains(&replica.node) && fault(image, partition, replica.node).is_none()
+                partition.leader.is_some()
+                    && partition.emptied.contains(&replica.node)
+                    && fault(image, partition, replica.node).is_none()
             })
         });
         for replica in &self.in_place {
             count_copy(round, replica.cause(), replica.of, replica.node);
         }
+        self.report_lost_replicas(round);
         let mut offline = Vec::new();
         for of in round.survey.degraded.iter().copied() {
             let partition = round.partition(of);
@@ -58,6 +56,21 @@ impl Rebuilder {
                 if starts_in.is_zero() { self.rebuild(round, replica) } else { forecast(round, replica) };
             let verdict = result.err().unwrap_or(round.unobstructed());
             round.tally.add_delayed(round.work(replica.cause(), replica.of), verdict, starts_in);
+        }
+    }
+
+    /// Replication refills these by itself. The metadata does not record the cause, so they include corrupted logs,
+    /// and the rebuilds that an earlier controller started.
+    fn report_lost_replicas(&self, round: &mut HealingRound) {
+        for (of, node) in round.survey.emptied.iter().copied() {
+            if self.in_place.contains(&OfflineReplica { of, node, kind: RepairKind::FailedDirectory }) {
+                continue;
+            }
+            let has_leader = round.partition(of).leader.is_some();
+            round.plan.wants_replicas |= has_leader;
+            let cause = RepairCause::new(RepairKind::LostReplicas, node);
+            let work = RepairWork { cause, of: Some(of), bytes: round.ledger.remaining(of, node) };
+            round.tally.add(work, if has_leader { RepairVerdict::Runs } else { RepairVerdict::NoLeader });
         }
     }
 
@@ -94,17 +107,6 @@ impl OfflineReplica {
     fn cause(self) -> RepairCause {
         RepairCause::new(self.kind, self.node)
     }
-}
-
-/// The replicas that have lost their data, and catch up on the same broker. The metadata does not record the cause, so
-/// those of a replaced disk or a corrupted log count too.
-fn refilling(image: &Image) -> impl Iterator<Item = OfflineReplica> {
-    image.partitions().filter(|(_, partition)| partition.leader.is_some()).flat_map(|(of, partition)| {
-        let nodes = partition.emptied.iter().copied();
-        nodes
-            .filter(|node| !partition.adding.contains(node) && !partition.removing.contains(node))
-            .map(move |node| OfflineReplica { of, node, kind: RepairKind::FailedDirectory })
-    })
 }
 
 fn starts_in(round: &HealingRound, replica: OfflineReplica) -> Duration {

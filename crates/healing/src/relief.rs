@@ -10,12 +10,14 @@ use vltava_model::{DirectoryId, NodeId, TopicPartition};
 use vltava_planner::Relocation;
 use vltava_proto::v1::RepairKind;
 
+use crate::plan::RepairAction;
 use crate::reports::{FillLimit, LocalMove, ReportedDisk};
 use crate::review::leaving;
-use crate::round::HealingRound;
+use crate::round::{HealingRound, target_after};
 use crate::status::{RepairCause, RepairVerdict, RepairWork};
 
-/// Replicas below this fraction of their disk stay, because moving them would not help.
+/// Replicas below this fraction of their disk stay, because moving them would not help, unless the disk rejects
+/// their records.
 const NEGLIGIBLE_DIVISOR: u64 = 1_000_000;
 /// The wait before a failed or cancelled move between directories is repeated.
 const LOCAL_RETRY_DELAY: Duration = Duration::from_secs(600);
@@ -92,8 +94,8 @@ impl DiskRelief {
     }
 }
 
-/// A move completes only when all replicas that stay are in sync. Unless it also replaces the stalled ones, two
-/// full disks would wait for each other.
+/// A move needs enough in-sync replicas to complete. Unless it also replaces the stalled ones, two full disks could
+/// wait for each other.
 fn replace_stalled_replicas(round: &mut HealingRound) {
     for of in round.image.reassigning_partitions() {
         let partition = round.partition(of);
@@ -105,11 +107,35 @@ fn replace_stalled_replicas(round: &mut HealingRound) {
         let mut staying = partition.target().filter(|node| !partition.adding.contains(node));
         if let Some(from) = staying.find(|node| round.is_stalled(partition, *node)) {
             let permission = if round.absences.is_outage { Err(RepairVerdict::Outage) } else { Ok(()) };
-            let verdict =
-                move_to_other_broker(round, of, from, permission).err().unwrap_or(round.unobstructed());
+            let verdict = match move_to_other_broker(round, of, from, permission) {
+                Err(RepairVerdict::NoRoom) if drop_stalled_instead(round, of, from) => round.unobstructed(),
+                result => result.err().unwrap_or(round.unobstructed()),
+            };
             round.tally.add(round.work(RepairCause::new(RepairKind::FullDisk, from), of), verdict);
         }
     }
+}
+
+/// Without another broker, a move whose copy is complete keeps its in-sync replica and drops the stalled one, whose
+/// disk needs the space too. Returns whether that is possible.
+fn drop_stalled_instead(round: &mut HealingRound, of: TopicPartition, stalled: NodeId) -> bool {
+    let partition = round.partition(of);
+    let has_copied =
+        partition.target().all(|node| partition.isr.contains(&node) || !partition.adding.contains(&node));
+    let kept =
+        leaving(partition).find(|node| partition.isr.contains(node) && !round.image.is_cordoned(*node));
+    let Some(to) = kept.filter(|_| has_copied && round.is_on()) else { return false };
+    let target = target_after(partition, Relocation { from: stalled, to });
+    let rack_count =
+        |nodes: &[NodeId]| nodes.iter().map(|it| round.image.rack_of(*it)).collect::<BTreeSet<_>>().len();
+    if rack_count(&target) < rack_count(&Vec::from_iter(partition.original())) {
+        return false;
+    }
+    round.push_step(
+        of,
+        RepairAction::Reassign { kind: RepairKind::FullDisk, target, directories: BTreeMap::new() },
+    );
+    true
 }
 
 /// A lack of room is reported ahead of a missing `permission`, because only an operator can end it.
@@ -214,7 +240,7 @@ impl Shedding<'_> {
             let directory = partition
                 .filter(|it| !it.adding.contains(&self.node) && !it.removing.contains(&self.node))
                 .and_then(|it| it.directory_of(self.node));
-            *bytes > self.disk.size / NEGLIGIBLE_DIVISOR
+            (*bytes > self.disk.size / NEGLIGIBLE_DIVISOR || self.disk.used >= self.disk.usable)
                 && directory.is_some_and(|id| self.disk.directories.contains(&id))
                 && !moving.contains(of)
                 && !round.claimed.contains(of)

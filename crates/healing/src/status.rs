@@ -16,8 +16,13 @@ pub(crate) struct RepairCause {
 impl RepairCause {
     /// The cause of moving a replica off `node`. Rack spread and rebalancing concern the whole cluster.
     pub fn new(kind: RepairKind, node: NodeId) -> Self {
-        Self { kind, node: Some(node).filter(|_| kind < RepairKind::RackSpread) }
+        Self { kind, node: Some(node).filter(|_| urgency(kind) < RepairKind::RackSpread) }
     }
+}
+
+/// The kind whose rank this one has. The numbers of released kinds are fixed, so a new one is out of order.
+fn urgency(kind: RepairKind) -> RepairKind {
+    if kind == RepairKind::LostReplicas { RepairKind::FailedDirectory } else { kind }
 }
 
 /// What happens to a piece of work once its delay has expired.
@@ -162,13 +167,16 @@ impl RepairTally {
 
     /// Whether a repair runs that is more urgent than `kind`.
     pub fn runs_before(&self, kind: RepairKind) -> bool {
-        self.groups
-            .keys()
-            .any(|key| key.cause.kind < kind && key.verdict == RepairVerdict::Runs && key.starts_in.is_zero())
+        self.groups.keys().any(|key| {
+            urgency(key.cause.kind) < kind && key.verdict == RepairVerdict::Runs && key.starts_in.is_zero()
+        })
     }
 
     pub fn describe(&self, image: &Image) -> Vec<Repair> {
-        self.groups.iter().map(|(key, total)| self.describe_group(image, key, total)).collect()
+        let mut repairs: Vec<_> =
+            self.groups.iter().map(|(key, total)| self.describe_group(image, key, total)).collect();
+        repairs.sort_by_key(|repair| urgency(repair.kind()));
+        repairs
     }
 
     fn describe_group(&self, image: &Image, key: &WorkKey, total: &WorkTotal) -> Repair {
@@ -211,6 +219,7 @@ pub fn repair_subject(kind: RepairKind, node_id: Option<u32>) -> String {
         RepairKind::FullDisk => format!("A disk of broker {node} is nearly full"),
         RepairKind::RackSpread => "Partitions span fewer racks than they could".into(),
         RepairKind::EmptyBroker => "A broker has joined without replicas".into(),
+        RepairKind::LostReplicas => format!("Broker {node} has lost replicas, as with a replaced disk"),
         RepairKind::Unspecified => "The cause is unknown".into(),
     }
 }

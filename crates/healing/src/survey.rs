@@ -17,6 +17,8 @@ pub(crate) struct DamageSurvey {
     pub open: BTreeSet<NodeId>,
     /// Partitions with an offline replica that is not leaving.
     pub degraded: Vec<TopicPartition>,
+    /// Replicas that have lost their records, and catch up on the same broker.
+    pub emptied: Vec<(TopicPartition, NodeId)>,
     /// Partitions that span fewer racks than they could.
     pub narrow: Vec<TopicPartition>,
     /// When each failed directory was first seen.
@@ -41,11 +43,26 @@ impl DamageSurvey {
         let failed_before = std::mem::take(&mut self.failed_since);
         self.degraded.clear();
         self.narrow.clear();
+        self.emptied.clear();
+        // Their replicas never join the ISR.
+        let standbys: BTreeSet<NodeId> = image
+            .brokers()
+            .map(|it| it.node_id)
+            .filter(|node| image.broker_config(*node).is_leaving_isr)
+            .collect();
         for (of, partition) in image.partitions() {
             let mut is_degraded = false;
             for node in partition.replicas.iter().copied().filter(|node| !partition.isr.contains(node)) {
                 let fault = fault(image, partition, node);
                 is_degraded |= fault.is_some() && !partition.removing.contains(&node);
+                let is_moving = partition.adding.contains(&node) || partition.removing.contains(&node);
+                if fault.is_none()
+                    && partition.emptied.contains(&node)
+                    && !is_moving
+                    && !standbys.contains(&node)
+                {
+                    self.emptied.push((of, node));
+                }
                 if fault == Some(RepairKind::FailedDirectory)
                     && let Some(directory) = partition.directory_of(node)
                 {

@@ -52,6 +52,10 @@ fn start_or_replace(id: u32, has_spare: bool, snapshot: &ClusterSnapshot) -> Str
         "start it: `systemctl start vltava` on its machine, or see its log there; if it is running, check \
          its network; if the machine is lost, start another one with node.id = {id} and an empty disk"
     );
+    if snapshot.quorum.as_ref().is_ok_and(|quorum| quorum.leader_id.is_none()) {
+        // The other remedies need an active controller, and an empty disk could replace one that the quorum needs.
+        return "restore the controller quorum first, then start it if it does not run".to_owned();
+    }
     if snapshot.is_repairing(RepairKind::LostBroker, id) {
         remedy.push_str(", or let self-healing rebuild its replicas: `vltava healing status`");
     } else if snapshot.is_evacuated(id) {
@@ -81,7 +85,16 @@ pub(super) fn check_directories(
         for directory in &broker.log_dirs {
             all += 1;
             let path = &directory.path;
-            if directory.has_failed {
+            let condition = snapshot.conditions.iter().find(|it| it.broker_id == id);
+            if condition.is_some_and(|it| it.unmounted_directories.contains(path)) {
+                let what =
+                    format!("log directory {path} of broker {id} is offline: its volume was not mounted");
+                problems.push(Problem::new(
+                    "failed-directory",
+                    what,
+                    "mount the volume, then restart the broker",
+                ));
+            } else if directory.has_failed {
                 let what = format!("log directory {path} of broker {id} failed");
                 let remedy = match snapshot.is_repairing(RepairKind::FailedDirectory, id) {
                     true => {

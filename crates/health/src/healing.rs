@@ -58,6 +58,7 @@ pub const fn kind_name(kind: RepairKind) -> &'static str {
         RepairKind::FullDisk => "full-disk",
         RepairKind::RackSpread => "rack-spread",
         RepairKind::EmptyBroker => "empty-broker",
+        RepairKind::LostReplicas => "lost-replicas",
     }
 }
 

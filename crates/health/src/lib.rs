@@ -8,6 +8,7 @@
 //! | `quorum` | which controllers can vote |
 //! | `brokers` | which brokers and log directories serve |
 //! | `links` | which brokers are slow, or cannot be reached by others |
+//! | `machines` | which machines were replaced, remounted, cloned or reverted |
 //! | `partitions` | which partitions take reads and writes, and how many replicas they have to tolerance |
 //! | `racks`, [`topology`] | whether a whole rack may fail; which nodes it has |
 //! | `restores` | which topics are closed by an unfinished restore |
@@ -23,6 +24,7 @@ mod brokers;
 mod capacity;
 pub mod healing;
 mod links;
+mod machines;
 pub mod mirrors;
 pub mod moves;
 pub mod overview;
@@ -188,6 +190,7 @@ impl Health {
             .map(|cluster| brokers::check(cluster, &expired, snapshot, &mut others));
         let unreachable = links::unreachable(snapshot);
         others.extend(links::problems(&unreachable));
+        others.extend(snapshot.conditions.iter().filter_map(machines::halted_replicas));
         let brokers = brokers.map(|it| Count { healthy: it.healthy.saturating_sub(unreachable.len()), ..it });
         let out_of_sync_remedy = links::out_of_sync_remedy(snapshot);
         let directories = value_or_problem(&snapshot.disks, "log directories", &mut others)

@@ -55,6 +55,12 @@ pub(super) fn out_of_sync_remedy(snapshot: &ClusterSnapshot) -> Option<String> {
     if !unreachable.is_empty() {
         return Some(format!("repair the connections to {}", named_nodes("broker", &unreachable)));
     }
+    if let Some(broker) = snapshot.conditions.iter().find(|it| !it.halted_replicas.is_empty()) {
+        return Some(format!(
+            "release the halted replicas of broker {}; others catch up by themselves",
+            broker.broker_id
+        ));
+    }
     if let Some(id) = snapshot.unregistered_replica() {
         return Some(format!(
             "broker {id} has left the cluster: replace it with `vltava topics reassign TOPIC --partition N --to IDS`"

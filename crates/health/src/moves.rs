@@ -22,6 +22,16 @@ pub fn obstacle(awaited: &AwaitedReplica) -> Option<String> {
     }
 }
 
+/// The replicas that stay and are not in sync, although nothing keeps them from copying. Their disks may be full.
+pub fn lagging(reassignment: &Reassignment) -> impl Iterator<Item = String> {
+    let awaited = reassignment.awaited_replicas.iter();
+    awaited
+        .filter(|it| {
+            it.obstacle() == ReplicaObstacle::Copying && !reassignment.adding_replicas.contains(&it.broker_id)
+        })
+        .map(|it| format!("the replica on broker {} lags", it.broker_id))
+}
+
 /// Whether self-healing started it, even for a kind of repair that this release does not know.
 pub fn is_automatic(reassignment: &Reassignment) -> bool {
     reassignment.repair != i32::from(RepairKind::Unspecified)

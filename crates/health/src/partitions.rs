@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use vltava_model::NodeId;
 use vltava_model::racks::{BrokerRacks, MinInsync};
-use vltava_proto::v1::{PartitionDescription, TopicDescription};
+use vltava_model::{DirectoryId, NodeId};
+use vltava_proto::v1::{MissingDirectory, PartitionDescription, TopicDescription};
 
 use super::{Count, FaultTolerance, Problem, named_nodes, some_of};
 use crate::links::Unreachable;
 use crate::moves::Moves;
+use crate::shell::CommandLine;
+
+const TIERED: &str = "If all replicas of a tiered partition are lost, run `vltava store recover`";
 
 static NO_RACKS: BrokerRacks = BrokerRacks::NONE;
 
@@ -28,6 +31,9 @@ pub(super) struct Partition<'a> {
     unreachable: &'a Unreachable,
     pub expected_in_sync: usize,
     is_damaged: bool,
+    /// The eligible leader replicas outside the ISR.
+    elr: &'a [u32],
+    missing_directory: Option<&'a MissingDirectory>,
 }
 
 impl fmt::Display for Partition<'_> {
@@ -59,6 +65,8 @@ impl<'a> Partition<'a> {
             expected_in_sync: moves.expected_in_sync(&topic.name, metadata),
             is_damaged: !partition.damaged_replicas.is_empty(),
             in_sync: &metadata.isr,
+            elr: &metadata.elr,
+            missing_directory: partition.missing_directories.first(),
         })
     }
 
@@ -167,15 +175,7 @@ impl<'a> Partitions<'a> {
         let select = |is_wanted: &dyn Fn(&Partition<'_>) -> bool| {
             self.0.iter().filter(|partition| is_wanted(partition)).collect::<Vec<_>>()
         };
-        let mut problems = Vec::new();
-        let leaderless = select(&|it| !it.has_leader);
-        if !leaderless.is_empty() {
-            let cause = Cause::of(&leaderless, unavailable);
-            let what = format!("partitions without a leader are offline{}: {}", cause.since(), cause.names);
-            let remedy =
-                cause.remedy("`vltava topics describe` names the brokers that hold them: see their logs. If all replicas of a tiered partition are lost, run `vltava store recover`");
-            problems.push(Problem::refusing("leaderless", what, remedy));
-        }
+        let mut problems = leaderless_problems(select(&|it| !it.has_leader), unavailable);
         let refusing = select(&|it| it.has_leader && it.lacks_replicas());
         if !refusing.is_empty() {
             let cause = Cause::of(&refusing, unavailable);
@@ -224,6 +224,54 @@ impl<'a> Partitions<'a> {
     }
 }
 
+/// One problem for each remedy.
+fn leaderless_problems(partitions: Vec<&Partition<'_>>, unavailable: &BTreeSet<u32>) -> Vec<Problem> {
+    let offline = |since: &str, partitions: &[&Partition<'_>], remedy: String| {
+        let what = format!("partitions without a leader are offline{since}: {}", some_of(partitions));
+        Problem::refusing("leaderless", what, remedy)
+    };
+    let unclean_election = |partition: &Partition<'_>| {
+        CommandLine::new("topics elect-leaders")
+            .operand(partition.topic)
+            .option("--partition", &partition.index)
+            .option("--election-type", &"unclean")
+    };
+    let has_no_candidate = |it: &&Partition<'_>| it.elr.is_empty() && it.in_sync.is_empty() && !it.is_damaged;
+    let (without_candidate, others): (Vec<_>, Vec<_>) = partitions.into_iter().partition(has_no_candidate);
+    let (on_missing_disk, lost): (Vec<_>, Vec<_>) =
+        without_candidate.into_iter().partition(|it| it.missing_directory.is_some());
+    let mut problems = Vec::new();
+    if !others.is_empty() {
+        let cause = Cause::of(&others, unavailable);
+        let remedy = cause.remedy(&format!(
+            "`vltava topics describe` names the brokers that hold them: see their logs. {TIERED}"
+        ));
+        problems.push(offline(&cause.since(), &others, remedy));
+    }
+    if let Some((first, missing)) = on_missing_disk.first().and_then(|it| Some((it, it.missing_directory?))) {
+        let broker = missing.broker_id;
+        let directory = DirectoryId::from_slice(&missing.directory_id).unwrap_or_default();
+        let since = format!(
+            ", since broker {broker} runs without the log directory that has their records (id {directory})"
+        );
+        let remedy = format!(
+            "mount its volume and restart broker {broker}; if it is lost, accept the loss of each partition's records: `{}`. {TIERED}",
+            unclean_election(first)
+        );
+        problems.push(offline(&since, &on_missing_disk, remedy));
+    }
+    if let Some(first) = lost.first() {
+        let cause = Cause::of(&lost, unavailable);
+        let remedy = cause.remedy(&format!(
+            "no replica is known to have all committed records: start their brokers, then elect the best replica of each, \
+             which may lose records: `{}`. {TIERED}",
+            unclean_election(first)
+        ));
+        problems.push(offline(&cause.since(), &lost, remedy));
+    }
+    problems
+}
+
 /// Why partitions lack replicas.
 struct Cause {
     /// Some of the partitions.
@@ -234,11 +282,12 @@ struct Cause {
 
 impl Cause {
     fn of(partitions: &[&Partition<'_>], unavailable: &BTreeSet<u32>) -> Self {
-        // A partition's last in-sync replica stays in the ISR when its broker fails.
-        let is_lost = |it: &&&Partition<'_>| !it.has_leader;
-        let lost = partitions.iter().filter(is_lost).flat_map(|it| it.in_sync);
-        let missing: BTreeSet<u32> =
-            partitions.iter().flat_map(|it| &it.missing).chain(lost).copied().collect();
+        // Without a leader, only the replicas that can be elected count, if there are any.
+        let awaited = |it: &&Partition<'_>| match (it.has_leader, [it.in_sync, it.elr].concat()) {
+            (false, eligible) if !eligible.is_empty() => eligible,
+            _ => it.missing.clone(),
+        };
+        let missing: BTreeSet<u32> = partitions.iter().flat_map(awaited).collect();
         let is_explained = !missing.is_empty() && missing.is_subset(unavailable);
         Self { names: some_of(partitions), unavailable: if is_explained { missing } else { BTreeSet::new() } }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use vltava_model::DirectoryId;
 use vltava_proto::v1::{DescribeQuorumResponse, QuorumReplica, RepairKind};
 
-use super::{Count, FaultTolerance, Problem};
+use super::{Count, FaultTolerance, Problem, named_nodes};
 use crate::healing::HealingStatus;
 
 /// The kind of the problem that no controller is active.
@@ -33,6 +33,8 @@ enum VoterFault {
     Unreachable(String),
     /// The disk was replaced: a controller with this directory id responds at its address.
     DiskReplaced(String),
+    /// It lacks entries that it had stored.
+    Reverted,
     /// The number of missing log entries.
     Behind(u64),
 }
@@ -44,6 +46,9 @@ impl VoterFault {
         }
         if !voter.answering_directory_id.is_empty() {
             return Some(Self::DiskReplaced(directory(&voter.answering_directory_id)));
+        }
+        if voter.log_end_offset.is_some() && voter.log_end_offset < voter.stored_offset {
+            return Some(Self::Reverted);
         }
         voter.lag.filter(|lag| *lag > LAG_MAX).map(Self::Behind)
     }
@@ -59,7 +64,9 @@ impl Quorum {
             id: voter.id,
             address: voter.address.clone(),
             directory: directory(&voter.directory_id),
-            fault: VoterFault::of(voter),
+            // A leader reports how far it has compared the logs, and not where they end.
+            fault: VoterFault::of(voter)
+                .filter(|it| quorum.leader_id.is_none() || !matches!(it, VoterFault::Reverted)),
         };
         Self { leader: quorum.leader_id, voters: quorum.voters.iter().map(voter).collect() }
     }
@@ -109,7 +116,7 @@ impl Quorum {
         let mut problems: Vec<Problem> = self
             .voters
             .iter()
-            .filter_map(|voter| Some(voter.problem(voter.fault.as_ref()?, healing)))
+            .filter_map(|voter| Some(voter.problem(voter.fault.as_ref()?, self.leader.is_some(), healing)))
             .collect();
         if self.leader.is_none() && self.voters.is_empty() {
             problems.push(Problem::refusing(
@@ -123,18 +130,33 @@ impl Quorum {
                 "no controller is active: {} of {all} answer, {needed} are needed",
                 self.healthy_voters().count()
             );
-            let remedy = match problems.is_empty() {
-                true => "see the controllers' logs: they say why they do not reach one another",
-                false => "start the controllers that do not answer, or fix what keeps them from voting",
-            };
-            problems.push(Problem::refusing(NO_LEADER, what, remedy));
+            problems.push(Problem::refusing(NO_LEADER, what, self.remedy_without_leader()));
         }
         problems
+    }
+
+    /// No command changes the voters without a quorum, so only their own directories can restore it.
+    fn remedy_without_leader(&self) -> String {
+        let is_replaced = |voter: &&Voter| matches!(voter.fault, Some(VoterFault::DiskReplaced(_)));
+        let replaced: BTreeSet<u32> = self.voters.iter().filter(is_replaced).map(|voter| voter.id).collect();
+        let lacking = self.majority().saturating_sub(self.voters.len() - replaced.len());
+        if self.voters.iter().all(|voter| voter.fault.is_none()) {
+            "see the controllers' logs: they say why they do not reach one another".to_owned()
+        } else if lacking == 0 {
+            "start the controllers that do not answer, or fix what keeps them from voting".to_owned()
+        } else {
+            format!(
+                "bring back the former metadata directories of {}, at least {lacking}; if they no longer exist, nothing can \
+                 restore this quorum: stop all nodes, empty their data directories, start them together as a new cluster, \
+                 and restore a backup",
+                named_nodes("controller", &replaced)
+            )
+        }
     }
 }
 
 impl Voter {
-    fn problem(&self, fault: &VoterFault, healing: Option<&HealingStatus>) -> Problem {
+    fn problem(&self, fault: &VoterFault, has_leader: bool, healing: Option<&HealingStatus>) -> Problem {
         let Self { id, address, directory, .. } = self;
         let (what, remedy) = match fault {
             VoterFault::Unreachable(why) => {
@@ -145,6 +167,9 @@ impl Voter {
                 };
                 let remedy = match is_expiry(why) {
                     true => RENEW_CERTIFICATES.to_owned(),
+                    false if !has_leader => "start it with its own metadata directory: `systemctl start vltava` on its \
+                                             machine, or see its log there; if it is running, check its network"
+                        .to_owned(),
                     false => format!(
                         "start it: `systemctl start vltava` on its machine, or see its log there; if it is \
                          running, check its network; if the machine is lost, {replace}remove it from the quorum: \
@@ -159,12 +184,21 @@ impl Voter {
                      {directory}, now {new})"
                 ),
                 match healing.is_some_and(|it| it.is_repairing(RepairKind::EmptyVoter, *id)) {
+                    _ if !has_leader => format!(
+                        "start it with the metadata directory whose file `identity` has directory.id={directory}: its volume \
+                         may not be mounted, or another volume may be mounted over it"
+                    ),
                     true => "wait for self-healing to restore its vote: `vltava healing status`".to_owned(),
                     false => format!(
                         "give its vote to the new disk: `vltava quorum remove {id} --directory-id {directory}`, \
                          then `vltava quorum add {id}@{address}`"
                     ),
                 },
+            ),
+            VoterFault::Reverted => (
+                format!("controller {id} at {address} can't vote: its disk was reverted to an older state"),
+                "start all other voters, and restart those that run: it then starts over like an empty one"
+                    .to_owned(),
             ),
             VoterFault::Behind(lag) => (
                 format!("controller {id} at {address} lacks {lag} entries of the metadata log"),

@@ -2,6 +2,7 @@
 
 mod gray_failures;
 mod healing;
+mod machines;
 mod racks;
 
 use std::sync::Arc;

@@ -40,7 +40,10 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(
         brokers.filter_map(|it| expiring_certificate(it.broker_id, &it.certificates, snapshot.now_ms)),
     );
-    warnings.extend(snapshot.conditions.iter().filter_map(broker_clock));
+    // Brokers compare their clocks through the active controller.
+    let has_leader = snapshot.quorum.as_ref().is_ok_and(|quorum| quorum.leader_id.is_some());
+    warnings.extend(snapshot.conditions.iter().filter_map(|broker| broker_clock(broker, has_leader)));
+    warnings.extend(crate::machines::warnings(snapshot));
     warnings.extend(controller_machines(snapshot));
     warnings.extend(controllers_without_vote(snapshot));
     if let Ok(cluster) = &snapshot.cluster {
@@ -137,11 +140,13 @@ fn wrong_clock(role: &str, node: u32, error_ms: i64) -> Option<Problem> {
     })
 }
 
-fn broker_clock(broker: &BrokerCondition) -> Option<Problem> {
+fn broker_clock(broker: &BrokerCondition, has_leader: bool) -> Option<Problem> {
     let id = broker.broker_id;
     wrong_clock("broker", id, broker.clock_error_ms).or_else(|| {
-        let what =
-            format!("broker {id} has paused time-based retention: {}", broker.retention_hold.as_ref()?);
+        let what = format!(
+            "broker {id} has paused time-based retention: {}",
+            broker.retention_hold.as_ref().filter(|_| has_leader)?
+        );
         let remedy =
             "compare the machines' clocks, and have them follow a time server: `timedatectl set-ntp true`";
         Some(Problem::new("clock", what, remedy))
@@ -178,7 +183,8 @@ fn is_low(free_bytes: u64, total_bytes: u64) -> bool {
 
 /// Observers that `controller.quorum.voters` names as voters.
 fn controllers_without_vote(snapshot: &ClusterSnapshot) -> Vec<Problem> {
-    let Ok(quorum) = &snapshot.quorum else { return Vec::new() };
+    // Without a quorum nobody can be added.
+    let Some(quorum) = snapshot.quorum.iter().find(|it| it.leader_id.is_some()) else { return Vec::new() };
     let votes = |id: u32| quorum.voters.iter().any(|voter| voter.id == id);
     let observers = quorum.observers.iter();
     let missing = observers.filter(|it| snapshot.config.voters.contains(&it.id) && !votes(it.id));

@@ -99,7 +99,9 @@ impl TouchedKeys {
             | Record::Tier(_)
             | Record::Mirror(_)
             | Record::MirrorRemoved(_)
-            | Record::Healing(_) => {}
+            | Record::Healing(_)
+            | Record::RemovedTopic(_)
+            | Record::RemovalsConfirmed(_) => {}
             Record::MirroredTopic(record) => self.topics.extend(TopicId::from_slice(&record.topic_id)),
             // Readers compare `Image::access` of before and after.
             Record::Acl(_)

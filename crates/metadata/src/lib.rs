@@ -44,6 +44,7 @@ pub use error::ReplayError;
 pub use image::{
     AccessImage, BrokerImage, BrokerState, ConfigTarget, DamagedReplica, Deletion, Endpoint, FormerName,
     Image, LeaderRecovery, LogCut, LogCuts, METADATA_VERSION, Mirror, MirroredTopic, MirrorsImage,
-    MissedRange, PartitionImage, RecordedStore, RecordedTier, TopicImage,
+    MissedRange, MissingDirectory, PartitionImage, RecordedStore, RecordedTier, RemovedTopics, TopicImage,
+    stored_epochs_from_proto, stored_epochs_to_proto,
 };
 pub use local::{ClosedPartition, LocalChanges, LocalPartition};

@@ -1,11 +1,14 @@
 //! Constructors of records, which hide the oneofs and byte fields.
 
 use vltava_model::access::{Acl, QuotaEntity, QuotaKey, ScramCredential, ScramMechanism};
-use vltava_model::{BrokerEpoch, ClusterId, Level, NodeId, ProducerId, TopicId, TopicPartition};
+use vltava_model::{
+    BrokerEpoch, ClusterId, Level, MetadataOffset, NodeId, ProducerId, TopicId, TopicPartition,
+};
 use vltava_proto::v1::{
     BrokerRemovedRecord, ClusterRecord, ConfigRecord, FeatureRecord, HealingRecord, LevelRecord,
-    LoginSecretRecord, MetadataRecord, MirrorRemovedRecord, ProducerIdsRecord, ScramRemovedRecord,
-    TopicRecord, TopicRemovedRecord, TopicStateRecord, metadata_record::Record,
+    LoginSecretRecord, MetadataRecord, MirrorRemovedRecord, ProducerIdsRecord, RemovalsConfirmedRecord,
+    RemovedTopicRecord, ScramRemovedRecord, TopicRecord, TopicRemovedRecord, TopicStateRecord,
+    metadata_record::Record,
 };
 
 use crate::access::{acl_to_proto, credential_to_proto, quota_to_proto};
@@ -59,6 +62,15 @@ pub fn topic_of_kind(id: TopicId, name: &str, internal: bool) -> MetadataRecord 
 
 pub fn topic_removed(id: TopicId) -> MetadataRecord {
     wrap(Record::TopicRemoved(TopicRemovedRecord { topic_id: id.to_wire() }))
+}
+
+pub fn removed_topic(id: TopicId, offset: MetadataOffset) -> MetadataRecord {
+    wrap(Record::RemovedTopic(RemovedTopicRecord { topic_id: id.to_wire(), metadata_offset: offset.get() }))
+}
+
+/// All registered brokers have deleted the topics that were removed before `offset`.
+pub fn removals_confirmed(offset: MetadataOffset) -> MetadataRecord {
+    wrap(Record::RemovalsConfirmed(RemovalsConfirmedRecord { metadata_offset: offset.get() }))
 }
 
 /// A topic that is deleted and kept or, without a deletion, restored.

@@ -4,8 +4,8 @@
 //! The order: cluster, features by name, brokers by number, topics by id (each with its partitions before its
 //! own record), deleted topics likewise, the partitions of unfinished topics, configs by target and name,
 //! producer ids, the login secret, access control lists, users by name and mechanism, quotas by entity and
-//! key, manifests by partition, the remote store, mirrors by name, mirrored topics by id, self-healing.
-//! It knows no file and no transport.
+//! key, manifests by partition, the remote store, mirrors by name, mirrored topics by id, self-healing,
+//! removed topics by offset. It knows no file and no transport.
 
 use vltava_model::{MetadataOffset, TopicPartition};
 use vltava_proto::v1::{MetadataRecord, MetadataSnapshot, metadata_record::Record};
@@ -42,6 +42,7 @@ impl Image {
         if *self.healing() != Default::default() {
             records.push(record::healing(self.healing().clone()));
         }
+        records.extend(self.removed_topics.iter().map(|(offset, id)| record::removed_topic(id, offset)));
         MetadataSnapshot { offset: self.offset.get(), records }
     }
 

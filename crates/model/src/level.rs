@@ -114,6 +114,15 @@ impl Level {
     pub const KERBEROS_CONFIGS: Self = Self(5);
     /// A dynamic value of `log.journal.max.age.ms`, which earlier releases do not know.
     pub const JOURNAL_AGE: Self = Self(6);
+    /// The evidence that reveals a reverted disk: stored broker epochs, the voters' progress, the epochs of unclean
+    /// elections, and high watermarks that followers defend. Earlier releases maintain none of it.
+    pub const REVERT_DETECTION: Self = Self(6);
+    /// The former directory of a partition's only copy, which earlier releases would drop.
+    pub const MISSING_DIRECTORIES: Self = Self(6);
+    /// The ids of removed topics: earlier releases could not read such metadata.
+    pub const REMOVED_TOPICS: Self = Self(6);
+    /// The repair of lost replicas among the recent ones, a kind that earlier releases do not know.
+    pub const LOST_REPLICA_REPAIRS: Self = Self(6);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

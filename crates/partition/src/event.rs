@@ -186,6 +186,8 @@ pub struct PartitionState {
     /// The eligible leader replicas outside the ISR (KIP-966).
     pub elr: Vec<NodeId>,
     pub recovery: LeaderRecovery,
+    /// The leader epoch of the latest unclean election, if one is recorded.
+    pub unclean_epoch: Option<LeaderEpoch>,
 }
 
 /// A partition's metadata from the metadata feed. Arrives in the order of the metadata log.
@@ -355,6 +357,8 @@ pub enum Event {
     /// The broker is cut off from the cluster. A leader fails its waiting requests, so that their clients
     /// look for its successor. It keeps its role, because a pending ISR change may still take effect.
     Isolated,
+    /// An operator lets a halted follower discard the committed records that its leader lacks.
+    Released,
     /// A client deletes old records.
     DeleteRecords {
         /// Repeated in the response.

@@ -55,6 +55,8 @@ pub(crate) struct Follower {
     epoch: LeaderEpoch,
     phase: SubscriptionState,
     log_match: LogMatch,
+    /// Whether an operator has allowed it to discard committed records for this epoch's leader.
+    is_released: bool,
     /// The offset last reported to the leader.
     reported: Offset,
 }
@@ -66,6 +68,7 @@ impl Follower {
             epoch: ctx.assignment.state.leader_epoch,
             phase: SubscriptionState::Subscribing { since: ctx.now },
             log_match: LogMatch::Unknown,
+            is_released: false,
             reported: Offset::ZERO,
         };
         if seeded(SeededBug::TruncatesToWatermark) {
@@ -148,6 +151,14 @@ impl Follower {
         }
     }
 
+    pub(crate) fn on_released(&mut self, ctx: &mut Context) {
+        if matches!(self.phase, SubscriptionState::Suspended { reason: SuspendReason::Halted, .. }) {
+            self.log_match = LogMatch::Unknown;
+            self.is_released = true;
+            self.subscribe(ctx);
+        }
+    }
+
     pub(crate) fn on_stream_lost(&mut self, ctx: &mut Context, epoch: LeaderEpoch) {
         if epoch == self.epoch && !self.is_suspended() {
             self.subscribe(ctx);
@@ -196,6 +207,7 @@ impl Follower {
         }
         self.phase = SubscriptionState::Following;
         self.log_match = LogMatch::Confirmed;
+        ctx.log.mark_matched(self.epoch);
         apply_watermarks(ctx, watermark, log_start);
         self.report(ctx);
     }
@@ -329,8 +341,8 @@ impl Follower {
         }
     }
 
-    /// Committed records are truncated only after an unclean election, or if the topic's settings never
-    /// promised them to survive.
+    /// Committed records are truncated only after an unclean election, on an operator's request, or if the topic's
+    /// settings never promised them to survive.
     fn may_truncate(&mut self, ctx: &mut Context, to: Offset) -> bool {
         let offsets = ctx.log.offsets();
         let high_watermark = ctx.log.confirmed_watermark();
@@ -340,7 +352,9 @@ impl Follower {
         }
         let is_tolerated = ctx.settings.durability == Durability::Relaxed
             || ctx.settings.unclean_election == UncleanElection::Allowed
-            || ctx.assignment.state.recovery == LeaderRecovery::Recovering;
+            || ctx.assignment.state.recovery == LeaderRecovery::Recovering
+            || ctx.assignment.state.unclean_epoch.is_some_and(|epoch| !ctx.log.has_matched_since(epoch))
+            || self.is_released;
         let verdict = if is_tolerated { DivergenceAction::GivenUp } else { DivergenceAction::Kept };
         let leader = self.leader;
         let leader_epoch = self.epoch;

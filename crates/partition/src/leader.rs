@@ -52,6 +52,7 @@ impl Leader {
             ctx.emit(Effect::AssignEpoch { epoch, start });
         }
         ctx.log.apply_restored_watermark();
+        ctx.log.mark_matched(epoch);
         let mut leader = Self {
             epoch,
             epoch_start: start,

@@ -200,6 +200,7 @@ impl Partition {
                 Event::LeaderStartAt { leader_epoch, log_start } => {
                     follower.on_start_at(ctx, leader_epoch, log_start);
                 }
+                Event::Released => follower.on_released(ctx),
                 Event::StreamLost { leader_epoch } => follower.on_stream_lost(ctx, leader_epoch),
                 _ => {}
             }

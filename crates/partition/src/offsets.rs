@@ -86,6 +86,9 @@ pub struct StoredWatermark {
     pub offset: Offset,
     /// The leader epoch of the last committed record.
     pub epoch: LeaderEpoch,
+    /// The latest leader epoch in which this log was known to match its leader's. With it, a follower refuses to
+    /// truncate below `offset` unless there has been an unclean election since.
+    pub matched_in: Option<LeaderEpoch>,
 }
 
 /// One replica's log without its bytes.
@@ -95,10 +98,12 @@ pub(crate) struct LogState {
     epochs: LeaderEpochs,
     generation: u64,
     /// The high watermark of an earlier process. An unclean election may have discarded those records since, so
-    /// it counts only once this replica leads.
+    /// they are served only once this replica leads.
     restored_watermark: Offset,
-    /// The part of the high watermark that does not depend on `restored_watermark`.
+    /// The offset below which a follower refuses to truncate.
     confirmed_watermark: Offset,
+    /// See [`StoredWatermark::matched_in`].
+    matched_in: Option<LeaderEpoch>,
 }
 
 impl LogState {
@@ -116,6 +121,7 @@ impl LogState {
             generation: 0,
             restored_watermark: Offset::ZERO,
             confirmed_watermark: offsets.high_watermark,
+            matched_in: None,
         }
     }
 
@@ -126,6 +132,7 @@ impl LogState {
             generation: self.generation + 1,
             restored_watermark: self.restored_watermark.min(log.log_end),
             confirmed_watermark: self.confirmed_watermark.min(log.log_end),
+            matched_in: self.matched_in,
             ..Self::open(log)
         };
     }
@@ -136,13 +143,17 @@ impl LogState {
             && found.epoch == stored.epoch
         {
             self.restored_watermark = stored.offset.min(found.end);
+            if stored.matched_in.is_some() && !seeded(SeededBug::TrustsRevertedDisk) {
+                self.confirmed_watermark = self.confirmed_watermark.max(self.restored_watermark);
+                self.matched_in = stored.matched_in;
+            }
         }
     }
 
     pub(crate) fn watermark_to_checkpoint(&self) -> Option<StoredWatermark> {
         let offset = self.offsets.high_watermark.max(self.restored_watermark);
         let last = Offset::new(offset.get().checked_sub(1)?);
-        Some(StoredWatermark { offset, epoch: self.epochs.epoch_of(last)? })
+        Some(StoredWatermark { offset, epoch: self.epochs.epoch_of(last)?, matched_in: self.matched_in })
     }
 
     /// Lets a new leader serve what was committed before its restart, without waiting for its followers.
@@ -153,6 +164,15 @@ impl LogState {
     /// The offset below which a follower refuses to truncate.
     pub(crate) fn confirmed_watermark(&self) -> Offset {
         self.confirmed_watermark.max(self.offsets.log_start)
+    }
+
+    /// This replica leads in `epoch`, or its log is a prefix of that epoch's leader's.
+    pub(crate) fn mark_matched(&mut self, epoch: LeaderEpoch) {
+        self.matched_in = Some(epoch);
+    }
+
+    pub(crate) fn has_matched_since(&self, epoch: LeaderEpoch) -> bool {
+        self.matched_in.is_some_and(|matched| matched >= epoch)
     }
 
     pub(crate) fn offsets(&self) -> &Offsets {

@@ -12,6 +12,7 @@
 //! | `placer` | places single replicas, for self-healing |
 //! | `spread` | spreads each partition over the racks |
 //! | `balance` | evens out bytes and replicas |
+//! | `disks` | evens out the disks of one broker, apart from any [`plan`] |
 //! | `leaders` | evens out leaderships and their load; takes them from a broker |
 //! | `shares` | each broker's fair share |
 //! | `order` | the order of moves |
@@ -36,6 +37,7 @@
 
 mod balance;
 mod cluster;
+mod disks;
 mod layout;
 mod leaders;
 mod order;
@@ -46,6 +48,7 @@ mod spread;
 mod usage;
 
 pub use cluster::{Broker, Cluster, Goal, Move, Obstacle, Partition, PlanError};
+pub use disks::{Disk, DiskMove, even_out_disks};
 pub use placer::{Placer, Relocation};
 pub use usage::BrokerUsage;
 

@@ -202,13 +202,22 @@ impl Service<Uri> for TcpConnector {
     }
 }
 
+/// The kind of a channel's connection error if the host name does not resolve.
+pub const UNRESOLVED: io::ErrorKind = io::ErrorKind::NotFound;
+
+/// The standard library has no error kind for that, only this text.
+const LOOKUP_FAILED: &str = "failed to lookup address information";
+
 /// An error that names the address and the first cause.
 fn connect_error(address: &str, origin: &str, error: &(dyn Error + 'static)) -> io::Error {
     let mut cause = error;
     while let Some(source) = cause.source() {
         cause = source;
     }
-    let kind = cause.downcast_ref::<io::Error>().map_or(io::ErrorKind::Other, io::Error::kind);
+    let kind = match cause.to_string().starts_with(LOOKUP_FAILED) {
+        true => UNRESOLVED,
+        false => cause.downcast_ref::<io::Error>().map_or(io::ErrorKind::Other, io::Error::kind),
+    };
     io::Error::new(kind, format!("cannot connect to {address}{origin}: {cause}"))
 }
 

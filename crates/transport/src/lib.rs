@@ -22,7 +22,9 @@ mod web;
 
 pub use connection::{Connection, PeerInfo, TLS_PROBE};
 pub use connection_limits::{ConnectionLimits, ListenerUsage};
-pub use dial::{DialFuture, Dialer, Network, Route, RouteFuture, Router, connect_lazy, dial, install, probe};
+pub use dial::{
+    DialFuture, Dialer, Network, Route, RouteFuture, Router, UNRESOLVED, connect_lazy, dial, install, probe,
+};
 pub use encoded_responses::{EncodedBody, EncodedMessages, WithEncodedMessages};
 pub use grpc_server::{GrpcServer, WindowBudget, parse_timeout};
 pub use hyper::Method as WebMethod;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::ExitStatus;
+use std::process::{Child, ExitStatus};
 use std::time::Duration;
 
 pub use vltava_cluster::Role;
-use vltava_cluster::{Listener, NodeConfig, Processes, READY_PATH, Signal, check_ready};
+use vltava_cluster::{Listener, NodeConfig, Processes, READY_PATH, Signal, check_ready, free_port};
 
 use crate::Fallible;
 use crate::disk::{Disk, DiskKind};
@@ -227,6 +227,31 @@ impl Cluster {
         self.net.backend().started(id, pid);
         self.node_mut(id).is_paused = false;
         Ok(())
+    }
+
+    /// Starts a second process with a node's config, on its disk's snapshot and on other ports.
+    pub fn start_clone(&mut self, id: u32) -> Fallible<Child> {
+        let node = self.node(id);
+        let snapshot = node.disk.snapshot_path();
+        let host = self.host(id);
+        let listeners = [(Role::Controller, "CONTROLLER"), (Role::Broker, "GRPC"), (Role::Broker, "KAFKA")];
+        let own = listeners.into_iter().filter(|(role, _)| node.has_role(*role));
+        let listeners =
+            Vec::from_iter(own.map(|(_, name)| format!("{name}://{host}:{}", free_port()))).join(",");
+        let overrides = [
+            format!("log.dirs={}", snapshot.join("log").display()),
+            format!("metadata.log.dir={}", snapshot.join("metadata").display()),
+            format!("listeners={listeners}"),
+            format!("advertised.listeners={listeners}"),
+        ];
+        let log = fs::File::options().create(true).append(true).open(self.dir.join("clones.log"))?;
+        let mut command = self.net.backend().command(id, &self.options.binary);
+        command.args(["server", "--config"]).arg(self.processes.config_file(id));
+        command.args(
+            self.options.overrides.iter().chain(&overrides).flat_map(|setting| ["--override", setting]),
+        );
+        command.envs(self.store.iter().flat_map(|store| store.environment.clone()));
+        Ok(command.stdout(log.try_clone()?).stderr(log).spawn()?)
     }
 
     pub fn can_shift_clocks(&self) -> bool {

@@ -12,7 +12,7 @@ use vltava_model::{NodeId, TopicPartition};
 use crate::Fallible;
 use crate::cluster::Role;
 use crate::cluster_view::PartitionView;
-use crate::faults::{Fault, Injection, Testbed};
+use crate::faults::{Fault, FaultKind, Injection, Testbed};
 use crate::plan::PlannedFault;
 use crate::run_log::RunLog;
 use crate::unavailability::{AffectedPartition, FaultTimeline};
@@ -22,7 +22,7 @@ const REPAIR_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 struct ActiveFault {
     fault: Box<dyn Fault>,
-    name: &'static str,
+    kind: &'static FaultKind,
     rng: StdRng,
     until: Instant,
     id: FaultRef,
@@ -32,7 +32,7 @@ struct ActiveFault {
 pub struct FaultStats {
     /// How often each kind of fault was injected.
     pub injected: BTreeMap<&'static str, u32>,
-    /// Faults that found no target.
+    /// Faults that found no target, or were due during an exclusive one.
     pub skipped: u32,
     pub timeline: FaultTimeline,
 }
@@ -95,7 +95,20 @@ impl<'a> Nemesis<'a> {
             if self.testbed.data_losses.len() < before {
                 self.run_log.log("lost data has been repaired");
             }
+            self.advance_faults()?;
             self.repairs_checked_at = Instant::now();
+        }
+        Ok(())
+    }
+
+    fn advance_faults(&mut self) -> Fallible<()> {
+        for active in &mut self.active {
+            if active.fault.advance(self.testbed)? {
+                active.until = Instant::now();
+            }
+        }
+        if self.active.iter().any(|active| active.kind.is_exclusive) {
+            self.record_fault_state();
         }
         Ok(())
     }
@@ -116,6 +129,11 @@ impl<'a> Nemesis<'a> {
     }
 
     fn inject(&mut self, planned: &PlannedFault) -> Fallible<()> {
+        if self.active.iter().any(|active| active.kind.is_exclusive) {
+            self.stats.skipped += 1;
+            return Ok(());
+        }
+        self.heal(|_| planned.kind.is_exclusive)?;
         let mut rng = StdRng::seed_from_u64(planned.seed);
         let mut fault = (planned.kind.make)();
         let leaderships = self.testbed.view.leaderships();
@@ -141,7 +159,13 @@ impl<'a> Nemesis<'a> {
         };
         self.stats.timeline.record_affected(affected_partitions);
         let id = self.run_log.recorder.fault_begins(begins);
-        self.active.push(ActiveFault { fault, name, rng, until: Instant::now() + planned.duration, id });
+        self.active.push(ActiveFault {
+            fault,
+            kind: planned.kind,
+            rng,
+            until: Instant::now() + planned.duration,
+            id,
+        });
         Ok(())
     }
 
@@ -152,7 +176,7 @@ impl<'a> Nemesis<'a> {
         for mut healed in ended {
             healed.fault.heal(self.testbed, &mut healed.rng)?;
             self.record_fault_state();
-            self.run_log.log(&format!("{} is over", healed.name));
+            self.run_log.log(&format!("{} is over", healed.kind.name));
             self.run_log.recorder.fault_ends(healed.id, self.run_log.now());
         }
         Ok(())

@@ -50,6 +50,8 @@ pub enum ExitCause {
     Unreadable,
     /// Its disk is corrupt, or unreadable data was discarded.
     Damage,
+    /// It is a clone of another machine.
+    Duplicate,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -11,7 +11,8 @@ use vltava_model::NodeId;
 
 use crate::clock::{self, Millis};
 use crate::faults::{
-    self, DamageTracker, Fault, FaultContext, FaultKind, HEALING_KINDS, KINDS, Operator, Tier, ZONE_KINDS,
+    self, DamageTracker, Fault, FaultContext, FaultKind, HEALING_KINDS, KINDS, MACHINE_KINDS, Operator, Tier,
+    ZONE_KINDS,
 };
 use crate::host::HostId;
 use crate::load::Load;
@@ -153,6 +154,7 @@ struct ActiveFault {
     until: Millis,
     number: FaultRef,
     fault: Box<dyn Fault>,
+    is_exclusive: bool,
 }
 
 pub struct Nemesis {
@@ -201,10 +203,17 @@ impl Nemesis {
         let now = clock::now();
         self.heal_due(world, load, now);
         self.repair_disks(world);
-        if now < self.next_fault_at {
+        let mut active = std::mem::take(&mut self.active);
+        active.iter_mut().for_each(|it| it.fault.tick(&mut self.context(world, 0)));
+        self.active = active;
+        if now < self.next_fault_at || self.active.iter().any(|it| it.is_exclusive) {
             return;
         }
         self.schedule_next_fault();
+        if self.options.has_healing_faults && self.active.is_empty() && self.random.random_ratio(1, 3) {
+            let kind = &MACHINE_KINDS[self.random.random_range(0..MACHINE_KINDS.len())];
+            return self.inject(kind, world, load);
+        }
         let enabled = |(bit, kind)| (self.options.kinds >> bit & 1 == 1).then_some(kind);
         let kinds: Vec<&FaultKind> = if self.options.has_healing_faults && self.random.random_ratio(2, 3) {
             HEALING_KINDS.iter().collect()
@@ -320,7 +329,12 @@ impl Nemesis {
             at: history_time(),
         };
         let number = load.run.recorder().fault_begins(begins);
-        self.active.push(ActiveFault { until: clock::now() + duration, number, fault });
+        self.active.push(ActiveFault {
+            until: clock::now() + duration,
+            number,
+            fault,
+            is_exclusive: kind.is_exclusive,
+        });
     }
 }
 

@@ -12,7 +12,9 @@ use tokio::sync::Notify;
 use vltava_access::ListenerAccess;
 use vltava_broker::{AdvertisedEndpoint, Broker, BrokerOptions, GroupOptions, HandOver, TransactionOptions};
 use vltava_broker_core::state::BrokerState;
-use vltava_controller::{ConfiguredVoter, Controller, ControllerOptions, ControllerSettings, Listen, decide};
+use vltava_controller::{
+    ConfiguredVoter, Controller, ControllerHandle, ControllerOptions, ControllerSettings, Listen, decide,
+};
 use vltava_model::{NodeId, mark_branch};
 use vltava_storage::FilePool;
 use vltava_threads::simulator;
@@ -59,12 +61,18 @@ pub const CLEAN_SHUTDOWN: &str = "shut down cleanly";
 /// The same for a broker whose controlled shutdown the controller confirmed.
 pub const CONTROLLED_SHUTDOWN: &str = "completed a controlled shutdown";
 
+/// The exit reason of a controller that has set its Raft state aside.
+pub const RETIRED: &str = "starts over with a new directory id";
+
 const CONTROLLERS: u32 = 3;
 /// The minimum number of brokers; their node ids are 11, 12, 13. Clients bootstrap from these.
 pub const BROKERS: u32 = 3;
 
 /// The name of the operator's machine.
 pub const OPERATOR: &str = "o1";
+
+/// The name of the machine that boots from a copy of another's disk.
+pub const CLONE: &str = "x1";
 
 /// The name of the machine that asks leaders for the ends of their partitions.
 pub const END_CHECKER: &str = "e1";
@@ -183,22 +191,37 @@ fn start_controller(
             condition: None,
             diagnostics: Arc::new(|_| String::new()),
             fatal: Arc::new(move |message| fatal(host, message)),
+            on_duplicate: Arc::new(move |message| fatal(host, message)),
         };
         let handle = Controller::start(options)
             .await
             .map_err(|error| format!("the controller did not start: {error}"))?;
+        let retirement_due = handle.retirement_due();
         update_handles(&handles, |handles| handles.controller = Some(handle));
+        tokio::spawn(async move {
+            retirement_due.await;
+            let Some(handle) = take_controller(&handles) else { return };
+            match handle.retire().await {
+                // The binary restarts only the controller, but the invariants expect one in each process.
+                Ok(()) => host::die(host, RETIRED.into()),
+                Err(error) => fatal(host, error.to_string()),
+            }
+        });
         Ok(())
     })
 }
 
-async fn stop_controller(handles: &Mutex<ProcessHandles>) {
+fn take_controller(handles: &Mutex<ProcessHandles>) -> Option<ControllerHandle> {
     let mut handle = None;
     update_handles(handles, |handles| {
         handle = handles.controller.take();
         handles.stopping_controller = handle.as_ref().map(|handle| handle.published().clone());
     });
-    if let Some(handle) = handle {
+    handle
+}
+
+async fn stop_controller(handles: &Mutex<ProcessHandles>) {
+    if let Some(handle) = take_controller(handles) {
         handle.shutdown().await;
     }
 }
@@ -291,6 +314,7 @@ fn run_broker(
             files: FilePool::new(storage, settings.open_files, yield_to_others),
             connections_max: 10_000,
             log_dirs: settings.log_dirs.iter().map(PathBuf::from).collect(),
+            unmounted_dirs: Vec::new(),
             advertised: [(GRPC, BROKER_PORT), (KAFKA, KAFKA_PORT)].map(advertised).into(),
             controllers: voters().into_iter().map(|voter| voter.address).collect(),
             shards: settings.shards,

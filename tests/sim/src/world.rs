@@ -1,5 +1,7 @@
 //! All machines and their shared time. Each step runs the machines that have work, in random order.
 
+use std::sync::Arc;
+
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use vltava_model::NodeId;
@@ -74,6 +76,9 @@ impl World {
         if settings::is_varied() {
             add(programs::END_CHECKER.into(), Role::Client, None);
         }
+        if crate::healing::is_enabled() {
+            add(programs::CLONE.into(), Role::Client, None);
+        }
         zones::delay_links(&machines);
         Self { machines, random, order: Vec::new(), step, sync_latency, exits: Vec::new(), invariants }
     }
@@ -136,6 +141,19 @@ impl World {
         }
     }
 
+    /// Boots the spare machine from a copy of this one's disk. The invariants see only its effects on the others.
+    pub fn start_clone(&mut self, original: HostId) -> HostId {
+        let id = host::find(programs::CLONE).expect("runs without an operator have that machine");
+        let Machine { role, rack, ref disk, .. } = self.machines[original.0 as usize - 1];
+        let contents = disk.snapshot(&mut self.random);
+        let spare = &mut self.machines[id.0 as usize - 1];
+        spare.replace_disk(&mut self.random, contents);
+        spare.allow_exit(ExitCause::Duplicate);
+        let as_original = Machine::new(id, programs::CLONE, role, rack, spare.disk.clone());
+        spare.run(programs::daemon(&as_original, Arc::default(), Arc::default()));
+        id
+    }
+
     /// Starts all daemons.
     pub fn start_all(&mut self) {
         for machine in self.machines.iter_mut().filter(|machine| machine.role != Role::Client) {
@@ -167,7 +185,9 @@ impl World {
                 machine.terminate(&mut self.random, termination, Some(downtime));
                 let is_clean =
                     [programs::CLEAN_SHUTDOWN, programs::CONTROLLED_SHUTDOWN].contains(&reason.as_str());
-                if !is_clean || !causes.contains(&ExitCause::Sigterm) {
+                // Only the faults of runs without an operator bring former or reverted disks back.
+                let has_retired = reason == programs::RETIRED && crate::healing::is_enabled();
+                if !has_retired && (!is_clean || !causes.contains(&ExitCause::Sigterm)) {
                     self.exits.push(UnexpectedExit { at: until, host: machine.id, reason, causes });
                 }
             }

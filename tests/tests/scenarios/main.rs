@@ -17,6 +17,7 @@
 //! | `moves` | reassignments while nodes are killed |
 //! | `directory_moves` | replicas that move or are rebuilt in another log directory of their broker |
 //! | `self_healing` | outages that need an approval, returning brokers, and full disks |
+//! | `machines` | replaced, remounted, cloned and reverted machines, and the remedies that health prints |
 //! | `command_failover` | long commands that lose their server |
 //! | `client_metrics` | invalid telemetry, its limits and permissions, and subscriptions in backups |
 //! | `compatibility` | behaviour and names of earlier releases |
@@ -124,6 +125,7 @@ mod kills;
 mod limits;
 mod long_links;
 mod machine_warnings;
+mod machines;
 mod malformed_messages;
 mod members;
 mod migration_commands;

@@ -28,6 +28,7 @@ mod kafka_setup;
 mod kerberos;
 mod kills;
 mod lag;
+mod machines;
 mod manual;
 mod members;
 mod migration_commands;

@@ -21,6 +21,8 @@ pub(super) enum Harness {
     ClusterWithZones,
     /// The same with only the topics that combine features.
     ClusterWithCombinations,
+    /// The same with self-healing, and with machines that are replaced, remounted, cloned or reverted.
+    ClusterWithHealing,
     /// The same with one workload at a time, and with settings that are drawn from the seed.
     ShortClusterRuns,
     /// Log directories that are crashed.
@@ -86,6 +88,7 @@ impl Harness {
                 | Self::ClusterWithTiers
                 | Self::ClusterWithZones
                 | Self::ClusterWithCombinations
+                | Self::ClusterWithHealing
                 | Self::ShortClusterRuns
         )
     }
@@ -137,6 +140,11 @@ impl Harness {
             Self::ClusterWithCombinations => Recipe {
                 name: "cluster simulation with combined features",
                 tests: &["search::seeds_with_combined_features_pass"],
+                ..Self::Cluster.recipe()
+            },
+            Self::ClusterWithHealing => Recipe {
+                name: "cluster simulation with self-healing",
+                tests: &["search::seeds_without_an_operator_pass"],
                 ..Self::Cluster.recipe()
             },
             Self::ShortClusterRuns => Recipe {
@@ -359,6 +367,10 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::AcceptsStaleMarkers
         | SeededBug::ReportsStaleWatermark
         | SeededBug::IgnoresLostFirstSegment => &[Harness::ShortClusterRuns],
+        SeededBug::ReadyWithoutReplicas
+        | SeededBug::BarsReturnedVolume
+        | SeededBug::ResumesLeadership
+        | SeededBug::TrustsRevertedDisk => &[Harness::ClusterWithHealing],
         SeededBug::CompactsLastValues
         | SeededBug::DropsTombstonesAtOnce
         | SeededBug::ForgetsGroups

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::{ClusterId, NodeId};
 use vltava_proto::v1::{BrokerState as WireState, MetadataResponse};
 
@@ -175,7 +176,8 @@ async fn probe_broker(
             Ok(_) | Err(ProbeError::ErrorResponse | ProbeError::ConnectionRejected) => {
                 Some(Finding::Broker(node))
             }
-            Err(ProbeError::Silence) => None,
+            Err(ProbeError::Unresolved) if has_announced_stop(&state, node) => Some(Finding::Broker(node)),
+            Err(ProbeError::Unresolved | ProbeError::Silence) => None,
         };
         if let Some(finding) = finding
             && findings.send(finding).await.is_err()
@@ -184,6 +186,10 @@ async fn probe_broker(
         }
         tokio::time::sleep(PROBE_INTERVAL).await;
     }
+}
+
+fn has_announced_stop(state: &BrokerState, node: NodeId) -> bool {
+    state.image().broker(node).is_some_and(|broker| broker.state == RegistrationState::ShuttingDown)
 }
 
 /// Whether newer metadata show this broker as fenced, unregistered or replaced by another process.
@@ -208,7 +214,7 @@ async fn probe_voter(
                 Some(identity.leader_id.is_some())
             }
             Ok(_) | Err(ProbeError::ConnectionRejected) => Some(false),
-            Err(ProbeError::ErrorResponse | ProbeError::Silence) => None,
+            Err(ProbeError::ErrorResponse | ProbeError::Unresolved | ProbeError::Silence) => None,
         };
         if let Some(has_leader) = has_leader
             && findings.send(Finding::Voter { address: address.clone(), has_leader }).await.is_err()

@@ -19,6 +19,8 @@ pub(super) enum ProbeError {
     ErrorResponse,
     /// The network works, but nobody listens, or the TLS handshake failed.
     ConnectionRejected,
+    /// Its name does not resolve. That is so for a stopped container, but also if the resolver is cut off.
+    Unresolved,
     Silence,
 }
 
@@ -29,10 +31,12 @@ impl ProbeError {
         }
         let causes = std::iter::successors(status.source(), |&cause| cause.source());
         let mut kinds = causes.filter_map(|cause| cause.downcast_ref::<io::Error>()).map(io::Error::kind);
-        match kinds.any(|kind| matches!(kind, ErrorKind::ConnectionRefused | ErrorKind::InvalidData)) {
-            true => Self::ConnectionRejected,
-            false => Self::Silence,
-        }
+        let known = kinds.find_map(|kind| match kind {
+            ErrorKind::ConnectionRefused | ErrorKind::InvalidData => Some(Self::ConnectionRejected),
+            vltava_transport::UNRESOLVED => Some(Self::Unresolved),
+            _ => None,
+        });
+        known.unwrap_or(Self::Silence)
     }
 }
 

@@ -35,7 +35,7 @@ async fn probe(state: Arc<BrokerState>, node: NodeId) {
     };
     match Prober::new(state.options.dialer.clone(), address.clone(), PROBE_TIMEOUT).ask_broker().await {
         Ok(_) | Err(ProbeError::ErrorResponse) => state.links.clear_suspicion(node),
-        Err(ProbeError::ConnectionRejected | ProbeError::Silence) => {
+        Err(ProbeError::ConnectionRejected | ProbeError::Unresolved | ProbeError::Silence) => {
             // Without current metadata, a broker that seems active may have stopped long ago.
             if state.check_current(&image).is_ok() && state.links.record_failed_probe(node) {
                 tracing::warn!(broker = %node, address, "a broker has a controller session, but cannot be reached from here: check the network");

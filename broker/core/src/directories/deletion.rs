@@ -2,14 +2,14 @@
 //!
 //! Knows nothing of the reasons.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
 use vltava_commitlog::directory::DeletedPartitions;
 use vltava_commitlog::durability::{EntryBody, Journal, JournalEntry, SubmitError};
 use vltava_metadata::Image;
-use vltava_model::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicPartition};
+use vltava_model::{DirectoryId, LeaderEpoch, Level, NodeId, Offset, TopicId, TopicPartition};
 use vltava_storage::is_full;
 use vltava_threads::{Notifier, lock, queue};
 
@@ -147,7 +147,8 @@ impl Directories {
         }
     }
 
-    /// Deletes local partitions that are not assigned to this broker. `image` must be caught up.
+    /// Deletes local partitions that are assigned elsewhere, or whose topics were removed. Those that the metadata does
+    /// not know at all are set aside. `image` must be caught up.
     pub async fn remove_strays(self: &Arc<Self>, image: &Image, node: NodeId) {
         let is_stray = |partition: &TopicPartition| {
             !image.partition(*partition).is_some_and(|known| known.has_replica(node))
@@ -163,12 +164,21 @@ impl Directories {
         if strays.is_empty() && stale_points.iter().all(|(_, points)| points.is_empty()) {
             return;
         }
+        let removed: BTreeSet<TopicId> = image.removed_topics().iter().map(|(_, id)| id).collect();
+        let mut unknown = strays.clone();
+        unknown.retain(|partition| {
+            image.level() >= Level::REMOVED_TOPICS
+                && image.partition(*partition).is_none()
+                && !removed.contains(&partition.topic)
+        });
         tracing::info!(
-            partitions = strays.len(),
+            partitions = strays.len() - unknown.len(),
             "deleting partitions that were deleted or moved while this broker was offline"
         );
         let this = self.clone();
         let deleting = vltava_threads::offload_waiting(move || {
+            unknown.iter().for_each(|partition| this.set_aside_unknown(*partition));
+            this.list_unknown();
             stale_points.iter().for_each(|(id, points)| this.remove_recovery_points(*id, points));
             this.free(this.delete(&strays));
         });

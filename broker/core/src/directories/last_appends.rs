@@ -14,10 +14,10 @@ use super::partition_checkpoint::CheckpointEntry;
 impl CheckpointEntry for LastAppend {
     const FILE: &'static str = "last-append-checkpoint";
     const KIND: CheckpointKind = CheckpointKind(*b"lapp");
-    const BYTES: usize = 20;
+    const BYTES: &'static [usize] = &[20];
     const CONSEQUENCE: &'static str = "idle topics are kept longer";
 
-    fn encode(&self, payload: &mut Vec<u8>) {
+    fn encode(&self, _: u16, payload: &mut Vec<u8>) {
         payload.put_u64(self.end.get());
         payload.put_u32(self.epoch.get());
         payload.put_i64(self.at_ms);

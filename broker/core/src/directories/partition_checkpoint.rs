@@ -11,18 +11,23 @@ use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoi
 use vltava_storage::{Storage, is_full};
 use vltava_threads::lock;
 
-const VERSION: u16 = 1;
 const KEY_BYTES: usize = 20;
 
 pub(super) trait CheckpointEntry: Copy + PartialEq + Send {
     const FILE: &'static str;
     const KIND: CheckpointKind;
-    const BYTES: usize;
+    /// The size of an entry in each version of the file, from version 1.
+    const BYTES: &'static [usize];
     /// What happens without the file, for warnings.
     const CONSEQUENCE: &'static str;
 
-    fn encode(&self, payload: &mut Vec<u8>);
-    /// Gets exactly [`Self::BYTES`] bytes.
+    /// The first version that can hold this entry. A file has the lowest one that holds all of its entries.
+    fn version(&self) -> u16 {
+        1
+    }
+
+    fn encode(&self, version: u16, payload: &mut Vec<u8>);
+    /// Gets the bytes of one entry, of any version.
     fn decode(bytes: &[u8]) -> Self;
 }
 
@@ -36,15 +41,15 @@ pub(super) struct PartitionCheckpoint<E> {
 impl<E: CheckpointEntry> PartitionCheckpoint<E> {
     /// Reads the checkpoint of a log directory. It is empty if the file is unreadable.
     pub(super) fn read(storage: &dyn Storage, directory: &Path) -> Self {
-        let payload = match read_checkpoint(storage, &directory.join(E::FILE), E::KIND) {
-            Ok(Some(checkpoint)) if checkpoint.version == VERSION => checkpoint.payload,
-            Ok(_) => Vec::new(),
-            Err(error) => {
+        let checkpoint =
+            read_checkpoint(storage, &directory.join(E::FILE), E::KIND).unwrap_or_else(|error| {
                 tracing::warn!(%error, "cannot read {}: {}", E::FILE, E::CONSEQUENCE);
-                Vec::new()
-            }
-        };
-        let entries = payload.chunks_exact(KEY_BYTES + E::BYTES).map(|mut bytes| {
+                None
+            });
+        let (entry_bytes, payload) = checkpoint
+            .and_then(|it| Some((*E::BYTES.get(usize::from(it.version).checked_sub(1)?)?, it.payload)))
+            .unwrap_or_default();
+        let entries = payload.chunks_exact(KEY_BYTES + entry_bytes).map(|mut bytes| {
             let topic = TopicId::new(bytes.get_u128());
             (TopicPartition::new(topic, PartitionIndex::new(bytes.get_u32())), E::decode(bytes))
         });
@@ -69,17 +74,19 @@ impl<E: CheckpointEntry> PartitionCheckpoint<E> {
         let mut saved = lock(&self.saved);
         let mut entries = lock(&self.entries);
         entries.retain(|partition, _| is_here(*partition));
-        let mut payload = Vec::with_capacity(entries.len() * (KEY_BYTES + E::BYTES));
+        let version = entries.values().map(E::version).max().unwrap_or(1);
+        let mut payload =
+            Vec::with_capacity(entries.len() * (KEY_BYTES + E::BYTES[usize::from(version) - 1]));
         for (partition, entry) in entries.iter() {
             payload.put_slice(&partition.topic.to_bytes());
             payload.put_u32(partition.partition.get());
-            entry.encode(&mut payload);
+            entry.encode(version, &mut payload);
         }
         drop(entries);
         if payload == *saved {
             return;
         }
-        match write_checkpoint_without_reserve(storage, &directory.join(E::FILE), E::KIND, VERSION, &payload)
+        match write_checkpoint_without_reserve(storage, &directory.join(E::FILE), E::KIND, version, &payload)
         {
             Ok(()) => *saved = payload,
             // A full disk has its own warning, and the next call retries.
@@ -120,6 +127,8 @@ mod tests {
         let offset = Offset::new(1 << 40);
         let epoch = LeaderEpoch::new(3);
         assert_round_trip(LastAppend { end: offset, epoch, at_ms: -1 });
-        assert_round_trip(StoredWatermark { offset, epoch });
+        for matched_in in [None, Some(LeaderEpoch::ZERO), Some(epoch)] {
+            assert_round_trip(StoredWatermark { offset, epoch, matched_in });
+        }
     }
 }

@@ -27,6 +27,16 @@ pub struct Usage {
     pub has_failed: bool,
 }
 
+/// How suitable a disk is for new replicas, the best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(super) enum Fullness {
+    #[default]
+    HasRoom,
+    /// Self-healing moves replicas off it.
+    AboveLimit,
+    RejectsWrites,
+}
+
 /// Free bytes on a directory's disk. If the query fails, the next write detects the broken disk.
 fn free_bytes(directory: &Directory) -> u64 {
     query_free_bytes(directory).unwrap_or(u64::MAX)
@@ -132,6 +142,20 @@ impl Directories {
                 "the disk is full: writes are refused until log.dir.free.bytes.min are free. Delete records (vltava topics \
                  delete-records) or topics, shorten retention.ms, or enlarge the disk"
             );
+        }
+    }
+
+    /// Finds the disks that new replicas should avoid. Queries the disks.
+    pub fn measure_fullness(&self, max_percent: u32) {
+        for id in self.working() {
+            let Ok(FileSystemSpace { used_bytes, free_bytes, .. }) = self.space(id) else { continue };
+            *lock(&self.get(id).fullness) = if !self.is_enough(free_bytes) {
+                Fullness::RejectsWrites
+            } else if used_bytes > used_bytes.saturating_add(free_bytes) / 100 * u64::from(max_percent) {
+                Fullness::AboveLimit
+            } else {
+                Fullness::HasRoom
+            };
         }
     }
 

@@ -15,7 +15,12 @@ impl Directories {
         let found: Vec<_> = placed.iter().collect();
         for (partition, found_in) in found {
             let Some(state) = image.partition(partition) else { continue };
-            let Some(recorded) = state.directory_of(node).filter(|id| *id != found_in) else { continue };
+            // A missing directory that has returned may have the only copy.
+            let returned = state.missing_directory_of(node).map(|missing| missing.directory);
+            let returned = returned.filter(|id| *id == found_in || stale.contains(&(*id, partition)));
+            let Some(recorded) = returned.or(state.directory_of(node)).filter(|id| *id != found_in) else {
+                continue;
+            };
             let is_present = self.all.contains_key(&recorded);
             if stale.remove(&(recorded, partition)) || (is_present && state.emptied.contains(&node)) {
                 placed.insert(partition, recorded);

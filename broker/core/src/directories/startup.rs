@@ -17,7 +17,7 @@ use super::damage::discard_journal;
 use super::partition_checkpoint::PartitionCheckpoint;
 use super::recovery_points::{RecoveryPoints, SharedRecoveryPoints};
 use super::synced_offsets::{DirectoryObserver, SyncedOffsets};
-use super::{Directories, Directory};
+use super::{Directories, Directory, broker_epoch};
 
 /// Why a broker can't use its directories.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +37,8 @@ pub struct OpenInput<'a> {
     /// The storage, and the pool of the logs' open files.
     pub files: FilePool,
     pub paths: &'a [PathBuf],
+    /// Those of `paths` whose volumes are not mounted. They are offline, and nothing is written there.
+    pub unmounted: &'a [PathBuf],
     pub node: NodeId,
     /// `cluster.id`, if pinned.
     pub cluster: Option<ClusterId>,
@@ -55,11 +57,13 @@ impl Directories {
         let (failed, _) = watch::channel(BTreeSet::new());
         let mut directories = Self {
             all: BTreeMap::new(),
-            unusable: Vec::new(),
+            unusable: input.unmounted.to_vec(),
             placed: Mutex::default(),
             stale_copies: Mutex::default(),
             frames: Mutex::default(),
             removed: Mutex::default(),
+            unknown: Mutex::default(),
+            storing_epoch: Mutex::default(),
             failed,
             tails: TailBudget::new(input.tail_bytes),
             indexes: IndexCache::new(input.index_cache_bytes),
@@ -69,7 +73,7 @@ impl Directories {
         };
         let mut refused = Vec::new();
         let storage = input.files.storage();
-        for path in input.paths {
+        for path in input.paths.iter().filter(|path| !input.unmounted.contains(path)) {
             let fresh = DirectoryId::new(rand::random());
             match LogDirectory::open(storage.clone(), path, input.node, input.cluster, fresh) {
                 Ok(handle) => match directories.add(input, &storage, handle) {
@@ -100,6 +104,7 @@ impl Directories {
             return Err(OpenError::NoneWorks(refused.join("; ")));
         }
         directories.cluster()?;
+        directories.list_unknown();
         Ok(directories)
     }
 
@@ -157,6 +162,9 @@ impl Directories {
             }),
             appends: PartitionCheckpoint::read(&**storage, &path),
             watermarks: PartitionCheckpoint::read(&**storage, &path),
+            epoch_at_start: broker_epoch::read(&**storage, &path),
+            stored_epoch: Mutex::default(),
+            fullness: Mutex::default(),
             path,
             storage: storage.clone(),
             clean_epoch: handle.clean_shutdown_epoch(),

@@ -31,6 +31,7 @@ fn open_all(storage: &MemoryStorage, paths: &[PathBuf]) -> Directories {
     let input = OpenInput {
         files: FilePool::new(Arc::new(storage.clone()), 100, std::thread::sleep),
         paths,
+        unmounted: &[],
         node: NodeId::new(1),
         cluster: Some(ClusterId::new(5)),
         journal_file_bytes: 1 << 16,

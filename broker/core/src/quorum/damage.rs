@@ -1,4 +1,4 @@
-//! Reports damaged and recreated replicas to the active controller until committed metadata confirm the
+//! Reports damaged, recreated and halted replicas to the active controller until committed metadata confirm the
 //! report.
 
 use std::sync::Arc;
@@ -23,8 +23,13 @@ pub async fn run(state: Arc<BrokerState>) {
     loop {
         published.borrow_and_update();
         let mut reports = state.damages.pending(state.node_id, &state.image());
+        reports.extend(state.halted.reports(&state.image()));
+        // A request names each partition once, and its damage comes first.
+        reports.sort_by_key(|report| report.partition);
+        reports.dedup_by_key(|report| report.partition);
         if reports.is_empty() {
             tokio::select! {
+                () = state.halted.changed() => {}
                 () = state.damages.changed() => {}
                 changed = published.changed() => if changed.is_err() { return },
             }

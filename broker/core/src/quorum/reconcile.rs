@@ -164,6 +164,7 @@ impl Reconciler {
         // Until every shard has opened its logs, the journal may have the only copy of their records.
         let assigned = self.reconcile(&all).await?;
         self.state.directories.remove_strays(&self.image, self.state.node_id).await;
+        self.state.lost_replicas.find(&self.image, self.state.node_id, |of| self.state.directories.of(of));
         self.state.apply_limits(&self.image);
         let state = self.state.clone();
         let image = self.image.clone();
@@ -172,6 +173,8 @@ impl Reconciler {
             // This comes first, or the journals would remove the files that the previous process has added.
             state.directories.limit_journals(state.limits().journal_bytes);
             state.directories.replay_done();
+            // The heartbeat that unfences this broker then reports it.
+            state.store_epoch(&image);
         });
         finishing.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         self.publish(&all);

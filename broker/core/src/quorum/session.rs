@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
-use vltava_metadata::METADATA_VERSION;
+use vltava_metadata::{METADATA_VERSION, stored_epochs_to_proto};
 use vltava_model::{Backoff, BrokerEpoch, ClusterId, ErrorCode, Level, LevelRange, MetadataOffset, NodeId};
 use vltava_proto::status;
 use vltava_proto::v1::controller_client::ControllerClient;
@@ -22,6 +22,7 @@ use vltava_proto::v1::{
 };
 use vltava_storage::hang_detection::{DiskStatus, HangDetector};
 
+use super::duplicates;
 use super::locate::{ActiveController, Locator};
 use super::reconcile::FeedEvent;
 use super::round_trips::RoundTrips;
@@ -37,6 +38,9 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// How often a decommissioned broker retries its registration.
 const REJECTED_BACKOFF: Duration = Duration::from_secs(5);
+
+/// Carries the address of the registered broker with a refusal, within this process.
+const REGISTERED_ADDRESS: &str = "registered-address";
 
 /// How long opening a session may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,6 +82,13 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
                     }
                     if let Some((reason, why)) = fatal_error(&status) {
                         (state.options.fatal)(reason, why);
+                        return;
+                    }
+                    let registered_at =
+                        status.metadata().get(REGISTERED_ADDRESS).and_then(|it| it.to_str().ok());
+                    if let Some(address) = registered_at.filter(|address| !address.is_empty())
+                        && duplicates::yield_to_registered(&state, address).await
+                    {
                         return;
                     }
                     let detail = status::detail_of(&status);
@@ -184,7 +195,6 @@ async fn session(
         let first = next(&mut inbound, max_term).await?;
         match first {
             controller_message::Message::Registered(registered) => Ok((inbound, registered)),
-            controller_message::Message::Error(error) => Err(status::from_detail(error)),
             _ => Err(Status::internal("the controller did not answer the registration")),
         }
     };
@@ -293,7 +303,16 @@ async fn next(
             "the message is from a controller of an older term",
         ));
     }
-    message.message.ok_or_else(|| Status::internal("the controller sent a message of an unknown kind"))
+    match message.message {
+        Some(controller_message::Message::Error(error)) => {
+            let mut status = status::from_detail(error);
+            if let Ok(address) = message.registered_address.parse() {
+                status.metadata_mut().insert(REGISTERED_ADDRESS, address);
+            }
+            Err(status)
+        }
+        known => known.ok_or_else(|| Status::internal("the controller sent a message of an unknown kind")),
+    }
 }
 
 fn send(out: &mpsc::Sender<BrokerMessage>, message: broker_message::Message) -> Result<(), Status> {
@@ -319,6 +338,7 @@ fn registration(state: &BrokerState) -> RegisterBroker {
         // Controllers of release 0.1.0 read this field.
         features: [(METADATA_VERSION.to_owned(), Level::HIGHEST.get())].into(),
         levels: Some(LevelRange::SUPPORTED.into()),
+        stored_epochs: stored_epochs_to_proto(&state.directories.epochs_at_start()),
     }
 }
 
@@ -332,6 +352,7 @@ fn heartbeat(
     session_began: Instant,
     round_trips: &RoundTrips,
 ) -> broker_message::Message {
+    let epoch = state.broker_epoch();
     broker_message::Message::Heartbeat(Heartbeat {
         metadata_offset: state.image().offset().get(),
         wants_shutdown: *control.wants_shutdown.borrow(),
@@ -340,6 +361,8 @@ fn heartbeat(
         sent_ms: Some(elapsed_ms(session_began)),
         round_trip_ms: round_trips.shortest_ms(),
         unreachable_brokers: state.links.unreachable().into_iter().map(NodeId::get).collect(),
+        stored_broker_epoch: state.directories.has_stored_epoch(epoch).then_some(epoch.get()),
+        has_all_directories: state.directories.are_all_online(),
     })
 }
 
@@ -387,6 +410,9 @@ fn handle_message(
                 state.clock.update(state.node_id, &reply.clocks, state.image().brokers().count());
             }
             state.set_active(is_active);
+            if reply.has_duplicate {
+                state.registration.record_duplicate();
+            }
             if reply.may_shut_down {
                 control.may_shut_down.send_replace(true);
             }

@@ -272,6 +272,10 @@ pub enum Command {
     Isolated {
         partition: TopicPartition,
     },
+    /// Lets a halted follower discard the committed records that its leader lacks.
+    Release {
+        partition: TopicPartition,
+    },
     /// Deletes records below an offset, or below the high watermark.
     DeleteRecords {
         partition: TopicPartition,

@@ -167,6 +167,7 @@ pub fn partition_state(image: &PartitionImage) -> PartitionState {
             vltava_metadata::LeaderRecovery::Recovered => LeaderRecovery::Recovered,
             vltava_metadata::LeaderRecovery::Recovering => LeaderRecovery::Recovering,
         },
+        unclean_epoch: image.unclean_epoch,
     }
 }
 

@@ -413,6 +413,9 @@ impl Worker {
                 self.remove(&partitions);
                 let _ = done.send(());
             }
+            Command::Release { partition } => {
+                self.with_host(partition, |host, turn| host.step(turn, Event::Released, Payload::default()));
+            }
             Command::Isolated { partition } => {
                 self.with_host(partition, |host, turn| host.step(turn, Event::Isolated, Payload::default()));
             }

@@ -164,6 +164,8 @@ fn cluster_rows() -> Vec<Row> {
         row("Activity/CloseConnections", [cluster(Alter)], CloseConnectionsRequest { here: true, filter }),
         row("Condition/DescribeClients", [cluster(Describe)], DescribeClientsRequest::default()),
         row("Condition/DescribeBrokers", [cluster(Describe)], DescribeBrokersRequest::default()),
+        row("Condition/RepairBroker", [cluster(Alter)], RepairBrokerRequest::default()),
+        row("Condition/IdentifyProcess", [cluster(Operation::ClusterAction)], BrokerProcess::default()),
         row("Admin/ElectLeaders", [cluster(Alter)], ElectLeadersRequest::default()),
         row("Admin/ReassignPartitions", [cluster(Alter)], ReassignPartitionsRequest::default()),
         row("Admin/DescribeHealing", [cluster(Describe)], DescribeHealingRequest::default()),

@@ -2,7 +2,8 @@
 
 mod decommission;
 mod drain;
-mod move_replica;
+pub mod move_replica;
+mod repairs;
 mod show;
 mod unregister;
 
@@ -54,6 +55,12 @@ replica can.")]
     MoveReplica(move_replica::MoveReplicaArgs),
     /// Remove the registration of an empty broker that is permanently gone
     Unregister(unregister::UnregisterArgs),
+    /// Let a broker report that it is ready without the replicas that it has lost
+    WaiveRebuild(repairs::WaiveRebuildArgs),
+    /// Let halted replicas discard the committed records that their leader lacks
+    ReleaseReplica(repairs::ReleaseReplicaArgs),
+    /// Delete the replicas that a broker has set aside because the metadata does not know them
+    RemoveUnknownData(repairs::RemoveUnknownDataArgs),
 }
 
 impl BrokersArgs {
@@ -63,6 +70,11 @@ impl BrokersArgs {
             self.command,
             BrokersCommand::Drain(_) | BrokersCommand::Decommission(_) | BrokersCommand::MoveReplica(_)
         )
+    }
+
+    /// Whether it may wait for an answer on the terminal, or for large files to be deleted.
+    pub const fn deletes_data(&self) -> bool {
+        matches!(self.command, BrokersCommand::RemoveUnknownData(_))
     }
 }
 
@@ -109,5 +121,8 @@ pub async fn run(args: BrokersArgs, context: &Context) -> CliResult {
         BrokersCommand::Decommission(args) => decommission::run(args, context).await,
         BrokersCommand::MoveReplica(args) => move_replica::run(args, context).await,
         BrokersCommand::Unregister(args) => unregister::run(args, context).await,
+        BrokersCommand::WaiveRebuild(args) => repairs::waive_rebuild(args, context).await,
+        BrokersCommand::ReleaseReplica(args) => repairs::release_replica(args, context).await,
+        BrokersCommand::RemoveUnknownData(args) => repairs::remove_unknown_data(args, context).await,
     }
 }

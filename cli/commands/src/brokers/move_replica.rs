@@ -66,12 +66,12 @@ pub struct MoveReplicaArgs {
 
 /// The selected replicas and their target, which is also the command's output.
 #[derive(Serialize, Debug)]
-struct ReplicaMoveJob {
-    broker: u32,
-    topic: String,
-    partitions: BTreeSet<u32>,
-    path: String,
-    done: bool,
+pub struct ReplicaMoveJob {
+    pub broker: u32,
+    pub topic: String,
+    pub partitions: BTreeSet<u32>,
+    pub path: String,
+    pub done: bool,
 }
 
 #[derive(Default, PartialEq, Eq, Debug)]
@@ -98,7 +98,7 @@ pub async fn run(args: MoveReplicaArgs, context: &Context) -> CliResult {
         if args.no_wait {
             eprint!("{next_commands}");
         } else {
-            job.wait(&admin, context.timeout.unwrap_or(BROKER_TIMEOUT), &next_commands).await?;
+            job.wait(&admin, context, &next_commands).await?;
             job.done = true;
         }
     }
@@ -162,7 +162,7 @@ impl ReplicaMoveJob {
         Ok(Self { broker, topic: args.topic.clone(), partitions, path: target.path.clone(), done: false })
     }
 
-    async fn start(&self, admin: &Admin) -> CliResult {
+    pub async fn start(&self, admin: &Admin) -> CliResult {
         let moves = self.partitions.iter().map(|partition| LogDirMove {
             topic: self.topic.clone(),
             partition: *partition,
@@ -194,7 +194,8 @@ impl ReplicaMoveJob {
         })
     }
 
-    async fn wait(&self, admin: &Admin, timeout: Duration, next_commands: &NextCommands) -> CliResult {
+    pub async fn wait(&self, admin: &Admin, context: &Context, next_commands: &NextCommands) -> CliResult {
+        let timeout = context.timeout.unwrap_or(BROKER_TIMEOUT);
         let mut notice = InterruptionNotice::default();
         notice.set(next_commands);
         let mut line = ProgressLine::new();

@@ -34,6 +34,8 @@ pub struct ImageView {
     #[serde(flatten)]
     mirrors: MirrorsView,
     healing: HealingRecordView,
+    /// The ids of removed topics whose replicas some broker may still have.
+    removed_topics: Vec<String>,
 }
 
 /// A SCRAM credential without its keys.
@@ -121,6 +123,7 @@ impl From<&Image> for ImageView {
             tiers: image.into(),
             mirrors: image.into(),
             healing: image.healing().into(),
+            removed_topics: image.removed_topics().iter().map(|(_, id)| id.to_string()).collect(),
         }
     }
 }
@@ -208,6 +211,9 @@ impl ImageView {
         if !self.quotas.is_empty() {
             text.push('\n');
             text.push_str(&quotas::table(&self.quotas));
+        }
+        if !self.removed_topics.is_empty() {
+            text.push_str(&format!("\nRemoved topics: {}\n", self.removed_topics.join(", ")));
         }
         text + &self.tiers.text() + &self.mirrors.text() + &self.healing.text()
     }
@@ -297,6 +303,7 @@ mod tests {
             Record::Mirror(_) | Record::MirrorRemoved(_) => "mirrors",
             Record::MirroredTopic(_) => "mirrored_topics",
             Record::Healing(_) => "healing",
+            Record::RemovedTopic(_) | Record::RemovalsConfirmed(_) => "removed_topics",
             // Secrets are never printed.
             Record::LoginSecret(_) => return None,
         })
@@ -320,6 +327,8 @@ mod tests {
             v1::MirroredTopicRecord { topic_id: id, mirror: "east".into(), state, ..Default::default() };
         let absence = v1::BrokerAbsence { node_id: 4711, ..Default::default() };
         let healing = v1::HealingRecord { absences: vec![absence], ..Default::default() };
+        let removed =
+            v1::RemovedTopicRecord { topic_id: Bytes::from_static(&[0xcd; 16]), metadata_offset: 1 };
         let first =
             [record::level(Level::HIGHEST), MetadataRecord { record: Some(Record::Partition(partition)) }];
         let mut image = Image::empty().replayed(MetadataOffset::new(0), &first).unwrap();
@@ -330,6 +339,7 @@ mod tests {
             (Record::Mirror(mirror), "east"),
             (Record::MirroredTopic(mirrored), "following"),
             (Record::Healing(healing), "4711"),
+            (Record::RemovedTopic(removed), "cdcdcdcd"),
         ] {
             let field = field_of(&record).unwrap();
             image = image.replayed(image.offset(), &[MetadataRecord { record: Some(record) }]).unwrap();

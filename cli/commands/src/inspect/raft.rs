@@ -247,6 +247,8 @@ fn kind(record: &MetadataRecord) -> &'static str {
         Some(Record::MirrorRemoved(_)) => "mirror removed",
         Some(Record::MirroredTopic(_)) => "mirrored topic",
         Some(Record::Healing(_)) => "healing",
+        Some(Record::RemovedTopic(_)) => "removed topic",
+        Some(Record::RemovalsConfirmed(_)) => "removals confirmed",
     }
 }
 

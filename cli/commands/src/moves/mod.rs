@@ -14,9 +14,11 @@
 //! | `reassignments` | describes and cancels moves that are under way |
 //! | `watch` | waits until all partitions have moved |
 //! | `copy_progress` | how much is copied, and how long the rest takes |
+//! | `directories` | evens out each broker's log directories |
 //! | `interruption` | what an interrupted command prints |
 
 pub mod copy_progress;
+pub mod directories;
 pub mod interruption;
 pub mod plan;
 pub mod plan_file;

@@ -307,6 +307,7 @@ mod tests {
                         what: "0.log: damaged at byte 7".into(),
                         was_eligible: true,
                     }],
+                    missing_directories: Vec::new(),
                 },
                 PartitionDescription {
                     metadata: Some(metadata(0, Some(2))),
@@ -314,6 +315,7 @@ mod tests {
                     remote_log: None,
                     high_watermark: Some(10),
                     damaged_replicas: Vec::new(),
+                    missing_directories: Vec::new(),
                 },
             ],
             error: None,

@@ -206,7 +206,11 @@ async fn list(args: &ReassignArgs, context: &Context) -> CliResult {
                 .map(|(broker, size)| Some(copied.of(&name, *broker)?.min(*size)))
                 .sum(),
             bytes_to_copy: copies.iter().map(|(_, size)| size).sum(),
-            waits_for: reassignments::obstacles(it).collect::<BTreeSet<_>>().into_iter().collect(),
+            waits_for: reassignments::obstacles(it)
+                .chain(vltava_health::moves::lagging(it))
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .collect(),
             repair: repair_name(it),
             topic: name.0,
             partition: name.1,

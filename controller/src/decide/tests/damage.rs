@@ -33,7 +33,7 @@ fn submit(cluster: &mut Cluster, request: &ReportReplicasRequest) -> ReportRepli
     cluster.commit(decision)
 }
 
-fn report_ok(cluster: &mut Cluster, node: u32, topic: TopicId, condition: ReplicaCondition) {
+pub(super) fn report_ok(cluster: &mut Cluster, node: u32, topic: TopicId, condition: ReplicaCondition) {
     let request = report(cluster, node, topic, condition);
     let response = submit(cluster, &request);
     assert_eq!(response.results[0].error, None);

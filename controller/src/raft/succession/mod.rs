@@ -15,7 +15,9 @@ use vltava_proto::levels;
 use vltava_proto::v1::{EndedRepair, RepairKind};
 use vltava_raft_store::{VoterId, VoterNode};
 
-use self::plan::{SuccessionInput, SuccessionStep, VoteClaimant, VoterSightings, VoterSuccession};
+use self::plan::{
+    SuccessionInput, SuccessionObstacle, SuccessionStep, VoteClaimant, VoterSightings, VoterSuccession,
+};
 use super::addresses;
 use super::membership::{Members, has_caught_up, incoming_successor};
 use crate::active_term::ActiveTerm;
@@ -57,6 +59,7 @@ impl SuccessionInbox {
 pub(crate) async fn run(members: &Members, queue: &Queue, active_term: &ActiveTerm, timing: &Timing) {
     // It is from an earlier term.
     members.take_inbox();
+    members.set_renewals(BTreeSet::new());
     let mut task = SuccessionTask { members, queue, active_term, timing, seen: VoterSightings::default() };
     loop {
         task.read_inbox();
@@ -179,6 +182,8 @@ impl SuccessionTask<'_> {
         self.active_term
             .healing
             .set_voter_repairs(successions.iter().map(VoterSuccession::to_repair).collect());
+        let renewing = successions.iter().filter(|it| it.step == Err(SuccessionObstacle::Renewing));
+        self.members.set_renewals(renewing.map(|it| it.new).collect());
         let abandoned = plan::abandoned_observers(&input, &self.seen);
         if !abandoned.is_empty() {
             self.members.change(ChangeMembers::RemoveNodes(abandoned.clone()), true).await?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use vltava_healing::repair_subject;
 use vltava_model::DirectoryId;
 use vltava_model::configs::HealingMode;
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_proto::v1::{Repair, RepairKind, RepairState, RetiredVoter};
 use vltava_raft_store::VoterId;
 
@@ -76,6 +77,8 @@ pub(super) enum SuccessionObstacle {
     /// This directory is live too.
     SecondProcess(VoterId),
     FormerVoter,
+    /// It is a directory whose vote was given to another, and has been told to take a new identity.
+    Renewing,
     RemovedByAdministrator,
     Unreachable,
     IncompatibleRelease,
@@ -123,7 +126,11 @@ fn next_step(
     let is_trusted = claimant.claim.is_authenticated || claimant.answers_at.contains(&input.voters[&old]);
     let live = input.voters.keys().filter(|id| **id != old && seen.live_voters.contains(*id)).count();
     let remaining = (claimant.since + silence).saturating_sub(input.now);
-    if retirement_of(&input.retired, new).is_some() || (claimant.has_voted && !is_chosen) {
+    let own_retirement = retirement_of(&input.retired, new);
+    let has_returned = matches!(own_retirement, Some(VoterRetirement::SucceededBy(_)))
+        && !seeded(SeededBug::BarsReturnedVolume);
+    // A returned directory meets the conditions of an empty one before it gives up its state.
+    if !has_returned && (own_retirement.is_some() || (claimant.has_voted && !is_chosen)) {
         Err(SuccessionObstacle::FormerVoter)
     } else if retirement == Some(VoterRetirement::Removed) {
         Err(SuccessionObstacle::RemovedByAdministrator)
@@ -137,6 +144,8 @@ fn next_step(
         Err(SuccessionObstacle::NoMajority)
     } else if input.mode != HealingMode::On {
         Err(SuccessionObstacle::OnlyAdvised)
+    } else if has_returned {
+        Err(SuccessionObstacle::Renewing)
     } else if !input.observers.contains(&new) {
         Ok(SuccessionStep::Admit)
     } else if !input.caught_up.contains(&new) {
@@ -207,8 +216,14 @@ impl VoterSuccession {
             SuccessionObstacle::FormerVoter => (
                 RepairState::Unsafe,
                 format!(
-                    "Controller {node} runs with directory {new}, which was replaced or removed. Stop it, and \
-                     start it with its current metadata directory or an empty one."
+                    "Controller {node} runs with directory {new}, which has lost its vote to directory {old}. Start it \
+                     with that directory if it still exists. {commands}"
+                ),
+            ),
+            SuccessionObstacle::Renewing => (
+                RepairState::Running,
+                format!(
+                    "Controller {node} is back with its former directory {new}, and starts over like an empty one."
                 ),
             ),
             SuccessionObstacle::RemovedByAdministrator => (

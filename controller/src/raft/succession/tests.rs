@@ -138,6 +138,19 @@ fn removed_and_former_voters_get_no_vote() {
 }
 
 #[test]
+fn a_directory_that_was_succeeded_starts_over_once_it_could_succeed_like_an_empty_one() {
+    let mut case = SuccessionCase::due();
+    case.input.retired.clear();
+    update(&mut case.input.retired, NEW, Some(VoterRetirement::SucceededBy(OLD)));
+    case.claimant().has_voted = true;
+    assert_eq!(case.step(), Err(Obstacle::Renewing));
+    case.input.mode = HealingMode::Advise;
+    assert_eq!(case.step(), Err(Obstacle::OnlyAdvised));
+    case.seen.voters_heard_at.insert(OLD, at(20));
+    assert_eq!(case.step(), Err(Obstacle::SecondProcess(OLD)));
+}
+
+#[test]
 fn only_silent_observers_with_the_id_of_a_voter_are_dropped() {
     let mut case = SuccessionCase::due();
     case.input.observers.extend([RIVAL, VoterId::new(4, 40)]);

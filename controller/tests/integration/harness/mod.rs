@@ -260,6 +260,7 @@ impl Cluster {
             listener_access,
             dialer,
             first_user,
+            on_duplicate: fatal.clone(),
             condition: None,
             diagnostics: Arc::new(|_| String::new()),
             fatal,

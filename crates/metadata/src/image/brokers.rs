@@ -1,5 +1,6 @@
 //! Registered brokers: addresses, fencing, controlled shutdown.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -66,6 +67,29 @@ pub struct BrokerImage {
     /// Log directories that have not failed.
     pub directories: Vec<DirectoryId>,
     pub state: BrokerState,
+    /// The latest epoch that each directory is known to have stored, also those that are offline now.
+    pub stored_epochs: BTreeMap<DirectoryId, BrokerEpoch>,
+    /// The directories that named an older epoch in this registration.
+    pub reverted_directories: Vec<DirectoryId>,
+}
+
+pub fn stored_epochs_to_proto(epochs: &BTreeMap<DirectoryId, BrokerEpoch>) -> Vec<v1::StoredEpoch> {
+    let entry = |(id, epoch): (&DirectoryId, &BrokerEpoch)| v1::StoredEpoch {
+        directory_id: id.to_wire(),
+        broker_epoch: epoch.get(),
+    };
+    epochs.iter().map(entry).collect()
+}
+
+/// Fails for a malformed directory id.
+pub fn stored_epochs_from_proto(
+    epochs: &[v1::StoredEpoch],
+) -> Result<BTreeMap<DirectoryId, BrokerEpoch>, RecordError> {
+    epochs.iter().map(|it| Ok((directory_id(&it.directory_id)?, BrokerEpoch::new(it.broker_epoch)))).collect()
+}
+
+fn directory_id(bytes: &[u8]) -> Result<DirectoryId, RecordError> {
+    identity(bytes, "directory id", DirectoryId::from_slice)
 }
 
 impl BrokerImage {
@@ -88,15 +112,14 @@ impl BrokerImage {
             rack: self.rack.clone(),
             directories: self.directories.iter().map(|id| id.to_wire()).collect(),
             state: self.state.to_proto().into(),
+            stored_epochs: stored_epochs_to_proto(&self.stored_epochs),
+            reverted_directories: self.reverted_directories.iter().map(|id| id.to_wire()).collect(),
         }
     }
 
     pub fn from_record(record: &BrokerRecord) -> Result<Self, RecordError> {
-        let directories = record
-            .directories
-            .iter()
-            .map(|bytes| identity(bytes, "directory id", DirectoryId::from_slice))
-            .collect::<Result<_, _>>()?;
+        let directories = record.directories.iter().map(|id| directory_id(id)).collect::<Result<_, _>>()?;
+        let reverted = record.reverted_directories.iter().map(|id| directory_id(id));
         Ok(Self {
             node_id: NodeId::new(record.node_id),
             broker_epoch: BrokerEpoch::new(record.broker_epoch),
@@ -105,6 +128,8 @@ impl BrokerImage {
             rack: record.rack.clone(),
             directories,
             state: BrokerState::from_number(record.state).ok_or(RecordError::Malformed("broker state"))?,
+            stored_epochs: stored_epochs_from_proto(&record.stored_epochs)?,
+            reverted_directories: reverted.collect::<Result<_, _>>()?,
         })
     }
 }

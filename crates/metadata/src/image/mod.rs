@@ -16,6 +16,7 @@ mod log_cuts;
 mod mirrors;
 mod partitions;
 mod producer_ids;
+mod removed_topics;
 mod tiers;
 mod topics;
 
@@ -28,7 +29,9 @@ use crate::delta::Delta;
 use crate::error::{RecordError, ReplayError};
 
 pub use access::AccessImage;
-pub use brokers::{BrokerImage, BrokerState, BrokersImage, Endpoint};
+pub use brokers::{
+    BrokerImage, BrokerState, BrokersImage, Endpoint, stored_epochs_from_proto, stored_epochs_to_proto,
+};
 pub use cluster::ClusterImage;
 pub use configs::{ConfigTarget, ConfigsImage};
 pub use deletion::{Deletion, FormerName};
@@ -36,8 +39,9 @@ pub use features::{FeaturesImage, METADATA_VERSION};
 pub use index::ReplicaIndex;
 pub use log_cuts::{LogCut, LogCuts};
 pub use mirrors::{Mirror, MirroredTopic, MirrorsImage, MissedRange};
-pub use partitions::{DamagedReplica, LeaderRecovery, PartitionImage};
+pub use partitions::{DamagedReplica, LeaderRecovery, MissingDirectory, PartitionImage};
 pub use producer_ids::ProducerIdsImage;
+pub use removed_topics::RemovedTopics;
 pub use tiers::{RecordedStore, RecordedTier, TiersImage};
 pub use topics::{TopicImage, TopicSet, TopicsImage, UnfinishedTopic};
 
@@ -64,6 +68,7 @@ vltava_model::send_and_sync! {
         pub(crate) tiers: TiersImage,
         pub(crate) mirrors: MirrorsImage,
         pub(crate) healing: healing::HealingImage,
+        pub(crate) removed_topics: RemovedTopics,
         /// Readers keep an index of it, and compare the pointer to see whether that is still valid.
         pub(crate) access: Arc<AccessImage>,
     }
@@ -78,6 +83,10 @@ impl Image {
     /// How many records were applied: the base that the next records must have.
     pub fn offset(&self) -> MetadataOffset {
         self.offset
+    }
+
+    pub fn removed_topics(&self) -> &RemovedTopics {
+        &self.removed_topics
     }
 
     /// Applies records that follow at `base`, all or none: after an error the image is unchanged.
@@ -147,10 +156,22 @@ impl Image {
                 let id = convert::identity(&record.topic_id, "topic id", TopicId::from_slice)?;
                 self.tiers.forget(id);
                 self.mirrors.forget(id);
+                if self.level() >= Level::REMOVED_TOPICS {
+                    self.removed_topics.insert(self.offset, id);
+                }
                 // The configs under the name of a deleted topic are another topic's.
                 if let Some(topic) = self.topics.replay_removed(record)?.filter(|topic| !topic.is_deleted()) {
                     self.configs.forget(&ConfigTarget::Topic(topic.name.clone()));
                 }
+                Ok(())
+            }
+            Record::RemovedTopic(record) => {
+                let id = convert::identity(&record.topic_id, "topic id", TopicId::from_slice)?;
+                self.removed_topics_mut()?.insert(MetadataOffset::new(record.metadata_offset), id);
+                Ok(())
+            }
+            Record::RemovalsConfirmed(record) => {
+                self.removed_topics_mut()?.forget_before(MetadataOffset::new(record.metadata_offset));
                 Ok(())
             }
             Record::TopicState(record) => self.replay_topic_state(record, source),
@@ -239,6 +260,18 @@ impl Image {
             Some(_) => {}
         }
         Ok(())
+    }
+
+    fn removed_topics_mut(&mut self) -> Result<&mut RemovedTopics, RecordError> {
+        let level = self.level();
+        if level < Level::REMOVED_TOPICS {
+            return Err(RecordError::TooEarly {
+                what: "a removed topic's id",
+                needs: Level::REMOVED_TOPICS,
+                level,
+            });
+        }
+        Ok(&mut self.removed_topics)
     }
 
     fn tiers_mut(&mut self) -> Result<&mut TiersImage, RecordError> {

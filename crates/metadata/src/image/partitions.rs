@@ -31,6 +31,15 @@ pub struct DamagedReplica {
     pub was_eligible: bool,
 }
 
+/// The former log directory of a replica that has started empty while its partition had no leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MissingDirectory {
+    pub node: NodeId,
+    pub directory: DirectoryId,
+    /// Whether the replica was in the ELR. Otherwise it was the last leader, and may lack records.
+    pub was_eligible: bool,
+}
+
 /// A partition's state.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PartitionImage {
@@ -63,6 +72,10 @@ pub struct PartitionImage {
     pub repair: Option<v1::RepairKind>,
     /// Whether an administrator chose fewer racks than were available.
     pub has_pinned_racks: bool,
+    /// The leader epoch of the latest unclean election since feature level 6.
+    pub unclean_epoch: Option<LeaderEpoch>,
+    /// Empty while there is a leader.
+    pub missing_directories: Vec<MissingDirectory>,
 }
 
 impl PartitionImage {
@@ -106,6 +119,11 @@ impl PartitionImage {
         self.directories.get(position).copied().flatten()
     }
 
+    /// The directory in which a broker had this partition's records before it started the replica empty.
+    pub fn missing_directory_of(&self, node: NodeId) -> Option<MissingDirectory> {
+        self.missing_directories.iter().find(|missing| missing.node == node).copied()
+    }
+
     /// The first replica. [`crate::Image::preferred_leader`] also considers `leader.preferred.racks`.
     ///
     /// During an automatic move it is the first in-sync replica that stays, so that a drain need not wait for the copy.
@@ -137,6 +155,8 @@ impl PartitionImage {
             emptied_replicas: raw_nodes(&self.emptied),
             repair: self.repair.unwrap_or_default().into(),
             has_pinned_racks: self.has_pinned_racks,
+            unclean_epoch: self.unclean_epoch.map(LeaderEpoch::get),
+            missing_directories: self.missing_directories.iter().map(MissingDirectory::to_proto).collect(),
         }
     }
 
@@ -160,6 +180,9 @@ impl PartitionImage {
             emptied: nodes(&record.emptied_replicas),
             repair: Some(record.repair()).filter(|kind| *kind != v1::RepairKind::Unspecified),
             has_pinned_racks: record.has_pinned_racks,
+            unclean_epoch: record.unclean_epoch.map(LeaderEpoch::new),
+            missing_directories: (record.missing_directories.iter().map(MissingDirectory::from_proto))
+                .collect::<Result<_, _>>()?,
         };
         match image.contradiction() {
             Some(why) => Err(RecordError::Partition { of: of.to_string(), why }),
@@ -256,6 +279,24 @@ impl DamagedReplica {
             what: damaged.what.as_str().into(),
             was_eligible: damaged.was_eligible,
         }
+    }
+}
+
+impl MissingDirectory {
+    pub fn to_proto(&self) -> v1::MissingDirectory {
+        v1::MissingDirectory {
+            broker_id: self.node.get(),
+            directory_id: self.directory.to_wire(),
+            was_eligible: self.was_eligible,
+        }
+    }
+
+    fn from_proto(missing: &v1::MissingDirectory) -> Result<Self, RecordError> {
+        Ok(Self {
+            node: NodeId::new(missing.broker_id),
+            directory: identity(&missing.directory_id, "directory id", DirectoryId::from_slice)?,
+            was_eligible: missing.was_eligible,
+        })
     }
 }
 

@@ -155,4 +155,8 @@ bugs! {
     AcceptsStaleMarkers "transactions" LosesData "a delayed marker ends the producer's next transaction"
     ReportsStaleWatermark "reads" LosesData "a new leader reports a high watermark below committed records as the end"
     IgnoresLostFirstSegment "damage" LosesData "a replica without its first segment counts as intact"
+    ReadyWithoutReplicas "machines" LosesData "a replaced machine is ready before it has copied its replicas"
+    BarsReturnedVolume "machines" Stalls "a volume whose vote an empty mount point took never gets it back"
+    ResumesLeadership "machines" LosesData "a restarted or cloned controller leads its old term without an election"
+    TrustsRevertedDisk "machines" LosesData "the replicas of a reverted disk stay eligible, and followers truncate to match them"
 }

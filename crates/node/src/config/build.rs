@@ -223,7 +223,7 @@ impl ConfigBuilder {
         let voters = self.voters(node_id, roles, &advertised, &mut warnings);
         let security = self.security(&listeners, &protocols, &mut warnings);
         let console = self.console(&listeners, &security, &mut warnings);
-        let storage = self.storage();
+        let storage = self.storage(&mut warnings);
         let controller = self.controller();
         let broker = self.broker();
         let groups = self.groups();
@@ -298,7 +298,7 @@ impl ConfigBuilder {
         }
     }
 
-    fn storage(&mut self) -> StorageConfig {
+    fn storage(&mut self, warnings: &mut Vec<String>) -> StorageConfig {
         let mut log_dirs: Vec<PathBuf> = Vec::new();
         for dir in self.list("log.dirs") {
             let dir = resolve(&self.base, &dir);
@@ -317,8 +317,19 @@ impl ConfigBuilder {
             let problem = format!("{} is one of `log.dirs`", metadata_dir.display());
             self.reject("metadata.log.dir", problem, "give the metadata a directory of its own");
         }
+        let mount_points: Vec<_> =
+            self.list("mount.points").iter().map(|path| resolve(&self.base, path)).collect();
+        for point in &mount_points {
+            if !log_dirs.iter().chain([&metadata_dir]).any(|dir| dir.starts_with(point)) {
+                warnings.push(format!(
+                    "`mount.points` names {}, but none of `log.dirs` and `metadata.log.dir` is below it",
+                    point.display()
+                ));
+            }
+        }
         StorageConfig {
             log_dirs,
+            mount_points,
             mirror_sources_dir: self.path("mirror.sources.dir"),
             metadata_dir,
             metadata_engine: match self.text("metadata.log.engine").as_deref() {

@@ -172,6 +172,8 @@ pub struct StorageConfig {
     pub log_dirs: Vec<PathBuf>,
     /// `metadata.log.dir`.
     pub metadata_dir: PathBuf,
+    /// `mount.points`.
+    pub mount_points: Vec<PathBuf>,
     /// `mirror.sources.dir`.
     pub mirror_sources_dir: Option<PathBuf>,
     /// `metadata.log.engine`; `None` keeps the engine of an existing log.

@@ -50,6 +50,7 @@ fn state(leader: Option<u32>, leader_epoch: u32, partition_epoch: u32, isr: &[u3
         isr: isr.iter().copied().map(node).collect(),
         elr: Vec::new(),
         recovery: LeaderRecovery::Recovered,
+        unclean_epoch: None,
     }
 }
 

@@ -64,6 +64,7 @@ impl Controller {
             // register.
             elr: replicas.to_vec(),
             recovery: LeaderRecovery::Recovered,
+            unclean_epoch: None,
         };
         let metadata = Metadata { state, brokers: BTreeMap::new() };
         Self { versions: vec![Rc::new(metadata)], min_insync }

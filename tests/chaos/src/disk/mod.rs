@@ -194,6 +194,26 @@ impl Disk {
         Ok(())
     }
 
+    /// The directory of the latest snapshot, beside the disk.
+    pub fn snapshot_path(&self) -> PathBuf {
+        self.path.with_extension("snapshot")
+    }
+
+    /// Copies all files, including their unsynced data. No process may write meanwhile.
+    pub fn take_snapshot(&self) -> Fallible<()> {
+        let snapshot = self.snapshot_path();
+        if snapshot.exists() {
+            std::fs::remove_dir_all(&snapshot)?;
+        }
+        Ok(copy_durably(&self.path, &snapshot)?)
+    }
+
+    /// No file may be open.
+    pub fn revert_to_snapshot(&mut self) -> Fallible<()> {
+        self.wipe()?;
+        Ok(copy_durably(&self.snapshot_path(), &self.path)?)
+    }
+
     /// Flips a random synced bit in a file that `choose` accepts. No file may be open.
     pub fn flip_bit(
         &mut self,
@@ -270,6 +290,19 @@ impl LossyDisk {
             ended => Ok(ended?),
         }
     }
+}
+
+fn copy_durably(from: &Path, to: &Path) -> std::io::Result<()> {
+    if from.is_dir() {
+        std::fs::create_dir_all(to)?;
+        for entry in std::fs::read_dir(from)? {
+            let name = entry?.file_name();
+            copy_durably(&from.join(&name), &to.join(&name))?;
+        }
+    } else {
+        std::fs::write(to, std::fs::read(from)?)?;
+    }
+    std::fs::File::open(to)?.sync_all()
 }
 
 fn mount(path: &Path, shared: &SharedDiskState) -> Fallible<BackgroundSession> {

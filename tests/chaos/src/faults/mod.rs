@@ -10,6 +10,7 @@ mod files;
 mod half_open;
 mod kill;
 mod late_data;
+mod machines;
 mod partition;
 mod pause;
 mod power;
@@ -29,6 +30,7 @@ use self::files::{DamagedReplica, FileDamage, FileFault};
 use self::kill::{Kill, KillTarget};
 pub use self::late_data::CLIENT_SILENCE;
 use self::late_data::LateDataFault;
+use self::machines::{MachineFault, MachineFaultKind};
 use self::partition::{Partition, PartitionKind};
 use self::power::{PowerCut, PowerCutScope};
 use crate::Fallible;
@@ -57,6 +59,11 @@ pub trait Fault: Send {
     /// Returns `None` if there is no suitable target now.
     fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>>;
 
+    /// Takes the steps that are due, if it has several. Returns whether the fault can end before its time.
+    fn advance(&mut self, _: &mut Testbed) -> Fallible<bool> {
+        Ok(false)
+    }
+
     /// Ends the fault, so that the cluster can recover.
     fn heal(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<()>;
 }
@@ -72,6 +79,8 @@ pub struct FaultKind {
     pub needs_lossy_disk: bool,
     /// Whether it is injected only if named on the command line.
     pub is_on_demand: bool,
+    /// Whether it ends the active faults, and no other begins until it is over.
+    pub is_exclusive: bool,
     pub make: fn() -> Box<dyn Fault>,
 }
 
@@ -81,7 +90,15 @@ const fn kind(
     duration_ms: (u64, u64),
     make: fn() -> Box<dyn Fault>,
 ) -> FaultKind {
-    FaultKind { name, weight, duration_ms, needs_lossy_disk: false, is_on_demand: false, make }
+    FaultKind {
+        name,
+        weight,
+        duration_ms,
+        needs_lossy_disk: false,
+        is_on_demand: false,
+        is_exclusive: false,
+        make,
+    }
 }
 
 const fn disk_kind(
@@ -96,6 +113,11 @@ const fn disk_kind(
 /// On demand, so that the plans of runs without zones do not depend on these kinds.
 const fn zone_kind(name: &'static str, make: fn() -> Box<dyn Fault>) -> FaultKind {
     FaultKind { is_on_demand: true, ..kind(name, 15, (3_000, 12_000), make) }
+}
+
+/// It lasts until its steps are complete.
+const fn machine_kind(name: &'static str, make: fn() -> Box<dyn Fault>) -> FaultKind {
+    FaultKind { is_on_demand: true, is_exclusive: true, ..kind(name, 5, (600_000, 600_000), make) }
 }
 
 const fn on_demand(kind: FaultKind) -> FaultKind {
@@ -168,6 +190,10 @@ pub const KINDS: &[FaultKind] = &[
     on_demand(kind("lose-broker", 25, (10, 20), || Box::new(replace::BrokerLoss))),
     on_demand(kind("empty-voter", 15, (10, 3_000), || Box::new(replace::ReplaceController::default()))),
     on_demand(kind("long-absence", 10, (6_000, 14_000), || Box::new(Kill::new(KillTarget::Leader)))),
+    machine_kind("rollout", || Box::new(MachineFault::new(MachineFaultKind::Rollout))),
+    machine_kind("missing-volume", || Box::new(MachineFault::new(MachineFaultKind::MissingVolume))),
+    machine_kind("clone", || Box::new(MachineFault::new(MachineFaultKind::Clone))),
+    machine_kind("reverted-disk", || Box::new(MachineFault::new(MachineFaultKind::RevertedDisk))),
 ];
 
 /// Data that a node has lost and the cluster has not yet restored. The guarantees cover one such loss per

@@ -166,6 +166,7 @@ impl Process {
     /// Opens the directory, but no log.
     fn open_directory(storage: &MemoryStorage, setup: Setup) -> Result<Self, String> {
         let input = OpenInput {
+            unmounted: &[],
             files: FilePool::new(Arc::new(PreemptingDisk(storage.clone())), FILES_MAX, threads::pause),
             paths: &[PathBuf::from(DIR)],
             node: NodeId::new(1),

@@ -98,6 +98,7 @@ fn good_records() -> Vec<MetadataRecord> {
             rack: None,
             directories: vec![directory(node)],
             state: BrokerState::Active.into(),
+            ..BrokerRecord::default()
         })
     };
     let topic = TopicId::new(7);

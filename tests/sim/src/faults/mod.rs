@@ -10,6 +10,7 @@ mod damage;
 mod disk;
 mod disk_loss;
 mod links;
+mod machines;
 mod min_isr;
 mod operator;
 mod pause;
@@ -50,6 +51,9 @@ pub trait Fault {
     /// `None` if there is no suitable machine now.
     fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection>;
 
+    /// Takes its next step, if it has several.
+    fn tick(&mut self, _: &mut FaultContext<'_>) {}
+
     /// Undoes it when its time is over, so that the cluster can recover.
     fn heal(&mut self, context: &mut FaultContext<'_>);
 }
@@ -60,20 +64,27 @@ pub struct FaultKind {
     pub make: fn() -> Box<dyn Fault>,
     /// Added to the duration that is drawn.
     pub duration_min: Millis,
+    /// Whether no other fault may overlap it, because the product promises to survive only one of its kind at a time.
+    pub is_exclusive: bool,
 }
 
 const fn kind(name: &'static str, make: fn() -> Box<dyn Fault>) -> FaultKind {
-    FaultKind { name, make, duration_min: 0 }
+    FaultKind { name, make, duration_min: 0, is_exclusive: false }
 }
 
 /// A fault that ends around the session timeout or after it, since brokers ignore most shorter ones.
 const fn long_kind(name: &'static str, make: fn() -> Box<dyn Fault>) -> FaultKind {
-    FaultKind { name, make, duration_min: 2_500 }
+    FaultKind { duration_min: 2_500, ..kind(name, make) }
 }
 
 /// A fault that ends around the start of its automatic repair, or after it.
 const fn overdue_kind(name: &'static str, make: fn() -> Box<dyn Fault>) -> FaultKind {
-    FaultKind { name, make, duration_min: BROKER_DELAY + 1_000 }
+    FaultKind { duration_min: BROKER_DELAY + 1_000, ..kind(name, make) }
+}
+
+/// What an operator does to a machine on an otherwise quiet day.
+const fn machine_kind(name: &'static str, make: fn() -> Box<dyn Fault>) -> FaultKind {
+    FaultKind { name, make, duration_min: 12_000, is_exclusive: true }
 }
 
 /// The fault that must have no effect on the cluster.
@@ -135,11 +146,7 @@ pub const KINDS: &[FaultKind] = &[
     kind(READ_ERRORS, || Box::new(disk::Unreadable::default())),
     kind(BROKER_LEAVES, || Box::new(broker_loss::LoseBroker)),
     kind(LATE_DATA, || Box::new(connections::LateData::default())),
-    FaultKind {
-        name: BELOW_MIN_ISR,
-        make: || Box::new(min_isr::BelowMinIsr::default()),
-        duration_min: 5_000,
-    },
+    FaultKind { duration_min: 5_000, ..kind(BELOW_MIN_ISR, || Box::new(min_isr::BelowMinIsr::default())) },
     kind(SEGMENT_LOST, || Box::new(segment_loss::SegmentLoss)),
 ];
 
@@ -155,9 +162,8 @@ pub const ZONE_KINDS: &[FaultKind] = &[
 const MACHINE_LOST: FaultKind = kind("machine lost", || Box::new(unattended::MachineLoss));
 const MACHINE_EMPTIED: FaultKind = kind("machine emptied", || Box::new(unattended::EmptyMachine));
 const DIRECTORY_FAILED: FaultKind = FaultKind {
-    name: "failed directory",
-    make: || Box::new(unattended::DirectoryFailure::default()),
     duration_min: DIRECTORY_DELAY,
+    ..kind("failed directory", || Box::new(unattended::DirectoryFailure::default()))
 };
 
 /// The additional faults of runs without an operator. Losses often find no target, so they are listed twice.
@@ -168,7 +174,7 @@ pub const HEALING_KINDS: &[FaultKind] = &[
     MACHINE_EMPTIED,
     DIRECTORY_FAILED,
     DIRECTORY_FAILED,
-    overdue_kind("former disk", || Box::new(unattended::FormerDisk::default())),
+    kind("former disk", || Box::new(unattended::FormerDisk)),
     overdue_kind("filling disk", || Box::new(unattended::FillingDisk::default())),
     overdue_kind("flapping broker", || Box::new(unattended::FlappingBroker::default())),
     overdue_kind("maintenance", || Box::new(unattended::BrokerMaintenance::default())),
@@ -179,12 +185,19 @@ pub const HEALING_KINDS: &[FaultKind] = &[
     overdue_kind("healing not on", || Box::new(unattended::TemporaryConfig::MODE)),
     overdue_kind("throttle", || Box::new(unattended::TemporaryConfig::THROTTLE)),
     FaultKind {
-        name: "late return",
-        make: || Box::new(unattended::LateReturn::new()),
         duration_min: 2 * unattended::LateReturn::DOWNTIME,
+        ..kind("late return", || Box::new(unattended::LateReturn::new()))
     },
     kind("controller failover", || Box::new(unattended::ControllerFailover)),
     kind(CLOCK_STEP, || Box::new(clock::ClockStep)),
+];
+
+/// More faults of runs without an operator, which are drawn only while no fault is active.
+pub const MACHINE_KINDS: &[FaultKind] = &[
+    machine_kind("rollout", || Box::new(machines::Rollout::default())),
+    machine_kind("missing volume", || Box::new(machines::MissingVolume::default())),
+    machine_kind("clone", || Box::new(machines::CloneMachine::default())),
+    machine_kind("reverted disk", || Box::new(machines::RevertedDisk::default())),
 ];
 
 pub struct FaultContext<'a> {

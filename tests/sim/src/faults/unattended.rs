@@ -25,12 +25,20 @@ fn may_lose_voter(context: &FaultContext<'_>) -> bool {
 
 /// A machine whose replicas and vote the cluster can do without.
 fn pick_dispensable(context: &mut FaultContext<'_>) -> Option<HostId> {
+    pick_dispensable_of(context, |_| true)
+}
+
+fn pick_dispensable_of(
+    context: &mut FaultContext<'_>,
+    is_wanted: impl Fn(&Machine) -> bool,
+) -> Option<HostId> {
     let may_lose_voter = may_lose_voter(context);
     let may_lose_replicas = healing::has_all_replicas(context.world);
     context.pick_node(|machine| {
         (may_lose_voter || !machine.is_controller())
             && (may_lose_replicas || !machine.is_broker())
             && !machine.disk.has_faults()
+            && is_wanted(machine)
     })
 }
 
@@ -57,10 +65,8 @@ pub struct EmptyMachine;
 impl Fault for EmptyMachine {
     fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection> {
         let host = pick_dispensable(context)?;
-        let machine = context.world.machine(host);
-        if !machine.is_broker() {
-            context.damage.snapshots.insert(host, machine.disk.snapshot(context.random));
-        }
+        let former = context.world.machine(host).disk.snapshot(context.random);
+        context.damage.snapshots.insert(host, former);
         context.world.replace_disk(host, MemoryStorage::new(), context.duration);
         Some(Injection::one(host, ""))
     }
@@ -68,28 +74,19 @@ impl Fault for EmptyMachine {
     fn heal(&mut self, _: &mut FaultContext<'_>) {}
 }
 
-/// A replaced voter runs on its former disk for a while.
-#[derive(Default)]
-pub struct FormerDisk {
-    current: Option<(HostId, MemoryStorage)>,
-}
+/// A machine that was emptied gets its former disk back.
+pub struct FormerDisk;
 
 impl Fault for FormerDisk {
     fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection> {
-        if !may_lose_voter(context) {
-            return None;
-        }
-        let (host, former) = context.damage.snapshots.pop_first()?;
-        self.current = Some((host, context.world.machine(host).disk.snapshot(context.random)));
-        context.world.replace_disk(host, former, 1);
+        let emptied: Vec<HostId> = context.damage.snapshots.keys().copied().collect();
+        let host = pick_dispensable_of(context, |machine| emptied.contains(&machine.id))?;
+        let former = context.damage.snapshots.remove(&host)?;
+        context.world.replace_disk(host, former, context.duration);
         Some(Injection::one(host, ""))
     }
 
-    fn heal(&mut self, context: &mut FaultContext<'_>) {
-        if let Some((host, current)) = self.current.take() {
-            context.world.replace_disk(host, current, 1);
-        }
-    }
+    fn heal(&mut self, _: &mut FaultContext<'_>) {}
 }
 
 /// One of a broker's log directories fails: for good, or until a reboot brings it back with its data.

@@ -131,6 +131,7 @@ impl Host {
             Effect::Alarm(alarm) => {
                 tracing::error!(partition = self.shared.name(), ?alarm, "replication alarm");
                 turn.state.metrics.alarms.add(1);
+                turn.state.halted.record(self.partition, &alarm, &self.assign.image);
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Directories that fail, and disks that fill up.
 
 use vltava_model::NodeId;
+use vltava_proto::v1::RepairKind;
 use vltava_proto::v1::RepairState::*;
 
 use super::model::{HealedCluster, disk};
@@ -22,7 +23,9 @@ fn a_failed_directory_is_rebuilt_in_place_as_far_as_it_fits() {
     assert_eq!((it.states(), it.plan.repairs[0].replicas), (vec![Running], 2));
     it.fail_over();
     it.pass(1);
-    assert_eq!((it.states(), it.plan.repairs[0].replicas), (vec![Running], 2));
+    // The new controller does not know why the replica that stays is empty.
+    let kinds = Vec::from_iter(it.plan.repairs.iter().map(|repair| (repair.kind(), repair.replicas)));
+    assert_eq!(kinds, [(RepairKind::FailedDirectory, 1), (RepairKind::LostReplicas, 1)]);
     it.settle();
     assert_eq!((raw(&it.cluster.partition(topic, 1).replicas), it.states()), (vec![1, 2, 4], vec![]));
 }
@@ -155,4 +158,21 @@ fn relief_continues_during_maintenance_and_names_what_it_cannot_move() {
     it.settle();
     assert_eq!((it.target(topic), it.states()), (vec![2], vec![NoCapacity]));
     assert!(it.plan.repairs[0].description.contains("other programs' files"));
+}
+
+#[test]
+fn a_full_cluster_of_three_recovers_with_one_more_broker() {
+    let mut it = HealedCluster::new("---", 1);
+    it.topic("t", &[&[1, 2, 3][..]; 10], 9);
+    for node in [2, 3] {
+        it.occupy(disk(node, 0), 10);
+        it.cluster.fence(node);
+        it.unfence(node);
+    }
+    it.occupy(disk(1, 0), 5);
+    it.join(4, '-', 1);
+    it.settle();
+    assert_eq!(it.moving(), 0);
+    assert!((1..=4).all(|node| it.used(node) < 90), "{:?}", [1, 2, 3, 4].map(|node| it.used(node)));
+    assert!(it.cluster.image.partitions().all(|(_, partition)| partition.isr.len() == 3));
 }

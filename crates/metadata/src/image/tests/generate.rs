@@ -79,6 +79,8 @@ fn broker(image: &Image, random: &mut Lcg) -> MetadataRecord {
             rack: (random.below(2) == 0).then(|| "r".into()),
             directories: vec![DirectoryId::new(1 + u128::from(random.below(9)))],
             state,
+            stored_epochs: Default::default(),
+            reverted_directories: Vec::new(),
         }),
     }
 }

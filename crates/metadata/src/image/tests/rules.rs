@@ -53,6 +53,8 @@ fn broker(id: u32, epoch: u64) -> BrokerImage {
         rack: None,
         directories: vec![DirectoryId::new(u128::from(id) + 100)],
         state: BrokerState::Active,
+        stored_epochs: Default::default(),
+        reverted_directories: Vec::new(),
     }
 }
 

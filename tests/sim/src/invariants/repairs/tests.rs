@@ -39,6 +39,8 @@ fn broker(node: u32, state: BrokerState) -> BrokerImage {
         rack: Some((node % 3).to_string()),
         directories: vec![directory(node, 0), directory(node, 1)],
         state,
+        stored_epochs: Default::default(),
+        reverted_directories: Vec::new(),
     }
 }
 

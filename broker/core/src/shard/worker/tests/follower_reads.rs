@@ -34,6 +34,8 @@ fn image(isr: &[NodeId], peer_state: BrokerStatus) -> Arc<Image> {
             rack: Some(client.rack.into()),
             directories: Vec::new(),
             state,
+            stored_epochs: Default::default(),
+            reverted_directories: Vec::new(),
         })
     };
     let replicas = PartitionImage {

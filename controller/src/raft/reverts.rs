@@ -1,0 +1,61 @@
+//! Recognises a voter whose disk was reverted to an older state: its log ends before a committed entry that it is
+//! known to have stored (ADR 60).
+//!
+//! Such a voter has forgotten entries and possibly a vote, so it refuses all of Raft's calls, and takes a new identity
+//! once a quorum works without it.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use vltava_metadata::Image;
+use vltava_model::seeded::{SeededBug, seeded};
+use vltava_raft_store::VoterId;
+
+use super::{Raft, last_log};
+
+#[derive(Debug, Default)]
+pub(crate) struct RevertState {
+    is_reverted: AtomicBool,
+    /// The term in which this controller accepts reverted voters, or 0.
+    lenient_term: AtomicU64,
+}
+
+impl RevertState {
+    /// Whether the latest call from a peer has shown this controller's log to be reverted.
+    pub(crate) fn is_reverted(&self) -> bool {
+        self.is_reverted.load(Ordering::Acquire)
+    }
+
+    /// Whether this controller's log reaches the entry that a caller knows it to have stored.
+    pub(crate) async fn check_own_log(&self, raft: &Raft, stored_index: Option<u64>) -> bool {
+        let seen = raft.metrics().borrow().last_log_index;
+        // The metrics may lag behind an acknowledgement. If Raft has stopped, the call fails anyway.
+        let is_reverted = seen < stored_index
+            && last_log(raft).await.is_ok_and(|last| last.map(|last| last.index) < stored_index);
+        if !self.is_reverted.swap(is_reverted, Ordering::AcqRel) && is_reverted {
+            tracing::error!(
+                log_end = seen,
+                stored_index,
+                "the metadata directory lacks entries that it had stored, as after a restore from a snapshot: this \
+                 controller does not vote. Once the other voters have a quorum, it starts over like an empty one"
+            );
+        }
+        !is_reverted
+    }
+
+    /// Accepts reverted voters in `term`. That is safe only if every voter has confirmed that it has no entry that
+    /// this controller lacks, and it is needed if too few are intact, as after a restore of all machines.
+    pub(crate) fn accept_reverted_voters(&self, term: u64) {
+        self.lenient_term.store(term, Ordering::Release);
+    }
+
+    pub(crate) fn accepts_reverted_voters(&self, term: u64) -> bool {
+        self.lenient_term.load(Ordering::Acquire) == term
+    }
+}
+
+/// The index of an entry that the metadata knows this voter to have stored.
+pub(crate) fn stored_index(image: &Image, voter: VoterId) -> Option<u64> {
+    let progress = &image.healing().voter_progress;
+    let own = progress.iter().find(|it| it.directory_id == voter.directory.to_be_bytes()[..]);
+    own.map(|it| it.index).filter(|_| !seeded(SeededBug::TrustsRevertedDisk))
+}
