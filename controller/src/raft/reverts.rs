@@ -6,6 +6,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use openraft::LogId;
 use vltava_metadata::Image;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_raft_store::VoterId;
@@ -58,4 +59,28 @@ pub(crate) fn stored_index(image: &Image, voter: VoterId) -> Option<u64> {
     let progress = &image.healing().voter_progress;
     let own = progress.iter().find(|it| it.directory_id == voter.directory.to_be_bytes()[..]);
     own.map(|it| it.index).filter(|_| !seeded(SeededBug::TrustsRevertedDisk))
+}
+
+/// Whether a log with `entry` cannot also have the `committed` one. A leader has such a log only if most voters were
+/// reverted, and have elected it without the others.
+pub(crate) fn contradicts(entry: LogId<VoterId>, committed: LogId<VoterId>) -> bool {
+    let terms = entry.leader_id.term.cmp(&committed.leader_id.term);
+    let indexes = entry.index.cmp(&committed.index);
+    terms.is_ne() && terms != indexes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_contradicts_a_committed_one_if_their_terms_and_indexes_are_in_different_orders() {
+        let id = |term, index| LogId::new(openraft::CommittedLeaderId::new(term, VoterId::new(1, 1)), index);
+        for (term, index) in [(4, 9), (5, 9), (5, 10), (5, 11), (6, 11)] {
+            assert!(!contradicts(id(term, index), id(5, 10)), "{term} {index}");
+        }
+        for (term, index) in [(6, 9), (6, 10), (4, 10), (4, 11)] {
+            assert!(contradicts(id(term, index), id(5, 10)), "{term} {index}");
+        }
+    }
 }

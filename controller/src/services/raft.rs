@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::error::{Fatal, InstallSnapshotError, RaftError};
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tonic::{Request, Response, Status};
 use vltava_model::locking::MutexExt;
 use vltava_model::{ClusterId, DirectoryId, ErrorCode, IncarnationId};
 use vltava_proto::status;
 use vltava_proto::v1::raft_server::Raft as RaftService;
 use vltava_proto::v1::{RaftRequest, RaftResponse};
-use vltava_raft_store::{RaftVote, VoterId};
+use vltava_raft_store::{RaftVote, TypeConfig, VoterId};
 
 use super::authorisation::{Operation, admit};
 use crate::identity::Identity;
@@ -22,6 +22,7 @@ use crate::raft::Raft;
 use crate::raft::leadership::LeaderContact;
 use crate::raft::local_node::LocalNode;
 use crate::raft::peers::Peers;
+use crate::raft::reverts;
 use crate::raft::wire::{self, ChunkResponse, WireError};
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -116,6 +117,26 @@ impl Server {
         }
     }
 
+    /// Ends this node if the leader would overwrite committed entries, which openraft assumes never to happen.
+    fn check_history(&self, sender: VoterId, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
+        let metrics = self.raft.metrics();
+        let seen = metrics.borrow();
+        // A deposed leader may lack committed entries, and Raft refuses it.
+        let committed = seen.last_applied.filter(|_| rpc.vote.leader_id.term >= seen.current_term);
+        drop(seen);
+        let mut sent = rpc.prev_log_id.into_iter().chain(rpc.entries.iter().map(|entry| entry.log_id));
+        if !committed.is_some_and(|committed| sent.any(|entry| reverts::contradicts(entry, committed))) {
+            return Ok(());
+        }
+        let why = format!(
+            "controller {sender} leads without metadata that this controller has committed, as after the disks of most \
+             controllers were reverted. This node may have the only copy of newer data, so copy its directories. To \
+             continue with the older metadata, then empty its metadata.log.dir"
+        );
+        (self.fatal)(why.clone());
+        Err(Status::unavailable(why))
+    }
+
     fn check_vote(&self, sender: VoterId, vote: &RaftVote) -> Result<(), Status> {
         match vote.leader_id.voted_for == Some(sender) {
             true => self.mark_used(),
@@ -143,6 +164,7 @@ impl RaftService for Server {
         let sender = self.check(&request).await?;
         let rpc = wire::decode_append(request.body).map_err(malformed)?;
         self.check_vote(sender, &rpc.vote)?;
+        self.check_history(sender, &rpc)?;
         let reply = self.raft.append_entries(rpc).await.map_err(|error| match error {
             RaftError::Fatal(fatal) => stopped(&fatal),
             RaftError::APIError(never) => match never {},

@@ -66,7 +66,8 @@ fn new_metadata_directories(snapshot: &ClusterSnapshot) -> impl Iterator<Item = 
         let mut recent = snapshot.healing.iter().flat_map(|healing| &healing.recent);
         let repair = recent.find(|it| it.kind == kind_name(RepairKind::EmptyVoter) && it.node == Some(voter.id))?;
         let ago_ms = u64::try_from(snapshot.now_ms.saturating_sub(repair.ended_at_ms?)).unwrap_or(0);
-        let machine = voter.condition.as_ref().filter(|_| ago_ms < REPORT_PERIOD_MS)?;
+        // A controller that has just started has not measured its disk yet.
+        let machine = voter.condition.as_ref().filter(|it| ago_ms < REPORT_PERIOD_MS && it.total_bytes > 0)?;
         let what = format!(
             "controller {} started over {} ago in {}, on a file system of {}",
             voter.id,

@@ -147,8 +147,8 @@ impl Quorum {
         } else {
             format!(
                 "bring back the former metadata directories of {}, at least {lacking}; if they no longer exist, nothing can \
-                 restore this quorum: stop all nodes, empty their data directories, start them together as a new cluster, \
-                 and restore a backup",
+                 restore this quorum: leave the surviving brokers running, consume the records that they still serve, and \
+                 restore a backup into a new cluster with other data directories",
                 named_nodes("controller", &replaced)
             )
         }

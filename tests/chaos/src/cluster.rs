@@ -242,7 +242,6 @@ impl Cluster {
             format!("log.dirs={}", snapshot.join("log").display()),
             format!("metadata.log.dir={}", snapshot.join("metadata").display()),
             format!("listeners={listeners}"),
-            format!("advertised.listeners={listeners}"),
         ];
         let log = fs::File::options().create(true).append(true).open(self.dir.join("clones.log"))?;
         let mut command = self.net.backend().command(id, &self.options.binary);

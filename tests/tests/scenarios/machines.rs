@@ -77,7 +77,8 @@ fn wait_new_vote(cluster: &Cluster, id: u32, old: &str) -> String {
 #[test]
 fn a_rebuild_outlasts_a_restart_and_can_be_waived() {
     let mut cluster = with_dedicated_controller();
-    for _ in 0..3 {
+    // Each start may copy a burst despite the throttle.
+    for _ in 0..10 {
         cluster.cli_with(&["produce", TOPIC], "x".repeat(800_000).as_bytes()).ok();
     }
     ask(&cluster, "configs alter --cluster --add-config follower.rebuild.throttled.rate=1");
@@ -188,7 +189,7 @@ fn without_a_quorum_health_names_the_directory_that_restores_it() {
     assert_eq!(consume(&cluster, TOPIC), records);
 }
 
-/// Runs a copy of a node on other ports until it exits, and returns its exit code.
+/// Runs a copy of a node that binds other ports and advertises the original ones. Returns its exit code.
 fn run_clone(cluster: &Cluster, id: u32, listeners: &[&str]) -> Option<i32> {
     let disk = snapshot(cluster, id);
     let listeners: Vec<_> =
@@ -197,7 +198,6 @@ fn run_clone(cluster: &Cluster, id: u32, listeners: &[&str]) -> Option<i32> {
         format!("log.dirs={}", disk.join("log0").display()),
         format!("metadata.log.dir={}", disk.join("metadata").display()),
         format!("listeners={}", listeners.join(",")),
-        format!("advertised.listeners={}", listeners.join(",")),
     ];
     let ran = cluster.try_server(id, &overrides);
     eprintln!("{}", ran.err);

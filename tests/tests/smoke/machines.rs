@@ -12,7 +12,7 @@ fn a_replaced_machine_is_ready_only_when_it_has_its_replicas() {
     let nodes = vec![Role::Both, Role::Broker];
     let mut cluster = Cluster::with(ClusterOptions { nodes, ..ClusterOptions::default() });
     create(&cluster, TOPIC, 1, 2, &["min.insync.replicas=1"]);
-    for _ in 0..3 {
+    for _ in 0..5 {
         cluster.cli_with(&["produce", TOPIC], "x".repeat(800_000).as_bytes()).ok();
     }
     ask(&cluster, "configs alter --cluster --add-config follower.rebuild.throttled.rate=1");

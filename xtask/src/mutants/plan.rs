@@ -145,6 +145,7 @@ impl Harness {
             Self::ClusterWithHealing => Recipe {
                 name: "cluster simulation with self-healing",
                 tests: &["search::seeds_without_an_operator_pass"],
+                seeds: Some(("VLTAVA_SIM_SEEDS", 500)),
                 ..Self::Cluster.recipe()
             },
             Self::ShortClusterRuns => Recipe {

@@ -35,7 +35,8 @@ fn without_a_quorum_no_remedy_needs_one() {
     });
     let remedy = remedy(&health, "quorum");
     assert!(
-        remedy.contains("controllers 2 and 3, at least 1") && remedy.contains("nothing can restore"),
+        remedy.contains("controllers 2 and 3, at least 1")
+            && remedy.contains("leave the surviving brokers running"),
         "{remedy}"
     );
 }

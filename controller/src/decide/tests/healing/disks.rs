@@ -171,7 +171,8 @@ fn a_full_cluster_of_three_recovers_with_one_more_broker() {
     }
     it.occupy(disk(1, 0), 5);
     it.join(4, '-', 1);
-    it.settle();
+    // Replicas catch up only in the round after their disks got room.
+    (0..3).for_each(|_| it.settle());
     assert_eq!(it.moving(), 0);
     assert!((1..=4).all(|node| it.used(node) < 90), "{:?}", [1, 2, 3, 4].map(|node| it.used(node)));
     assert!(it.cluster.image.partitions().all(|(_, partition)| partition.isr.len() == 3));
