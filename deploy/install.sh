@@ -238,8 +238,9 @@ install_unit() {
 # Keeps the node from starting on an empty mount point. The record is a variable, because earlier releases ignore an
 # unknown one, and it stays as it is while nothing is mounted.
 record_mount() {
-    local point=$data_dir
+    local point
     local record
+    point=$(realpath -m "$data_dir")
     until [ "$point" = / ] || { [ -d "$point" ] && [ "$(stat -L -c %d "$point")" != "$(stat -L -c %d "$point/..")" ]; }; do
         point=$(dirname "$point")
     done

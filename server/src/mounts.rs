@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::time::Duration;
 
 use vltava_node::config::Config;
@@ -11,6 +11,8 @@ use vltava_node::notify;
 use vltava_node::outage::Outage;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The depth of symbolic links that is followed, which ends a loop of them.
+const LINKS_MAX: u32 = 8;
 
 /// The data paths of a node whose volumes are not mounted.
 #[derive(PartialEq, Eq, Debug, Default)]
@@ -23,17 +25,19 @@ pub struct MissingMounts {
 impl MissingMounts {
     /// Checks the mount points on the blocking pool, because a disk may hang.
     pub async fn find(config: &Config) -> Self {
-        let mut points = config.storage.mount_points.clone();
-        let unmounted = vltava_threads::joined(vltava_threads::offload_waiting(move || {
-            points.retain(|point| !is_mounted(point));
-            points
-        }));
-        Self::of(config, &unmounted.await)
+        let config = config.clone();
+        vltava_threads::joined(vltava_threads::offload_waiting(move || {
+            let points = config.storage.mount_points.iter();
+            Self::of(&config, &Vec::from_iter(points.filter(|point| !is_mounted(point)).cloned()))
+        }))
+        .await
     }
 
     fn of(config: &Config, unmounted: &[PathBuf]) -> Self {
         let storage = &config.storage;
-        let point_of = |dir: &Path| unmounted.iter().find(|point| dir.starts_with(point));
+        let point_of = |dir: &Path| {
+            unmounted.iter().find(|point| resolve(dir, LINKS_MAX).starts_with(resolve(point, LINKS_MAX)))
+        };
         let log_dirs: Vec<_> =
             storage.log_dirs.iter().filter(|dir| point_of(dir).is_some()).cloned().collect();
         let for_metadata = point_of(&storage.metadata_dir).filter(|_| config.roles.controller());
@@ -60,6 +64,21 @@ pub async fn wait(config: &Config, readiness: &Component) -> MissingMounts {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Follows symbolic links. Unlike `canonicalize`, it accepts a target that does not exist, as below an empty mount point.
+fn resolve(path: &Path, links_left: u32) -> PathBuf {
+    let mut resolved = PathBuf::new();
+    for part in path.components() {
+        if part == path::Component::ParentDir {
+            resolved.pop();
+        } else if let Some(target) = fs::read_link(resolved.join(part)).ok().filter(|_| links_left > 0) {
+            resolved = resolve(&resolved.join(target), links_left - 1);
+        } else {
+            resolved.push(part);
+        }
+    }
+    resolved
 }
 
 /// Whether another file system than its parent's is at this path. The mount table would not do, because systemd's
@@ -99,6 +118,16 @@ mod tests {
             MissingMounts { log_dirs: vec!["/a/logs".into()], required: None }
         );
         assert_eq!(missing(broker, &["/a", "/ab"]).required, Some("/a".into()));
+    }
+
+    #[test]
+    fn a_link_into_an_empty_mount_point_is_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        std::os::unix::fs::symlink("mnt/data", root.join("link")).unwrap();
+        std::os::unix::fs::symlink("loop", root.join("loop")).unwrap();
+        assert_eq!(resolve(&root.join("other/../link/logs"), LINKS_MAX), root.join("mnt/data/logs"));
+        assert_eq!(resolve(&root.join("loop"), LINKS_MAX), root.join("loop"));
     }
 
     #[test]

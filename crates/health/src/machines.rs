@@ -102,6 +102,8 @@ fn unknown_data(broker: &BrokerCondition) -> Option<Problem> {
     let id = broker.broker_id;
     let what =
         format!("broker {id} has set aside replicas that the metadata does not know: {}", some_of(paths));
-    let remedy = format!("if no topic is missing, delete them: `vltava brokers remove-unknown-data {id}`");
+    let remedy = format!(
+        "if no topic or partition is missing, delete them: `vltava brokers remove-unknown-data {id}`"
+    );
     Some(Problem::new("unknown-data", what, remedy))
 }

@@ -7,7 +7,7 @@ use vltava_model::racks::{BrokerRacks, MinInsync};
 use vltava_model::{DirectoryId, NodeId};
 use vltava_proto::v1::{MissingDirectory, PartitionDescription, TopicDescription};
 
-use super::{Count, FaultTolerance, Problem, named_nodes, some_of};
+use super::{Count, FaultTolerance, NAMES_MAX, Problem, named_nodes, some_of};
 use crate::links::Unreachable;
 use crate::moves::Moves;
 use crate::shell::CommandLine;
@@ -33,7 +33,7 @@ pub(super) struct Partition<'a> {
     is_damaged: bool,
     /// The eligible leader replicas outside the ISR.
     elr: &'a [u32],
-    missing_directory: Option<&'a MissingDirectory>,
+    missing_directories: &'a [MissingDirectory],
 }
 
 impl fmt::Display for Partition<'_> {
@@ -66,7 +66,7 @@ impl<'a> Partition<'a> {
             is_damaged: !partition.damaged_replicas.is_empty(),
             in_sync: &metadata.isr,
             elr: &metadata.elr,
-            missing_directory: partition.missing_directories.first(),
+            missing_directories: &partition.missing_directories,
         })
     }
 
@@ -239,7 +239,7 @@ fn leaderless_problems(partitions: Vec<&Partition<'_>>, unavailable: &BTreeSet<u
     let has_no_candidate = |it: &&Partition<'_>| it.elr.is_empty() && it.in_sync.is_empty() && !it.is_damaged;
     let (without_candidate, others): (Vec<_>, Vec<_>) = partitions.into_iter().partition(has_no_candidate);
     let (on_missing_disk, lost): (Vec<_>, Vec<_>) =
-        without_candidate.into_iter().partition(|it| it.missing_directory.is_some());
+        without_candidate.into_iter().partition(|it| !it.missing_directories.is_empty());
     let mut problems = Vec::new();
     if !others.is_empty() {
         let cause = Cause::of(&others, unavailable);
@@ -248,17 +248,26 @@ fn leaderless_problems(partitions: Vec<&Partition<'_>>, unavailable: &BTreeSet<u
         ));
         problems.push(offline(&cause.since(), &others, remedy));
     }
-    if let Some((first, missing)) = on_missing_disk.first().and_then(|it| Some((it, it.missing_directory?))) {
-        let broker = missing.broker_id;
-        let directory = DirectoryId::from_slice(&missing.directory_id).unwrap_or_default();
-        let since = format!(
-            ", since broker {broker} runs without the log directory that has their records (id {directory})"
-        );
-        let remedy = format!(
-            "mount its volume and restart broker {broker}; if it is lost, accept the loss of each partition's records: `{}`. {TIERED}",
-            unclean_election(first)
-        );
-        problems.push(offline(&since, &on_missing_disk, remedy));
+    let mut by_brokers: BTreeMap<BTreeSet<u32>, Vec<&Partition<'_>>> = BTreeMap::new();
+    for partition in on_missing_disk {
+        let brokers = partition.missing_directories.iter().map(|it| it.broker_id).collect();
+        by_brokers.entry(brokers).or_default().push(partition);
+    }
+    for (brokers, partitions) in by_brokers.iter().take(NAMES_MAX) {
+        let missing = partitions.iter().flat_map(|it| it.missing_directories);
+        let ids: BTreeSet<_> = missing.filter_map(|it| DirectoryId::from_slice(&it.directory_id)).collect();
+        let ids = some_of(&Vec::from_iter(ids));
+        let named = named_nodes("broker", brokers);
+        let since =
+            format!(", since {named} started without the log directory that has their records (id {ids})");
+        let recovery = match brokers.len() {
+            1 => format!("mount its volume and restart {named}; if it is lost"),
+            _ => "mount the volume of any of these brokers and restart it; only if all are lost".to_owned(),
+        };
+        let election = unclean_election(partitions[0]);
+        let remedy =
+            format!("{recovery}, accept the loss of each partition's records: `{election}`. {TIERED}");
+        problems.push(offline(&since, partitions, remedy));
     }
     if let Some(first) = lost.first() {
         let cause = Cause::of(&lost, unavailable);

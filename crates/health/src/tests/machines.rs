@@ -93,3 +93,21 @@ fn a_halted_replica_is_a_problem_and_the_other_findings_are_warnings() {
     assert_eq!(kinds(&health.warnings), "duplicate-node reverted-disk unknown-data");
     assert!(health.warnings[1].what.ends_with("are lost: single-0"), "{health:?}");
 }
+
+#[test]
+fn partitions_on_different_missing_volumes_get_their_own_remedies() {
+    let on = |index, brokers: &[u32]| PartitionDescription {
+        missing_directories: brokers
+            .iter()
+            .map(|id| MissingDirectory { broker_id: *id, ..Default::default() })
+            .collect(),
+        ..partition(index, None, &[])
+    };
+    let health = Health::of(&snapshot_with(|it| topic(it).partitions = vec![on(0, &[1]), on(1, &[3, 2])]));
+    let [single, several] = &health.problems[..] else { panic!("{health:?}") };
+    assert!(single.what.ends_with("t-0") && single.remedy.contains("restart broker 1"), "{single:?}");
+    assert!(
+        several.what.contains("brokers 2 and 3") && several.remedy.contains("only if all are lost"),
+        "{several:?}"
+    );
+}

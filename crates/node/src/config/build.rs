@@ -322,7 +322,7 @@ impl ConfigBuilder {
         for point in &mount_points {
             if !log_dirs.iter().chain([&metadata_dir]).any(|dir| dir.starts_with(point)) {
                 warnings.push(format!(
-                    "`mount.points` names {}, but none of `log.dirs` and `metadata.log.dir` is below it",
+                    "`mount.points` names {}, but none of `log.dirs` and `metadata.log.dir` is below it, unless through a symbolic link",
                     point.display()
                 ));
             }

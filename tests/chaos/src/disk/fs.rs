@@ -31,7 +31,6 @@ impl From<TreeError> for Errno {
             TreeError::NotEmpty => Errno::ENOTEMPTY,
             TreeError::NotDirectory => Errno::ENOTDIR,
             TreeError::IsDirectory => Errno::EISDIR,
-            TreeError::AcrossDirectories => Errno::EXDEV,
             TreeError::Backing(error) => {
                 // Not an injected fault: the reader of the results must know that the machine itself failed.
                 eprintln!("the backing storage of a lossy disk failed: {error}");

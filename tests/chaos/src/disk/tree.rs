@@ -28,9 +28,6 @@ pub enum TreeError {
     NotEmpty,
     NotDirectory,
     IsDirectory,
-    /// A rename across directories: the product does not need it, and its outcome in a power cut is not
-    /// modelled.
-    AcrossDirectories,
     /// A real failure of the backing storage, not an injected one.
     Backing(io::Error),
 }
@@ -222,16 +219,13 @@ impl Tree {
         }
     }
 
-    /// Renames within one directory, replacing an existing `to`.
+    /// Replaces an existing `to`. Between two directories, each side becomes durable by itself.
     pub fn rename(&mut self, parent: Ino, from: &OsStr, to_parent: Ino, to: &OsStr) -> Result<(), TreeError> {
         let ino = self.lookup(parent, from)?;
-        if parent != to_parent {
-            return Err(TreeError::AcrossDirectories);
-        }
-        if from == to {
+        if parent == to_parent && from == to {
             return Ok(());
         }
-        if let Ok(replaced) = self.lookup(parent, to) {
+        if let Ok(replaced) = self.lookup(to_parent, to) {
             match (&self.inode(ino)?.content, &self.inode(replaced)?.content) {
                 (Content::File(_), Content::File(_)) => {}
                 (Content::Directory(_), Content::Directory(existing)) if existing.entries.is_empty() => {}
@@ -240,7 +234,12 @@ impl Tree {
                 (Content::File(_), Content::Directory(_)) => return Err(TreeError::IsDirectory),
             }
         }
-        self.directory_mut(parent)?.change(Change::Rename(from.to_owned(), to.to_owned()));
+        if parent == to_parent {
+            self.directory_mut(parent)?.change(Change::Rename(from.to_owned(), to.to_owned()));
+        } else {
+            self.directory_mut(to_parent)?.change(Change::Set(to.to_owned(), ino));
+            self.directory_mut(parent)?.change(Change::Remove(from.to_owned()));
+        }
         self.removed();
         Ok(())
     }
@@ -450,9 +449,8 @@ mod tests {
         tree.create(dir, OsStr::new("f"), 0o644).unwrap();
         assert!(matches!(tree.remove_directory(ROOT, OsStr::new("d")), Err(TreeError::NotEmpty)));
         assert!(matches!(tree.unlink(ROOT, OsStr::new("d")), Err(TreeError::IsDirectory)));
-        let across = tree.rename(dir, OsStr::new("f"), ROOT, OsStr::new("f"));
-        assert!(matches!(across, Err(TreeError::AcrossDirectories)));
-        tree.unlink(dir, OsStr::new("f")).unwrap();
+        tree.rename(dir, OsStr::new("f"), ROOT, OsStr::new("f")).unwrap();
+        tree.unlink(ROOT, OsStr::new("f")).unwrap();
         tree.remove_directory(ROOT, OsStr::new("d")).unwrap();
         assert!(names(&tree, ROOT).is_empty());
     }
