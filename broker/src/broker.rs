@@ -276,7 +276,8 @@ async fn maintain(groups: Arc<GroupCoordinators>, shards: Shards) {
 /// finalized. It is a task of its own, so that a slow disk does not delay maintenance.
 async fn save_watermarks(state: Arc<BrokerState>) {
     loop {
-        tokio::time::sleep(MAINTENANCE_INTERVAL).await;
+        // At the pace of maintenance it would write the previous round's values. Unchanged ones are not written.
+        tokio::time::sleep(MAINTENANCE_INTERVAL / 5).await;
         let state = state.clone();
         let save = move || {
             state.directories.save_watermarks();

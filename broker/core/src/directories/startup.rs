@@ -31,6 +31,13 @@ pub enum OpenError {
     NoneWorks(String),
     #[error("the log directories belong to different clusters: {0} and {1}")]
     TwoClusters(ClusterId, ClusterId),
+    #[error(
+        "the log directories {} and {} have the same id, so one is a copy of the other: remove the copy from log.dirs, or \
+         empty it",
+        .0.display(),
+        .1.display()
+    )]
+    Copied(PathBuf, PathBuf),
 }
 
 pub struct OpenInput<'a> {
@@ -116,6 +123,9 @@ impl Directories {
     ) -> Result<(), OpenError> {
         let id = handle.identity().directory;
         let path = handle.path().to_owned();
+        if let Some(first) = self.all.get(&id) {
+            return Err(OpenError::Copied(first.path.clone(), path));
+        }
         let disk = |action| {
             let path = path.clone();
             move |source| DirectoryError::Io { action, path, source }

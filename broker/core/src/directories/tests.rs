@@ -28,6 +28,10 @@ fn open(storage: &MemoryStorage) -> Directories {
 }
 
 fn open_all(storage: &MemoryStorage, paths: &[PathBuf]) -> Directories {
+    try_open_all(storage, paths).unwrap()
+}
+
+fn try_open_all(storage: &MemoryStorage, paths: &[PathBuf]) -> Result<Directories, OpenError> {
     let input = OpenInput {
         files: FilePool::new(Arc::new(storage.clone()), 100, std::thread::sleep),
         paths,
@@ -39,7 +43,17 @@ fn open_all(storage: &MemoryStorage, paths: &[PathBuf]) -> Directories {
         tail_bytes: 64 << 20,
         index_cache_bytes: 1 << 20,
     };
-    Directories::open(&input).unwrap()
+    Directories::open(&input)
+}
+
+#[test]
+fn a_copy_of_a_directory_is_refused_beside_its_original() {
+    let storage = MemoryStorage::new();
+    let paths = [PathBuf::from(DIR), PathBuf::from("/copy")];
+    open_all(&storage, &paths).close(None);
+    let identity = vltava_storage::read_file(&storage, &paths[0].join("vltava.meta"), 1024).unwrap();
+    vltava_storage::replace_file(&storage, &paths[1].join("vltava.meta"), &[&identity]).unwrap();
+    assert!(matches!(try_open_all(&storage, &paths), Err(OpenError::Copied(..))));
 }
 
 fn open_log(directories: &Directories, index: u32) -> Result<Log, OpenLogError> {

@@ -47,7 +47,7 @@ pub fn run(args: &CheckpointArgs, format: Format) -> CliResult {
         kind: kind.escape_ascii().to_string(),
         version: checkpoint.version,
         payload_bytes: checkpoint.payload.len(),
-        content: explain(kind, &checkpoint.payload),
+        content: explain_version(kind, checkpoint.version, &checkpoint.payload),
     };
     output::print(format, &view, |view| {
         let content: String = view.content.iter().map(|line| format!("  {line}\n")).collect();
@@ -58,17 +58,23 @@ pub fn run(args: &CheckpointArgs, format: Format) -> CliResult {
     })
 }
 
+/// The size of a payload reveals its version, except in a list of high watermarks.
+fn explain_version(kind: [u8; 4], version: u16, payload: &[u8]) -> Vec<String> {
+    let watermarks = (&kind == b"hwmk" && version == 2).then(|| high_watermarks(payload, 36));
+    watermarks.flatten().unwrap_or_else(|| explain(kind, payload))
+}
+
 /// Explains the payload of known kinds; others are shown in hexadecimal.
 fn explain(kind: [u8; 4], payload: &[u8]) -> Vec<String> {
     let known = match &kind {
         b"meta" => meta(payload),
-        b"clsh" => FieldReader(payload).u64().map(|epoch| vec![format!("broker epoch: {epoch}")]),
+        b"clsh" | b"bepo" => FieldReader(payload).u64().map(|epoch| vec![format!("broker epoch: {epoch}")]),
         b"EPOC" => epochs(payload),
         b"LOGS" => state(payload),
         b"CMPT" => compaction(payload),
         b"rcvp" => recovery_points(payload),
         b"lapp" => last_appends(payload),
-        b"hwmk" => high_watermarks(payload),
+        b"hwmk" => high_watermarks(payload, 32),
         b"rwal" => {
             FieldReader(payload).take().map(u64::from_le_bytes).map(|id| vec![format!("log id: {id:016x}")])
         }
@@ -143,13 +149,17 @@ fn recovery_points(payload: &[u8]) -> Option<Vec<String>> {
     entries.collect()
 }
 
-fn high_watermarks(payload: &[u8]) -> Option<Vec<String>> {
-    let entries = payload.chunks(32).map(|entry| {
+fn high_watermarks(payload: &[u8], entry_bytes: usize) -> Option<Vec<String>> {
+    let entries = payload.chunks(entry_bytes).map(|entry| {
         let mut fields = FieldReader(entry);
         let topic = TopicId::from_slice(&fields.take::<16>()?)?;
         let partition = fields.u32()?;
         let offset = fields.u64()?;
-        Some(format!("{topic}-{partition} has high watermark {offset}, in leader epoch {}", fields.u32()?))
+        let epoch = fields.u32()?;
+        let matched_in = fields.u32().filter(|epoch| *epoch != u32::MAX);
+        let matched =
+            matched_in.map(|epoch| format!(", and matched the leader of epoch {epoch}")).unwrap_or_default();
+        Some(format!("{topic}-{partition} has high watermark {offset}, in leader epoch {epoch}{matched}"))
     });
     entries.collect()
 }
@@ -258,6 +268,11 @@ mod tests {
         );
         let lines = explain(*b"hwmk", &append[..4].concat());
         assert!(lines[0].ends_with("0-1 has high watermark 9, in leader epoch 2"));
+        let lines =
+            explain_version(*b"hwmk", 2, &[&append[..4].concat()[..], &[0, 0, 0, 3]].concat().repeat(2));
+        assert!(
+            lines[1].ends_with("has high watermark 9, in leader epoch 2, and matched the leader of epoch 3")
+        );
         assert_eq!(explain(*b"????", &[1, 255]), ["01ff"]);
         assert_eq!(explain(*b"meta", &[1]), ["01"]);
     }
