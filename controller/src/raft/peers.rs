@@ -101,6 +101,11 @@ impl Peers {
         responses
     }
 
+    /// Makes the next request to `address` use a new connection.
+    pub(crate) fn forget_connection(&self, address: &str) {
+        self.channels.locked().remove(address);
+    }
+
     fn channel(&self, address: &str) -> Result<Channel, Status> {
         let mut channels = self.channels.locked();
         if let Some(channel) = channels.get(address) {

@@ -104,10 +104,12 @@ impl Server {
             return Ok(());
         };
         let address = addresses.of(sender, &node.address);
-        if addresses.process(sender) != Some(process)
-            && let Ok(response) = self.peers.identify(&address, IDENTIFY_TIMEOUT).await
-        {
-            addresses.set_process(sender, &response.incarnation_id);
+        if addresses.process(sender) != Some(process) {
+            // After a reboot, the connection to its previous process may be half-open, and would delay the election.
+            self.peers.forget_connection(&address);
+            if let Ok(response) = self.peers.identify(&address, IDENTIFY_TIMEOUT).await {
+                addresses.set_process(sender, &response.incarnation_id);
+            }
         }
         match addresses.process(sender) == Some(process) {
             true => Ok(()),

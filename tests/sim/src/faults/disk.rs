@@ -146,6 +146,13 @@ impl Fault for Unreadable {
         let machine = context.world.machine(host);
         machine.disallow_exit(ExitCause::Unreadable);
         machine.disk.set_faults(DiskFaults::default());
+        // A directory that could not be opened stays offline until the restart that its log message asks for.
+        let needs_restart = machine.handles().broker.as_ref().is_some_and(|broker| {
+            !broker.directories.are_all_online() && broker.failed_directories().is_empty()
+        });
+        if needs_restart {
+            context.world.terminate(host, Termination::Kill, Some(1));
+        }
         context.damage.mark_readable(host);
     }
 }
