@@ -32,10 +32,13 @@ pub async fn plan(admin: &Admin) -> CliResult<Vec<ReplicaMoveJob>> {
 fn plan_broker(broker: &BrokerLogDirs) -> Vec<ReplicaMoveJob> {
     let directories: Vec<&LogDir> = broker.log_dirs.iter().filter(|it| !it.has_failed).collect();
     // Until those moves have ended, the sizes count them twice.
-    if directories.iter().any(|it| !it.future_replicas.is_empty()) {
+    let is_moving = directories.iter().any(|it| !it.future_replicas.is_empty());
+    let error = broker.error.as_ref().map(|error| error.message.as_str());
+    if let Some(reason) = error.or(is_moving.then_some("replicas are moving")) {
         eprintln!(
-            "vltava: the log directories of broker {} are not evened out: replicas are moving",
-            broker.broker_id
+            "vltava: the log directories of broker {} are not evened out: {}",
+            broker.broker_id,
+            one_line(reason)
         );
         return Vec::new();
     }
