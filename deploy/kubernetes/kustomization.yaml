@@ -1,4 +1,4 @@
-# Adds TLS, authentication and ACLs to vltava.yaml. docs/operating/containers.md shows how to create the Secret.
+# Adds TLS, authentication and ACLs to vltava.yaml. docs/operating/kubernetes.md shows how to create the Secret.
 #
 #   kubectl apply -k deploy/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1

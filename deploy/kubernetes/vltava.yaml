@@ -1,4 +1,4 @@
-# Three nodes, each controller and broker, for Kubernetes 1.31 or later. docs/operating/containers.md says what to adapt.
+# Three nodes, each controller and broker, for Kubernetes 1.31 or later. docs/operating/kubernetes.md says what to adapt.
 #
 #   kubectl apply -f deploy/kubernetes/vltava.yaml
 #   kubectl exec vltava-1 -- vltava cluster health --wait

@@ -16,7 +16,7 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "clients"))
 from programs import ROOT, equal, shown, soon
 
 PODS = ["vltava-1", "vltava-2", "vltava-3"]
-MANUAL = "operating/containers.md"
+MANUAL = "operating/kubernetes.md"
 # Its length, API key 3, version 0, a correlation id, no client id, and all topics.
 METADATA_REQUEST = struct.pack(">ihhihi", 14, 3, 0, 1, -1, 0)
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
