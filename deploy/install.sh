@@ -115,7 +115,8 @@ check_flags() {
     fi
     if [ -n "$security" ]; then
         [ -n "$node_id" ] || wrong_usage "--security goes with --node-id, --host and --voters"
-        for file in ca.pem "node-${host,,}.pem" "node-${host,,}.toml"; do
+        node_name=node-$(tr '[:upper:]' '[:lower:]' <<< "$host")
+        for file in ca.pem "$node_name.pem" "$node_name.toml"; do
             [ -f "$security/$file" ] \
                 || wrong_usage "$security has no $file: 'vltava security init --hosts $host --dir $security' makes it"
         done
@@ -182,7 +183,7 @@ CONFIG
         echo "broker.rack = \"$rack\""
     fi
     if [ -n "$security" ]; then
-        grep -v '^#' "$security/node-${host,,}.toml"
+        grep -v '^#' "$security/$node_name.toml"
     fi
 }
 
@@ -195,7 +196,7 @@ install_config() {
         source=$written/node.toml
         written_config > "$source"
         if [ -n "$security" ]; then
-            certificates=(ca.pem "node-${host,,}.pem")
+            certificates=(ca.pem "$node_name.pem")
             # Beside the config file, as they will be.
             (cd "$security" && cp "${certificates[@]}" "$written")
         fi
@@ -208,7 +209,7 @@ install_config() {
             sed 's/^/    /' "$source"
         fi
         run install -D -m 0640 -o root -g "$user" "$source" /etc/vltava/node.toml
-        for file in "${certificates[@]}"; do
+        for file in ${certificates[@]+"${certificates[@]}"}; do
             run install -m 0640 -o root -g "$user" "$written/$file" "/etc/vltava/$file"
         done
     fi

@@ -61,6 +61,7 @@ metadata:
     app.kubernetes.io/name: vltava
 spec:
   serviceName: vltava
+  # Never fewer than the three voters. Decommission a broker before scaling it in: nothing here protects its data.
   replicas: 3
   # So that the pod vltava-1 is node 1.
   ordinals:

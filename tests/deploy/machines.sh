@@ -1,24 +1,13 @@
 # shellcheck shell=bash
-# Machines for tests, each a copy of this one whose changes are kept in memory. Sourced by the checks; `run` gives them WORK.
+# Sourced by the checks, which `run` starts within hosts/isolate.
 
-# NAME: makes a machine, unless there is one.
-new_machine() {
-    local place=$WORK/machines/$1
-    [ ! -d "$place" ] || return 0
-    mkdir -p "$place"/{changes,work,root}
-    mount -t overlay overlay -o "lowerdir=/,upperdir=$place/changes,workdir=$place/work" "$place/root"
-    mount -t proc proc "$place/root/proc"
-    mount --bind /dev "$place/root/dev"
-    mount -t tmpfs tmpfs "$place/root/run"
-    # By this, programs know that systemd is there.
-    mkdir -p "$place/root/run/systemd/system"
-    install -m 0755 tests/deploy/stand-ins/systemctl "$place/root/usr/local/bin/systemctl"
+# NUMBER COMMAND...: runs it as root on a host of hosts/boot.
+on_machine() {
+    # shellcheck disable=SC2029 # The words are quoted for the remote shell.
+    ssh "root@10.91.0.$1" "$(printf '%q ' "${@:2}")"
 }
 
-# NAME COMMAND...: runs it there, as root.
-on_machine() {
-    local name=$1
-    shift
-    chroot "$WORK/machines/$name/root" /usr/bin/env -i HOME=/root LC_ALL=C \
-        PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin "$@"
+# NUMBER: prints the process ID of its node.
+node_pid() {
+    on_machine "$1" systemctl show vltava --property MainPID --value
 }

@@ -67,18 +67,9 @@ def references() -> None:
     equal("/tmp is mounted", "/tmp" in [mount["mountPath"] for mount in CONTAINER["volumeMounts"]], True)
 
 
-def rollout() -> None:
-    """No pod is replaced unless the cluster can spare it."""
+def update_strategy() -> None:
+    """Only deploy/kubernetes/rollout replaces pods."""
     equal("the update strategy", SET["spec"].get("updateStrategy"), {"type": "OnDelete"})
-    for failing, code, deleted in [("nothing", 0, "123"), ("--before-stop 2", 1, "1"), ("30m pod/vltava-2", 1, "12")]:
-        done = subprocess.run(
-            [ROOT / "deploy/kubernetes/rollout", "--namespace", NAMESPACE],
-            env={"PATH": f"{ROOT / 'tests/kubernetes'}:{os.environ['PATH']}", "FAILING": failing},
-            capture_output=True,
-            text=True,
-        )
-        found = "".join(re.findall(rf"{NAMESPACE} delete pod/vltava-(\d)", done.stdout))
-        equal(f"the exit code and the deleted pods if {failing} fails", (done.returncode, found), (code, deleted))
 
 
 class Pod:
@@ -196,7 +187,7 @@ def pods_run() -> None:
                     pod.process.wait()
 
 
-CHECKS = [schemas, references, rollout, pods_run]
+CHECKS = [schemas, references, update_strategy, pods_run]
 for passed, check in enumerate(CHECKS):
     try:
         check()

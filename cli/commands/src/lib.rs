@@ -23,6 +23,7 @@ mod contexts;
 mod csv;
 mod dead_letters;
 mod decoding;
+mod deploy;
 pub mod dev_topics;
 mod discovery;
 mod disk_usage;
@@ -102,6 +103,9 @@ pub fn main(program: &Program) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if let Some(code) = kafka_tools::run_if_requested(program.version) {
+        return code;
+    }
+    if let Some(code) = deploy::run_if_requested() {
         return code;
     }
     let mut message = WaitMessage::default();

@@ -60,7 +60,15 @@ def check_placement(namespace: str) -> None:
 def check_rollout(namespace: str, kubelet: Kubelet) -> None:
     shell("kubectl exec vltava-1 -- vltava topics create greetings")
     shell("echo hello | kubectl exec -i vltava-1 -- vltava produce greetings")
-    shell(f"deploy/kubernetes/rollout --namespace {namespace}")
+    shell("kubectl exec vltava-1 -- vltava topics create single --replica-assignment 3 --config min.insync.replicas=1")
+    rollout = f"deploy/kubernetes/rollout --namespace {namespace}"
+    equal("the refusal names its remedy", "--accept-pauses" in shell(f"! {rollout} 2>&1"), True)
+    equal("the pods that a refused rollout replaced", kubelet.terminations, [])
+    with subprocess.Popen([*rollout.split(), "--accept-pauses"], stdout=subprocess.PIPE, text=True) as interrupted:
+        first_line = interrupted.stdout.readline()
+        interrupted.kill()
+    equal("the first step", first_line, "pod/vltava-1 is restarted\n")
+    shell(f"{rollout} --accept-pauses")
     equal("the exit codes of the hooks and the nodes", kubelet.terminations, [(pod, 0, 0) for pod in PODS])
     record = shell("kubectl exec vltava-3 -- vltava consume greetings --from-beginning --max-messages 1")
     equal("the record", record, "hello\n")

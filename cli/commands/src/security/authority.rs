@@ -63,15 +63,13 @@ impl Authority {
     /// When it was not created by [`create`], has expired, or the key is another one's.
     pub fn parse(certificate: &str, key: &str) -> Result<Self, String> {
         let read = certificate::parse_all(certificate)?;
-        let [Certificate { subject, ends, public_key, .. }] = read.as_slice() else {
-            return Err("it must contain exactly one certificate".into());
-        };
+        let key = KeyPair::from_pem(key).map_err(|error| format!("its key: {error}"))?;
+        // The file also has the next authority during a rotation, and may have those of clients.
+        let own = read.iter().find(|certificate| certificate.public_key == key.public_key_raw());
+        let Certificate { subject, ends, .. } =
+            own.ok_or("its private key belongs to another certificate")?;
         if *subject != format!("CN={NAME}") {
             return Err(format!("{subject} was not made here: only CN={NAME} signs more certificates"));
-        }
-        let key = KeyPair::from_pem(key).map_err(|error| format!("its key: {error}"))?;
-        if key.public_key_raw() != public_key.as_slice() {
-            return Err("its private key belongs to another certificate".into());
         }
         if *ends <= Utc::now() {
             return Err("it has expired: create a new certificate authority in another directory".into());
@@ -140,9 +138,9 @@ mod tests {
         let ((certificate, key), (other, other_key)) = (create().unwrap(), create().unwrap());
         let error = |certificate: &str, key: &str| Authority::parse(certificate, key).err().unwrap();
         assert!(error(&certificate, &other_key).contains("another certificate"));
-        assert!(error(&format!("{certificate}{other}"), &key).contains("exactly one certificate"));
+        assert!(Authority::parse(&format!("{other}{certificate}"), &key).is_ok());
         let (_, authority) = made();
         let admin = authority.sign("admin", &[], 1).unwrap();
-        assert!(error(&admin, &key).contains("CN=admin was not made here"));
+        assert!(error(&admin, &admin).contains("CN=admin was not made here"));
     }
 }

@@ -23,14 +23,7 @@ super.users = "User:CN={NODE_NAME};User:CN={ADMIN_NAME}"
 /// For the command line as the administrator. Its paths are relative, since it is in the same directory as
 /// the other files.
 pub fn admin() -> String {
-    format!(
-        "# For `vltava --command-config`. Whoever has {ADMIN} may do everything.\n\
-         security.protocol=SSL\n\
-         ssl.truststore.type=PEM\n\
-         ssl.truststore.location={AUTHORITY}\n\
-         ssl.keystore.type=PEM\n\
-         ssl.keystore.location={ADMIN}\n"
-    )
+    vltava_deploy::hosts::command_config(ADMIN)
 }
 
 /// The files for clients: name, content and description. `folder` has the authority's certificate.

@@ -91,6 +91,13 @@ pub fn run(args: &InitArgs, format: Format) -> CliResult {
     output::print(format, &create_files(args)?, table)
 }
 
+/// Each entry of `nodes` has one node's names.
+pub fn create_missing(dir: &Path, nodes: &[Vec<String>]) -> CliResult {
+    let hosts: Result<_, _> = nodes.iter().map(|names| NodeNames::parse(&names.join("+"))).collect();
+    create_files(&InitArgs { hosts: hosts.map_err(CliError::usage)?, dir: dir.to_owned(), days: super::DAYS })
+        .map(drop)
+}
+
 fn create_files(args: &InitArgs) -> CliResult<InitReport> {
     let folder = Folder::create(&args.dir)?;
     let dir = folder.path_text()?.to_owned();

@@ -7,6 +7,7 @@
 //! | `certificate` | parses certificates |
 //! | `folder` | the folder with all files, and their permissions |
 //! | `generated` | the certificates that a single node generates for itself |
+//! | `issuer` | the same operations for `deploy/cluster` |
 //! | `config_files` | contents of config files for nodes and clients |
 
 mod authority;
@@ -15,6 +16,7 @@ mod config_files;
 mod folder;
 mod generated;
 mod init;
+mod issuer;
 mod renew;
 mod show;
 
@@ -23,6 +25,7 @@ use std::net::IpAddr;
 use clap::{Args, Subcommand};
 
 pub use self::generated::generate_node_credentials;
+pub use self::issuer::LocalIssuer;
 use crate::exit::CliResult;
 use crate::output::Format;
 

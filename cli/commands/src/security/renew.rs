@@ -1,11 +1,12 @@
 //! `vltava security renew`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use chrono::{DateTime, Utc};
 use clap::Args;
 use serde::Serialize;
 
+use super::authority::Authority;
 use super::certificate;
 use super::folder::{ADMIN, Folder, Readers};
 use crate::exit::{CliError, CliResult, Failure};
@@ -56,6 +57,17 @@ pub fn run(args: &RenewArgs, format: Format) -> CliResult {
     })
 }
 
+pub fn renew_all(dir: &Path) -> CliResult {
+    renew(&RenewArgs { hosts: Vec::new(), dir: dir.to_owned(), days: super::DAYS }).map(drop)
+}
+
+/// Creates another authority in `to`, which signs a successor for each certificate in `from`.
+pub fn reissue_all(from: &Path, to: &Path) -> CliResult {
+    let from = Folder::open(from)?;
+    let to = Folder::create(to)?;
+    sign_successors(&from.keystores()?, &from, &to, &to.open_or_create_authority()?, super::DAYS).map(drop)
+}
+
 fn renew(args: &RenewArgs) -> CliResult<RenewReport> {
     let folder = Folder::open(&args.dir)?;
     let authority = folder.open_authority()?;
@@ -69,15 +81,25 @@ fn renew(args: &RenewArgs) -> CliResult<RenewReport> {
             format!("{} does not exist: `vltava security init` makes it", folder.path(missing).display());
         return Err(CliError::new(Failure::NotFound, message));
     }
+    sign_successors(&wanted, &folder, &folder, &authority, args.days)
+}
+
+fn sign_successors(
+    keystores: &[String],
+    from: &Folder,
+    to: &Folder,
+    authority: &Authority,
+    days: u32,
+) -> CliResult<RenewReport> {
     let mut renewed = Vec::new();
-    for file in wanted {
-        let path = folder.path(&file);
+    for file in keystores {
+        let path = from.path(file);
         let failed = |why: String| CliError::failed(format!("{}: {why}", path.display()));
         let old = certificate::parse_all(&files::read(&path)?).map_err(failed)?;
         let old = old.first().ok_or_else(|| failed("it has no certificate".into()))?;
         let name = old.subject.strip_prefix("CN=").unwrap_or(&old.subject);
-        let signed = authority.sign(name, &old.names, args.days).map_err(CliError::failed)?;
-        folder.replace(&file, &signed, Readers::Owner)?;
+        let signed = authority.sign(name, &old.names, days).map_err(CliError::failed)?;
+        to.replace(file, &signed, Readers::Owner)?;
         let ends = certificate::parse_all(&signed).map_err(failed)?.first().map_or(old.ends, |new| new.ends);
         renewed.push(RenewedFile { file: path.display().to_string(), subject: old.subject.clone(), ends });
     }
@@ -86,7 +108,6 @@ fn renew(args: &RenewArgs) -> CliResult<RenewReport> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::authority::Authority;
     use super::super::folder::{AUTHORITY, NODE_NAME};
     use super::*;
 
