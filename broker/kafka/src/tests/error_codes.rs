@@ -20,8 +20,9 @@ use vltava_model::ErrorCode;
 use self::coordinator_rows::offset_fetch;
 use self::fault::Fault;
 use self::row::Row;
-use super::broker::Broker;
+use super::broker::{Broker, ORDERS, text};
 use crate::errors::NONE;
+use crate::request::{self, RequestError};
 use crate::versions::SERVED;
 
 fn rows() -> Vec<Row> {
@@ -123,5 +124,38 @@ async fn only_clients_that_know_member_id_required_must_join_twice() {
         let response = broker.call(&Caller::node(), version, &request).await;
         assert_eq!(response.error_code, expected, "version {version}");
     }
+    broker.close().await;
+}
+
+/// They are advertised only for librdkafka's detection of features. Kafka closes the connection too.
+#[tokio::test]
+async fn produce_versions_below_three_close_the_connection() {
+    let broker = Broker::start().await;
+    for version in 0..3 {
+        let header = vec![0, 0, 0, version, 0, 0, 0, 1, 0, 0].into();
+        let decoded = request::decode(
+            &broker.server,
+            &mut Caller::node(),
+            &Default::default(),
+            ApiKey::Produce,
+            header,
+        );
+        assert!(matches!(decoded, Err(RequestError::UnsupportedVersion { .. })), "version {version}");
+    }
+    broker.close().await;
+}
+
+#[tokio::test]
+async fn create_partitions_without_a_controller_is_retriable() {
+    let mut broker = Broker::start().await;
+    let caller = Fault::StaleMetadata.inject(&mut broker).await;
+    let topic = message!(create_partitions_request::CreatePartitionsTopic { name: text(ORDERS), count: 2 });
+    let request = message!(create_partitions_request::CreatePartitionsRequest { topics: vec![topic] });
+    tokio::time::pause();
+    for version in ApiKey::CreatePartitions.versions() {
+        let response = broker.call(&caller, version, &request).await;
+        assert_eq!(response.results[0].error_code, ErrorCode::NotController.number(), "version {version}");
+    }
+    tokio::time::resume();
     broker.close().await;
 }

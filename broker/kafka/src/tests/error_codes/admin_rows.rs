@@ -75,7 +75,7 @@ pub(super) fn topics() -> Vec<Row> {
         )
         .needs_controller(NotController),
         of_mutation(row(0..=6, delete), 5).needs_controller(NotController),
-        // Without a controller, this request would wait for seconds.
+        // Without a controller, this request waits for seconds, so that case has a test of its own.
         of_mutation(
             row(0..=3, message!(create_partitions_request::CreatePartitionsRequest { topics: vec![grown] })),
             3,

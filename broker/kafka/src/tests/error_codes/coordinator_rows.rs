@@ -4,7 +4,7 @@ use bytes::Bytes;
 use vltava_kafka::messages::offset_fetch_request::OffsetFetchRequest;
 use vltava_model::ErrorCode::*;
 
-use super::fault::Fault::{BadRequest, Coordinator, Forbidden, NoListener, NoTopic, StaleMetadata};
+use super::fault::Fault::{BadRequest, Coordinator, Forbidden, Moved, NoListener, NoTopic, StaleMetadata};
 use super::fault::ORDERS_ID;
 use super::row::{Row, row};
 use crate::errors::NONE;
@@ -90,6 +90,10 @@ pub(super) fn offset_fetch() -> OffsetFetchRequest {
 pub(super) fn offsets() -> Vec<Row> {
     let mut plain = commit(WORKERS);
     plain.topics[0].topic_id = ORDERS_ID.to_bytes();
+    let mut of_lost_group = plain.clone();
+    of_lost_group.group_id = "expired".to_owned();
+    of_lost_group.member_id = UNKNOWN_MEMBER.to_owned();
+    of_lost_group.generation_id_or_member_epoch = 1;
     let topic = message!(txn_offset_commit_request::TxnOffsetCommitRequestTopic {
         name: text(ORDERS),
         topic_id: ORDERS_ID.to_bytes(),
@@ -114,6 +118,8 @@ pub(super) fn offsets() -> Vec<Row> {
             .when(NoTopic, UnknownTopicOrPartition)
             .since(10, NoTopic, UnknownTopicId)
             .when(StaleMetadata, NotCoordinator),
+        // All versions have this code, and it makes a member join again.
+        row(1..=10, of_lost_group).when(BadRequest, IllegalGeneration),
         row(0..=6, transactional)
             .when(Forbidden, TransactionalIdAuthorizationFailed)
             .when(Coordinator(NotCoordinator), NotCoordinator)
@@ -155,6 +161,15 @@ pub(super) fn newer_groups() -> Vec<Row> {
         member_id: Some(UNKNOWN_MEMBER.to_owned()),
         share_session_epoch: 1,
     });
+    let first_fetch = message!(share_fetch_request::ShareFetchRequest {
+        group_id: Some(text(SHARERS)),
+        member_id: Some("first".to_owned()),
+        max_records: 1,
+        topics: vec![message!(share_fetch_request::FetchTopic {
+            topic_id: ORDERS_ID.to_bytes(),
+            partitions: vec![Default::default()]
+        })],
+    });
     let acknowledge = message!(share_acknowledge_request::ShareAcknowledgeRequest {
         group_id: Some(text(SHARERS)),
         member_id: Some(UNKNOWN_MEMBER.to_owned()),
@@ -181,6 +196,10 @@ pub(super) fn newer_groups() -> Vec<Row> {
         of_group(row(1..=1, join_share_group(UNKNOWN_MEMBER))),
         of_group(row(1..=1, sharers)),
         row(1..=2, fetch).when(Forbidden, GroupAuthorizationFailed).when(BadRequest, ShareSessionNotFound),
+        row(1..=2, first_fetch)
+            .when(Moved, NotLeaderOrFollower)
+            .when(NoTopic, UnknownTopicId)
+            .when(StaleMetadata, NotLeaderOrFollower),
         row(1..=2, acknowledge)
             .when(Forbidden, GroupAuthorizationFailed)
             .when(BadRequest, ShareSessionNotFound),
