@@ -272,8 +272,8 @@ async fn maintain(groups: Arc<GroupCoordinators>, shards: Shards) {
     }
 }
 
-/// Writes the high watermarks that the shards record during maintenance, and the broker epoch after an upgrade is
-/// finalized. It is a task of its own, so that a slow disk does not delay maintenance.
+/// Writes the high watermarks that the shards record during maintenance, the broker epoch and the metadata
+/// position. It is a task of its own, so that a slow disk does not delay maintenance.
 async fn save_watermarks(state: Arc<BrokerState>) {
     loop {
         // At the pace of maintenance it would write the previous round's values. Unchanged ones are not written.
@@ -281,7 +281,7 @@ async fn save_watermarks(state: Arc<BrokerState>) {
         let state = state.clone();
         let save = move || {
             state.directories.save_watermarks();
-            state.store_epoch(&state.image());
+            state.store_evidence(&state.image());
         };
         vltava_threads::joined(vltava_threads::offload_waiting(save)).await;
     }
@@ -454,6 +454,7 @@ impl BrokerHandle {
                     tracing::error!("a shard's thread panicked: report a bug with the log");
                 }
             }
+            state.store_evidence(&state.image());
             state.directories.close(Some(state.broker_epoch()));
         });
         if let Err(error) = closing.await {

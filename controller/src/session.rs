@@ -119,7 +119,7 @@ impl Sessions {
         let term = self.queue.active().map_or(0, |active_term| active_term.term);
         if detail.code == i32::from(ErrorCode::InvalidRegistration.number()) {
             // The broker logs this itself, and retries until it is stopped.
-            tracing::debug!(reason = %detail.message, "a broker that was decommissioned is refused");
+            tracing::debug!(reason = %detail.message, "a broker's registration is refused");
         } else {
             tracing::info!(error = %detail.name, reason = %detail.message, "a broker's session is refused or ended");
         }

@@ -129,7 +129,11 @@ impl Writer {
                 );
             }
         }
-        self.decide_internal(term, &active_term, |view| Ok(decide::activate::decide(view).records)).await?;
+        self.decide_internal(term, &active_term, |view| {
+            let activation = decide::record_evidence::activation(view);
+            Ok(activation.into_iter().chain(decide::activate::decide(view).records).collect())
+        })
+        .await?;
         tracing::info!(term, offset = %self.published.image().offset(), "this controller is active");
         self.active_term.send_replace(Some(active_term));
         Ok(())

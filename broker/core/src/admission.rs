@@ -22,7 +22,7 @@ pub enum AdmissionPhase {
     /// The broker is cut off from a cluster that may have continued without it. It serves only the records of
     /// partitions that no other broker can lead.
     Isolated,
-    /// The broker was unregistered, and the controller refuses a new registration.
+    /// The broker was unregistered, or the controller refuses its registration.
     Left,
 }
 

@@ -17,7 +17,6 @@ use vltava_partition::StoredWatermark;
 use vltava_storage::{FilePool, FilePoolMetrics, Storage};
 use vltava_threads::lock;
 
-mod broker_epoch;
 mod damage;
 mod deletion;
 mod durability;
@@ -29,6 +28,7 @@ mod partition_checkpoint;
 mod placement;
 mod recovery_points;
 mod replay;
+mod revert_evidence;
 mod space;
 mod stale_copies;
 mod startup;
@@ -69,10 +69,7 @@ struct Directory {
     replay: Mutex<ReplayProgress>,
     space: Mutex<Option<(Instant, u64)>>,
     fullness: Mutex<Fullness>,
-    /// The broker epoch on disk at the start; `None` if its file was unreadable.
-    epoch_at_start: Option<BrokerEpoch>,
-    /// The broker epoch that this process has stored. Never locked during I/O.
-    stored_epoch: Mutex<Option<BrokerEpoch>>,
+    evidence: revert_evidence::RevertEvidence,
 }
 
 pub struct Directories {
@@ -88,8 +85,8 @@ pub struct Directories {
     removed: Mutex<BTreeSet<(DirectoryId, TopicPartition)>>,
     /// The replicas that are set aside as unknown. A copy of the handles' lists, whose locks are held during I/O.
     unknown: Mutex<Vec<PathBuf>>,
-    /// Orders the writes of broker epochs.
-    storing_epoch: Mutex<()>,
+    /// Orders the writes of broker epochs and metadata positions.
+    storing_evidence: Mutex<()>,
     failed: watch::Sender<BTreeSet<DirectoryId>>,
     tails: TailBudget,
     indexes: IndexCache,

@@ -27,8 +27,8 @@ use vltava_model::configs::BrokerLimits;
 use vltava_model::configs::TopicConfig;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{
-    BrokerEpoch, ClusterId, DirectoryId, ErrorCode, IncarnationId, Level, MetadataOffset, NodeId, Refusal,
-    TopicId, TopicPartition,
+    BrokerEpoch, ClusterId, DirectoryId, ErrorCode, IncarnationId, MetadataOffset, NodeId, Refusal, TopicId,
+    TopicPartition,
 };
 use vltava_transport::{ConnectionLimits, OpenConnections, WindowBudget};
 
@@ -249,10 +249,10 @@ impl BrokerState {
         Ok(())
     }
 
-    /// Has the log directories store the broker epoch, if `image` has the feature level. Blocks.
-    pub fn store_epoch(&self, image: &Image) {
-        if image.level() >= Level::REVERT_DETECTION {
-            self.directories.store_epoch(self.broker_epoch());
+    /// Has the log directories store the broker epoch and the position of `image`, if it has the feature level. Blocks.
+    pub fn store_evidence(&self, image: &Image) {
+        if let Some(position) = image.position() {
+            self.directories.store_evidence(self.broker_epoch(), position);
         }
     }
 
@@ -327,6 +327,8 @@ impl BrokerState {
     }
 
     fn stale_metadata(&self, why: &str) -> Refusal {
+        let refusal = self.controller.refusal();
+        let why = refusal.as_deref().map_or(why, String::as_str);
         let message = format!("node {} has no current metadata: {why}; ask another broker", self.node_id);
         Refusal::new(ErrorCode::BrokerNotAvailable, message)
     }

@@ -187,6 +187,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
             .map(|at| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)),
         reverted_directories: texts(reverted_directories),
         reverted_last_copies: reverted.as_ref().map(|it| named(state, &it.last_copies)).unwrap_or_default(),
+        registration_refusal: state.controller.refusal().map(|why| why.to_string()),
         unmounted_directories: texts(&state.options.unmounted_dirs),
         broker_id: state.node_id.get(),
         error: None,

@@ -60,6 +60,7 @@ pub mod heal;
 pub mod heartbeat;
 pub mod list_reassignments;
 pub mod move_directories;
+mod older_metadata;
 pub mod purge_topic;
 pub mod reassign_partitions;
 pub mod rebalance_leaders;

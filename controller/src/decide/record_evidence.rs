@@ -1,15 +1,23 @@
-//! Records what the active controller has seen of the nodes' disks: how far the voters' logs reach, and which
-//! removed topics all brokers have deleted.
+//! Records the evidence by which old disks are recognised: each activation of a controller, how far the voters' logs
+//! reach, and which removed topics all brokers have deleted.
 
 use std::collections::BTreeMap;
 
+use rand::RngExt;
 use vltava_metadata::{Image, record};
 use vltava_model::{Level, MetadataOffset};
-use vltava_proto::v1::{HealingRecord, MetadataRecord, VoterProgress};
+use vltava_proto::v1::{ActivationRecord, HealingRecord, MetadataRecord, VoterProgress};
 use vltava_raft_store::VoterId;
 
+use super::View;
 use crate::liveness::Liveness;
 use crate::raft::reverts::stored_index;
+
+/// The record with which a controller must begin when it becomes active.
+pub(crate) fn activation(view: &View) -> Option<MetadataRecord> {
+    let record = ActivationRecord { id: view.random().random(), metadata_offset: view.image.offset().get() };
+    (view.image.level() >= Level::REVERT_DETECTION).then(|| record::activation(record))
+}
 
 /// The record of the voters' progress, if it has changed. `acknowledged` has every voter.
 pub(crate) fn voter_progress(

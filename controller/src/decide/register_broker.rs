@@ -17,7 +17,7 @@ use vltava_proto::v1::RegisterBroker;
 
 use super::isr_removal::{HostedPartition, ReplicaAction, remove_from_isrs};
 use super::topic_rules::CrashSafety;
-use super::{Decision, Refusal, View, offset_after};
+use super::{Decision, Refusal, View, offset_after, older_metadata};
 use crate::elections::LogDefect;
 
 /// The most endpoints and directories of one broker, and the longest of their names: a record must stay
@@ -50,10 +50,11 @@ enum Predecessor {
 /// # Errors
 /// INVALID_REQUEST, INCONSISTENT_CLUSTER_ID, UNSUPPORTED_VERSION: it can never join as it is.
 /// DUPLICATE_BROKER_REGISTRATION while another process of that node has an open session; INVALID_REGISTRATION
-/// for a broker that was decommissioned.
+/// for a broker that was decommissioned, or that has followed metadata which the controllers have lost.
 pub fn decide(view: &View, request: &RegisterBroker) -> Result<Decision<Registration>, Refusal> {
     let cluster = check_cluster(view, request)?;
     check_level(view, request)?;
+    older_metadata::check_position(view, request)?;
     let mut requested = read(request)?;
     check_directories(view, &requested)?;
     let node = requested.node_id;
@@ -86,6 +87,9 @@ pub fn decide(view: &View, request: &RegisterBroker) -> Result<Decision<Registra
     let has_lost_directory = known.is_none() || before.iter().any(|id| !requested.directories.contains(id));
     let mut records =
         remove_from_isrs(*view, node, |hosted| action(hosted, &requested, predecessor, has_lost_directory));
+    if request.accepts_older_metadata {
+        records.extend(older_metadata::raise_leader_epochs(view, node, &records));
+    }
     let broker_epoch = BrokerEpoch::new(offset_after(view, records.len()).get());
     let incarnation = requested.incarnation;
     records.push(record::broker(&BrokerImage { broker_epoch, ..requested }));

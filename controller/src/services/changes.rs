@@ -142,6 +142,7 @@ impl ChangeCollector {
             | Record::Broker(_)
             | Record::ProducerIds(_)
             | Record::LoginSecret(_)
+            | Record::Activation(_)
             | Record::RemovedTopic(_)
             | Record::RemovalsConfirmed(_) => {}
         }

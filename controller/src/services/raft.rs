@@ -5,15 +5,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use openraft::LogId;
 use openraft::error::{Fatal, InstallSnapshotError, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesResponse;
 use tonic::{Request, Response, Status};
 use vltava_model::locking::MutexExt;
 use vltava_model::{ClusterId, DirectoryId, ErrorCode, IncarnationId};
 use vltava_proto::status;
 use vltava_proto::v1::raft_server::Raft as RaftService;
 use vltava_proto::v1::{RaftRequest, RaftResponse};
-use vltava_raft_store::{RaftVote, TypeConfig, VoterId};
+use vltava_raft_store::{RaftVote, VoterId};
 
 use super::authorisation::{Operation, admit};
 use crate::identity::Identity;
@@ -120,13 +121,17 @@ impl Server {
     }
 
     /// Ends this node if the leader would overwrite committed entries, which openraft assumes never to happen.
-    fn check_history(&self, sender: VoterId, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
+    fn check_history(
+        &self,
+        sender: VoterId,
+        vote: &RaftVote,
+        mut sent: impl Iterator<Item = LogId<VoterId>>,
+    ) -> Result<(), Status> {
         let metrics = self.raft.metrics();
         let seen = metrics.borrow();
         // A deposed leader may lack committed entries, and Raft refuses it.
-        let committed = seen.last_applied.filter(|_| rpc.vote.leader_id.term >= seen.current_term);
+        let committed = seen.last_applied.filter(|_| vote.leader_id.term >= seen.current_term);
         drop(seen);
-        let mut sent = rpc.prev_log_id.into_iter().chain(rpc.entries.iter().map(|entry| entry.log_id));
         if !committed.is_some_and(|committed| sent.any(|entry| reverts::contradicts(entry, committed))) {
             return Ok(());
         }
@@ -166,7 +171,8 @@ impl RaftService for Server {
         let sender = self.check(&request).await?;
         let rpc = wire::decode_append(request.body).map_err(malformed)?;
         self.check_vote(sender, &rpc.vote)?;
-        self.check_history(sender, &rpc)?;
+        let entries = rpc.entries.iter().map(|entry| entry.log_id);
+        self.check_history(sender, &rpc.vote, rpc.prev_log_id.into_iter().chain(entries))?;
         let reply = self.raft.append_entries(rpc).await.map_err(|error| match error {
             RaftError::Fatal(fatal) => stopped(&fatal),
             RaftError::APIError(never) => match never {},
@@ -197,6 +203,7 @@ impl RaftService for Server {
         let sender = self.check(&request).await?;
         let rpc = wire::decode_chunk(request.body).map_err(malformed)?;
         self.check_vote(sender, &rpc.vote)?;
+        self.check_history(sender, &rpc.vote, rpc.meta.last_log_id.into_iter())?;
         let reply = match self.raft.install_snapshot(rpc).await {
             Ok(reply) => ChunkResponse::Received(reply.vote),
             Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch))) => {

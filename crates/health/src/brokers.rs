@@ -19,6 +19,15 @@ pub(super) fn check(
     let mut healthy = 0;
     for broker in &cluster.brokers {
         let id = broker.node_id;
+        let condition = snapshot.conditions.iter().find(|it| it.broker_id == id);
+        if let Some(refusal) = condition.and_then(|it| it.registration_refusal.clone()) {
+            problems.push(Problem::new(
+                "broker",
+                format!("broker {id} is refused by the controllers"),
+                refusal,
+            ));
+            continue;
+        }
         let (what, remedy) = match broker.state() {
             BrokerState::Active => {
                 healthy += 1;
@@ -102,7 +111,8 @@ pub(super) fn check_directories(
                          disk, then restart the broker"
                     }
                     false => {
-                        "see the broker's log there; replace or repair the disk, then restart the broker"
+                        "see the broker's log there; replace or repair the disk, remount it if it has become \
+                         read-only, then restart the broker"
                     }
                 };
                 problems.push(Problem::new("failed-directory", what, remedy));

@@ -100,6 +100,7 @@ impl TouchedKeys {
             | Record::Mirror(_)
             | Record::MirrorRemoved(_)
             | Record::Healing(_)
+            | Record::Activation(_)
             | Record::RemovedTopic(_)
             | Record::RemovalsConfirmed(_) => {}
             Record::MirroredTopic(record) => self.topics.extend(TopicId::from_slice(&record.topic_id)),

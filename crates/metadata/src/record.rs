@@ -5,10 +5,10 @@ use vltava_model::{
     BrokerEpoch, ClusterId, Level, MetadataOffset, NodeId, ProducerId, TopicId, TopicPartition,
 };
 use vltava_proto::v1::{
-    BrokerRemovedRecord, ClusterRecord, ConfigRecord, FeatureRecord, HealingRecord, LevelRecord,
-    LoginSecretRecord, MetadataRecord, MirrorRemovedRecord, ProducerIdsRecord, RemovalsConfirmedRecord,
-    RemovedTopicRecord, ScramRemovedRecord, TopicRecord, TopicRemovedRecord, TopicStateRecord,
-    metadata_record::Record,
+    ActivationRecord, BrokerRemovedRecord, ClusterRecord, ConfigRecord, FeatureRecord, HealingRecord,
+    LevelRecord, LoginSecretRecord, MetadataRecord, MirrorRemovedRecord, ProducerIdsRecord,
+    RemovalsConfirmedRecord, RemovedTopicRecord, ScramRemovedRecord, TopicRecord, TopicRemovedRecord,
+    TopicStateRecord, metadata_record::Record,
 };
 
 use crate::access::{acl_to_proto, credential_to_proto, quota_to_proto};
@@ -71,6 +71,10 @@ pub fn removed_topic(id: TopicId, offset: MetadataOffset) -> MetadataRecord {
 /// All registered brokers have deleted the topics that were removed before `offset`.
 pub fn removals_confirmed(offset: MetadataOffset) -> MetadataRecord {
     wrap(Record::RemovalsConfirmed(RemovalsConfirmedRecord { metadata_offset: offset.get() }))
+}
+
+pub fn activation(record: ActivationRecord) -> MetadataRecord {
+    wrap(Record::Activation(record))
 }
 
 /// A topic that is deleted and kept or, without a deletion, restored.

@@ -43,6 +43,7 @@ impl Image {
             records.push(record::healing(self.healing().clone()));
         }
         records.extend(self.removed_topics.iter().map(|(offset, id)| record::removed_topic(id, offset)));
+        records.extend(self.activations().map(record::activation));
         MetadataSnapshot { offset: self.offset.get(), records }
     }
 

@@ -4,7 +4,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use vltava_client::{Admin, Client};
 use vltava_cluster::free_port;
+use vltava_tests::fixtures::api::Api;
 use vltava_tests::fixtures::health::{wait_health, warnings};
 use vltava_tests::fixtures::machines::{
     TOPIC, consume, produce, run_remedy, wait_healthy, wait_not_ready, wait_remedy,
@@ -328,4 +330,111 @@ fn a_deleted_topics_replica_is_removed_and_an_unknown_one_is_set_aside() {
     wait_health(&cluster, "no warning", |health| !warnings(health).contains(&"unknown-data"));
     assert!(!set_aside.exists());
     wait_healthy(&mut cluster);
+}
+
+/// Follows the second half of the remedy for a broker that has newer metadata than the controllers.
+fn accept_older_metadata(cluster: &mut Cluster, id: u32) {
+    const FILE: &str = "metadata-position-checkpoint";
+    wait_not_ready(cluster, id, &format!("delete the file {FILE}"));
+    cluster.kill(id);
+    fs::remove_file(cluster.log_dirs(id)[0].join(FILE)).expect("the remedy names this file");
+    cluster.spawn(id);
+}
+
+#[test]
+fn brokers_keep_their_records_when_the_only_controller_is_reverted() {
+    let mut cluster = with_dedicated_controller();
+    create_on(&cluster, "moved", 2);
+    let old = snapshot(&cluster, 1);
+    cluster.cli(&["topics", "reassign", "moved", "--partition", "0", "--to", "3"]).ok();
+    cluster.wait_partition("moved", 0, "the move", |it| {
+        (it["replicas"] == serde_json::json!([3])).then_some(())
+    });
+    let moved = produce(&cluster, "moved", "a");
+    assert_eq!(cluster.terminate(3), Some(0));
+    cluster.kill(1);
+    let newest = cluster.scratch().join("newest");
+    copy(&cluster.data(1), &newest);
+
+    // Broker 3 has only its checkpoint, and the others have never stopped.
+    boot_with(&mut cluster, 1, &old);
+    cluster.spawn(3);
+    (2..=4).for_each(|id| wait_not_ready(&cluster, id, "the controllers lack metadata"));
+    let health = cluster.cli(&["cluster", "health", "--timeout", "15s"]);
+    assert!(format!("{}{}", health.out, health.err).contains("newest disks"), "{}{}", health.out, health.err);
+    boot_with(&mut cluster, 1, &newest);
+    wait_healthy(&mut cluster);
+    assert_eq!(consume(&cluster, "moved"), moved);
+
+    // The logs get leader epochs that the old metadata does not reach by itself.
+    for id in [2, 3, 4].repeat(2) {
+        assert_eq!(cluster.terminate(id), Some(0));
+        cluster.spawn(id);
+        wait_healthy(&mut cluster);
+    }
+    let mut records = produce(&cluster, TOPIC, "a");
+    boot_with(&mut cluster, 1, &old);
+    accept_older_metadata(&mut cluster, 2);
+    assert!(wait_remedy(&cluster, "broker", "broker 3 is refused").contains("newest disks"));
+    (3..=4).for_each(|id| accept_older_metadata(&mut cluster, id));
+    wait_remedy(&cluster, "unknown-data", "broker 3");
+    wait_healthy(&mut cluster);
+    records += &produce(&cluster, TOPIC, "b");
+    assert_eq!(consume(&cluster, TOPIC), records);
+    assert_replicas_agree(&mut cluster, "reverted controller", TOPIC, 1);
+}
+
+#[test]
+fn a_node_keeps_its_records_when_a_reverted_voter_and_an_outdated_one_outvote_it() {
+    let mut cluster = three("");
+    create(&cluster, TOPIC, 1, 3, &["min.insync.replicas=2"]);
+    produce(&cluster, TOPIC, "old");
+    cluster.kill(2);
+    let old = snapshot(&cluster, 1);
+    cluster.wait_isr(TOPIC, 0, 2);
+    produce(&cluster, TOPIC, "newest");
+    assert_eq!(cluster.terminate(3), Some(0));
+    boot_with(&mut cluster, 1, &old);
+    cluster.spawn(2);
+    cluster.wait_ready();
+
+    cluster.spawn(3);
+    assert_eq!(cluster.wait_end(3), Some(78), "{}", cluster.logs());
+    fs::remove_dir_all(cluster.data(3).join("metadata")).expect("its log advises this");
+    cluster.spawn(3);
+    wait_remedy(&cluster, "broker", "broker 3 is refused");
+    accept_older_metadata(&mut cluster, 3);
+    run_remedy(&cluster, &wait_remedy(&cluster, "halted-replica", "broker 3"));
+    wait_healthy(&mut cluster);
+    assert_replicas_agree(&mut cluster, "outvoted node", TOPIC, 1);
+}
+
+#[test]
+fn a_reverted_voter_waits_for_the_others_and_then_gets_a_new_vote() {
+    let mut cluster = three("");
+    let original = voter_directory(&cluster, 1);
+    let old = snapshot(&cluster, 1);
+    create(&cluster, TOPIC, 1, 3, &["min.insync.replicas=2"]);
+    let records = produce(&cluster, TOPIC, "a");
+    let api = Api::new(cluster.node(1).grpc);
+    let admin =
+        Admin::new(api.run(async { Client::connect(&cluster.servers()) }).expect("the addresses are valid"));
+    let voter = || api.run(admin.describe_quorum()).expect("there is a quorum").voters.remove(0);
+    let end = voter().log_end_offset;
+    // Progress is recorded only after further entries.
+    create(&cluster, "later", 1, 3, &[]);
+    cluster.eventually("its progress to be recorded", || {
+        (voter().stored_offset >= end).then_some(()).ok_or_else(|| format!("{:?}", voter()))
+    });
+    // This shows that node 3 has applied that record too.
+    create(&cluster, "last", 1, 3, &[]);
+    cluster.kill(2);
+    boot_with(&mut cluster, 1, &old);
+    let remedy = wait_remedy(&cluster, "controller", "revert");
+    assert!(remedy.starts_with("start all other voters, and restart those that run"), "{remedy}");
+    cluster.spawn(2);
+    cluster.restart(3);
+    wait_new_vote(&cluster, 1, &original);
+    wait_healthy(&mut cluster);
+    assert_eq!(consume(&cluster, TOPIC), records);
 }

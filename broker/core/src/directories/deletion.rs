@@ -148,7 +148,7 @@ impl Directories {
     }
 
     /// Deletes local partitions that are assigned elsewhere, or whose topics were removed. Those that the metadata does
-    /// not know at all are set aside. `image` must be caught up.
+    /// not know at all are set aside, as are all of them if the metadata may be older than the logs. `image` must be caught up.
     pub async fn remove_strays(self: &Arc<Self>, image: &Image, node: NodeId) {
         let is_stray = |partition: &TopicPartition| {
             !image.partition(*partition).is_some_and(|known| known.has_replica(node))
@@ -168,7 +168,7 @@ impl Directories {
         let mut unknown = strays.clone();
         unknown.retain(|partition| {
             image.level() >= Level::REMOVED_TOPICS
-                && image.partition(*partition).is_none()
+                && (image.partition(*partition).is_none() || self.accepts_older_metadata())
                 && !removed.contains(&partition.topic)
         });
         tracing::info!(

@@ -16,8 +16,9 @@ use vltava_threads::lock;
 use super::damage::discard_journal;
 use super::partition_checkpoint::PartitionCheckpoint;
 use super::recovery_points::{RecoveryPoints, SharedRecoveryPoints};
+use super::revert_evidence::RevertEvidence;
 use super::synced_offsets::{DirectoryObserver, SyncedOffsets};
-use super::{Directories, Directory, broker_epoch};
+use super::{Directories, Directory};
 
 /// Why a broker can't use its directories.
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +71,7 @@ impl Directories {
             frames: Mutex::default(),
             removed: Mutex::default(),
             unknown: Mutex::default(),
-            storing_epoch: Mutex::default(),
+            storing_evidence: Mutex::default(),
             failed,
             tails: TailBudget::new(input.tail_bytes),
             indexes: IndexCache::new(input.index_cache_bytes),
@@ -172,8 +173,7 @@ impl Directories {
             }),
             appends: PartitionCheckpoint::read(&**storage, &path),
             watermarks: PartitionCheckpoint::read(&**storage, &path),
-            epoch_at_start: broker_epoch::read(&**storage, &path),
-            stored_epoch: Mutex::default(),
+            evidence: RevertEvidence::read(&**storage, &path),
             fullness: Mutex::default(),
             path,
             storage: storage.clone(),

@@ -174,7 +174,7 @@ impl Reconciler {
             state.directories.limit_journals(state.limits().journal_bytes);
             state.directories.replay_done();
             // The heartbeat that unfences this broker then reports it.
-            state.store_epoch(&image);
+            state.store_evidence(&image);
         });
         finishing.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         self.publish(&all);

@@ -36,7 +36,7 @@ use crate::state::BrokerState;
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// How often a decommissioned broker retries its registration.
+/// How often a broker retries a registration that only an operator can make succeed.
 const REJECTED_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Carries the address of the registered broker with a refusal, within this process.
@@ -339,6 +339,8 @@ fn registration(state: &BrokerState) -> RegisterBroker {
         features: [(METADATA_VERSION.to_owned(), Level::HIGHEST.get())].into(),
         levels: Some(LevelRange::SUPPORTED.into()),
         stored_epochs: stored_epochs_to_proto(&state.directories.epochs_at_start()),
+        metadata_position: state.image().position().or(state.directories.position_at_start()),
+        accepts_older_metadata: state.directories.accepts_older_metadata(),
     }
 }
 

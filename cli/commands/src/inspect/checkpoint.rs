@@ -64,11 +64,17 @@ fn explain_version(kind: [u8; 4], version: u16, payload: &[u8]) -> Vec<String> {
     watermarks.flatten().unwrap_or_else(|| explain(kind, payload))
 }
 
+fn metadata_position(payload: &[u8]) -> Option<Vec<String>> {
+    let mut fields = FieldReader(payload);
+    Some(vec![format!("activation: {:016x}", fields.u64()?), format!("metadata offset: {}", fields.u64()?)])
+}
+
 /// Explains the payload of known kinds; others are shown in hexadecimal.
 fn explain(kind: [u8; 4], payload: &[u8]) -> Vec<String> {
     let known = match &kind {
         b"meta" => meta(payload),
         b"clsh" | b"bepo" => FieldReader(payload).u64().map(|epoch| vec![format!("broker epoch: {epoch}")]),
+        b"mpos" => metadata_position(payload),
         b"EPOC" => epochs(payload),
         b"LOGS" => state(payload),
         b"CMPT" => compaction(payload),

@@ -36,6 +36,8 @@ pub struct ImageView {
     healing: HealingRecordView,
     /// The ids of removed topics whose replicas some broker may still have.
     removed_topics: Vec<String>,
+    /// The ids of the controllers' latest activations, by their metadata offsets.
+    activations: BTreeMap<u64, String>,
 }
 
 /// A SCRAM credential without its keys.
@@ -123,6 +125,10 @@ impl From<&Image> for ImageView {
             tiers: image.into(),
             mirrors: image.into(),
             healing: image.healing().into(),
+            activations: image
+                .activations()
+                .map(|it| (it.metadata_offset, format!("{:016x}", it.id)))
+                .collect(),
             removed_topics: image.removed_topics().iter().map(|(_, id)| id.to_string()).collect(),
         }
     }
@@ -304,6 +310,7 @@ mod tests {
             Record::MirroredTopic(_) => "mirrored_topics",
             Record::Healing(_) => "healing",
             Record::RemovedTopic(_) | Record::RemovalsConfirmed(_) => "removed_topics",
+            Record::Activation(_) => "activations",
             // Secrets are never printed.
             Record::LoginSecret(_) => return None,
         })

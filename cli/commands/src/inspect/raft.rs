@@ -247,6 +247,7 @@ fn kind(record: &MetadataRecord) -> &'static str {
         Some(Record::MirrorRemoved(_)) => "mirror removed",
         Some(Record::MirroredTopic(_)) => "mirrored topic",
         Some(Record::Healing(_)) => "healing",
+        Some(Record::Activation(_)) => "activation",
         Some(Record::RemovedTopic(_)) => "removed topic",
         Some(Record::RemovalsConfirmed(_)) => "removals confirmed",
     }

@@ -4,6 +4,7 @@
 //! must not know who reads it, or what the records are used for.
 
 mod access;
+mod activations;
 mod brokers;
 mod cluster;
 mod configs;
@@ -69,6 +70,7 @@ vltava_model::send_and_sync! {
         pub(crate) mirrors: MirrorsImage,
         pub(crate) healing: healing::HealingImage,
         pub(crate) removed_topics: RemovedTopics,
+        pub(crate) activations: activations::Activations,
         /// Readers keep an index of it, and compare the pointer to see whether that is still valid.
         pub(crate) access: Arc<AccessImage>,
     }
@@ -174,6 +176,7 @@ impl Image {
                 self.removed_topics_mut()?.forget_before(MetadataOffset::new(record.metadata_offset));
                 Ok(())
             }
+            Record::Activation(record) => self.replay_activation(record),
             Record::TopicState(record) => self.replay_topic_state(record, source),
             Record::Partition(record) => {
                 let level = self.level();
