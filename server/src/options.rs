@@ -91,7 +91,11 @@ fn settings(config: &Config) -> ControllerSettings {
         // Followers that lag less than this need no snapshot.
         entries_kept: changes_between_snapshots / 2,
         feed_bytes: usize::try_from(feed_bytes).unwrap_or(usize::MAX),
-        decisions: decide::Settings { file: config.shared.clone(), ..decide::Settings::default() },
+        decisions: decide::Settings {
+            file: config.shared.clone(),
+            is_native_config: !config.is_translated,
+            ..decide::Settings::default()
+        },
         ..ControllerSettings::default()
     }
 }

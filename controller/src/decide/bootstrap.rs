@@ -41,7 +41,11 @@ pub fn decide(
     let mut records = vec![record::cluster(cluster), record::level(level)];
     // A dynamic config would override the config file, and tools that replace all configs would delete it.
     if level >= Level::SELF_HEALING {
-        records.push(record::healing(HealingRecord { is_on_by_default: true, ..HealingRecord::default() }));
+        records.push(record::healing(HealingRecord {
+            is_on_by_default: true,
+            is_replicated_by_default: view.settings.is_native_config && level >= Level::REPLICATED_BY_DEFAULT,
+            ..HealingRecord::default()
+        }));
     }
     if let Some(user) = first_user.filter(|_| level >= Level::ACCESS_CONTROL) {
         records.extend(alter_users::login_secret(view));

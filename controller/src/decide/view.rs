@@ -22,6 +22,8 @@ pub struct Settings {
     /// The defaults of topics and of the cluster that the config file sets, by the names that they have on
     /// brokers.
     pub file: BTreeMap<String, String>,
+    /// Whether that file was written for this product. One that was written for Kafka keeps Kafka's defaults.
+    pub is_native_config: bool,
     /// How many partitions one request may create.
     pub max_partitions_per_request: u32,
     /// How many leaderships one round of rebalancing may move.
@@ -34,6 +36,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             file: BTreeMap::new(),
+            is_native_config: false,
             max_partitions_per_request: 10_000,
             max_leader_moves: 1_000,
             producer_id_block: 1_000,
@@ -71,7 +74,9 @@ impl View<'_> {
 
     /// The cluster's configs, or the defaults if this version does not understand a value.
     pub(super) fn cluster_config(&self) -> ClusterConfig {
-        self.image.cluster_config(&|name| self.settings.in_file(name)).unwrap_or_default()
+        self.image
+            .cluster_config(&|name| self.settings.in_file(name).or(self.image.own_default(name)))
+            .unwrap_or_default()
     }
 
     /// A partition by name.

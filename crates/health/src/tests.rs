@@ -280,6 +280,7 @@ fn topics_without_a_replica_to_spare_are_named_where_that_can_be_changed() {
         health.warnings.into_iter().map(|warning| warning.remedy).collect::<Vec<_>>().join(" ")
     };
     assert_eq!((warned(1, &[1], 1), warned(3, &[1, 2, 3], 2)), (String::new(), String::new()));
+    assert!(warned(3, &[1], 1).contains("vltava topics alter t --replication-factor 3"));
     assert!(warned(3, &[1, 2], 2).contains("vltava topics alter t --replication-factor 3"));
     assert!(warned(2, &[1, 2], 2).contains("--topic t --add-config min.insync.replicas=1"));
 }

@@ -284,10 +284,9 @@ fn topics_without_spare_replica(brokers: usize, topics: &[TopicDescription], mov
         let first = &names[0];
         let remedy = match replicas < brokers {
             true => {
-                let more = replicas + 1;
-                format!(
-                    "give them another replica: `vltava topics alter {first} --replication-factor {more}`"
-                )
+                // With two, the default of min.insync.replicas would still need both.
+                let more = (replicas + 1).max(brokers.min(3));
+                format!("give them more replicas: `vltava topics alter {first} --replication-factor {more}`")
             }
             false => format!(
                 "add a broker and a replica, or accept fewer copies of acknowledged records: `vltava \

@@ -117,6 +117,8 @@ impl Level {
     /// The evidence that reveals a reverted disk: stored broker epochs, the voters' progress, the epochs of unclean
     /// elections, and high watermarks that followers defend. Earlier releases maintain none of it.
     pub const REVERT_DETECTION: Self = Self(6);
+    /// A new cluster can record that its topics get three replicas by default.
+    pub const REPLICATED_BY_DEFAULT: Self = Self(6);
     /// The former directory of a partition's only copy, which earlier releases would drop.
     pub const MISSING_DIRECTORIES: Self = Self(6);
     /// The ids of removed topics: earlier releases could not read such metadata.

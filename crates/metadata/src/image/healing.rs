@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use vltava_model::configs::table::SELF_HEALING_MODE;
+use vltava_model::configs::table::{DEFAULT_REPLICATION_FACTOR, SELF_HEALING_MODE};
 use vltava_model::configs::{HealingConfig, HealingMode, Layer};
 use vltava_model::{Level, NodeId};
 use vltava_proto::v1::{self, BrokerRecord, HealingRecord};
@@ -39,6 +39,11 @@ impl Image {
 
     /// This cluster's default of a config, if it differs from the table's, which is that of upgraded clusters.
     pub fn own_default(&self, name: &str) -> Option<&'static str> {
+        if name == DEFAULT_REPLICATION_FACTOR.name() && self.healing().is_replicated_by_default {
+            // A stopped broker counts, so that a topic that is created during a restart is replicated too.
+            let usable = self.brokers().filter(|broker| !self.is_cordoned(broker.node_id));
+            return (usable.take(3).count() == 3).then_some("3");
+        }
         (self.healing().is_on_by_default && name == SELF_HEALING_MODE.name())
             .then_some(HealingMode::On.name())
     }

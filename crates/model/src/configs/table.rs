@@ -250,7 +250,8 @@ keys! {
     NUM_PARTITIONS = cluster("num.partitions", integer(1, 100_000), "1", "6",
         "The default number of partitions of a new topic.");
     DEFAULT_REPLICATION_FACTOR = cluster("default.replication.factor", integer(1, 32_767), "1", "3",
-        "The default replication factor of a new topic.");
+        "The default replication factor of a new topic. In a cluster that was created from a TOML config at feature level 6 or higher, \
+         the default is 3 while at least three brokers are registered and not being decommissioned.");
     AUTO_CREATE_TOPICS_ENABLE = cluster("auto.create.topics.enable", ConfigKind::Boolean, "true", "false",
         "Whether a topic is created when a client of a Kafka listener first requests it. For gRPC clients \
          an unknown name is an error.");
@@ -292,7 +293,7 @@ keys! {
          broker.session.timeout.ms. Kafka's default is 2,000.");
     SELF_HEALING_MODE = cluster("self.healing.mode", ConfigKind::Word(&["off", "advise", "on"]), "advise", "on",
         "Whether the cluster repairs lost voters, brokers and disks by itself (on), only reports the repairs \
-         (advise), or does neither (off). The default is on in clusters that were created at feature level 5. \
+         (advise), or does neither (off). The default is on in clusters that were created at feature level 5 or higher. \
          Kafka has no such config.");
     SELF_HEALING_BROKER_DELAY_MS = cluster("self.healing.broker.delay.ms", integer(1000, CENTURY_MS), "1800000",
         "2h",
